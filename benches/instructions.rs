@@ -58,7 +58,7 @@ struct Scenario {
     /// Cores of the node, 1 or 2. What the second one does counts, too.
     cores: u32,
     /// Bytes of one answer.
-    answer_bytes: usize,
+    reply_bytes: usize,
 }
 
 const HIT: usize = "VALUE  0 32\r\n\r\nEND\r\n".len() + 16 + VALUE_BYTES;
@@ -103,10 +103,10 @@ const SCENARIOS: [Scenario; 27] = [
     },
 ];
 
-const fn scenario(name: &'static str, write: Write, depth: usize, answer_bytes: usize) -> Scenario {
+const fn scenario(name: &'static str, write: Write, depth: usize, reply_bytes: usize) -> Scenario {
     let eviction = Eviction::Adaptive;
     let (keys, memory_bytes, cores) = (KEYS, MEMORY_BYTES, 1);
-    Scenario { name, write, depth, keys, memory_bytes, eviction, cores, answer_bytes }
+    Scenario { name, write, depth, keys, memory_bytes, eviction, cores, reply_bytes }
 }
 
 /// `get` of 50 keys, of which the first is `number`.
@@ -160,13 +160,13 @@ impl Scenario {
         assert_eq!(evicted > 0, self.memory_bytes == SCARCE_BYTES, "{evicted} evicted");
         let inputs = pipelines(self.write, self.depth, self.keys, self.repetitions());
         for input in &inputs[..repetitions] {
-            let answers = node.feed(input);
+            let replies = node.feed(input);
             assert_eq!(
-                answers.len(),
-                self.depth * self.answer_bytes,
+                replies.len(),
+                self.depth * self.reply_bytes,
                 "{}: {}",
                 self.name,
-                String::from_utf8_lossy(answers)
+                String::from_utf8_lossy(replies)
             );
         }
     }

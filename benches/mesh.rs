@@ -40,7 +40,7 @@ fn round_trip<'b>(
     owning.serve(&mut node.engine, NOW, &mut NoPeers);
     owning.publish();
     let mut right = 0;
-    asking.answers(|to, response| right += usize::from(to.token == token && is_right(response)));
+    asking.replies(|to, response| right += usize::from(to.token == token && is_right(response)));
     right
 }
 

@@ -55,11 +55,11 @@ fn access(criterion: &mut Criterion) {
         });
         let inputs = pipelines(text_get, REQUESTS, items, 4096);
         let mut turn = 0;
-        let answer_bytes = node.feed(&inputs[0]).len();
+        let reply_bytes = node.feed(&inputs[0]).len();
         group.bench_function("engine get", |bencher| {
             bencher.iter(|| {
                 turn = (turn + 1) % inputs.len();
-                assert_eq!(node.feed(black_box(&inputs[turn])).len(), answer_bytes);
+                assert_eq!(node.feed(black_box(&inputs[turn])).len(), reply_bytes);
             });
         });
         group.finish();

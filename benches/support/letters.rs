@@ -9,17 +9,17 @@ use ringlane_types::request::{Consistency, Request};
 /// Bytes before each message: its length, and the number of its request in the pipeline.
 const HEAD_BYTES: usize = 8;
 /// Room for all messages that are not yet taken.
-const ROOM_BYTES: usize = 256 << 10;
+const CAPACITY_BYTES: usize = 256 << 10;
 
 /// Messages that have not been taken.
 pub struct Letters {
-    room: Vec<u8>,
+    capacity: Vec<u8>,
     used: usize,
 }
 
 impl Default for Letters {
     fn default() -> Self {
-        Self { room: vec![0; ROOM_BYTES], used: 0 }
+        Self { capacity: vec![0; CAPACITY_BYTES], used: 0 }
     }
 }
 
@@ -29,7 +29,7 @@ impl Letters {
     pub fn add(&mut self, sequence: u32, bytes: usize) -> &mut [u8] {
         let start = self.used;
         self.used += HEAD_BYTES + bytes;
-        let (head, message) = self.room[start..self.used].split_at_mut(HEAD_BYTES);
+        let (head, message) = self.capacity[start..self.used].split_at_mut(HEAD_BYTES);
         head[..4].copy_from_slice(&(bytes as u32).to_le_bytes());
         head[4..].copy_from_slice(&sequence.to_le_bytes());
         message
@@ -38,7 +38,7 @@ impl Letters {
     /// The messages, each after its request's number.
     #[inline]
     pub fn iter(&self) -> Iter<'_> {
-        Iter(&self.room[..self.used])
+        Iter(&self.capacity[..self.used])
     }
 
     /// Forgets them.

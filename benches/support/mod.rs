@@ -205,7 +205,7 @@ pub struct Node {
     scratch: Bump,
     out: Out,
     requests: Letters,
-    answers: Letters,
+    replies: Letters,
 }
 
 impl Node {
@@ -236,7 +236,7 @@ impl Node {
             scratch: Bump::new(),
             out: Out(Vec::with_capacity(256 << 10)),
             requests: Letters::default(),
-            answers: Letters::default(),
+            replies: Letters::default(),
         }
     }
 
@@ -292,27 +292,27 @@ impl Node {
         let mut requests = self.requests.iter();
         while !requests.is_empty() {
             let asked = requests.by_ref().map(|(sequence, message)| CoreRequest {
-                asker: ClientRef { sequence, ..ClientRef::default() },
+                requester: ClientRef { sequence, ..ClientRef::default() },
                 consistency: Consistency::default(),
                 message,
             });
             second.serve(asked, NOW, &mut NoPeers, |asked, response| {
                 let response = response.expect("no other node is asked");
                 let bytes = codec::encoded_response_bytes(response);
-                let place = self.answers.add(asked.asker.sequence, bytes);
+                let place = self.replies.add(asked.requester.sequence, bytes);
                 codec::encode_response(response, place);
                 true
             });
         }
         self.requests.clear();
-        for (sequence, message) in self.answers.iter() {
+        for (sequence, message) in self.replies.iter() {
             // By reference: moving an answer out of its result would cost more than decoding it.
             let Ok(response) = &codec::decode_response(message) else { panic!("encoded above") };
             let completion = Completion::Response(response);
             let failure = self.session.pipeline.complete(sequence, completion, NOW, &mut self.out);
             self.engine.commands.end(failure);
         }
-        self.answers.clear();
+        self.replies.clear();
     }
 }
 

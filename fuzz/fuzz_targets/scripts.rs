@@ -11,7 +11,7 @@ use std::time::Duration;
 use ringlane_protocol::resp::RespCommand;
 use ringlane_scripts::{ScriptRun, ScriptSettings, ScriptStep, Scripts};
 use ringlane_types::call::Arguments;
-use ringlane_types::data::{Data, DataItem};
+use ringlane_types::data::{DataItem, EncodedResp};
 
 const USES: [&str; 6] = [
     "local value = cjson.decode(ARGV[1]) return {value, cjson.encode(value)}",
@@ -47,20 +47,20 @@ fn ask<'w>(command: RespCommand, words: impl IntoIterator<Item = &'w [u8]>) -> V
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let Some((&choice, rest)) = input.split_first() else { return };
     let (choice, words) = (usize::from(choice) % (USES.len() + 2), rest.split(|it| *it == 0xff));
-    let answer = match USES.get(choice) {
+    let reply = match USES.get(choice) {
         Some(script) => ask(RespCommand::Eval, [script.as_bytes(), b"0"].into_iter().chain(words)),
         None if choice == USES.len() => ask(RespCommand::Eval, [rest, b"1", b"key", b"argument"]),
         None => ask(RespCommand::FunctionLoad, [&b"REPLACE"[..], rest]),
     };
-    let mut items = Data(&answer);
+    let mut items = EncodedResp(&reply);
     let missing = items.by_ref().fold(1, |missing: usize, item| match item {
         DataItem::List(count) | DataItem::Set(count) => missing - 1 + count,
         DataItem::Map(count) => missing - 1 + 2 * count,
         _ => missing - 1,
     });
-    // Only scripts answer with big numbers and verbatim strings, which `Data` does not read.
+    // Only scripts answer with big numbers and verbatim strings, which `EncodedResp` does not read.
     let is_unread = matches!(items.0, [b'(' | b'=', ..]);
-    assert!(is_unread || missing == 0 && items.0.is_empty(), "{}", answer.escape_ascii());
+    assert!(is_unread || missing == 0 && items.0.is_empty(), "{}", reply.escape_ascii());
     let probe = b"return #cjson.encode{redis.call('ab')[1], ('x'):rep(2)}";
     assert_eq!(ask(RespCommand::Eval, [&probe[..], b"0"]), b":11\r\n");
 });

@@ -55,8 +55,8 @@ fn check(input: &[u8]) {
         }
         wire.clear();
         server.send(if heard.is_empty() { &[] } else { &[b"answer"] }, &mut wire);
-        let mut answers = &wire[..];
-        while !answers.is_empty() && client.read_tls(&mut answers).is_ok_and(|bytes| bytes > 0) {
+        let mut replies = &wire[..];
+        while !replies.is_empty() && client.read_tls(&mut replies).is_ok_and(|bytes| bytes > 0) {
             assert!(client.process_new_packets().is_ok() || !is_intact);
         }
     }

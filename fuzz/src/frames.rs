@@ -13,7 +13,7 @@ use ringlane_cluster::identity::{Boot, Identity, NodeKey};
 use ringlane_cluster::keys::{AuthKey, Keyring};
 use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer};
 use ringlane_cluster::membership::{
-    Membership, MembershipEffect, MembershipEvent, MembershipSettings, Terms,
+    ClusterFingerprint, Membership, MembershipEffect, MembershipEvent, MembershipSettings,
 };
 use ringlane_cluster::message::{Forward, Message, Messages, NodeMessage};
 use ringlane_cluster::quorum::Replication;
@@ -35,8 +35,8 @@ pub fn check(input: &[u8]) {
     }
 }
 
-fn terms() -> Terms {
-    Terms::new("test", RingParameters::default(), Replication::default())
+fn terms() -> ClusterFingerprint {
+    ClusterFingerprint::new("test", RingParameters::default(), Replication::default())
 }
 
 /// Two parties, the one that dials first.

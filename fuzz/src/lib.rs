@@ -11,10 +11,10 @@ pub mod peers;
 use bumpalo::Bump;
 use ringlane_protocol::resp::encode_data;
 use ringlane_protocol::{
-    AdminAnswer, Answer, Context, Decoder, Limits, Output, Reply, ReplyForm, Step, encode,
-    encode_admin, encode_stat, encode_stats_end, text,
+    AdminReply, Context, Decoder, ImmediateReply, Limits, Output, ReplyContext, ReplyForm, Step,
+    encode, encode_admin, encode_stat, encode_stats_end, text,
 };
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{
     Body, Hit, ItemRef, Marks, Number, Operation, Request, Response, Span, Value,
@@ -110,11 +110,17 @@ impl Connection {
                     self.said.push("close".to_string());
                     return self.said;
                 }
-                Step::Request { consumed, request, reply, skip } => {
-                    self.request(&request, &reply);
+                Step::Request { consumed, request, reply_context, skip } => {
+                    self.request(&request, &reply_context);
                     start = (start + consumed).saturating_add(skip as usize);
                 }
-                Step::StoreHeader { consumed, request, reply, value_bytes, trailer_bytes } => {
+                Step::StoreHeader {
+                    consumed,
+                    request,
+                    reply_context,
+                    value_bytes,
+                    trailer_bytes,
+                } => {
                     start += consumed;
                     let value_end = start + value_bytes as usize;
                     let block_end = value_end + trailer_bytes as usize;
@@ -136,44 +142,42 @@ impl Connection {
                     }
                     match operation {
                         _ if !self.decoder.trailer_is_valid(trailer) => {
-                            self.answer(text::bad_data_chunk(&reply))
+                            self.reply(text::bad_data_chunk(&reply_context))
                         }
-                        Err(line) => self.answer(Answer::Bytes(line)),
+                        Err(line) => self.reply(ImmediateReply::Bytes(line)),
                         Ok(mut operation) => {
                             give_value(&mut operation, value, &scratch);
-                            self.request(&Request { operation, ..request }, &reply);
+                            self.request(&Request { operation, ..request }, &reply_context);
                         }
                     }
                 }
-                Step::Transaction { consumed, command, reply } => {
-                    self.said.push(format!("{command:?} {reply:?}"));
+                Step::Transaction { consumed, command, reply_context } => {
+                    self.said.push(format!("{command:?} {reply_context:?}"));
                     start += consumed;
                 }
                 // An interim answer of HTTP, which comes once for its request.
-                Step::Answer { consumed: 0, answer, .. }
-                    if interim.replace(start) != Some(start) =>
-                {
-                    self.answer(answer);
+                Step::Reply { consumed: 0, reply, .. } if interim.replace(start) != Some(start) => {
+                    self.reply(reply);
                     continue;
                 }
-                Step::Answer { consumed, answer, skip } => {
-                    self.answer(answer);
+                Step::Reply { consumed, reply, skip } => {
+                    self.reply(reply);
                     start = (start + consumed).saturating_add(skip as usize);
                 }
-                Step::Channel { consumed, command, reply } => {
-                    self.said.push(format!("{command:?} {reply:?}"));
+                Step::Channel { consumed, command, reply_context } => {
+                    self.said.push(format!("{command:?} {reply_context:?}"));
                     start += consumed;
                 }
-                Step::Admin { consumed, command, reply } => {
-                    self.said.push(format!("{command:?} {reply:?}"));
-                    if let ReplyForm::Resp(form) = reply.form {
-                        encode_data(form, &Data(b"*1\r\n_\r\n"), &mut self.out);
+                Step::Admin { consumed, command, reply_context } => {
+                    self.said.push(format!("{command:?} {reply_context:?}"));
+                    if let ReplyForm::Resp(form) = reply_context.form {
+                        encode_data(form, &EncodedResp(b"*1\r\n_\r\n"), &mut self.out);
                     } else {
-                        encode_stat(&reply, b"name", b"value", &mut self.out);
-                        encode_stats_end(&reply, &mut self.out);
+                        encode_stat(&reply_context, b"name", b"value", &mut self.out);
+                        encode_stats_end(&reply_context, &mut self.out);
                     }
-                    encode_admin(&reply, AdminAnswer::Done, &mut self.out);
-                    encode_admin(&reply, AdminAnswer::Unknown, &mut self.out);
+                    encode_admin(&reply_context, AdminReply::Done, &mut self.out);
+                    encode_admin(&reply_context, AdminReply::Unknown, &mut self.out);
                     start += consumed;
                 }
             }
@@ -181,16 +185,16 @@ impl Connection {
         }
     }
 
-    fn answer(&mut self, answer: Answer<'_>) {
-        self.said.push(format!("{answer:?}"));
-        if let (Answer::Bytes(bytes), Decoder::Compact(_)) = (answer, &self.decoder) {
+    fn reply(&mut self, reply: ImmediateReply<'_>) {
+        self.said.push(format!("{reply:?}"));
+        if let (ImmediateReply::Bytes(bytes), Decoder::Compact(_)) = (reply, &self.decoder) {
             assert!(!bytes.is_empty());
         }
     }
 
     /// Takes note of a request.
-    fn request(&mut self, request: &Request<'_>, reply: &Reply<'_>) {
-        self.said.push(format!("{request:?} {reply:?}"));
+    fn request(&mut self, request: &Request<'_>, reply_context: &ReplyContext<'_>) {
+        self.said.push(format!("{request:?} {reply_context:?}"));
         if !self.thorough {
             return;
         }
@@ -198,8 +202,8 @@ impl Connection {
         assert_eq!(relay_request(request), format!("{request:?}"));
         for response in responses(request.key) {
             self.out.clear();
-            encode(reply, &response, NOW, &mut Checked { out: &mut self.out });
-            check_answer(reply, &self.out);
+            encode(reply_context, &response, NOW, &mut Checked { out: &mut self.out });
+            check_reply(reply_context, &self.out);
         }
     }
 }
@@ -280,10 +284,10 @@ fn responses(key: &[u8]) -> Vec<Response<'_>> {
 }
 
 /// An answer is whole frames, or whole lines.
-fn check_answer(reply: &Reply<'_>, answer: &[u8]) {
-    match reply.form {
+fn check_reply(reply_context: &ReplyContext<'_>, reply: &[u8]) {
+    match reply_context.form {
         ReplyForm::Compact(form) => {
-            let mut rest = answer;
+            let mut rest = reply;
             while !rest.is_empty() {
                 use ringlane_protocol::compact::client::ResponseFrame as Received;
                 let (received, bytes) =
@@ -293,7 +297,7 @@ fn check_answer(reply: &Reply<'_>, answer: &[u8]) {
             }
         }
         ReplyForm::MemcachedBinary(_) => {
-            let mut rest = answer;
+            let mut rest = reply;
             while !rest.is_empty() {
                 assert_eq!(rest[0], 0x81);
                 let body = u32::from_be_bytes(*rest[8..].first_chunk().expect("a header"));
@@ -301,25 +305,25 @@ fn check_answer(reply: &Reply<'_>, answer: &[u8]) {
             }
         }
         ReplyForm::Resp(_) => {
-            let mut rest = Data(answer);
+            let mut rest = EncodedResp(reply);
             while !rest.0.is_empty() {
                 // Version 2 has another null.
                 match rest.0.strip_prefix(b"$-1\r\n") {
-                    Some(behind) => rest = Data(behind),
+                    Some(behind) => rest = EncodedResp(behind),
                     None => assert!(rest.next().is_some(), "whole values"),
                 }
             }
         }
-        ReplyForm::Http(_) => check_http_answer(answer),
+        ReplyForm::Http(_) => check_http_reply(reply),
         ReplyForm::Text(_) | ReplyForm::Meta(_) => {
-            assert!(answer.is_empty() || answer.ends_with(b"\r\n"));
+            assert!(reply.is_empty() || reply.ends_with(b"\r\n"));
         }
     }
 }
 
 /// An answer of HTTP is as long as it says, or a piece of that to a batch, with one result.
-fn check_http_answer(answer: &[u8]) {
-    let text = String::from_utf8_lossy(answer);
+fn check_http_reply(reply: &[u8]) {
+    let text = String::from_utf8_lossy(reply);
     let result = text.lines().find(|line| line.starts_with("{\"key\":"));
     if let Some(json) = result.or(text.lines().find(|line| line.starts_with('{'))) {
         serde_json::from_str::<serde_json::Value>(json).expect("an object in one line");

@@ -11,15 +11,15 @@ use ringlane_testing::node::{NodeSettings, TestNode};
 pub fn check(input: &[u8]) {
     let Some((&choice, input)) = input.split_first() else { return };
     let core_count = 1 + u32::from(choice & 1);
-    let whole = answers(core_count, input, input.len().max(1));
+    let whole = replies(core_count, input, input.len().max(1));
     for piece in [1, 1 + usize::from(choice % 61)] {
-        let pieces = answers(core_count, input, piece);
+        let pieces = replies(core_count, input, piece);
         assert_eq!(whole.escape_ascii().to_string(), pieces.escape_ascii().to_string());
     }
 }
 
 /// All that a node answers to `input`, which arrives in pieces.
-fn answers(core_count: u32, input: &[u8], piece: usize) -> Vec<u8> {
+fn replies(core_count: u32, input: &[u8], piece: usize) -> Vec<u8> {
     let mut node = TestNode::new(NodeSettings {
         core_count,
         shard: ShardConfig {

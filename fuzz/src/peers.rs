@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use ringlane_cluster::coordinator::{ClientRef, Coordinator, CoordinatorSettings};
 use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer, PeerFacts};
+use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{
     CollectionMessage, Forward, ForwardOutcome, IntentMessage, LeaseMessage, Message, Messages,
     NodeMessage, OperationId, ReadOutcome, TransactionMessage, WriteOutcome,
@@ -73,7 +73,7 @@ impl PeerOutbox for Sent {
         if self.full { PeerBuffer::Full } else { PeerBuffer::Open(&mut self.bodies) }
     }
 
-    fn takes_long_answer(&mut self, _to: Peer) -> bool {
+    fn takes_long_reply(&mut self, _to: Peer) -> bool {
         !self.full
     }
 }
@@ -164,10 +164,10 @@ impl Core {
     fn place(&mut self) {
         let Some(view) = self.views.get(self.placed).cloned() else { return };
         self.placed += 1;
-        self.notice(GovernorNotice::ViewChanged(view));
+        self.notice(ManagerNotice::ViewChanged(view));
     }
 
-    fn notice(&mut self, notice: GovernorNotice) {
+    fn notice(&mut self, notice: ManagerNotice) {
         self.engine.coordinate(self.now, &mut self.links, |core, turn| core.notice(notice, turn));
     }
 
@@ -183,7 +183,7 @@ impl Core {
     }
 
     fn live(&mut self, node: u8, boot: u64, alive: bool) {
-        self.notice(GovernorNotice::Liveness { node: key_of(node), boot: Boot(boot), alive });
+        self.notice(ManagerNotice::Liveness { node: key_of(node), boot: Boot(boot), alive });
     }
 
     fn step(&mut self, choices: &mut Choices<'_>) {
@@ -204,7 +204,7 @@ impl Core {
             _ => match choices.byte() % 4 {
                 0 => {
                     let epoch = self.views[self.placed - 1].epoch();
-                    self.notice(GovernorNotice::Rebalanced(epoch));
+                    self.notice(ManagerNotice::Rebalanced(epoch));
                 }
                 1 => {
                     let databases = Databases::from_bits(choices.number() as u16);
@@ -227,8 +227,8 @@ impl Core {
     /// Takes note of answers, and of what peers were asked.
     fn settle(&mut self) {
         let waiting = &mut self.waiting;
-        self.engine.take_answers(|asker, _| {
-            assert!(waiting.remove(&asker.sequence), "answered twice, or nobody asked");
+        self.engine.take_replies(|requester, _| {
+            assert!(waiting.remove(&requester.sequence), "answered twice, or nobody asked");
         });
         for message in Messages::new(&self.links.bodies) {
             let message = message.expect("own encoding");
@@ -281,10 +281,16 @@ impl Core {
         let consistency = consistency(choices);
         self.asked += 1;
         let connection = choices.byte() as u32 % 3;
-        let asker = ClientRef { connection, sequence: self.asked, ..ClientRef::default() };
+        let requester = ClientRef { connection, sequence: self.asked, ..ClientRef::default() };
         let placed = (self.engine.point(request.full_key()), &request);
-        let taken =
-            self.engine.perform(|| asker, consistency, placed, self.now, &mut self.links, |_| {});
+        let taken = self.engine.execute(
+            || requester,
+            consistency,
+            placed,
+            self.now,
+            &mut self.links,
+            |_| {},
+        );
         if let Outcome::Pending = taken {
             self.waiting.insert(self.asked);
         }
@@ -412,8 +418,8 @@ impl Core {
             4 => {
                 use ForwardOutcome::*;
                 let outcome = choices.pick(&[
-                    Answered,
-                    Answered,
+                    Replied,
+                    Replied,
                     QuorumNotReached { needed: 2, reached: 1 },
                     Unknown,
                     NotBegun,

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use crate::tls::Tunnel;
-use crate::wire::{AnswerDecoder, AnswerOutcome, Asked, Decoded, Protocol, Trouble, WireRequest};
+use crate::wire::{Asked, Decoded, Protocol, ReplyDecoder, ReplyOutcome, Trouble, WireRequest};
 use crate::workload::mix::WorkloadCommand;
 use crate::workload::{Wanted, Workload};
 use ringlane_client::login::Login;
@@ -35,10 +35,10 @@ pub(crate) struct ClientConnection {
     pipeline: usize,
     /// Requests ever pushed and answered; their places follow from these.
     pushed: u64,
-    answered: u64,
+    replied: u64,
     /// The answer to its login is still to come.
     logs_in: bool,
-    decoder: AnswerDecoder,
+    decoder: ReplyDecoder,
     /// Received bytes of an incomplete answer.
     carry: Vec<u8>,
     /// Requests to send.
@@ -59,9 +59,9 @@ impl ClientConnection {
             keys_each,
             pipeline,
             pushed: 0,
-            answered: 0,
+            replied: 0,
             logs_in: false,
-            decoder: AnswerDecoder::default(),
+            decoder: ReplyDecoder::default(),
             carry: Vec::new(),
             output: Vec::new(),
             tunnel: None,
@@ -70,7 +70,7 @@ impl ClientConnection {
 
     /// Whether another request may be pushed.
     #[inline]
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.pending.len() < self.pipeline
     }
 
@@ -93,7 +93,7 @@ impl ClientConnection {
         due_ns: u64,
         now_ns: u64,
     ) {
-        debug_assert!(self.has_room());
+        debug_assert!(self.has_capacity());
         if request.command.has_many_keys() {
             let place = (self.pushed % self.pipeline as u64) as usize * self.keys_each;
             self.multiget_keys[place..place + self.keys_each].copy_from_slice(request.keys);
@@ -125,20 +125,20 @@ impl ClientConnection {
             .then(|| std::mem::replace(&mut self.output, std::mem::take(spare)))
     }
 
-    /// Parses received bytes and passes every complete answer, with the keys of its request, to `answered`.
+    /// Parses received bytes and passes every complete answer, with the keys of its request, to `replied`.
     #[inline]
     pub(crate) fn receive(
         &mut self,
         workload: &Workload,
         bytes: &[u8],
-        answered: impl FnMut(&PendingRequest, &[Wanted], AnswerOutcome),
+        replied: impl FnMut(&PendingRequest, &[Wanted], ReplyOutcome),
     ) -> Result<(), Trouble> {
         let mut tunnel = self.tunnel.take();
         let opened = tunnel.as_mut().map_or(Ok(bytes), |tunnel| tunnel.open(bytes));
         let expected = "TLS with a trusted certificate";
         let bytes =
             opened.map_err(|error| Trouble::Unspoken { expected, received: error.to_string() })?;
-        let outcome = self.parse(workload, bytes, answered);
+        let outcome = self.parse(workload, bytes, replied);
         self.tunnel = tunnel;
         outcome
     }
@@ -148,16 +148,16 @@ impl ClientConnection {
         &mut self,
         workload: &Workload,
         bytes: &[u8],
-        mut answered: impl FnMut(&PendingRequest, &[Wanted], AnswerOutcome),
+        mut replied: impl FnMut(&PendingRequest, &[Wanted], ReplyOutcome),
     ) -> Result<(), Trouble> {
         if self.carry.is_empty() {
-            let consumed = self.read(workload, bytes, &mut answered)?;
+            let consumed = self.read(workload, bytes, &mut replied)?;
             self.carry.extend_from_slice(&bytes[consumed..]);
             return Ok(());
         }
         let mut carry = std::mem::take(&mut self.carry);
         carry.extend_from_slice(bytes);
-        let consumed = self.read(workload, &carry, &mut answered)?;
+        let consumed = self.read(workload, &carry, &mut replied)?;
         carry.drain(..consumed);
         self.carry = carry;
         Ok(())
@@ -168,7 +168,7 @@ impl ClientConnection {
         &mut self,
         workload: &Workload,
         input: &[u8],
-        answered: &mut impl FnMut(&PendingRequest, &[Wanted], AnswerOutcome),
+        replied: &mut impl FnMut(&PendingRequest, &[Wanted], ReplyOutcome),
     ) -> Result<usize, Trouble> {
         let mut at = 0;
         if self.logs_in {
@@ -186,7 +186,7 @@ impl ClientConnection {
             };
             let keys = match pending.command {
                 command if command.has_many_keys() => {
-                    let place = (self.answered % self.pipeline as u64) as usize * self.keys_each;
+                    let place = (self.replied % self.pipeline as u64) as usize * self.keys_each;
                     &self.multiget_keys[place..place + self.keys_each]
                 }
                 _ => std::slice::from_ref(&pending.wanted),
@@ -196,9 +196,9 @@ impl ClientConnection {
                 Decoded::More { consumed } => return Ok(at + consumed),
                 Decoded::Done { consumed, outcome } => {
                     at += consumed;
-                    answered(pending, keys, outcome);
+                    replied(pending, keys, outcome);
                     self.pending.pop_front();
-                    self.answered += 1;
+                    self.replied += 1;
                 }
             }
         }
@@ -206,7 +206,7 @@ impl ClientConnection {
     }
 
     /// The unanswered requests.
-    pub(crate) fn unanswered(&self) -> impl Iterator<Item = &PendingRequest> {
+    pub(crate) fn awaiting_reply(&self) -> impl Iterator<Item = &PendingRequest> {
         self.pending.iter()
     }
 
@@ -217,8 +217,8 @@ impl ClientConnection {
         self.carry.clear();
         self.output.clear();
         self.logs_in = false;
-        self.decoder = AnswerDecoder::default();
-        (self.pushed, self.answered) = (0, 0);
+        self.decoder = ReplyDecoder::default();
+        (self.pushed, self.replied) = (0, 0);
         lost
     }
 }

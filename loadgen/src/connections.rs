@@ -16,7 +16,7 @@ use crate::plan::{LoadMode, Refill};
 use crate::schedule::Schedule;
 use crate::source::{Draft, RequestSource, endpoint_of};
 use crate::tls::Connector;
-use crate::wire::{AnswerOutcome, Trouble, WireRequest};
+use crate::wire::{ReplyOutcome, Trouble, WireRequest};
 use crate::workload::mix::WorkloadCommand;
 use crate::workload::{Wanted, Workload};
 use ringlane_client::address::Address;
@@ -105,7 +105,7 @@ pub(crate) struct Connections<'a> {
     /// When load starts.
     pub start_ns: u64,
     /// When the last answer came.
-    pub answered_ns: u64,
+    pub replied_ns: u64,
     /// Answers whose time (of the answer in the closed loop, due in the open loop) is within this
     /// range are recorded.
     pub window_ns: Range<u64>,
@@ -154,7 +154,7 @@ impl<'a> Connections<'a> {
             faults: Faults::default(),
             waiting: 0,
             start_ns: 0,
-            answered_ns: 0,
+            replied_ns: 0,
             window_ns: 0..0,
         }
     }
@@ -197,7 +197,7 @@ impl<'a> Connections<'a> {
 
     /// Writes the requests that are due.
     pub(crate) fn issue(&mut self, now_ns: u64) {
-        self.follow_directory();
+        self.apply_directory();
         let routes = self.routes.clone();
         // After a change of routes a single endpoint may have a backlog too.
         match (self.schedule.is_some(), routes.is_single() && self.backlog_count == 0) {
@@ -212,7 +212,7 @@ impl<'a> Connections<'a> {
         let workload = &self.shared.workload;
         for endpoint in 0..self.takers.len() {
             while let Some(slot) = self.next_taker(endpoint) {
-                while self.slots[slot as usize].connection.has_room() {
+                while self.slots[slot as usize].connection.has_capacity() {
                     let Some(draft) = self.source.draw_for(workload, routes, endpoint) else {
                         break;
                     };
@@ -284,7 +284,7 @@ impl<'a> Connections<'a> {
         while let Some(slot) = self.takers[endpoint].pop_front() {
             let entry = &mut self.slots[slot as usize];
             entry.listed = false;
-            if entry.state == State::Open && entry.connection.has_room() {
+            if entry.state == State::Open && entry.connection.has_capacity() {
                 return Some(slot);
             }
         }
@@ -336,7 +336,7 @@ impl<'a> Connections<'a> {
         }
         let takes = match plan.pace {
             LoadMode::Closed if plan.refill == Refill::Batch => entry.connection.waiting() == 0,
-            _ => entry.connection.has_room(),
+            _ => entry.connection.has_capacity(),
         };
         if takes && !entry.listed {
             entry.listed = true;
@@ -419,7 +419,7 @@ impl<'a> Connections<'a> {
 
     fn close(&mut self, net: &mut Net, slot: u32, on_purpose: bool) {
         let entry = &mut self.slots[slot as usize];
-        for pending in entry.connection.unanswered() {
+        for pending in entry.connection.awaiting_reply() {
             self.source.lost(pending.command, pending.wanted.key);
         }
         let lost = entry.connection.reset();
@@ -452,17 +452,15 @@ impl<'a> Connections<'a> {
         let result = entry.connection.receive(workload, bytes, |pending, keys, outcome| {
             *waiting -= 1;
             let (hit, hits) = match outcome {
-                AnswerOutcome::Hit(hits) => (true, hits),
-                AnswerOutcome::Miss => (false, 0),
-                AnswerOutcome::Refused(words) => {
+                ReplyOutcome::Hit(hits) => (true, hits),
+                ReplyOutcome::Miss => (false, 0),
+                ReplyOutcome::Refused(words) => {
                     let moved = Moved::read(&words, address);
                     let follows = moved.is_some_and(|moved| plan.directory.note_moved(&moved));
                     redirected.extend(follows.then_some(*pending));
-                    faults.count(
-                        if follows { Fault::Moved } else { Fault::ErrorAnswer },
-                        1,
-                        || format!("{address} answered a {}: {words}", pending.command.name()),
-                    );
+                    faults.count(if follows { Fault::Moved } else { Fault::ErrorReply }, 1, || {
+                        format!("{address} answered a {}: {words}", pending.command.name())
+                    });
                     return;
                 }
             };
@@ -475,7 +473,7 @@ impl<'a> Connections<'a> {
             recorder.record(class, now_ns - pending.due_ns, now_ns - pending.sent_ns);
         });
         if *waiting < before {
-            self.answered_ns = now_ns;
+            self.replied_ns = now_ns;
         }
         if !redirected.is_empty() {
             self.repeat(&redirected);
@@ -540,9 +538,9 @@ impl<'a> Connections<'a> {
     /// only another protocol was received, or a job that must be complete gets no answer.
     pub(crate) fn check_timeouts(&mut self, now_ns: u64) {
         let timeout_ns = self.shared.plan.timeout.as_nanos() as u64;
-        let quiet_ns = now_ns.saturating_sub(self.answered_ns.max(self.start_ns));
+        let quiet_ns = now_ns.saturating_sub(self.replied_ns.max(self.start_ns));
         let must_end = self.shared.plan.window.is_none() && !self.is_done();
-        let foreign = self.answered_ns == 0 && self.faults.of(Fault::Protocol) > 0;
+        let foreign = self.replied_ns == 0 && self.faults.of(Fault::Protocol) > 0;
         if foreign || (must_end && quiet_ns > 2 * timeout_ns) {
             self.shared.stop.store(true, Ordering::Relaxed);
         }

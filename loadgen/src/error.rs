@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::wire::WrongAnswer;
+use crate::wire::WrongReply;
 
 /// Why a command ends without a result.
 #[derive(Debug)]
@@ -12,14 +12,14 @@ pub(crate) enum Error {
     /// The server died in the middle of it; a sentence for the user.
     ServerGone(String),
     /// The server answered wrongly.
-    WrongAnswer(WrongAnswer),
+    WrongReply(WrongReply),
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Setup(words) | Error::ServerGone(words) => f.write_str(words),
-            Error::WrongAnswer(wrong) => write!(
+            Error::WrongReply(wrong) => write!(
                 f,
                 "wrong answer for key {}: {}\n  expected \"{}\"\n  received \"{}\"",
                 wrong.key, wrong.what, wrong.expected, wrong.received

@@ -18,7 +18,7 @@ pub(crate) enum Fault {
     /// The received bytes are not the protocol.
     Protocol,
     /// The server answered with an error line.
-    ErrorAnswer,
+    ErrorReply,
     /// A request was in flight when its connection was lost.
     Lost,
     /// The server named another one for the key, which was then asked.
@@ -33,7 +33,7 @@ impl Fault {
         Fault::Closed,
         Fault::TimedOut,
         Fault::Protocol,
-        Fault::ErrorAnswer,
+        Fault::ErrorReply,
         Fault::Lost,
         Fault::Moved,
     ];
@@ -47,7 +47,7 @@ impl Fault {
             Fault::Closed => "connection closed by the server",
             Fault::TimedOut => "timed out",
             Fault::Protocol => "not the protocol",
-            Fault::ErrorAnswer => "error answer",
+            Fault::ErrorReply => "error answer",
             Fault::Lost => "request lost with its connection",
             Fault::Moved => "redirected",
         }
@@ -120,7 +120,7 @@ impl Faults {
     }
 
     /// The case that explains most: another protocol rather than the connections it cost.
-    pub(crate) fn telling(&self) -> Option<&str> {
+    pub(crate) fn reporting(&self) -> Option<&str> {
         let foreign = self.iter().find(|(fault, ..)| *fault == Fault::Protocol);
         foreign.or_else(|| self.iter().next()).map(|(_, _, words)| words)
     }
@@ -141,8 +141,8 @@ mod tests {
         sum.merge(faults);
         let seen: Vec<_> = sum.iter().collect();
         assert_eq!(seen, [(Fault::Refused, 1, "before"), (Fault::Reset, 3, "first")]);
-        assert_eq!((sum.total(), sum.of(Fault::Reset), sum.telling()), (4, 3, Some("before")));
+        assert_eq!((sum.total(), sum.of(Fault::Reset), sum.reporting()), (4, 3, Some("before")));
         sum.count(Fault::Protocol, 1, || "foreign".into());
-        assert_eq!(sum.telling(), Some("foreign"));
+        assert_eq!(sum.reporting(), Some("foreign"));
     }
 }

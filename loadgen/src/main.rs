@@ -56,7 +56,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("ringload: {failure}");
-            ExitCode::from(if matches!(failure, Error::WrongAnswer(_)) { 3 } else { 1 })
+            ExitCode::from(if matches!(failure, Error::WrongReply(_)) { 3 } else { 1 })
         }
     }
 }

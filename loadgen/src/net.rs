@@ -176,7 +176,7 @@ impl Net {
         let timeout = opcode::LinkTimeout::new(&*self.connect_timeout).build();
         *entry = Slot { socket: Some(socket), address: entry.address.take(), ..Slot::default() };
         // A full queue must not separate a linked pair.
-        self.room(2);
+        self.capacity(2);
         self.push(slot, Kind::Connect, connect);
         self.push(slot, Kind::ConnectTimeout, timeout);
         Ok(())
@@ -398,7 +398,7 @@ impl Net {
     }
 
     /// Makes room for `count` submissions, by submitting what is queued.
-    fn room(&mut self, count: usize) {
+    fn capacity(&mut self, count: usize) {
         loop {
             let submissions = self.ring.submission();
             if submissions.capacity() - submissions.len() >= count {
@@ -425,7 +425,7 @@ impl Net {
             if unsafe { self.ring.submission().push(&operation) }.is_ok() {
                 return;
             }
-            self.room(1);
+            self.capacity(1);
         }
     }
 }

@@ -51,7 +51,7 @@ pub(crate) struct Moment {
     /// Its number, from 1.
     pub second: u64,
     /// Requests answered in it.
-    pub answers: u64,
+    pub replies: u64,
     /// Their latencies.
     pub latency: Histogram<u64>,
     /// Faults in it, by kind.
@@ -126,15 +126,15 @@ pub(crate) fn run(
         .collect::<Result<_, _>>()
         .map_err(|error| Error::Setup(format!("the generator's io_uring failed: {error}")))?;
     if let Some(faults) = down {
-        let words = faults.telling().unwrap_or("no connection").to_owned();
+        let words = faults.reporting().unwrap_or("no connection").to_owned();
         return Err(Error::Setup(format!("cannot connect: {words}")));
     }
     if let Some(wrong) = shared.wrong.into_inner().expect("no thread panics with it") {
-        return Err(Error::WrongAnswer(wrong));
+        return Err(Error::WrongReply(wrong));
     }
     let stopped = shared.stop.load(Ordering::Relaxed);
     let outcome = gather(results, timeline.moments);
-    if outcome.totals.answers == 0 || (stopped && shared.plan.window.is_none()) {
+    if outcome.totals.replies == 0 || (stopped && shared.plan.window.is_none()) {
         return Err(Error::Setup(failure(&outcome, stopped)));
     }
     Ok(outcome)
@@ -143,7 +143,7 @@ pub(crate) fn run(
 /// Why a phase has no result.
 fn failure(outcome: &PhaseOutcome, stopped: bool) -> String {
     let what = if stopped { "gave up" } else { "no request was answered" };
-    match outcome.faults.telling() {
+    match outcome.faults.reporting() {
         Some(words) => format!("{what}: {words}"),
         // Some were answered before the recording.
         None if outcome.unsent > 0 => format!(
@@ -159,7 +159,7 @@ impl PhaseOutcome {
     /// Why the figures do not cover the whole phase: the server died during it.
     pub(crate) fn failure(&self) -> Option<Error> {
         self.gone.then(|| {
-            let words = self.faults.telling().unwrap_or("no connection");
+            let words = self.faults.reporting().unwrap_or("no connection");
             Error::ServerGone(format!(
                 "the server went away before the end; the figures cover its answers until then: \
                  {words}"
@@ -238,7 +238,7 @@ impl Timeline {
         let at = at.unwrap_or_else(|| {
             let moment = Moment {
                 second: second.number,
-                answers: 0,
+                replies: 0,
                 latency: histogram::spans(),
                 faults: Vec::new(),
                 keys_asked: 0,
@@ -247,21 +247,21 @@ impl Timeline {
             self.open.push((0, moment, Totals::default(), Faults::default()));
             self.open.len() - 1
         });
-        let (told, moment, totals, faults) = &mut self.open[at];
-        *told += 1;
+        let (reported, moment, totals, faults) = &mut self.open[at];
+        *reported += 1;
         histogram::add(&mut moment.latency, &second.latency);
         totals.add(second.totals);
         faults.merge(second.faults);
-        if *told == self.threads {
+        if *reported == self.threads {
             let (_, mut moment, totals, faults) = self.open.remove(at);
-            moment.answers = totals.answers - self.totals.answers;
+            moment.replies = totals.replies - self.totals.replies;
             moment.keys_asked = totals.keys_asked - self.totals.keys_asked;
             moment.keys_hit = totals.keys_hit - self.totals.keys_hit;
             moment.faults = faults.since(&self.faults);
             (self.totals, self.faults) = (totals, faults);
             // An empty second is shown only if another one follows: the remainder after the last
             // whole second is mostly empty.
-            let nothing = moment.answers == 0 && moment.faults.is_empty();
+            let nothing = moment.replies == 0 && moment.faults.is_empty();
             for moment in self.silent.take().into_iter().chain((!nothing).then(|| moment.clone())) {
                 live(&moment);
                 self.moments.push(moment);
@@ -277,12 +277,12 @@ mod tests {
     use crate::errors::Fault;
 
     /// What a thread tells of a second: totals and faults so far, and one latency.
-    fn second(number: u64, answers: u64, faults: u64, latency_ns: u64) -> SecondCounts {
+    fn second(number: u64, replies: u64, faults: u64, latency_ns: u64) -> SecondCounts {
         let mut latency = histogram::spans();
         latency.record(latency_ns).expect("in range");
         let mut counted = Faults::default();
         counted.count(Fault::Reset, faults, String::new);
-        let totals = Totals { answers, ..Totals::default() };
+        let totals = Totals { replies, ..Totals::default() };
         SecondCounts { number, latency, totals, faults: counted }
     }
 
@@ -290,7 +290,7 @@ mod tests {
     fn a_second_is_shown_when_every_thread_has_told_of_it() {
         let mut timeline = Timeline::new(2);
         let mut shown = Vec::new();
-        let mut live = |moment: &Moment| shown.push((moment.second, moment.answers));
+        let mut live = |moment: &Moment| shown.push((moment.second, moment.replies));
         timeline.add(second(1, 10, 0, 5), &mut live);
         timeline.add(second(2, 30, 0, 5), &mut live);
         timeline.add(second(1, 7, 1, 9), &mut live);
@@ -305,10 +305,10 @@ mod tests {
     #[test]
     fn a_second_in_which_nothing_happens_is_no_gap() {
         let mut timeline = Timeline::new(1);
-        for (number, answers) in [(1, 10), (2, 10), (3, 10), (4, 12)] {
-            timeline.add(second(number, answers, 0, 5), &mut |_| {});
+        for (number, replies) in [(1, 10), (2, 10), (3, 10), (4, 12)] {
+            timeline.add(second(number, replies, 0, 5), &mut |_| {});
         }
-        let seen: Vec<_> = timeline.moments.iter().map(|m| (m.second, m.answers)).collect();
+        let seen: Vec<_> = timeline.moments.iter().map(|m| (m.second, m.replies)).collect();
         assert_eq!(seen, [(1, 10), (2, 0), (3, 0), (4, 2)]);
     }
 

@@ -10,7 +10,7 @@ use crate::errors::Faults;
 use crate::histogram::Recorder;
 use crate::plan::Plan;
 use crate::process::CpuUse;
-use crate::wire::WrongAnswer;
+use crate::wire::WrongReply;
 use crate::workload::Workload;
 use crate::workload::mix::WorkloadCommand;
 
@@ -29,7 +29,7 @@ pub(crate) struct Shared {
     /// Ends the phase early.
     pub stop: AtomicBool,
     /// The wrong answer that ended it.
-    pub wrong: Mutex<Option<WrongAnswer>>,
+    pub wrong: Mutex<Option<WrongReply>>,
 }
 
 impl Shared {
@@ -63,7 +63,7 @@ pub(crate) struct SecondCounts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
     /// Requests answered.
-    pub answers: u64,
+    pub replies: u64,
     /// Keys requested by gets, multigets, exists and expires.
     pub keys_asked: u64,
     /// Keys found among these.
@@ -76,7 +76,7 @@ impl Totals {
     /// Counts one answer that found `hits` keys.
     #[inline]
     pub(crate) fn count(&mut self, workload: &Workload, command: WorkloadCommand, hits: u32) {
-        self.answers += 1;
+        self.replies += 1;
         let asked = match command {
             WorkloadCommand::Get | WorkloadCommand::Exists | WorkloadCommand::Expire => 1,
             WorkloadCommand::Multiget => workload.multiget_keys as u64,
@@ -88,7 +88,7 @@ impl Totals {
 
     /// Adds another thread's.
     pub(crate) fn add(&mut self, other: Totals) {
-        self.answers += other.answers;
+        self.replies += other.replies;
         self.keys_asked += other.keys_asked;
         self.keys_hit += other.keys_hit;
         self.renewed += other.renewed;

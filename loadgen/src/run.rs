@@ -120,8 +120,8 @@ pub(crate) fn measure(
     quiet: bool,
 ) -> Result<Measured, Error> {
     let mut live = LiveView::new(plan, !quiet, std::io::stderr().is_terminal());
-    let show = |moment: &Moment| live.show(moment);
-    let mut outcome = phase::run(plan.clone(), workload.clone(), show)?;
+    let render = |moment: &Moment| live.render(moment);
+    let mut outcome = phase::run(plan.clone(), workload.clone(), render)?;
     live.finish();
     let failure = outcome.failure();
     Ok(Measured { summary: Summary::of(name, plan, workload, &mut outcome), failure })
@@ -146,9 +146,9 @@ pub(crate) fn prepare(plan: &Plan, workload: &Workload, populate: Populate) -> R
         let outcome = phase::run(once(plan, workload, Job::Populate), workload.clone(), |_| {})?;
         let seconds = outcome.window.as_secs_f64();
         let refused = outcome.faults.total();
-        eprintln!("populated {} keys in {seconds:.1} s", outcome.totals.answers);
+        eprintln!("populated {} keys in {seconds:.1} s", outcome.totals.replies);
         if refused > 0 {
-            let first = outcome.faults.telling().unwrap_or_default();
+            let first = outcome.faults.reporting().unwrap_or_default();
             eprintln!("populating caused {refused} errors: {first}");
         }
     }
@@ -164,7 +164,7 @@ fn unready(plan: &Plan, workload: &Workload) -> Result<bool, Error> {
         Ok(PhaseOutcome { totals, .. }) => {
             Ok(!workload.cache_aside && totals.keys_hit < totals.keys_asked)
         }
-        Err(Error::WrongAnswer(_)) => Ok(true),
+        Err(Error::WrongReply(_)) => Ok(true),
         Err(failure) => Err(failure),
     }
 }
@@ -198,7 +198,7 @@ pub(crate) fn peak(plan: &Plan, workload: &Workload) -> Result<f64, Error> {
     if let Some(failure) = outcome.failure() {
         return Err(failure);
     }
-    Ok(outcome.totals.answers as f64 / outcome.window.as_secs_f64())
+    Ok(outcome.totals.replies as f64 / outcome.window.as_secs_f64())
 }
 
 /// The plan that accesses every key once, over the same connections.

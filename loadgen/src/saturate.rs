@@ -23,7 +23,7 @@ pub(crate) fn run(saturate: &args::Saturate) -> Result<(), Error> {
         let summary = trial(common, &plan, &workload, rate)?.whole()?;
         let held = objective::broken(&summary, &saturate.slo);
         println!("{}  {}", text::sweep_line(&summary), held.as_deref().unwrap_or("held"));
-        search.tell(held.is_none());
+        search.report(held.is_none());
         if held.is_some() {
             broken_by = Some((held, summary.generator_limit.clone()));
         }
@@ -83,7 +83,7 @@ impl Search {
         Some(self.trying)
     }
 
-    fn tell(&mut self, held: bool) {
+    fn report(&mut self, held: bool) {
         if held {
             self.held = Some(self.trying);
         } else {
@@ -103,7 +103,7 @@ mod tests {
     fn found(limit: f64, first: f64) -> (Option<f64>, u32) {
         let mut search = Search::new(first, 0.02);
         while let Some(rate) = search.next() {
-            search.tell(rate <= limit);
+            search.report(rate <= limit);
         }
         (search.best(), search.trials)
     }

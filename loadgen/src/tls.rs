@@ -87,9 +87,9 @@ impl Tunnel {
         while !records.is_empty() && self.connection.read_tls(&mut records)? > 0 {
             self.connection.process_new_packets().map_err(io::Error::other)?;
             let mut reader = self.connection.reader();
-            while let Ok(answers @ [_, ..]) = reader.fill_buf() {
-                self.input.extend_from_slice(answers);
-                let bytes = answers.len();
+            while let Ok(replies @ [_, ..]) = reader.fill_buf() {
+                self.input.extend_from_slice(replies);
+                let bytes = replies.len();
                 reader.consume(bytes);
             }
         }

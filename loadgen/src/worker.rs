@@ -91,7 +91,7 @@ fn load(
         }
         // The last second is reported after its late answers.
         if now_ns >= second_ns && second_ns < end_ns {
-            let _ = notes.send(Note::Second(tell(&mut connections, second)));
+            let _ = notes.send(Note::Second(report(&mut connections, second)));
             second += 1;
         }
         if now_ns >= check_ns {
@@ -118,7 +118,7 @@ fn load(
             idle_ns += shared.now_ns() - now_ns;
         }
     }
-    let _ = notes.send(Note::Second(tell(&mut connections, second)));
+    let _ = notes.send(Note::Second(report(&mut connections, second)));
     let late = connections.waiting as u64;
     connections.faults.count(Fault::TimedOut, late, || {
         format!("no answer from {} within {:?} after the end", plan.address, plan.timeout)
@@ -173,7 +173,7 @@ fn result(
     }
 }
 
-fn tell(connections: &mut Connections<'_>, number: u64) -> SecondCounts {
+fn report(connections: &mut Connections<'_>, number: u64) -> SecondCounts {
     SecondCounts {
         number,
         latency: connections.recorder.take_interval(),

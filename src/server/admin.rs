@@ -38,10 +38,11 @@ use ringlane_tls::Tls;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant as WallTime;
 
+mod big_keys;
 mod console;
-mod errand;
 mod flush;
 mod history;
+mod internal_client;
 mod keys;
 mod login;
 mod reports;
@@ -49,13 +50,12 @@ mod settings;
 mod snapshot;
 mod steering;
 mod stream;
-mod survey;
 
+use big_keys::BigKeysPage;
 use keys::KeyPage;
 use login::Visitor;
 use reports::{JsonPage, json_response};
 use stream::AdminStream;
-use survey::SurveyPage;
 
 /// Connections waiting to be accepted.
 const BACKLOG: i32 = 64;
@@ -178,7 +178,7 @@ impl Admin {
     }
 
     /// Records that a connection made progress.
-    fn note_progress(&self, socket: &Rc<OwnedFd>) {
+    fn record_progress(&self, socket: &Rc<OwnedFd>) {
         let mut all = self.served.borrow_mut();
         if let Some(served) = all.iter_mut().find(|served| Rc::ptr_eq(&served.socket, socket)) {
             served.since = Instant::now();
@@ -194,23 +194,23 @@ impl Admin {
             let (bytes, used, keep_alive) = match read_request(stream, &mut input).await {
                 Ok(None) => return,
                 Ok(Some((request, body))) => {
-                    self.note_progress(socket);
+                    self.record_progress(socket);
                     let visitor = Visitor { address, is_local, names: &stream.names };
-                    let answer = async { Some(self.answer(&request, body, &visitor).await) };
-                    let Some(answer) = or(answer, self.replaced(socket)).await else { return };
+                    let reply = async { Some(self.reply(&request, body, &visitor).await) };
+                    let Some(reply) = or(reply, self.replaced(socket)).await else { return };
                     let keep_alive = request.keep_alive && !self.node.is_stopping();
-                    let bytes = answer.bytes(request.method == Method::Head, keep_alive);
+                    let bytes = reply.bytes(request.method == Method::Head, keep_alive);
                     (bytes, request.head_bytes, keep_alive)
                 }
                 Err(status) => {
-                    let answer = HttpResponse::text(status, "not a valid HTTP/1 request");
-                    (answer.bytes(false, false), 0, false)
+                    let reply = HttpResponse::text(status, "not a valid HTTP/1 request");
+                    (reply.bytes(false, false), 0, false)
                 }
             };
             if !send(stream, &bytes).await || !keep_alive {
                 return;
             }
-            self.note_progress(socket);
+            self.record_progress(socket);
             input.drain(..used);
             // This executor also gossips.
             take_turns().await;
@@ -218,7 +218,7 @@ impl Admin {
     }
 
     /// Checks the host and the conditions of a request, and answers it.
-    async fn answer(
+    async fn reply(
         &self,
         request: &HttpRequest<'_>,
         body: &[u8],
@@ -278,7 +278,7 @@ impl Admin {
             Page::Stats(page) => {
                 user().await?;
                 let aliases = aliases_of(request)?;
-                self.with_snapshot(page.needs(), |snapshot| page.show(snapshot, aliases)).await
+                self.with_snapshot(page.needs(), |snapshot| page.render(snapshot, aliases)).await
             }
             Page::Json(page) => self.report(page, request, user().await?.as_deref()).await,
             Page::Survey(page) => self.survey(page, user().await?.as_deref()).await,
@@ -334,17 +334,17 @@ impl Admin {
         })
     }
 
-    /// What `show` makes of the statistics of this moment.
+    /// What `render` makes of the statistics of this moment.
     async fn with_snapshot<T>(
         &self,
         request: StatsRequest,
-        show: impl FnOnce(&Snapshot<'_>) -> T,
+        render: impl FnOnce(&Snapshot<'_>) -> T,
     ) -> Result<T, HttpResponse> {
-        let (node, told) = (&self.node, self.collect(request).await?);
+        let (node, reported) = (&self.node, self.collect(request).await?);
         let (cores, connections): (Vec<_>, Vec<_>) =
-            told.into_iter().map(|told| (*told.stats, told.connections)).unzip();
+            reported.into_iter().map(|reported| (*reported.stats, reported.connections)).unzip();
         let knobs = *node.knobs();
-        Ok(show(&Snapshot {
+        Ok(render(&Snapshot {
             cluster: node.members().as_deref(),
             now: node.clock.now(),
             process: &process_stats::read_with_files(node),
@@ -375,7 +375,7 @@ enum Page {
     Flush,
     Stats(StatsPage),
     Json(JsonPage),
-    Survey(SurveyPage),
+    Survey(BigKeysPage),
     Keys(KeyPage),
 }
 
@@ -390,7 +390,7 @@ impl Page {
             _ => (console::File::at(path).map(Page::Console))
                 .or(StatsPage::at(path).map(Page::Stats))
                 .or(JsonPage::at(path).map(Page::Json))
-                .or(SurveyPage::at(path).map(Page::Survey))
+                .or(BigKeysPage::at(path).map(Page::Survey))
                 .or(KeyPage::at(path).map(Page::Keys)),
         }
     }
@@ -448,7 +448,7 @@ impl StatsPage {
         }
     }
 
-    fn show(self, snapshot: &Snapshot<'_>, aliases: prometheus::Aliases) -> HttpResponse {
+    fn render(self, snapshot: &Snapshot<'_>, aliases: prometheus::Aliases) -> HttpResponse {
         let (content_type, body) = match self {
             StatsPage::Metrics => (prometheus::CONTENT_TYPE, prometheus::render(snapshot, aliases)),
             StatsPage::Latency => return json_response(stats::latency::page(snapshot)),

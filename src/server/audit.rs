@@ -31,7 +31,7 @@ struct Entry {
 
 impl AuditLog {
     /// Notes that something has happened `count` times more.
-    pub(super) fn note(&mut self, event: AuditEvent, count: u64, now: Instant) {
+    pub(super) fn record(&mut self, event: AuditEvent, count: u64, now: Instant) {
         let same = self.0.iter().position(|entry| entry.event == event);
         let earlier = same.and_then(|at| self.0.remove(at)).map_or(0, |entry| entry.count);
         self.0.truncate(ENTRIES_MAX - 1);
@@ -39,12 +39,12 @@ impl AuditLog {
     }
 
     /// Writes the latest entries, under Redis' names.
-    pub(super) fn write(&self, entries: usize, now: Instant, answer: &mut DataWriter<'_>) {
-        answer.list(self.0.len().min(entries));
+    pub(super) fn write(&self, entries: usize, now: Instant, reply: &mut DataWriter<'_>) {
+        reply.list(self.0.len().min(entries));
         for Entry { event, count, last } in self.0.iter().take(entries) {
-            answer.map(6);
-            answer.bytes(b"count");
-            answer.integer(*count as i64);
+            reply.map(6);
+            reply.bytes(b"count");
+            reply.integer(*count as i64);
             for (name, value) in [
                 ("reason", event.reason.as_bytes()),
                 ("object", event.command.to_lowercase().as_bytes()),
@@ -52,8 +52,8 @@ impl AuditLog {
                 ("age-seconds", now.since(*last).as_secs_f64().to_string().as_bytes()),
                 ("client-info", b""),
             ] {
-                answer.bytes(name.as_bytes());
-                answer.bytes(value);
+                reply.bytes(name.as_bytes());
+                reply.bytes(value);
             }
         }
     }

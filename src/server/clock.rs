@@ -111,7 +111,7 @@ impl Clock {
     }
 
     /// Follows a change of the system clock. For standalone nodes.
-    pub(super) fn follow_system_clock(&self) {
+    pub(super) fn track_system_clock(&self) {
         let adjustment = self.reading().standalone_adjustment();
         self.adjust(adjustment);
         if let ClockAdjustment::Step { millis } = adjustment {

@@ -158,7 +158,7 @@ impl Connection {
     }
 
     /// Whether answers to requests that arrived with the current one are still to be sent.
-    pub(super) fn has_answers(&self) -> bool {
+    pub(super) fn has_replies(&self) -> bool {
         !self.out.output.is_empty()
     }
 
@@ -241,8 +241,8 @@ impl Connection {
         let Session { pipeline, .. } = &self.session;
         let value_bytes = self.session.buffered_bytes() + self.session.transaction_bytes();
         let buffered_bytes = self.pending.len() + self.transport.bytes_held() + value_bytes;
-        let answer_bytes = self.out.bytes_held() + usize::from(self.collected) * COLLECTED_UNIT;
-        answer_bytes + pipeline.bytes_held() + buffered_bytes
+        let reply_bytes = self.out.bytes_held() + usize::from(self.collected) * COLLECTED_UNIT;
+        reply_bytes + pipeline.bytes_held() + buffered_bytes
     }
 
     /// Bytes of items that stay in the shard until the client has read them.
@@ -257,19 +257,19 @@ impl Connection {
 
     /// Whether the client has yet to finish its handshake, or to log in.
     #[inline]
-    pub(super) fn is_stranger(&self) -> bool {
-        self.session.decoder.is_stranger() || self.transport.is_handshaking()
+    pub(super) fn is_unauthenticated(&self) -> bool {
+        self.session.decoder.is_unauthenticated() || self.transport.is_handshaking()
     }
 
     /// Whether the client has never been more than a stranger. What it holds is so little that it counts for
     /// nothing: a receive buffer of input, and a few answers.
-    pub(super) fn is_new_stranger(&self) -> bool {
-        self.is_stranger() && !self.session.has_ever_logged_in()
+    pub(super) fn is_new_unauthenticated(&self) -> bool {
+        self.is_unauthenticated() && !self.session.has_ever_logged_in()
     }
 
     /// What it holds, and what is on its way to it.
     pub(super) fn holding(&self) -> Holding {
-        if self.is_new_stranger() {
+        if self.is_new_unauthenticated() {
             return Holding::default();
         }
         let queued = if self.input == Input::HeldBack { self.pending.len() } else { 0 };
@@ -284,7 +284,7 @@ impl Connection {
 
     /// Whether everything due has been sent and nothing more will be.
     pub(super) fn is_finished(&self) -> bool {
-        let is_sent = || !self.out.is_sending() && !self.has_output() && !self.owes_answers();
+        let is_sent = || !self.out.is_sending() && !self.has_output() && !self.owes_replies();
         self.receive != Receive::IntoItem
             && match self.life {
                 Life::Open => false,
@@ -297,14 +297,14 @@ impl Connection {
                 Life::Aborted => {
                     !self.out.is_sending()
                         && !self.session.is_transaction_away()
-                        && !self.session.is_lone_away
+                        && !self.session.is_continuation_away
                 }
             }
     }
 
     /// Whether a completely received request is still in progress. A store whose value has stopped
     /// arriving is the last in the pipeline and does not count.
-    pub(super) fn owes_answers(&self) -> bool {
+    pub(super) fn owes_replies(&self) -> bool {
         self.session.pipeline.len() > usize::from(self.session.is_receiving_value())
             || self.input == Input::AwaitingNode
     }
@@ -314,7 +314,7 @@ impl Connection {
     /// of it was transferred for that long.
     pub(super) fn is_silent(&mut self, timeout: Duration, now: Instant) -> bool {
         let is_recent = now.since(self.last_active) <= timeout;
-        let waits = self.owes_answers()
+        let waits = self.owes_replies()
             || self.session.has_transaction()
             || self.lists.has_place_in_queue()
             || self.lists.contains(List::Watching)

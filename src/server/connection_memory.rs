@@ -10,7 +10,7 @@
 //! whole share gets through, and stalled clients cannot block the others completely. Whoever had this
 //! exemption queues for it again. What clients have sent before they had to wait arrives in any case, and
 //! may take as much again; beyond that they are disconnected. The more is held, the less each connection may
-//! hold: see [`ConnectionMemory::restraint`]. If nothing else helps, `stalled` selects the connections to
+//! hold: see [`ConnectionMemory::pressure_level`]. If nothing else helps, `stalled` selects the connections to
 //! close.
 //!
 //! Not every use may exhaust it: see [`part`]. Large transfers cannot block small ones, and while long
@@ -51,9 +51,9 @@ mod part {
     /// Uploads.
     pub(super) const UPLOADS: usize = 24;
     /// Uploads while long answers wait.
-    pub(super) const UPLOADS_BESIDE_ANSWERS: usize = 12;
+    pub(super) const UPLOADS_BESIDE_REPLIES: usize = 12;
     /// Long answers while uploads wait.
-    pub(super) const ANSWERS_BESIDE_UPLOADS: usize = 16;
+    pub(super) const REPLIES_BESIDE_UPLOADS: usize = 16;
     /// Answers that are allowed more than they may need.
     pub(super) const GENEROUS: usize = 16;
     /// Of what clients sent before they had to wait, so much keeps nobody else waiting.
@@ -61,7 +61,7 @@ mod part {
     /// Everything. Whoever sends more is disconnected.
     pub(super) const ALL: usize = 64;
 
-    const _: () = assert!(UPLOADS_BESIDE_ANSWERS + ANSWERS_BESIDE_UPLOADS <= LONG);
+    const _: () = assert!(UPLOADS_BESIDE_REPLIES + REPLIES_BESIDE_UPLOADS <= LONG);
     const _: () = assert!(UPLOADS < LONG && LONG < HELD && HELD < 32 && 32 + QUEUED < ALL);
 }
 
@@ -81,7 +81,7 @@ pub(super) struct ConnectionMemory {
     /// Who waits.
     waiters: Cell<Waiters>,
     peak: Cell<usize>,
-    restraint: Cell<u32>,
+    pressure_level: Cell<u32>,
     /// The connection whose answer was admitted although it did not fit, and what it holds or may get.
     exempt: Cell<Option<u32>>,
     exempt_bytes: Cell<usize>,
@@ -89,7 +89,7 @@ pub(super) struct ConnectionMemory {
     turn: Cell<Option<u32>>,
     /// The connection whose answer was admitted although too many were in transit.
     first: Cell<Option<u32>>,
-    /// Peak since [`ConnectionMemory::has_ebbed`] was last called, and when usage was last high.
+    /// Peak since [`ConnectionMemory::should_trim`] was last called, and when usage was last high.
     recent_peak: Cell<usize>,
     much_at: Cell<Option<Instant>>,
     /// Memory was released since a connection last failed to get some.
@@ -138,7 +138,7 @@ pub(super) struct Holding {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Waiters {
     /// Long answers.
-    pub answers: bool,
+    pub replies: bool,
     /// Uploads.
     pub uploads: bool,
 }
@@ -156,7 +156,7 @@ impl ConnectionMemory {
             queued: Cell::new(0),
             waiters: Cell::default(),
             peak: Cell::new(0),
-            restraint: Cell::new(0),
+            pressure_level: Cell::new(0),
             exempt: Cell::new(None),
             exempt_bytes: Cell::new(0),
             turn: Cell::new(None),
@@ -185,35 +185,35 @@ impl ConnectionMemory {
 
     /// How often the share of each connection is halved because of total usage.
     #[inline]
-    pub(super) fn restraint(&self) -> u32 {
-        self.restraint.get()
+    pub(super) fn pressure_level(&self) -> u32 {
+        self.pressure_level.get()
     }
 
     /// Unsent answer bytes of one connection beyond which it gets no more answers for now.
     #[inline]
     pub(super) fn output_bytes_max(&self) -> usize {
-        self.output_bytes_max >> self.restraint.get()
+        self.output_bytes_max >> self.pressure_level.get()
     }
 
     /// Maximum input bytes buffered for a blocked connection.
     pub(super) fn pending_bytes_max(&self) -> usize {
-        PENDING_BYTES_MAX >> self.restraint.get()
+        PENDING_BYTES_MAX >> self.pressure_level.get()
     }
 
     /// Whether connection `index` may hold `bytes` more of an incomplete line or a transaction.
     pub(super) fn admits(&self, index: u32, bytes: usize) -> bool {
-        self.has_room(bytes) || self.exempt.get() == Some(index) || self.exempts(index)
+        self.has_capacity(bytes) || self.exempt.get() == Some(index) || self.exempts(index)
     }
 
     /// Whether `bytes` more may be held of an answer that is collected. If not, it is refused.
     pub(super) fn admits_collected(&self, bytes: usize) -> bool {
-        let admits = self.has_room(bytes);
+        let admits = self.has_capacity(bytes);
         self.wanted.set(self.wanted.get() || !admits);
         admits
     }
 
     /// Whether `bytes` more fit into the share.
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
+    pub(super) fn has_capacity(&self, bytes: usize) -> bool {
         self.total_held() + bytes <= self.part(part::HELD)
     }
 
@@ -224,8 +224,8 @@ impl ConnectionMemory {
         if more == 0 {
             return true;
         }
-        let most = match self.waiters.get().answers {
-            true => self.part(part::UPLOADS_BESIDE_ANSWERS),
+        let most = match self.waiters.get().replies {
+            true => self.part(part::UPLOADS_BESIDE_REPLIES),
             false => self.part(part::UPLOADS),
         };
         let fits = self.uploads.get() + more <= most && self.used() + more <= self.part(part::LONG);
@@ -300,8 +300,8 @@ impl ConnectionMemory {
         let is_short = bytes <= SHORT_BYTES;
         let most = match self.waiters.get().uploads && !is_short {
             true => {
-                let answers = self.part(part::ANSWERS_BESIDE_UPLOADS);
-                (answers + self.uploads.get()).min(self.part(part::LONG))
+                let replies = self.part(part::REPLIES_BESIDE_UPLOADS);
+                (replies + self.uploads.get()).min(self.part(part::LONG))
             }
             false => self.part(part::LONG),
         };
@@ -366,7 +366,7 @@ impl ConnectionMemory {
 
     /// Records what connection `index` holds, and what is still on its way to it.
     #[inline]
-    pub(super) fn settle(&self, index: u32, charge: &mut Charge, holding: Holding) {
+    pub(super) fn reconcile(&self, index: u32, charge: &mut Charge, holding: Holding) {
         let Holding { bytes, next, reserved, upload, queued } = holding;
         let counted = |bytes: usize| bytes.saturating_sub(UNCOUNTED_BYTES).min(u32::MAX as usize);
         let bytes = bytes + next;
@@ -392,7 +392,7 @@ impl ConnectionMemory {
         self.peak.set(self.peak.get().max(held));
         self.recent_peak.set(self.recent_peak.get().max(held));
         let eighths = held * 8 / self.share.max(1);
-        self.restraint.set(match eighths {
+        self.pressure_level.set(match eighths {
             0..=3 => 0,
             4..=5 => 3,
             6..=7 => 5,
@@ -416,13 +416,13 @@ impl ConnectionMemory {
     }
 
     /// Notes memory that clients hold under another limit, and that is to be returned likewise.
-    pub(super) fn note_peak(&self, bytes: usize) {
+    pub(super) fn record_peak(&self, bytes: usize) {
         self.recent_peak.set(self.recent_peak.get().max(bytes));
     }
 
     /// Whether usage has been low for a while after a peak: the time to return memory to the
     /// operating system. Call it periodically; true once per peak.
-    pub(super) fn has_ebbed(&self, now: Instant) -> bool {
+    pub(super) fn should_trim(&self, now: Instant) -> bool {
         if self.recent_peak.replace(self.total_held()) >= MUCH_BYTES {
             self.much_at.set(Some(now));
             return false;
@@ -435,7 +435,7 @@ impl ConnectionMemory {
     }
 
     /// Records that another resource was released that connections may wait for.
-    pub(super) fn note_freed(&self) {
+    pub(super) fn record_freed(&self) {
         self.freed.set(true);
     }
 

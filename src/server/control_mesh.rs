@@ -15,7 +15,7 @@ use glommio::sync::Semaphore;
 use super::core_message::{ClientsQuery, CoreEvent, CoreMessage, CoreQuery, CoreReply, Slice};
 use super::mesh::MessageLane;
 use super::node::Node;
-use ringlane_engine::{PrefixCounters, Survey};
+use ringlane_engine::{BigKeysReport, PrefixCounters};
 use ringlane_metrics::stats::{ConnectionStats, CoreStats};
 use ringlane_protocol::resp::ClientAction;
 use ringlane_types::time::Instant;
@@ -63,7 +63,7 @@ pub(super) struct CoreReport {
     /// A line for each of its first clients, if requested.
     pub clients: Vec<String>,
     /// The survey of its keys, if requested and ended.
-    pub survey: Option<Arc<Survey>>,
+    pub survey: Option<Arc<BigKeysReport>>,
     /// Its requests by prefix, if requested.
     pub prefixes: PrefixCounters,
 }
@@ -110,8 +110,10 @@ impl ControlMesh {
             loop {
                 let message = self.lanes.borrow_mut()[core].take();
                 match message {
-                    Some(CoreMessage::Event(event)) => self.note_event(event),
-                    Some(CoreMessage::Reply(number, reply)) => self.note_reply(core, number, reply),
+                    Some(CoreMessage::Event(event)) => self.record_event(event),
+                    Some(CoreMessage::Reply(number, reply)) => {
+                        self.record_reply(core, number, reply)
+                    }
                     Some(message) => unreachable!("between cores only: {message:?}"),
                     None => break,
                 }
@@ -122,7 +124,7 @@ impl ControlMesh {
     }
 
     /// Keeps an event until the cluster driver takes it, which may start late. Flushes are one.
-    fn note_event(&self, event: CoreEvent) {
+    fn record_event(&self, event: CoreEvent) {
         let mut events = self.events.borrow_mut();
         if let (Some(CoreEvent::Flush(before)), CoreEvent::Flush(flushed)) =
             (events.back_mut(), &event)
@@ -195,7 +197,7 @@ impl ControlMesh {
         number
     }
 
-    fn note_reply(&self, core: usize, number: u32, reply: CoreReply) {
+    fn record_reply(&self, core: usize, number: u32, reply: CoreReply) {
         let collection = &mut *self.collection.borrow_mut();
         if number != collection.number || collection.awaited[core] == 0 {
             return;
@@ -214,8 +216,9 @@ impl ControlMesh {
             }
             CoreReply::Slice(Slice { bytes, next, .. }) => {
                 report.clients.extend(String::from_utf8_lossy(&bytes).lines().map(String::from));
-                let has_room = report.clients.len() < CLIENTS_MAX / self.node.config.core_count();
-                if let Some(from) = next.filter(|_| has_room) {
+                let has_capacity =
+                    report.clients.len() < CLIENTS_MAX / self.node.config.core_count();
+                if let Some(from) = next.filter(|_| has_capacity) {
                     return self
                         .send(core, CoreMessage::Query(number, clients_from(from as usize)));
                 }

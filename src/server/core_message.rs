@@ -8,15 +8,15 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use super::links::NewLink;
-use ringlane_cluster::coordinator::{Census, ClientRef};
+use ringlane_cluster::coordinator::{AckCount, ClientRef};
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, NodeKey};
+use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{WaitNote, Waiter};
 use ringlane_cluster::version::Version;
 use ringlane_config::ListenerKind;
-use ringlane_engine::{CensusAsker, PrefixCounters, Survey, Transaction};
+use ringlane_engine::{AckCountRequester, BigKeysReport, PrefixCounters, Transaction};
 use ringlane_metrics::stats::slot_map::SlotMap;
 use ringlane_metrics::stats::{ConnectionStats, CoreStats};
 use ringlane_protocol::admin_command::Classes;
@@ -27,7 +27,7 @@ use ringlane_ring::slot_of;
 use ringlane_shard::{ReassignOutcome, ScanCursor};
 use ringlane_sys::net_ring::Token;
 use ringlane_types::ValueType;
-use ringlane_types::call::Function;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::channel::{ChannelKind, Publication};
 use ringlane_types::key::{Database, Databases, KeyBuf};
 use ringlane_types::time::Instant;
@@ -44,16 +44,22 @@ pub struct ReplyTo {
 impl ReplyTo {
     /// How the engine names a request of a client of core `core`.
     #[inline]
-    pub fn asker(self, core: u32) -> ClientRef {
+    pub fn requester(self, core: u32) -> ClientRef {
         let Token { index, generation } = self.token;
         ClientRef { core, connection: index, generation, sequence: self.sequence }
     }
 
-    /// The connection and request that [`ReplyTo::asker`] names.
+    /// The former name of [`Self::requester`].
+    #[deprecated = "use `requester`"]
+    pub fn asker(self, core: u32) -> ClientRef {
+        self.requester(core)
+    }
+
+    /// The connection and request that [`ReplyTo::requester`] names.
     #[inline]
-    pub fn of(asker: &ClientRef) -> Self {
-        let token = Token { index: asker.connection, generation: asker.generation };
-        Self { token, sequence: asker.sequence }
+    pub fn of(requester: &ClientRef) -> Self {
+        let token = Token { index: requester.connection, generation: requester.generation };
+        Self { token, sequence: requester.sequence }
     }
 }
 
@@ -101,9 +107,9 @@ pub enum CoreMessage {
 #[derive(Clone, Debug)]
 pub enum CensusMessage {
     /// Count the replicas of this key.
-    Ask(CensusAsker, KeyBuf, Census),
+    Ask(AckCountRequester, KeyBuf, AckCount),
     /// These have been counted.
-    Counted(CensusAsker, Census),
+    Counted(AckCountRequester, AckCount),
 }
 
 /// What the core of a client that waits for an element, its home, and the owners of keys tell each other.
@@ -114,11 +120,11 @@ pub enum WaitMessage {
         /// The client.
         waiter: Waiter,
         /// What takes the element.
-        function: Function,
+        function: KeyCommand,
         /// The key.
         key: KeyBuf,
         /// The longest answer that the client has room for.
-        allowance: ringlane_types::request::Allowance,
+        allowance: ringlane_types::request::ReplyLimit,
     },
     /// There is an element, which stays: the client needs more room.
     OverAllowance {
@@ -313,7 +319,7 @@ pub enum CoreReply {
     /// Its statistics.
     Stats(Box<CoreStats>),
     /// The survey of its keys; `None` if its walk has gone a slice further, and it is to be asked again.
-    Survey(Option<Arc<Survey>>),
+    Survey(Option<Arc<BigKeysReport>>),
     /// Some of its connections, and the slot to continue from unless those were all.
     Connections {
         /// The connections.
@@ -350,7 +356,7 @@ pub enum CoreCommand {
     /// Close links with this boot of a node or earlier ones.
     Unlink(NodeKey, Boot),
     /// A notice for all cores. All links close when the node begins a new boot.
-    Notice(GovernorNotice),
+    Notice(ManagerNotice),
 }
 
 /// A message from a core to the control executor.
@@ -380,11 +386,11 @@ pub enum CoreEvent {
     /// Its clients ask very often for the key at this point.
     Hot(ringlane_ring::Point),
     /// What the clients of this core ask for most.
-    Asked(u16, ringlane_cluster::governor::KeyRates),
+    Asked(u16, ringlane_cluster::manager::KeyRates),
     /// Its tombstones that arrived before this may be missing.
     TombstonesLost(Instant),
     /// The writes that this core has coordinated in this time have reached all their replicas.
-    Replicated(u16, ringlane_cluster::governor_notice::Replicated),
+    Replicated(u16, ringlane_cluster::manager_notice::Replicated),
     /// A client flushes everything up to this, on all nodes.
     Flush(Flushed),
 }

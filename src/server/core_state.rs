@@ -13,19 +13,19 @@ use std::sync::atomic::Ordering;
 
 use bumpalo::Bump;
 
-use super::agenda::Agenda;
 use super::connection::{Connection, Life, List, Receive};
 use super::connection_memory::{ConnectionMemory, Holding, UNCOUNTED_BYTES};
 use super::connection_table::ConnectionTable;
+use super::eof_probe::EofProbeQueue;
 use super::listener::Listener;
-use super::missed_ends::Unchecked;
 use super::node::Node;
 use super::outbound::{ConnectionOutbox, Outbound};
 use super::poll_policy::PollPolicy;
+use super::ready_lists::ReadyLists;
 use super::sampler::Sampler;
 use super::transport::Transport;
 use ringlane_config::Config;
-use ringlane_engine::{Engine, Outbox, Progress, Session, Stop, Surveyor};
+use ringlane_engine::{BigKeysScan, Engine, Outbox, Progress, Session, Stop};
 use ringlane_metrics::latency::{HandOver, StallCause, Stopwatch};
 use ringlane_metrics::stats::rates::OutcomeHistory;
 use ringlane_metrics::stats::{ConnectionCounters, ConnectionStats};
@@ -36,40 +36,40 @@ use ringlane_sys::loans;
 use ringlane_sys::net_ring::{SendBuffer, Token};
 use ringlane_types::time::Instant;
 
-mod announcements;
-mod answers;
 mod blocking;
 mod clock_steps;
 mod commands;
 mod layers;
+mod maintenance_notifications;
 mod messages;
-mod metering;
 mod notifications;
+mod rate_limiting;
 mod replica_waits;
+mod replies;
 mod settings;
 mod stalled;
 mod stats;
-mod strangers;
 mod timing;
 mod transactions;
 mod turn_times;
+mod unauthenticated;
 mod uploads;
 mod waiting;
 mod watching;
 
-use announcements::Announcements;
 use blocking::Waits;
 use commands::{NodeCommands, listings};
 use layers::LayerTurn;
+use maintenance_notifications::MaintenanceNotifications;
 use messages::Publications;
-use metering::Meters;
+use rate_limiting::RateLimiters;
 use replica_waits::ReplicaWaits;
-use stalled::Watches;
+use stalled::SlowClientTracker;
 use stats::EdgeStats;
-use strangers::Strangers;
 use turn_times::TurnTimes;
+use unauthenticated::UnauthenticatedClients;
 use waiting::Waiting;
-use watching::Watching;
+use watching::MonitorClients;
 
 /// Quantum of one connection: requests processed before the others get their turn. The cost of one
 /// is bounded by the buffer limits; most cost less than a tenth of a microsecond.
@@ -80,7 +80,7 @@ const QUANTUM_MIN: i32 = 128;
 pub(super) const TURN_REQUESTS: i32 = 4096;
 /// Items evicted or moved per turn to make room for long values; each costs about half a
 /// microsecond.
-const ROOM_PER_TURN: u32 = 512;
+const EVICTIONS_PER_TURN: u32 = 512;
 /// How many requests a node command counts as, for the turn and for the connection, since all cores have to
 /// answer it.
 const COMMAND_REQUESTS: i32 = 512;
@@ -133,14 +133,14 @@ pub(super) struct CoreState {
     /// Clients that wait for replicas.
     replica_waits: ReplicaWaits,
     /// What clients are told of changes of the cluster.
-    announcements: Announcements,
+    maintenance_notifications: MaintenanceNotifications,
     /// Clients that are sent what others do.
-    watching: Watching,
+    watching: MonitorClients,
     /// Answers of a command for tests.
     #[cfg(test)]
     later: commands::later::Later,
     /// Finds the largest keys when it is asked.
-    survey: Surveyor,
+    survey: BigKeysScan,
     /// The outcomes of commands in the last minutes.
     history: OutcomeHistory,
     /// Failures among the answers of other nodes, until they are counted.
@@ -158,26 +158,26 @@ pub(super) struct CoreState {
     /// This core's listeners, for `stats conns`.
     pub(super) listening: Vec<ConnectionStats>,
     /// Connections that the turn has to look at.
-    pub(super) agenda: Agenda,
+    pub(super) ready_lists: ReadyLists,
     /// Connections that wait, by what they wait for.
     waiting: Waiting,
     /// Connections that had to log in.
-    strangers: Strangers,
+    unauthenticated: UnauthenticatedClients,
     /// Connections whose address or user has a quota.
-    meters: Meters,
+    rate_limiters: RateLimiters,
     /// What the layers of connections share that have one.
     layers: LayerTurn,
     /// The memory account of the connections.
     pub(super) memory: Rc<ConnectionMemory>,
     /// Tracks stalled holders of it while others need some.
-    watches: Watches,
+    slow_clients: SlowClientTracker,
     /// Connections that hold a long value for another core or node, in the order in which they were
     /// last examined. Some entries are stale.
     uploads: VecDeque<Token>,
     /// Requests that the turn may still process before it is long.
     pub(super) turn_left: i32,
     /// Connections whose receive may have missed the end of the stream.
-    pub(super) unchecked: Unchecked,
+    pub(super) eof_probes: EofProbeQueue,
     pub(super) spare_outputs: Vec<Vec<u8>>,
     pub(super) poll_policy: PollPolicy,
     /// Figures of its links and its net ring at the last heartbeat.
@@ -195,7 +195,7 @@ impl CoreState {
                 (node.config.connection_memory_bytes / node.config.core_count() as u64) as usize,
                 node.config.queues.output_bytes_max as usize,
             ),
-            meters: Meters::new(node.config.per_address),
+            rate_limiters: RateLimiters::new(node.config.per_address),
             settings: node.settings(),
             settings_news: 0,
             waits: Waits::new(&node.config),
@@ -215,11 +215,11 @@ impl CoreState {
             is_behind: false,
             peak_bytes: 0,
             replica_waits: ReplicaWaits::default(),
-            announcements: Announcements::default(),
-            watching: Watching::default(),
+            maintenance_notifications: MaintenanceNotifications::default(),
+            watching: MonitorClients::default(),
             #[cfg(test)]
             later: Default::default(),
-            survey: Surveyor::default(),
+            survey: BigKeysScan::default(),
             history: OutcomeHistory::new(now.as_secs()),
             late_failures: Vec::new(),
             sampler: Sampler::default(),
@@ -228,14 +228,14 @@ impl CoreState {
             hand_over: None,
             slow_entries: 0,
             listening: listings::listening(listeners),
-            agenda: Agenda::default(),
+            ready_lists: ReadyLists::default(),
             waiting: Waiting::default(),
-            strangers: Strangers::default(),
+            unauthenticated: UnauthenticatedClients::default(),
             layers: LayerTurn::default(),
-            watches: Watches::default(),
+            slow_clients: SlowClientTracker::default(),
             uploads: VecDeque::new(),
             turn_left: TURN_REQUESTS,
-            unchecked: Unchecked::default(),
+            eof_probes: EofProbeQueue::default(),
             spare_outputs: Vec::new(),
             poll_policy: PollPolicy::default(),
         }
@@ -253,7 +253,7 @@ impl CoreState {
     /// Lists a connection for the end of the turn: to send, receive or close.
     pub(super) fn mark_dirty(&mut self, index: u32) {
         if let Some(connection) = self.connections.get_mut(index) {
-            self.agenda.mark_dirty(connection);
+            self.ready_lists.mark_dirty(connection);
         }
     }
 
@@ -261,7 +261,7 @@ impl CoreState {
     pub(super) fn release_output(&mut self, output: SendBuffer) {
         let SendBuffer { mut buffer, pinned } = output;
         if !pinned.is_empty() {
-            self.memory.note_freed();
+            self.memory.record_freed();
         }
         loans::assert_free(buffer.as_ptr(), buffer.capacity(), "a buffer is used again");
         for part in pinned.into_parts() {
@@ -281,10 +281,10 @@ impl CoreState {
         self.stopwatch.begin_turn(micros);
         (self.hand_over, self.slow_entries) = (None, 0);
         self.turn_left = TURN_REQUESTS;
-        self.engine.room_budget = ROOM_PER_TURN;
+        self.engine.eviction_budget = EVICTIONS_PER_TURN;
         self.waiting.has_backlog = false;
         #[cfg(test)]
-        self.answer_due();
+        self.reply_due();
     }
 
     /// Handles bytes received for a connection.
@@ -360,15 +360,15 @@ impl CoreState {
     #[inline]
     pub(super) fn hold_back_line(&mut self, index: u32) {
         let connection = self.connections.at(index);
-        if !connection.has_long_line() || connection.session.decoder.is_stranger() {
+        if !connection.has_long_line() || connection.session.decoder.is_unauthenticated() {
             return;
         }
         if self.memory.admits(index, connection.next_receive_bytes()) {
             // Others may be about to ask in the same turn.
             let holding = connection.holding();
-            self.memory.settle(index, &mut connection.charge, holding);
+            self.memory.reconcile(index, &mut connection.charge, holding);
         } else {
-            self.waiting.await_upload_room(connection);
+            self.waiting.await_upload_capacity(connection);
         }
     }
 
@@ -419,7 +419,7 @@ impl CoreState {
                 }
                 Stop::NeedInput => {
                     if connection.session.is_receiving_value() {
-                        self.note_upload(index);
+                        self.record_upload(index);
                     }
                     self.bound_transaction(index);
                     self.list_if_deferred(index);
@@ -434,7 +434,7 @@ impl CoreState {
                     self.list_if_deferred(index);
                     return at;
                 }
-                Stop::MakingRoom => {
+                Stop::MakingSpace => {
                     connection.input.hold_back();
                     self.waiting.await_item(connection);
                     return at;
@@ -444,10 +444,10 @@ impl CoreState {
                         return at;
                     }
                 }
-                Stop::Admin { command, reply } => {
+                Stop::Admin { command, reply_context } => {
                     self.turn_left = self.turn_left.saturating_sub(COMMAND_REQUESTS);
                     self.begin_rare_part();
-                    self.begin_command(index, command, &reply, outbound.mesh);
+                    self.begin_command(index, command, &reply_context, outbound.mesh);
                     self.end_part(StallCause::NodeCommand);
                     connection = self.connections.at(index);
                     if connection.is_stalled() {
@@ -477,7 +477,7 @@ impl CoreState {
         // A transaction that has begun ends whatever the quota says, but nothing follows it unchecked.
         let shown = if is_metered && connection.session.has_transaction() { &[] } else { input };
         if is_metered {
-            self.meters.before_feed(connection, self.engine.traffic.of_users, self.now);
+            self.rate_limiters.before_feed(connection, self.engine.traffic.of_users, self.now);
         }
         let (token, core, memory) = (connection.token, self.engine.config().core, &self.memory);
         let Connection { session, out, charge, .. } = connection;
@@ -486,9 +486,9 @@ impl CoreState {
         let stopwatch = &mut self.stopwatch;
         let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge, stopwatch };
         let sample = self.sampler.begin(&self.engine.commands, self.now);
-        let noted = self.engine.shard.changes_noted();
+        let recorded = self.engine.shard.changes_recorded();
         let mut fed = self.engine.feed(session, shown, context, out, &mut outbox);
-        self.engine.sign_changes(session, noted, || outbox.asker(0));
+        self.engine.set_change_origin(session, recorded, || outbox.requester(0));
         if let Some(sample) = sample {
             sample.end(&mut self.engine.commands);
         }
@@ -498,7 +498,8 @@ impl CoreState {
                 fed.stop = Stop::QuantumUsed;
             }
             let requests = self.engine.traffic.of_users;
-            let waits = self.meters.after_feed(connection, &mut fed.stop, requests, self.now);
+            let waits =
+                self.rate_limiters.after_feed(connection, &mut fed.stop, requests, self.now);
             self.counters.quota_waits += u64::from(waits);
         }
         fed
@@ -511,9 +512,9 @@ impl CoreState {
         let connection = self.connection_at(index);
         let session = &connection.session;
         let is_deferred = session.pipeline.next_deferred(0) == Some(0)
-            || session.awaits_room()
+            || session.awaits_capacity()
             || (has_locks && session.is_receiving_value());
-        if is_deferred && !connection.lists.contains(List::AwaitingRoom) {
+        if is_deferred && !connection.lists.contains(List::AwaitingCapacity) {
             self.list(index);
             self.waiting.has_backlog = true;
         }
@@ -532,7 +533,7 @@ impl CoreState {
             {
                 connection.abort();
                 self.counters.idle_kicks += 1;
-                self.show_connection(index, Some("idle_timeout"));
+                self.monitor_connection(index, Some("idle_timeout"));
                 self.mark_dirty(index);
             }
         }
@@ -560,14 +561,14 @@ impl CoreState {
         assert_item_free(&self.engine, &connection.session);
         self.engine.close(&mut connection.session);
         let transport = mem::replace(&mut connection.transport, Transport::Plain);
-        if let Some(answers) = transport.into_answers() {
-            self.release_output(answers);
+        if let Some(replies) = transport.into_replies() {
+            self.release_output(replies);
         }
         let mut charge = connection.charge;
-        self.memory.settle(index, &mut charge, Holding::default());
+        self.memory.reconcile(index, &mut charge, Holding::default());
         let core = self.engine.config().core as usize;
         self.node.cores[core].connections.fetch_sub(1, Ordering::Relaxed);
-        self.meters.remove(index);
+        self.rate_limiters.remove(index);
         self.stopwatch.forget(index);
         self.node.dismiss(connection.listener);
     }

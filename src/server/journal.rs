@@ -28,7 +28,7 @@ const RETRY_EVERY: Duration = Duration::from_millis(250);
 const SETTLE_EVERY: Duration = Duration::from_micros(200);
 
 /// The writing end of a node's journal.
-pub(super) struct JournalKeeper {
+pub(super) struct JournalHandle {
     node: Arc<Node>,
     shared: Arc<SharedJournal>,
     directory: JournalDirectory,
@@ -53,7 +53,7 @@ pub(super) enum Unsettled {
     Failed(String),
 }
 
-impl JournalKeeper {
+impl JournalHandle {
     /// Begins a segment behind those that `recovery` has found, and starts the thread that writes it.
     ///
     /// # Errors
@@ -82,17 +82,18 @@ impl JournalKeeper {
             grown_bytes: recovery.bytes(),
         };
         let (turnstile, writing) = (Mutex::new(()), Mutex::new(writing));
-        let keeper = Arc::new(Self { node: node.clone(), shared, directory, turnstile, writing });
-        keeper.note_sizes(base_bytes);
+        let snapshot_writer =
+            Arc::new(Self { node: node.clone(), shared, directory, turnstile, writing });
+        snapshot_writer.record_sizes(base_bytes);
         if node.config.cluster.is_some() {
-            keeper.await_space();
+            snapshot_writer.await_space();
         }
         // The cores learn of a full disk before they serve.
-        let _ = keeper.write(&mut keeper.writing(), false);
+        let _ = snapshot_writer.write(&mut snapshot_writer.writing(), false);
         let (thread, running) =
-            (std::thread::Builder::new().name("journal".into()), keeper.clone());
+            (std::thread::Builder::new().name("journal".into()), snapshot_writer.clone());
         match thread.spawn(move || running.run()) {
-            Ok(_) => Ok(keeper),
+            Ok(_) => Ok(snapshot_writer),
             Err(error) => Err(format!("cannot start the write-ahead log thread: {error}")),
         }
     }
@@ -133,7 +134,7 @@ impl JournalKeeper {
         writer.restart(disk, origin(&self.node));
         *grown_bytes = 0;
         self.directory.finish_flush(snapshots)?;
-        self.note_sizes(0);
+        self.record_sizes(0);
         log::warn!(kind = "log"; "a flush on a full disk deleted the snapshots and the log");
         // If the disk is still full, the log stays in its failing state.
         let _ = self.write(&mut guard, true);
@@ -168,7 +169,7 @@ impl JournalKeeper {
         let unneeded = JournalWriter::unneeded(&directory, snapshots);
         let outcome =
             unneeded.and_then(|all| all.into_iter().try_for_each(|it| directory.remove(it)));
-        self.note_sizes(base_bytes);
+        self.record_sizes(base_bytes);
         outcome
     }
 
@@ -274,7 +275,7 @@ impl JournalKeeper {
         }
         let grown = writing.writer.add(&mut writing.intake, self.shared.queue.handed());
         writing.grown_bytes += grown;
-        if self.shared.note_taken(writing.intake.position()) {
+        if self.shared.record_taken(writing.intake.position()) {
             self.wake_cores();
         }
         let mut counted = self.shared.counted();
@@ -347,7 +348,7 @@ impl JournalKeeper {
         self.node.doorbells[..self.node.config.core_count()].iter().for_each(|bell| bell.ring());
     }
 
-    fn note_sizes(&self, base_bytes: u64) {
+    fn record_sizes(&self, base_bytes: u64) {
         let bytes = self.directory.bytes();
         let status = &mut *self.shared.counted();
         (status.bytes, status.base_bytes) = (bytes, base_bytes);

@@ -7,7 +7,7 @@
 //! allocation: two buffers are swapped.
 //!
 //! The bytes queued for a peer are bounded: beyond, there is no room for requests, and the caller
-//! holds them until [`LinkTable::next_roomy`] names the peer. A failed link is reported and
+//! holds them until [`LinkTable::next_nonfull`] names the peer. A failed link is reported and
 //! dropped; the dialler re-establishes it.
 
 use std::collections::{HashMap, VecDeque};
@@ -96,7 +96,7 @@ pub(super) struct LinkTable {
     /// Links that have denied a caller room.
     refused: Vec<u32>,
     /// Peers that have room again.
-    roomy: VecDeque<Peer>,
+    nonfull: VecDeque<Peer>,
     lost: Vec<LostLink>,
     /// Peers that sent forged, replayed or oversized frames, to be reported.
     bad: Vec<Peer>,
@@ -157,7 +157,7 @@ impl LinkTable {
             arrivals: Arrivals::new(settings.bytes_max),
             events: VecDeque::new(),
             refused: Vec::new(),
-            roomy: VecDeque::new(),
+            nonfull: VecDeque::new(),
             lost: Vec::new(),
             bad: Vec::new(),
             scratch: Vec::new(),
@@ -282,7 +282,7 @@ impl LinkTable {
             link.due = true;
             self.due.push(index);
         }
-        Some(link.sending.room())
+        Some(link.sending.capacity())
     }
 
     /// Like [`LinkTable::buffer_for`], for a request of about `bytes`, which must wait if too much
@@ -308,17 +308,17 @@ impl LinkTable {
             link.due = true;
             self.due.push(index);
         }
-        PeerBuffer::Open(link.sending.room())
+        PeerBuffer::Open(link.sending.capacity())
     }
 
-    /// Whether a long answer to `peer` can be built now. If not, [`LinkTable::next_roomy`] will
+    /// Whether a long answer to `peer` can be built now. If not, [`LinkTable::next_nonfull`] will
     /// name the peer.
-    pub(super) fn takes_long_answer(&mut self, peer: Peer) -> bool {
+    pub(super) fn takes_long_reply(&mut self, peer: Peer) -> bool {
         // Without a link the answer is lost and need not wait.
         let Some(index) = self.find(peer) else { return true };
         let left = self.bytes_left();
         let link = self.slots[index as usize].link.as_deref_mut().expect("listed links exist");
-        let takes = !link.sending.is_full(Class::Answer, usize::MAX, left);
+        let takes = !link.sending.is_full(Class::Reply, usize::MAX, left);
         if !takes && !mem::replace(&mut link.refused, true) {
             self.refused.push(index);
         }
@@ -326,9 +326,9 @@ impl LinkTable {
     }
 
     /// Other nodes may hand on requests of this many bytes now, for this core to coordinate.
-    pub(super) fn set_forward_room(&mut self, bytes: usize) {
+    pub(super) fn set_forward_capacity(&mut self, bytes: usize) {
         let refused = self.arrivals.refuses_forwards();
-        self.arrivals.set_forward_room(bytes);
+        self.arrivals.set_forward_capacity(bytes);
         if refused && bytes > 0 {
             let linked: Vec<u32> = self.by_peer.values().copied().collect();
             linked.into_iter().for_each(|index| self.give_credit(index, Class::Forward));
@@ -341,13 +341,13 @@ impl LinkTable {
     }
 
     /// A peer that has room again after a caller was denied it.
-    pub(super) fn next_roomy(&mut self) -> Option<Peer> {
-        self.roomy.pop_front()
+    pub(super) fn next_nonfull(&mut self) -> Option<Peer> {
+        self.nonfull.pop_front()
     }
 
     /// Whether there is such a peer.
-    pub(super) fn has_roomy(&self) -> bool {
-        !self.roomy.is_empty()
+    pub(super) fn has_nonfull(&self) -> bool {
+        !self.nonfull.is_empty()
     }
 
     /// Bytes queued for peers or partly received from them.
@@ -451,20 +451,20 @@ impl LinkTable {
             self.long_bytes =
                 self.long_bytes - mem::replace(&mut link.long_bytes, long_bytes) + long_bytes;
         }
-        self.tell_roomy();
+        self.report_writable_peers();
     }
 
     /// Names those peers for whom there was no room and is again.
-    fn tell_roomy(&mut self) {
+    fn report_writable_peers(&mut self) {
         if self.refused.is_empty() {
             return;
         }
-        let (left, slots, roomy) = (self.bytes_left(), &mut self.slots, &mut self.roomy);
+        let (left, slots, nonfull) = (self.bytes_left(), &mut self.slots, &mut self.nonfull);
         self.refused.retain(|index| {
             let Some(link) = slots[*index as usize].link.as_deref_mut() else { return false };
-            if link.refused && link.sending.is_roomy(left) {
+            if link.refused && link.sending.is_nonfull(left) {
                 link.refused = false;
-                roomy.push_back(link.peer);
+                nonfull.push_back(link.peer);
             }
             link.refused
         });
@@ -475,7 +475,7 @@ impl LinkTable {
         let refused = class == Class::Forward && self.arrivals.refuses_forwards();
         let link = self.link(index);
         if let Some(up_to) = link.gathering.due_credit(class, refused) {
-            link.sending.tell_credit(class, up_to);
+            link.sending.grant_credit(class, up_to);
             self.list(index);
         }
     }

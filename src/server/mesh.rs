@@ -28,6 +28,7 @@ use ringlane_types::codec;
 use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
 
+mod deprecated;
 mod interest;
 mod lane;
 mod message_lane;
@@ -58,9 +59,9 @@ pub struct Mesh {
 
 struct Peer {
     requests_out: Sender,
-    answers_out: Sender,
+    replies_out: Sender,
     requests_in: Receiver,
-    answers_in: Receiver,
+    replies_in: Receiver,
 }
 
 /// Builds the meshes of all cores, and the control executor's lanes to them, in core order. `ring_bytes`
@@ -91,22 +92,22 @@ pub fn build(
         for other in one + 1..core_count {
             let (requests_there, requests_there_in) = lane(ring_bytes);
             let (requests_back, requests_back_in) = lane(ring_bytes);
-            let (answers_there, answers_there_in) = lane(ring_bytes);
-            let (answers_back, answers_back_in) = lane(ring_bytes);
+            let (replies_there, replies_there_in) = lane(ring_bytes);
+            let (replies_back, replies_back_in) = lane(ring_bytes);
             let (near, far) = MessageLane::pair();
             meshes[one].lanes[other] = Some(near);
             meshes[other].lanes[one] = Some(far);
             meshes[one].peers[other] = Some(Peer {
                 requests_out: requests_there,
-                answers_out: answers_there,
+                replies_out: replies_there,
                 requests_in: requests_back_in,
-                answers_in: answers_back_in,
+                replies_in: replies_back_in,
             });
             meshes[other].peers[one] = Some(Peer {
                 requests_out: requests_back,
-                answers_out: answers_back,
+                replies_out: replies_back,
                 requests_in: requests_there_in,
-                answers_in: answers_there_in,
+                replies_in: replies_there_in,
             });
         }
     }
@@ -123,7 +124,7 @@ pub fn build(
 /// accepts: copying them takes a good part of a millisecond. The rest waits for the next turn.
 const TURN_BYTES: usize = 256 << 10;
 /// An answer counts as this many bytes at least: this many are copied in the time that it takes.
-const ANSWER_BYTES_MIN: usize = 128;
+const REPLY_BYTES_MIN: usize = 128;
 /// Maximum requests of other cores per turn, including the work of their evictions and moves.
 const REQUESTS_PER_TURN: usize = 2048;
 
@@ -173,7 +174,7 @@ impl Mesh {
     }
 
     /// Notes whether this core wants messages of a slot of channels.
-    pub fn note_interest(&self, slot: usize, is_wanted: bool) {
+    pub fn record_interest(&self, slot: usize, is_wanted: bool) {
         self.interests[self.core as usize].set(slot, is_wanted);
     }
 
@@ -204,7 +205,7 @@ impl Mesh {
     pub fn take_queue_times(&mut self, times: &mut LatencyHistogram) {
         for peer in self.peers.iter_mut().flatten() {
             times.take_from(&mut peer.requests_in.queue_times);
-            times.take_from(&mut peer.answers_in.queue_times);
+            times.take_from(&mut peer.replies_in.queue_times);
         }
     }
 
@@ -224,13 +225,13 @@ impl Mesh {
         for ((core, peer), lane) in self.peers.iter_mut().enumerate().zip(&mut self.lanes) {
             let (Some(peer), Some(lane)) = (peer, lane) else { continue };
             let mut published = peer.requests_out.publish();
-            published |= peer.answers_out.publish();
+            published |= peer.replies_out.publish();
             published |= lane.publish();
             if published && let Some(ring) = self.doorbells[core].take_sleeper() {
                 self.sleepers.push(ring);
             }
             behind |= peer.requests_out.staged_bytes() > 0
-                || peer.answers_out.staged_bytes() > 0
+                || peer.replies_out.staged_bytes() > 0
                 || lane.is_behind();
             self.full |= peer.requests_out.staged_bytes() > self.staged_bytes_max;
         }
@@ -254,13 +255,13 @@ impl Mesh {
         self.peers
             .iter()
             .flatten()
-            .any(|peer| peer.requests_in.has_more() || peer.answers_in.has_more())
+            .any(|peer| peer.requests_in.has_more() || peer.replies_in.has_more())
             || self.lanes.iter().flatten().any(MessageLane::has_arrivals)
             || !self.own.is_empty()
     }
 
     /// Executes requests of other cores, as far as there is room for the answers, up to the turn's
-    /// limit. Answers of other nodes come later, through [`Mesh::answer`]. Returns the number of
+    /// limit. Answers of other nodes come later, through [`Mesh::reply`]. Returns the number of
     /// requests.
     pub fn serve(
         &mut self,
@@ -272,31 +273,31 @@ impl Mesh {
         let work = engine.shard.work();
         let left = &mut self.serve_bytes_left;
         for (peer, core) in self.peers.iter_mut().zip(0..) {
-            let Some(Peer { requests_in, answers_out, .. }) = peer else { continue };
+            let Some(Peer { requests_in, replies_out, .. }) = peer else { continue };
             while *left > 0
                 && is_turn_short(served, engine, work)
-                && answers_out.staged_bytes() <= self.staged_bytes_max
+                && replies_out.staged_bytes() <= self.staged_bytes_max
                 && !engine.is_saturated()
                 && requests_in.take()
             {
                 // Whoever asks may have begun to be told of changes just before.
-                let events = engine.tells_events;
+                let events = engine.reports_events;
                 if !engine.shard.is_followed()
                     && self.interests.iter().any(|interest| interest.wants_changes(events))
                 {
-                    engine.shard.follow_changes(true);
+                    engine.shard.track_changes(true);
                 }
                 let mut handled_bytes = 0;
                 let requests = requests_in.messages().map(|(Head { to, consistency }, message)| {
-                    CoreRequest { asker: to.asker(core), consistency, message }
+                    CoreRequest { requester: to.requester(core), consistency, message }
                 });
                 let awaits_lock = engine.serve(requests, now, links, |asked, response| {
                     served += 1;
                     handled_bytes += HEAD_BYTES + asked.message.len();
-                    let answer_bytes = response.map_or(0, |response| {
-                        stage(answers_out, ReplyTo::of(&asked.asker), response)
+                    let reply_bytes = response.map_or(0, |response| {
+                        stage(replies_out, ReplyTo::of(&asked.requester), response)
                     });
-                    *left = left.saturating_sub(asked.message.len() + answer_bytes);
+                    *left = left.saturating_sub(asked.message.len() + reply_bytes);
                     *left > 0
                 });
                 requests_in.advance(handled_bytes);
@@ -309,30 +310,30 @@ impl Mesh {
     }
 
     /// Collects an answer for a core whose request was not answered at once.
-    pub fn answer(&mut self, core: u32, to: ReplyTo, response: &Response<'_>) {
-        stage(&mut self.peer(core).answers_out, to, response);
+    pub fn reply(&mut self, core: u32, to: ReplyTo, response: &Response<'_>) {
+        stage(&mut self.peer(core).replies_out, to, response);
     }
 
     /// Delivers the answers of other cores, up to the turn's limit. Returns their number.
-    pub fn answers(&mut self, mut take: impl FnMut(ReplyTo, &Response<'_>)) -> usize {
+    pub fn replies(&mut self, mut take: impl FnMut(ReplyTo, &Response<'_>)) -> usize {
         let mut taken = 0;
         let left = &mut self.take_bytes_left;
         for peer in self.peers.iter_mut().flatten() {
-            while *left > 0 && peer.answers_in.take() {
-                let mut messages = peer.answers_in.messages();
+            while *left > 0 && peer.replies_in.take() {
+                let mut messages = peer.replies_in.messages();
                 let bytes = messages.0.len();
                 while *left > 0
                     && let Some((head, body)) = messages.next()
                 {
                     taken += 1;
-                    *left = left.saturating_sub(body.len().max(ANSWER_BYTES_MIN));
+                    *left = left.saturating_sub(body.len().max(REPLY_BYTES_MIN));
                     match &codec::decode_response(body) {
                         Ok(response) => take(head.to, response),
                         Err(error) => panic!("cores of one process encode alike: {error:?}"),
                     }
                 }
                 let handled_bytes = bytes - messages.0.len();
-                peer.answers_in.advance(handled_bytes);
+                peer.replies_in.advance(handled_bytes);
             }
         }
         taken
@@ -370,12 +371,12 @@ impl Mesh {
 
     /// Has the clients of core `core` be told of a change; with too many, that all keys have changed, unless
     /// there are subscribers that have to hear of every one.
-    pub fn tell_change(&mut self, core: u32, changed: &ChangedKey<'_>) {
+    pub fn notify_change(&mut self, core: u32, changed: &ChangedKey<'_>) {
         let has_listeners = self.interests[core as usize].has_listeners();
         let staged = self.waiting_messages(core);
         match staged.back_mut() {
             Some(CoreMessage::Changes(keys))
-                if !has_listeners || keys.has_room(changed.key.bytes) =>
+                if !has_listeners || keys.has_capacity(changed.key.bytes) =>
             {
                 keys.push(changed);
             }
@@ -388,14 +389,14 @@ impl Mesh {
     }
 
     /// Has the clients of core `core` be told that any key may have changed.
-    pub fn tell_all_changed(&mut self, core: u32) {
+    pub fn notify_all_changed(&mut self, core: u32) {
         let mut keys = ChangedKeys::default();
         keys.push_all();
         self.waiting_messages(core).push_back(CoreMessage::Changes(keys));
     }
 
     /// Tells a connection of core `core` how many subscribers its message has had here.
-    pub fn tell_receivers(&mut self, core: u32, to: ReplyTo, receivers: u32) {
+    pub fn report_receivers(&mut self, core: u32, to: ReplyTo, receivers: u32) {
         let staged = self.waiting_messages(core);
         match staged.back_mut() {
             Some(CoreMessage::Receivers(counts)) => counts.push((to, receivers)),
@@ -413,9 +414,9 @@ fn is_turn_short(served: usize, engine: &Engine, work: u32) -> bool {
 
 /// Collects an answer; returns its length in bytes.
 #[inline]
-fn stage(answers_out: &mut Sender, to: ReplyTo, response: &Response<'_>) -> usize {
+fn stage(replies_out: &mut Sender, to: ReplyTo, response: &Response<'_>) -> usize {
     let bytes = codec::encoded_response_bytes(response);
     let head = Head { to, consistency: Consistency::default() };
-    answers_out.stage(head, bytes, |place| codec::encode_response(response, place));
+    replies_out.stage(head, bytes, |place| codec::encode_response(response, place));
     bytes
 }

@@ -15,7 +15,7 @@ use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_config::{Config, LogFormat};
 use ringlane_engine::PrefixCounters;
-use ringlane_engine::{AskedKeys, Engine, EngineConfig, ScriptHost, Service};
+use ringlane_engine::{Engine, EngineConfig, HotKeySampler, LoadingState, ScriptHost};
 use ringlane_pubsub::PubSub;
 use ringlane_sys::prefault::{self, PrefaultSender, Prefaulter};
 use ringlane_sys::process;
@@ -24,7 +24,6 @@ use ringlane_types::hash::HashSecret;
 
 mod accepting;
 mod admin;
-mod agenda;
 mod audit;
 mod clock;
 mod cluster;
@@ -35,9 +34,9 @@ mod control_executor;
 mod control_mesh;
 pub mod core_message;
 mod core_state;
+mod eof_probe;
 mod executor;
 mod full_disk;
-mod gathering;
 mod glommio_fd;
 mod held_sends;
 mod journal;
@@ -45,7 +44,6 @@ mod links;
 mod listener;
 pub mod log_writer;
 pub mod mesh;
-mod missed_ends;
 mod node;
 mod outbound;
 mod owned_path;
@@ -58,6 +56,7 @@ mod process_stats;
 #[doc(hidden)]
 pub mod program;
 pub mod quota;
+mod ready_lists;
 mod recovered;
 mod reloading;
 mod sampler;
@@ -73,6 +72,7 @@ mod stored_data;
 mod topology;
 mod transport;
 mod unix_socket;
+mod wakeup_coalescing;
 mod warm;
 mod watchers;
 mod worker;
@@ -102,7 +102,7 @@ use net_ring::{NetRing, NetRingConfig};
 use node::Node;
 use pid_file::PidFileError;
 use signals::Signals;
-use snapshots::{CoreSnapshots, Keeper};
+use snapshots::{CoreSnapshots, SnapshotWriter};
 use tls::Tls;
 use warm::{Beginning, CoreMemory, WarmMemory};
 use worker::{Worker, WorkerParts};
@@ -222,15 +222,16 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
         admin::open(&config).map_err(|(address, error)| ServerError::Listen { address, error })?;
     let others = cluster::sockets::open(&config)
         .map_err(|(address, error)| ServerError::Listen { address, error })?;
-    let StartedCores { node, handles, lanes, keeper, hash_seed, memory } =
+    let StartedCores { node, handles, lanes, snapshot_writer, hash_seed, memory } =
         start_cores(config, listeners, random_seed())?;
     let pid_file = node.config.pid_file.as_deref().map(pid_file::write);
     let pid_file = pid_file.transpose().map_err(ServerError::PidFile)?;
     let control = control_executor::start(node.clone(), lanes, admin, others, hash_seed)
         .map_err(ServerError::Control)?;
     let listening = signals.deliver_to(node.clone()).map_err(ServerError::Signals)?;
-    let keeping =
-        keeper.map_or(Ok(None), |keeper| keeper.start(node.clone(), hash_seed, memory.as_deref()));
+    let keeping = snapshot_writer.map_or(Ok(None), |snapshot_writer| {
+        snapshot_writer.start(node.clone(), hash_seed, memory.as_deref())
+    });
     if keeping.is_err() {
         node.stop();
     } else if !node.is_stopping() {
@@ -247,7 +248,7 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
     listening.end();
     drop(pid_file);
     kept.map_err(ServerError::Snapshot)?;
-    memory.iter().filter(|_| saves).for_each(|memory| memory.note_saved(&node));
+    memory.iter().filter(|_| saves).for_each(|memory| memory.record_saved(&node));
     node.stored.refusal().cloned().map_or(Ok(()), Err).map_err(ServerError::Snapshot)?;
     log::info!(kind = "stop"; "stopped after running for {:.1} s", node.clock.uptime().as_secs_f64());
     match (node.superseded_by(), &node.config.cluster) {
@@ -265,7 +266,7 @@ struct StartedCores {
     /// The control executor's lanes to them.
     lanes: Vec<MessageLane>,
     /// They wait for it, on a node that takes snapshots.
-    keeper: Option<Keeper>,
+    snapshot_writer: Option<SnapshotWriter>,
     /// By which keys fall to them.
     hash_seed: u64,
     /// Theirs, if it outlives the process.
@@ -288,8 +289,11 @@ fn start_cores(
     let (meshes, lanes) = mesh::build(core_count, ring_bytes, doorbells.clone());
     let secret = draw_secret().map_err(ServerError::Random)?;
     let tls = config.tls.as_ref().map(Tls::load).transpose().map_err(ServerError::Tls)?;
-    let (keeper, mut snapshots) = Keeper::open(&config).map_err(ServerError::Snapshot)?;
-    let hash_seed = keeper.as_ref().map_or(hash_seed, |keeper| keeper.lasting_seed(hash_seed));
+    let (snapshot_writer, mut snapshots) =
+        SnapshotWriter::open(&config).map_err(ServerError::Snapshot)?;
+    let hash_seed = snapshot_writer
+        .as_ref()
+        .map_or(hash_seed, |snapshot_writer| snapshot_writer.persistent_seed(hash_seed));
     let Beginning { hash_seed, hash_secret, memory, cores: mut memories } =
         warm::begin(&config, hash_seed, secret).map_err(ServerError::Memory)?;
     let other_files = preflight::files_besides_connections(core_count, &config);
@@ -333,7 +337,7 @@ fn start_cores(
     }
     node.stored.refusal().cloned().map_or(Ok(()), Err).map_err(ServerError::Memory)?;
     node.stored.scan(&node.config);
-    Ok(StartedCores { node, handles, lanes, keeper, hash_seed, memory })
+    Ok(StartedCores { node, handles, lanes, snapshot_writer, hash_seed, memory })
 }
 
 struct CoreParts {
@@ -361,7 +365,7 @@ fn new_engine(node: &Node, core: usize, hash_seed: u64, hash_secret: Rc<HashSecr
         pipeline_bytes_max: config.queues.pipeline_bytes_max as usize,
     });
     if let Some(bytes) = config.core_memory_bytes_max() {
-        engine.shard.make_room_for(bytes);
+        engine.shard.make_space_for(bytes);
     }
     engine.pubsub = PubSub::new(config.pubsub());
     engine.pubsub.set_change_channel(config.notifications.change_channel.as_deref());
@@ -376,14 +380,14 @@ fn new_engine(node: &Node, core: usize, hash_seed: u64, hash_secret: Rc<HashSecr
     if !config.permissions.flush {
         engine.forbid_flushes();
     }
-    engine.finishing.hides_cas = !config.permissions.cas;
-    engine.finishing.prefixes = config.prefix_delimiter.map(|delimiter| {
+    engine.response_hooks.hides_cas = !config.permissions.cas;
+    engine.response_hooks.prefixes = config.prefix_delimiter.map(|delimiter| {
         let mut prefixes = PrefixCounters::new(delimiter);
         prefixes.switch(true);
         prefixes
     });
     if let Some(cluster) = &config.cluster {
-        engine.asked_keys = AskedKeys::new(cluster.hot_keys.window, &hash_secret);
+        engine.asked_keys = HotKeySampler::new(cluster.hot_keys.window, &hash_secret);
         engine.splits_transactions = cluster.split_transactions;
         let settings = CoordinatorSettings {
             transaction_bytes_max: cluster.transaction_bytes_max(config.item_bytes_max),
@@ -448,14 +452,14 @@ fn run_core(
     let _ = started.send((core, Ok(())));
     drop(started);
     if snapshots.as_mut().is_none_or(|it| it.load(&mut engine, &node, &mut prefaulter)) {
-        if engine.service() == Service::Full {
+        if engine.service() == LoadingState::Full {
             node.end_loading(&mut engine);
         }
         let parts =
             WorkerParts { net, mesh, engine, node: node.clone(), listeners, prefaulter, pin };
         let mut engine = Worker::new(parts).run(&mut snapshots);
         snapshots.into_iter().for_each(|it| it.finish(&mut engine, &node));
-        engine.keep_provenance();
+        engine.keep_recovery_metadata();
         engine.shard.close(node.clock.now());
     }
 }

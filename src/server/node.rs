@@ -324,7 +324,7 @@ impl Node {
     }
 
     /// Logs and audits a login that was refused; `source` is `None` for the unix socket.
-    pub(super) fn note_refused_login(
+    pub(super) fn record_refused_login(
         &self,
         name: &[u8],
         source: Option<IpAddr>,
@@ -333,7 +333,7 @@ impl Node {
         // Only the name of a user is kept: somebody may have put the password in its place.
         let is_known = self.logins().is_some_and(|it| it.users().named(name).is_some());
         let user = if is_known { name.into() } else { Box::default() };
-        self.audit().note(
+        self.audit().record(
             AuditEvent { reason: "auth", command: "AUTH", user },
             1,
             self.clock.now(),
@@ -399,8 +399,8 @@ impl Node {
 
     /// Whether subscribers are told of changed keys at all.
     #[inline]
-    pub fn tells_events(&self) -> bool {
-        self.keyspace_events().are_told() || self.config.notifications.change_channel.is_some()
+    pub fn reports_events(&self) -> bool {
+        self.keyspace_events().are_enabled() || self.config.notifications.change_channel.is_some()
     }
 
     /// When the last flush_all takes effect, zero for never.

@@ -45,8 +45,8 @@ impl PeerOutbox for Outbound<'_> {
     }
 
     #[inline]
-    fn takes_long_answer(&mut self, to: Peer) -> bool {
-        self.links.as_mut().is_none_or(|links| links.takes_long_answer(to))
+    fn takes_long_reply(&mut self, to: Peer) -> bool {
+        self.links.as_mut().is_none_or(|links| links.takes_long_reply(to))
     }
 
     #[inline]
@@ -82,8 +82,8 @@ impl PeerOutbox for ConnectionOutbox<'_, '_> {
     }
 
     #[inline]
-    fn takes_long_answer(&mut self, to: Peer) -> bool {
-        self.outbound.takes_long_answer(to)
+    fn takes_long_reply(&mut self, to: Peer) -> bool {
+        self.outbound.takes_long_reply(to)
     }
 
     #[inline]
@@ -117,8 +117,8 @@ impl Outbox for ConnectionOutbox<'_, '_> {
         self.outbound.mesh.send(core, CoreMessage::Transaction(transaction));
     }
 
-    fn asker(&self, sequence: u32) -> ClientRef {
-        ReplyTo { token: self.token, sequence }.asker(self.core)
+    fn requester(&self, sequence: u32) -> ClientRef {
+        ReplyTo { token: self.token, sequence }.requester(self.core)
     }
 
     #[inline]
@@ -140,8 +140,8 @@ impl Outbox for ConnectionOutbox<'_, '_> {
     }
 
     #[inline]
-    fn restraint(&self) -> u32 {
-        self.memory.restraint()
+    fn pressure_level(&self) -> u32 {
+        self.memory.pressure_level()
     }
 
     #[inline]

@@ -11,7 +11,7 @@ const USED_BYTES_KEPT: usize = 16 << 10;
 /// From here on capacity for the longest line is reserved at once, since each growth would copy
 /// megabytes. The kernel provides memory only for the used part.
 const LONG_BYTES: usize = 512 << 10;
-const LONG_ROOM_BYTES: usize = (8 << 20) + (512 << 10);
+const LONG_CAPACITY_BYTES: usize = (8 << 20) + (512 << 10);
 
 /// An incomplete request, or whole ones that were held back. One word for a connection that never had
 /// any, as most.
@@ -68,7 +68,7 @@ impl Pending {
 impl Input {
     fn extend(&mut self, bytes: &[u8]) {
         if self.bytes.len() + bytes.len() > self.bytes.capacity() {
-            self.make_room(bytes.len());
+            self.make_space(bytes.len());
         }
         self.bytes.extend_from_slice(bytes);
     }
@@ -92,12 +92,12 @@ impl Input {
     }
 
     #[cold]
-    fn make_room(&mut self, bytes: usize) {
+    fn make_space(&mut self, bytes: usize) {
         self.bytes.drain(..self.used);
         self.used = 0;
         let wanted = self.bytes.len() + bytes;
-        if (LONG_BYTES..LONG_ROOM_BYTES).contains(&wanted) {
-            self.bytes.reserve_exact(LONG_ROOM_BYTES - self.bytes.len());
+        if (LONG_BYTES..LONG_CAPACITY_BYTES).contains(&wanted) {
+            self.bytes.reserve_exact(LONG_CAPACITY_BYTES - self.bytes.len());
         }
     }
 }

@@ -28,8 +28,8 @@ pub(super) struct PollPolicy {
 
 impl PollPolicy {
     /// Records an arrival for a connection.
-    pub(super) fn note_arrival(&mut self, connection: &mut Connection, now: Instant) {
-        self.activity.note(connection, now);
+    pub(super) fn record_arrival(&mut self, connection: &mut Connection, now: Instant) {
+        self.activity.record(connection, now);
     }
 
     /// Whether polling before sleep is likely to pay off.
@@ -43,18 +43,18 @@ impl PollPolicy {
     }
 
     /// Records how long the core polled, and whether something arrived.
-    pub(super) fn note_polled(&mut self, time: Duration, met: bool) {
+    pub(super) fn record_polled(&mut self, time: Duration, met: bool) {
         self.polled += time;
-        self.hit_rate.note(met);
+        self.hit_rate.record(met);
     }
 
     /// Records how long the core slept, where it would have polled for up to `limit` before.
-    pub(super) fn note_slept(&mut self, time: Duration, limit: Duration) {
-        self.hit_rate.note(time < limit + WAKE_LATENCY);
+    pub(super) fn record_slept(&mut self, time: Duration, limit: Duration) {
+        self.hit_rate.record(time < limit + WAKE_LATENCY);
     }
 
     /// Records the end of a turn that began when the core had been busy for `begun`.
-    pub(super) fn note_turn(&mut self, begun: Duration) {
+    pub(super) fn record_turn(&mut self, begun: Duration) {
         self.longest_turn = self.longest_turn.max(self.busy().saturating_sub(begun));
     }
 
@@ -73,7 +73,7 @@ struct Activity {
 }
 
 impl Activity {
-    fn note(&mut self, connection: &mut Connection, now: Instant) {
+    fn record(&mut self, connection: &mut Connection, now: Instant) {
         if now != self.since {
             let is_next = now.since(self.since) <= Duration::from_millis(1);
             self.last = if is_next { self.current } else { 0 };
@@ -101,7 +101,7 @@ struct HitRate {
 }
 
 impl HitRate {
-    fn note(&mut self, met: bool) {
+    fn record(&mut self, met: bool) {
         self.met = (self.met * 7 + if met { 256 } else { 0 }) / 8;
     }
 
@@ -120,17 +120,17 @@ mod tests {
     fn one_long_pause_among_short_ones_does_not_end_polling_and_long_ones_do() {
         let mut poll_policy = PollPolicy::default();
         assert!(!poll_policy.may_poll(), "nothing is known yet");
-        (0..10).for_each(|_| poll_policy.note_slept(LIMIT, LIMIT));
+        (0..10).for_each(|_| poll_policy.record_slept(LIMIT, LIMIT));
         assert!(poll_policy.may_poll());
         for _ in 0..10 {
-            poll_policy.note_polled(LIMIT, false);
+            poll_policy.record_polled(LIMIT, false);
             assert!(poll_policy.may_poll());
-            (0..10).for_each(|_| poll_policy.note_polled(LIMIT / 2, true));
+            (0..10).for_each(|_| poll_policy.record_polled(LIMIT / 2, true));
         }
-        (0..10).for_each(|_| poll_policy.note_polled(LIMIT, false));
+        (0..10).for_each(|_| poll_policy.record_polled(LIMIT, false));
         assert!(!poll_policy.may_poll());
         assert_eq!(poll_policy.polled, LIMIT * 70);
-        (0..10).for_each(|_| poll_policy.note_slept(LIMIT * 2, LIMIT));
+        (0..10).for_each(|_| poll_policy.record_slept(LIMIT * 2, LIMIT));
         assert!(!poll_policy.may_poll());
     }
 }

@@ -401,7 +401,7 @@ mod tests {
 
     #[test]
     fn a_pid_file_needs_a_directory_and_to_be_a_file() {
-        let told = |path: &str| {
+        let reported = |path: &str| {
             pid_file(Path::new(path), Instant::now()).map(|problem| problem.to_string())
         };
         let directory = std::env::temp_dir();
@@ -410,10 +410,10 @@ mod tests {
         let said = format!(
             "the directory of the pid file {missing} does not exist: create {shown}/nowhere"
         );
-        assert_eq!(told(&missing), Some(said));
+        assert_eq!(reported(&missing), Some(said));
         let said = format!("the pid file {shown} exists and is not a file: name a file");
-        assert_eq!(told(&shown.to_string()), Some(said));
-        assert_eq!(told(&format!("{shown}/ringlane-not-there.pid")), None);
+        assert_eq!(reported(&shown.to_string()), Some(said));
+        assert_eq!(reported(&format!("{shown}/ringlane-not-there.pid")), None);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use std::sync::{Mutex, MutexGuard};
 
-use ringlane_cluster::provenance::Provenance;
+use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_engine::Engine;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::Reader;
@@ -16,76 +16,81 @@ pub(super) struct Recovered(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    provenance: Option<Provenance>,
+    recovery_metadata: Option<RecoveryMetadata>,
     /// Why the data cannot be used in any cluster.
     fault: Option<&'static str>,
     /// Some of what the last process held is not among it.
     is_partial: bool,
     /// That of a memory whose records are lost.
-    lost: Option<Provenance>,
+    lost: Option<RecoveryMetadata>,
     cores_done: usize,
 }
 
 impl Recovered {
-    /// Records have been loaded that were saved with these bytes of [`Engine::provenance`].
+    /// Records have been loaded that were saved with these bytes of [`Engine::recovery_metadata`].
     pub(super) fn add(&self, bytes: &[u8]) {
         let mut state = self.state();
-        let all = match (Provenance::read(&mut Reader::new(bytes)), state.provenance.take()) {
-            (Ok(added), Some(before)) => before.and(&added),
-            (added, _) => added.ok(),
-        };
+        let all =
+            match (RecoveryMetadata::read(&mut Reader::new(bytes)), state.recovery_metadata.take())
+            {
+                (Ok(added), Some(before)) => before.and(&added),
+                (added, _) => added.ok(),
+            };
         if all.is_none() {
             state.fault = Some("it was not saved by a member of a cluster");
         }
-        state.provenance = all;
+        state.recovery_metadata = all;
     }
 
     /// Some of the records that were saved have not been loaded.
-    pub(super) fn note_partial(&self) {
+    pub(super) fn record_partial(&self) {
         self.state().is_partial = true;
     }
 
     /// Records of this provenance are lost, and nothing as new will be loaded.
-    pub(super) fn note_lost(&self, provenance: Provenance) {
-        self.state().lost = Some(provenance);
+    pub(super) fn note_lost(&self, recovery_metadata: RecoveryMetadata) {
+        self.state().lost = Some(recovery_metadata);
     }
 
     /// The log has been replayed behind what was loaded, and these `marks` take the place of its provenance. It lacks
     /// the tombstones that that lacked, and those before `horizon`.
     pub(super) fn renew<'m>(&self, marks: impl Iterator<Item = &'m Vec<u8>>, horizon: Instant) {
-        let before = std::mem::take(&mut *self.state()).provenance;
+        let before = std::mem::take(&mut *self.state()).recovery_metadata;
         marks.for_each(|mark| self.add(mark));
-        if let Some(provenance) = &mut self.state().provenance {
-            let before = before.filter(|it| it.lineage == provenance.lineage);
-            provenance.horizon =
-                provenance.horizon.max(before.map_or(horizon, |it| it.horizon.max(horizon)));
+        if let Some(recovery_metadata) = &mut self.state().recovery_metadata {
+            let before = before.filter(|it| it.lineage == recovery_metadata.lineage);
+            recovery_metadata.horizon =
+                recovery_metadata.horizon.max(before.map_or(horizon, |it| it.horizon.max(horizon)));
         }
     }
 
     /// Why [`Self::finish`] will drop the loaded records, if it will.
     pub(super) fn rejection(&self) -> Option<&'static str> {
         let state = self.state();
-        let is_unknown = state.provenance.is_none() && state.lost.is_none();
+        let is_unknown = state.recovery_metadata.is_none() && state.lost.is_none();
         state.fault.or(is_unknown.then_some("the cluster that it belongs to is unknown"))
     }
 
     /// Hands a core the provenance of what it has loaded. It drops that if it cannot be used.
     pub(super) fn finish(&self, engine: &mut Engine, now: Instant) {
         let mut state = self.state();
-        let State { provenance, fault, is_partial, lost, cores_done } = &mut *state;
+        let State { recovery_metadata, fault, is_partial, lost, cores_done } = &mut *state;
         if let Some(lost) = lost.take() {
             *is_partial = true;
             // Without any records, the node still knows its cluster and whom to wait for.
-            let loaded = provenance.get_or_insert_with(|| lost.clone());
+            let loaded = recovery_metadata.get_or_insert_with(|| lost.clone());
             *loaded = loaded.clone().and(&lost).unwrap_or_else(|| loaded.clone());
         }
-        provenance.iter_mut().filter(|_| *is_partial).for_each(Provenance::mark_partial);
-        provenance.take_if(|_| fault.is_some());
-        if provenance.is_none() && engine.shard.record_count() > 0 {
+        recovery_metadata
+            .iter_mut()
+            .filter(|_| *is_partial)
+            .for_each(RecoveryMetadata::mark_partial);
+        recovery_metadata.take_if(|_| fault.is_some());
+        if recovery_metadata.is_none() && engine.shard.record_count() > 0 {
             let why = fault.unwrap_or("the cluster that it belongs to is unknown");
             log::warn!(kind = "members"; "discarding the loaded data: {why}");
         }
-        engine.restore(provenance.as_mut(), now);
+        engine.restore(recovery_metadata.as_mut(), now);
         *cores_done += 1;
     }
 
@@ -95,9 +100,10 @@ impl Recovered {
     /// A sentence that says why the node does not start.
     pub(super) fn check_clock(&self, now: Instant) -> Result<(), String> {
         let state = self.state();
-        let ahead = state.provenance.iter().chain(&state.lost).find(|it| it.is_ahead_of(now));
-        let Some(provenance) = ahead else { return Ok(()) };
-        let seconds = provenance.latest_time().since(now).as_secs();
+        let ahead =
+            state.recovery_metadata.iter().chain(&state.lost).find(|it| it.is_ahead_of(now));
+        let Some(recovery_metadata) = ahead else { return Ok(()) };
+        let seconds = recovery_metadata.latest_time().since(now).as_secs();
         Err(format!(
             "the stored data is {seconds} s ahead of this node's time: correct the system clock and \
              start again; if the clock is right, wait that long, or move the data away to start empty"
@@ -110,8 +116,8 @@ impl Recovered {
     }
 
     /// The provenance of what the cores hold, once they have finished.
-    pub(super) fn take(&self) -> Option<Provenance> {
-        self.state().provenance.take()
+    pub(super) fn take(&self) -> Option<RecoveryMetadata> {
+        self.state().recovery_metadata.take()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -34,12 +34,12 @@ impl Reloading {
             let (node, verifier) = (node.clone(), node.clone());
             let verify = move || verifier.verify_passwords();
             std::thread::Builder::new().name("passwords".into()).spawn(verify)?;
-            let read = move || node.follow_users(&requests);
+            let read = move || node.poll_users(&requests);
             std::thread::Builder::new().name("users".into()).spawn(read)?;
         }
         if node.tls.is_some() {
             let node = node.clone();
-            let follow = move || node.follow_certificates();
+            let follow = move || node.poll_certificates();
             std::thread::Builder::new().name("certificates".into()).spawn(follow)?;
         }
         let mut settings = None;
@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// Reads the TLS files whenever they change or somebody asks for it, forever.
-    fn follow_certificates(&self) {
+    fn poll_certificates(&self) {
         let Some(tls) = &self.tls else { return };
         loop {
             let (level, line) = match tls.next_reload() {
@@ -117,7 +117,7 @@ impl Node {
 
     /// Reads the file of users when somebody asks for it, or when it has changed and then stayed as it is for a
     /// while: half a file would close the connections of the other half.
-    fn follow_users(&self, requests: &Receiver<()>) {
+    fn poll_users(&self, requests: &Receiver<()>) {
         let Some((path, users)) = self.users_file() else { return };
         let (mut read, mut seen, mut listed) = (None, stamp(path), users.clone());
         loop {

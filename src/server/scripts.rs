@@ -50,9 +50,9 @@ pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
 }
 
 /// The thread that writes the libraries whenever they have changed.
-struct LibraryKeeper(Thread);
+struct LibraryWriter(Thread);
 
-impl Wake for LibraryKeeper {
+impl Wake for LibraryWriter {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
     }
@@ -72,13 +72,13 @@ pub(super) fn keep(scripts: &Arc<Scripts>, config: &Config) -> Result<(), String
             let outcome = save(&kept, &directory).inspect_err(|error| {
                 log::error!(kind = "log"; "the functions cannot be written to {} ({error})", directory.display());
             });
-            kept.keeping.note_kept(revision, outcome.is_ok());
+            kept.keeping.record_kept(revision, outcome.is_ok());
         }
     };
     let started = thread::Builder::new().name("libraries".into()).spawn(keeping);
     let started =
         started.map_err(|error| format!("cannot start the thread for functions: {error}"))?;
-    scripts.keeping.keep_by(Arc::new(LibraryKeeper(started.thread().clone())).into());
+    scripts.keeping.keep_by(Arc::new(LibraryWriter(started.thread().clone())).into());
     Ok(())
 }
 

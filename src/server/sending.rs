@@ -94,17 +94,17 @@ impl Sending {
     pub(super) fn send(&mut self, core: &mut CoreState, net: &mut NetRing) {
         let beside_short = core.now.distance(self.short_sent) < SHORT_EXPECTED;
         self.bytes_left = if beside_short { TURN_SEND_BYTES_BESIDE_SHORT } else { TURN_SEND_BYTES };
-        while let Some(index) = core.agenda.deferred.pop() {
+        while let Some(index) = core.ready_lists.deferred.pop() {
             core.mark_dirty(index);
         }
-        let mut dirty = mem::take(&mut core.agenda.dirty);
+        let mut dirty = mem::take(&mut core.ready_lists.dirty);
         let mut closing_since = None;
         for index in dirty.drain(..) {
             let Some(connection) = core.connections.get_mut(index) else { continue };
             if connection.life != Life::Open {
                 let since = closing_since.get_or_insert_with(std::time::Instant::now);
                 if since.elapsed() > CLOSING_PER_TURN {
-                    core.agenda.postponed.push(index);
+                    core.ready_lists.postponed.push(index);
                     continue;
                 }
             }
@@ -113,15 +113,15 @@ impl Sending {
             if !connection.has_output() {
                 // Allocated for this turn and not needed.
                 core.spare_outputs.extend(spare(&mut connection.out.output.buffer));
-                core.time_answers(index, 0);
+                core.time_replies(index, 0);
             } else if connection.should_defer_send() {
-                core.agenda.deferred.push(index);
+                core.ready_lists.deferred.push(index);
             } else if !connection.out.is_sending() {
                 let bytes = connection.bytes_to_send();
                 let is_modest = (SENT_IN_ANY_TURN_BYTES..=SENT_AT_ONCE_BYTES_MAX).contains(&bytes);
                 if is_modest && self.bytes_left == 0 {
                     assert!(connection.lists.enter(List::Dirty), "it left the list above");
-                    core.agenda.postponed.push(index);
+                    core.ready_lists.postponed.push(index);
                     continue;
                 }
                 connection.deferrals = 0;
@@ -132,7 +132,7 @@ impl Sending {
                     self.start_through_layer(core, index, net)
                 };
                 if has_left {
-                    core.time_answers(index, bytes);
+                    core.time_replies(index, bytes);
                 }
             }
             if let Some(output) = given_up {
@@ -140,13 +140,13 @@ impl Sending {
             }
             let Some(connection) = core.connections.get_mut(index) else { continue };
             let holding = connection.holding();
-            core.memory.settle(index, &mut connection.charge, holding);
+            core.memory.reconcile(index, &mut connection.charge, holding);
             if connection.is_finished() {
-                core.show_end(index);
+                core.monitor_disconnect(index);
                 let connection = core.connections.at(index);
                 if connection.has_last_word() {
                     assert!(connection.lists.enter(List::Dirty), "it left the list above");
-                    core.agenda.postponed.push(index);
+                    core.ready_lists.postponed.push(index);
                 } else if connection.receive.uses_buffers() {
                     connection.abort();
                 } else {
@@ -157,8 +157,8 @@ impl Sending {
             connection.arm(net, &mut core.engine, core.memory.pending_bytes_max());
         }
         // Those with output left come first in the next turn.
-        mem::swap(&mut dirty, &mut core.agenda.postponed);
-        core.agenda.dirty = dirty;
+        mem::swap(&mut dirty, &mut core.ready_lists.postponed);
+        core.ready_lists.dirty = dirty;
         self.send_long(core, net);
     }
 
@@ -181,7 +181,7 @@ impl Sending {
             let (connection, bytes) = (core.connections.at(token.index), output.len());
             connection.lists.leave(List::AwaitingSync);
             self.start(connection, output, core.now, net);
-            core.time_answers(token.index, bytes);
+            core.time_replies(token.index, bytes);
             sends_left -= 1;
         }
         if until.is_some() {
@@ -219,8 +219,8 @@ impl Sending {
         } else {
             self.start(connection, output, core.now, net);
         }
-        if let Some(answers) = passed {
-            core.release_output(answers);
+        if let Some(replies) = passed {
+            core.release_output(replies);
         }
         self.held.until.is_none()
     }

@@ -145,7 +145,7 @@ impl SharedJournal {
     }
 
     /// The writer has taken all up to `position`. True if the queue was full and no longer is.
-    pub(super) fn note_taken(&self, position: u64) -> bool {
+    pub(super) fn record_taken(&self, position: u64) -> bool {
         self.taken.store(position, Relaxed);
         self.queued_bytes() <= QUEUE_BYTES_MAX && self.is_full.swap(false, Relaxed)
     }

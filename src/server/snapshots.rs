@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
-use super::journal::JournalKeeper;
+use super::journal::JournalHandle;
 use super::node::Node;
 use super::shared_snapshots::SharedSnapshots;
 use super::warm::WarmMemory;
@@ -50,7 +50,7 @@ use saving::Unsaved;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The keeper of a node's snapshots. Cores wait for it before they serve, and before they end.
-pub(super) struct Keeper {
+pub(super) struct SnapshotWriter {
     config: SnapshotConfig,
     directory: SnapshotDirectory,
     retention: Retention,
@@ -64,10 +64,10 @@ pub(super) struct Keeper {
     serving: Receiver<()>,
     /// On a node that logs its writes: where, until the log has been replayed; then who writes it.
     journal_directory: Option<JournalDirectory>,
-    journal: Option<Arc<JournalKeeper>>,
+    journal: Option<Arc<JournalHandle>>,
 }
 
-impl Keeper {
+impl SnapshotWriter {
     /// The keeper of a node that takes snapshots, with its directory, and the part of each core.
     ///
     /// # Errors
@@ -93,7 +93,7 @@ impl Keeper {
         let (orders, cores): (_, Vec<_>) =
             (0..cores).map(|_| CoreSnapshots::new(serves.clone())).unzip();
         let (config, journal) = (config.clone(), None);
-        let keeper = Self {
+        let snapshot_writer = Self {
             config,
             directory,
             retention: Retention::default(),
@@ -104,13 +104,13 @@ impl Keeper {
             journal_directory,
             journal,
         };
-        Ok((Some(keeper), cores.into_iter()))
+        Ok((Some(snapshot_writer), cores.into_iter()))
     }
 
     /// The hash seed of earlier processes with this directory, or else `fresh`. With it and as many cores, each core
     /// gets the keys that it had: so all that has fitted fits again.
-    pub(super) fn lasting_seed(&self, fresh: u64) -> u64 {
-        self.directory.lasting_seed(fresh)
+    pub(super) fn persistent_seed(&self, fresh: u64) -> u64 {
+        self.directory.persistent_seed(fresh)
     }
 
     /// Loads the newest snapshot that is sound and lets the cores serve. From then on a thread takes snapshots; it

@@ -15,8 +15,8 @@ const _: () = assert!(topology::NODE_ID_BYTES_MAX >= ringlane_ring::NODE_ID_BYTE
 
 const _: () = assert!(topology::ZONE_BYTES_MAX >= ringlane_ring::ZONE_BYTES_MAX);
 
-/// Passes the topology as seen by core `core` to `tell`.
-pub(super) fn tell(node: &Node, core: u16, hash_seed: u64, tell: impl FnOnce(&Topology<'_>)) {
+/// Passes the topology as seen by core `core` to `report`.
+pub(super) fn report(node: &Node, core: u16, hash_seed: u64, report: impl FnOnce(&Topology<'_>)) {
     let config = &node.config;
     let core_count = config.core_count() as u16;
     let members = node.members();
@@ -30,7 +30,7 @@ pub(super) fn tell(node: &Node, core: u16, hash_seed: u64, tell: impl FnOnce(&To
         item_bytes_max: config.item_bytes_max,
         ..Topology::default()
     };
-    tell(&match &config.cluster {
+    report(&match &config.cluster {
         None => Topology { nodes: vec![itself(node, core_count, hash_seed)], ..alone },
         Some(cluster) => clustered(cluster, members.as_deref(), alone),
     });

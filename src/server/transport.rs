@@ -36,7 +36,7 @@ pub(super) enum Transport {
 #[derive(Debug)]
 pub(super) struct Layered {
     pub(super) layer: Box<dyn Layer>,
-    answers: SendBuffer,
+    replies: SendBuffer,
     /// How many of their bytes have passed.
     passed_bytes: usize,
     /// It was told that the connection closes.
@@ -59,8 +59,8 @@ impl Transport {
 
     /// A connection through `layer`.
     pub(super) fn layered(layer: Box<dyn Layer>) -> Self {
-        let answers = SendBuffer::default();
-        Self::Layered(Box::new(Layered { layer, answers, passed_bytes: 0, has_ended: false }))
+        let replies = SendBuffer::default();
+        Self::Layered(Box::new(Layered { layer, replies, passed_bytes: 0, has_ended: false }))
     }
 
     /// Whether there is no layer.
@@ -106,7 +106,7 @@ impl Transport {
     pub(super) fn bytes_held(&self) -> usize {
         match self {
             Self::Plain => 0,
-            Self::Layered(layered) => layered.answers.buffer.len() + layered.layer.bytes_held(),
+            Self::Layered(layered) => layered.replies.buffer.len() + layered.layer.bytes_held(),
         }
     }
 
@@ -114,22 +114,22 @@ impl Transport {
     pub(super) fn bytes_pinned(&self) -> usize {
         match self {
             Self::Plain => 0,
-            Self::Layered(layered) => layered.answers.pinned.bytes(),
+            Self::Layered(layered) => layered.replies.pinned.bytes(),
         }
     }
 
     /// The answers that have not wholly passed, of a connection that ends.
-    pub(super) fn into_answers(self) -> Option<SendBuffer> {
+    pub(super) fn into_replies(self) -> Option<SendBuffer> {
         match self {
             Self::Plain => None,
-            Self::Layered(layered) => Some(layered.answers),
+            Self::Layered(layered) => Some(layered.replies),
         }
     }
 }
 
 impl Layered {
     fn rest_bytes(&self) -> usize {
-        self.answers.len() - self.passed_bytes
+        self.replies.len() - self.passed_bytes
     }
 
     /// Appends what is due to `wire`. If all earlier answers have passed, those that `take` gives come next.
@@ -139,11 +139,11 @@ impl Layered {
         take: impl FnOnce() -> SendBuffer,
         wire: &mut Vec<u8>,
     ) -> Option<SendBuffer> {
-        if self.answers.is_empty() {
-            self.answers = take();
+        if self.replies.is_empty() {
+            self.replies = take();
             self.passed_bytes = 0;
         }
-        let slices = self.answers.slices(self.passed_bytes, PASSED_BYTES_MAX);
+        let slices = self.replies.slices(self.passed_bytes, PASSED_BYTES_MAX);
         self.layer.send(&slices, wire);
         let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
         drop(slices);
@@ -152,7 +152,7 @@ impl Layered {
             return None;
         }
         self.passed_bytes = 0;
-        Some(mem::take(&mut self.answers))
+        Some(mem::take(&mut self.replies))
     }
 
     /// Tells the layer that the connection closes. True if it has a last word, to be sent first.

@@ -93,8 +93,8 @@ fn lock_directory_of(path: &Path) -> io::Result<Option<File>> {
                 std::thread::sleep(LOCK_STEP);
             }
             Err(fs::TryLockError::WouldBlock) => {
-                let told = "its directory is locked by another process: stop that one first";
-                return Err(io::Error::new(io::ErrorKind::WouldBlock, told));
+                let reported = "its directory is locked by another process: stop that one first";
+                return Err(io::Error::new(io::ErrorKind::WouldBlock, reported));
             }
         }
     }

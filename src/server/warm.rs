@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
 use super::clock::Clock;
-use ringlane_cluster::provenance::Provenance;
+use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_config::{Config, WarmConfig};
 use ringlane_shard::{
-    DatabaseNotes, LastingMemory, MEMORY_FORMAT, MemoryLoss, Region, memory_layout,
+    DatabaseNotes, MEMORY_FORMAT, MemoryLoss, PersistentMemory, Region, memory_layout,
 };
 use ringlane_snapshot::{
     MEMORY_HEADER_BYTES_MAX, MemoryCircumstances, MemoryHeader, MemoryRefusal, MemoryTerms,
@@ -64,8 +64,8 @@ pub(super) struct Beginning {
 struct Mapped {
     file: MappedFile,
     header: MemoryHeader,
-    header_room: Region,
-    cores: Vec<LastingMemory>,
+    header_space: Region,
+    cores: Vec<PersistentMemory>,
 }
 
 /// Takes the memory of a node whose other directories are locked. `hash_seed` and the words of `secret` are new ones.
@@ -90,16 +90,17 @@ pub(super) fn begin(
     let (begun, holder) = (Instant::now(), Holder::take(&warm.place)?);
     let fresh = MemoryHeader { terms: terms(config), mark, hash_seed, secret };
     let old = holder.open().map_err(|error| failure(&holder, &error))?;
-    check_room(config, &holder, old.as_ref().map(|it| &it.0))?;
+    check_capacity(config, &holder, old.as_ref().map(|it| &it.0))?;
     let judged = old.map_or(Ok(None), |file| adopt(file, config, warm, &holder, &fresh.terms))?;
     let (mut notes, seen) =
         judged.as_ref().map(|(old, _)| (old.cores[0].notes(), old.seen())).unwrap_or_default();
     let is_saved =
         judged.as_ref().is_some_and(|(old, _)| marks::is_all_saved_by(config, old.header.mark));
     let is_elsewhere = is_saved || config.journal.is_some();
-    let provenance = judged.as_ref().filter(|_| !is_elsewhere).and_then(|it| it.0.provenance());
+    let recovery_metadata =
+        judged.as_ref().filter(|_| !is_elsewhere).and_then(|it| it.0.recovery_metadata());
     // In a cluster a part has to say that it is one, or it would pass for all that the node has acknowledged.
-    let needs_all = is_elsewhere || config.cluster.is_some() && provenance.is_none();
+    let needs_all = is_elsewhere || config.cluster.is_some() && recovery_metadata.is_none();
     let (read, mut trial) = (Arc::default(), None);
     let (mapped, used, batches) = match judged {
         Some((mut old, MemoryUse::InPlace)) => {
@@ -116,12 +117,12 @@ pub(super) fn begin(
         }
         None => (replace(&holder, fresh)?, None, Vec::new()),
     };
-    let Mapped { header, header_room, cores, .. } = mapped;
+    let Mapped { header, header_space, cores, .. } = mapped;
     if trial.is_none() {
         marks::write(config, header.mark, false);
     }
     let state =
-        Mutex::new(State { header: header.encode(), header_room, tally: Default::default() });
+        Mutex::new(State { header: header.encode(), header_space, tally: Default::default() });
     let all_cores = Barrier::new(cores.len());
     let shared = Arc::new(WarmMemory {
         holder,
@@ -130,7 +131,7 @@ pub(super) fn begin(
         notes,
         seen,
         needs_all,
-        provenance,
+        recovery_metadata,
         is_only_copy: !is_elsewhere,
         read,
         trial,
@@ -148,7 +149,7 @@ pub(super) fn probe(config: &Config) -> Result<(), String> {
     let Some(warm) = &config.warm else { return Ok(()) };
     let holder = Holder::probe(&warm.place)?;
     let old = holder.open().map_err(|error| failure(&holder, &error))?;
-    check_room(config, &holder, old.as_ref().map(|it| &it.0))
+    check_capacity(config, &holder, old.as_ref().map(|it| &it.0))
 }
 
 impl Mapped {
@@ -162,7 +163,7 @@ impl Mapped {
     /// one, so under that its first keys would all meet in a few chains of an index that has yet to grow.
     fn forsake_if_useless(&mut self, needs_all: bool, secret: Vec<u64>) {
         if !self.is_of_use(needs_all) {
-            self.cores.iter_mut().for_each(LastingMemory::forsake);
+            self.cores.iter_mut().for_each(PersistentMemory::forsake);
             self.header.secret = secret;
         }
     }
@@ -172,15 +173,17 @@ impl Mapped {
     fn renew_header(&mut self, needs_all: bool) {
         if self.is_of_use(needs_all) {
             let header = self.header.encode();
-            self.header_room[..header.len()].copy_from_slice(&header);
+            self.header_space[..header.len()].copy_from_slice(&header);
         } else {
-            self.header_room[..MEMORY_HEADER_BYTES_MAX].fill(0);
+            self.header_space[..MEMORY_HEADER_BYTES_MAX].fill(0);
         }
     }
 
     /// That of the records of all cores of a cluster's node, whether or not they are lost.
-    fn provenance(&self) -> Option<Provenance> {
-        let read = |it: &LastingMemory| Provenance::read(&mut Reader::new(it.provenance())).ok();
+    fn recovery_metadata(&self) -> Option<RecoveryMetadata> {
+        let read = |it: &PersistentMemory| {
+            RecoveryMetadata::read(&mut Reader::new(it.recovery_metadata())).ok()
+        };
         let mut all = self.cores.iter().filter_map(read);
         let first = all.next()?;
         all.try_fold(first, |all, core| all.and(&core))
@@ -188,7 +191,7 @@ impl Mapped {
 
     /// The time of the last turn of any core.
     fn seen(&self) -> WallTime {
-        self.cores.iter().map(LastingMemory::seen).max().unwrap_or_default()
+        self.cores.iter().map(PersistentMemory::seen).max().unwrap_or_default()
     }
 }
 
@@ -201,7 +204,7 @@ fn terms(config: &Config) -> MemoryTerms {
     let (memory_bytes, cluster) = (config.shard().memory_bytes, config.cluster.as_ref());
     let tombstones =
         cluster.map(|it| it.core_tombstone_bytes(config.memory_bytes, config.core_count()));
-    let room_bytes = config.core_memory_bytes_max().unwrap_or(memory_bytes);
+    let capacity_bytes = config.core_memory_bytes_max().unwrap_or(memory_bytes);
     MemoryTerms {
         format: MEMORY_FORMAT,
         // Pinned databases decide which core has an item.
@@ -209,7 +212,7 @@ fn terms(config: &Config) -> MemoryTerms {
         node_id: cluster.map_or_else(String::new, |it| it.node_id.clone()),
         cores: config.core_count() as u32,
         memory_bytes,
-        region_bytes: LastingMemory::sizes(memory_bytes, room_bytes, tombstones)
+        region_bytes: PersistentMemory::sizes(memory_bytes, capacity_bytes, tombstones)
             .map(|it| it as u64),
         item_bytes_max: config.item_bytes_max,
         databases: config.databases.into(),
@@ -217,7 +220,7 @@ fn terms(config: &Config) -> MemoryTerms {
 }
 
 /// Refuses a file system that is too small: a page that cannot be had would end the process with SIGBUS.
-fn check_room(config: &Config, holder: &Holder, old: Option<&File>) -> Result<(), String> {
+fn check_capacity(config: &Config, holder: &Holder, old: Option<&File>) -> Result<(), String> {
     let Some(free) = holder.free_bytes() else { return Ok(()) };
     let held = old.and_then(|file| file.metadata().ok()).map_or(0, |facts| facts.blocks() * 512);
     let needed = needed_bytes(config);
@@ -262,8 +265,8 @@ fn adopt(
     });
     let is_on_disk = unusable::is_on_disk(config, divided.as_ref().ok().map(|it| it.1.mark));
     let (file, refusal) = match divided {
-        Ok(((header_room, cores), header)) => {
-            let mut old = Mapped { file, header, header_room, cores };
+        Ok(((header_space, cores), header)) => {
+            let mut old = Mapped { file, header, header_space, cores };
             let prefers_disk =
                 is_on_disk && unusable::may_not_fit(config, &old.header.terms, terms);
             match judge(&mut old, config, warm, terms) {
@@ -286,7 +289,10 @@ fn judge(
 ) -> Result<MemoryUse, MemoryRefusal> {
     // The first core is the last at which databases change places.
     let places = old.cores[0].notes().places;
-    old.cores.iter_mut().filter(|it| it.notes().places != places).for_each(LastingMemory::condemn);
+    old.cores
+        .iter_mut()
+        .filter(|it| it.notes().places != places)
+        .for_each(PersistentMemory::condemn);
     let (clock, seen) = (Clock::start(), old.seen());
     let patience = if config.cluster.is_some() { CLUSTER_CLOCK_PATIENCE } else { CLOCK_PATIENCE };
     if (Duration::from_millis(1)..patience).contains(&seen.since(clock.now())) {
@@ -298,7 +304,7 @@ fn judge(
         now: clock.now(),
         age_max: warm.age_max,
         has_log: config.journal.is_some(),
-        is_level_with_log: old.cores.iter().all(LastingMemory::was_closed)
+        is_level_with_log: old.cores.iter().all(PersistentMemory::was_closed)
             && marks::is_all_saved_by(config, old.header.mark),
     };
     old.header.judge(terms, &given)
@@ -307,8 +313,9 @@ fn judge(
 fn create(holder: &Holder, header: MemoryHeader) -> io::Result<Mapped> {
     let (file, bytes) =
         holder.create(header.terms.file_bytes().expect("the memory was checked"))?.map()?;
-    let (header_room, cores) = mapping::divide(bytes, &header.terms).expect("it was made for them");
-    Ok(Mapped { file, header, header_room, cores })
+    let (header_space, cores) =
+        mapping::divide(bytes, &header.terms).expect("it was made for them");
+    Ok(Mapped { file, header, header_space, cores })
 }
 
 /// Creates an empty memory in the place of the old one.
@@ -332,16 +339,16 @@ fn reinsert(
     let is_trial = unusable::may_not_fit(config, &old.header.terms, &fresh.terms);
     let twice = match is_trial {
         true => old.file.file().metadata().map_err(failed)?.blocks() * 512,
-        false => old.cores.iter().map(LastingMemory::chained_bytes).max().unwrap_or(0),
+        false => old.cores.iter().map(PersistentMemory::chained_bytes).max().unwrap_or(0),
     };
     let needed = needed_bytes(config).min(twice + REINSERTION_SLACK_BYTES);
-    let has_room = holder.free_bytes().is_none_or(|free| free >= needed);
+    let has_capacity = holder.free_bytes().is_none_or(|free| free >= needed);
     // On hugetlbfs it takes all of its pages at once.
-    let Some(Ok(new)) = has_room.then(|| create(holder, fresh.clone())) else {
+    let Some(Ok(new)) = has_capacity.then(|| create(holder, fresh.clone())) else {
         let problem = "has a different layout, and there is no room to convert its items";
         let remedy = (!unusable::is_on_disk(config, Some(old.header.mark)))
             .then_some("restore the previous settings, enlarge the file system");
-        drop((old.header_room, old.cores));
+        drop((old.header_space, old.cores));
         unusable::give_up(config, holder, old.file, problem, remedy)?;
         return Ok((replace(holder, fresh)?, Vec::new(), None));
     };

@@ -61,7 +61,7 @@ impl Watchers {
 }
 
 impl Watcher {
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.waiting_bytes.load(Ordering::Relaxed) < WAITING_BYTES_MAX
     }
 

@@ -18,7 +18,6 @@ use super::cluster::core::CoreCluster;
 use super::connection::{Connection, Life, Receive};
 use super::core_message::CoreMessage;
 use super::core_state::CoreState;
-use super::gathering::Gathering;
 use super::links::LinkTable;
 use super::listener::Listener;
 use super::mesh::Mesh;
@@ -28,6 +27,7 @@ use super::pinning::AutoPin;
 use super::quota::QuotaShare;
 use super::sending::Sending;
 use super::snapshots::CoreSnapshots;
+use super::wakeup_coalescing::WakeupCoalescing;
 use ringlane_config::{ListenerKind, ListenerReach};
 use ringlane_engine::Engine;
 use ringlane_engine::cluster::NoPeers;
@@ -38,9 +38,9 @@ use ringlane_sys::prefault::Prefaulter;
 mod heartbeat;
 mod idling;
 mod journaling;
-mod lasting;
-mod looking_ahead;
+mod prefetch;
 mod saving;
+mod warm_restart;
 
 /// Interval in milliseconds at which an idle core wakes up to expire items and check its
 /// connections. Half a level of the TTL wheel's first ring, so that items expire within a second of
@@ -80,7 +80,7 @@ pub(super) struct Worker {
     /// Bytes that this turn has received into buffers.
     input_bytes: usize,
     sending: Sending,
-    gathering: Gathering,
+    wakeup_coalescing: WakeupCoalescing,
     doorbell: usize,
     heartbeat_armed: bool,
     /// A snapshot is being saved or loaded, or an order may have come.
@@ -124,8 +124,11 @@ impl Worker {
         let WorkerParts { net, mesh, engine, node, listeners, prefaulter, pin } = parts;
         let doorbell = engine.config().core as usize;
         let cluster = CoreCluster::new(doorbell as u16, &node).map(Box::new);
-        let gathering =
-            Gathering::new(if cluster.is_some() { Duration::ZERO } else { node.config.gather });
+        let wakeup_coalescing = WakeupCoalescing::new(if cluster.is_some() {
+            Duration::ZERO
+        } else {
+            node.config.gather
+        });
         let mut core = CoreState::new(engine, node, &listeners);
         core.take_settings();
         Self {
@@ -138,7 +141,7 @@ impl Worker {
             events: Vec::with_capacity(256),
             input_bytes: 0,
             sending: Sending::default(),
-            gathering,
+            wakeup_coalescing,
             doorbell,
             heartbeat_armed: false,
             minds_snapshots: true,
@@ -176,7 +179,7 @@ impl Worker {
                 self.submit();
             }
             if let Some(begun) = begun {
-                self.core.poll_policy.note_turn(begun);
+                self.core.poll_policy.record_turn(begun);
             }
             if !is_busy {
                 self.wait_for_work();
@@ -196,10 +199,10 @@ impl Worker {
         core.end_part(StallCause::Tls);
         let mut events = mem::take(&mut self.events);
         self.net.reap(&mut events);
-        self.core.follow_changes(&self.mesh);
-        self.core.follow_settings();
-        self.core.follow_users(&mut self.mesh);
-        self.core.follow_watchers();
+        self.core.track_changes(&self.mesh);
+        self.core.poll_settings();
+        self.core.poll_users(&mut self.mesh);
+        self.core.poll_watchers();
         let event_count = events.len() as u32;
         let mut worked = event_count > 0;
         while let Some(message) = self.mesh.next_control_message() {
@@ -229,14 +232,15 @@ impl Worker {
             worked |= cluster.coordinate(&mut self.core, &mut self.mesh);
             more |= self.core.engine.has_transactions_to_replicate();
             more |= self.core.announce();
-            self.core.follow_other_nodes(&mut self.mesh, &mut cluster.links);
+            self.core.track_other_nodes(&mut self.mesh, &mut cluster.links);
             self.core.end_part(StallCause::Cluster);
         }
         more |= self.maintain(event_count);
         self.core.end_part(StallCause::Maintenance);
-        self.core.tell_changes(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
-        more |=
-            self.core.tell_waiting(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
+        self.core.notify_changes(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
+        more |= self
+            .core
+            .notify_blocked_clients(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
         more |= self.core.deliver_messages(&mut self.mesh);
         self.core.end_part(StallCause::Notifications);
         more |= self.prefaulter.follow(&mut self.core.engine.shard, now);
@@ -262,13 +266,13 @@ impl Worker {
     fn serve_cores(&mut self) -> bool {
         let core = &mut self.core;
         let now = core.now;
-        let answered = self.mesh.answers(|to, response| core.complete(to, response)) > 0;
+        let replied = self.mesh.replies(|to, response| core.complete(to, response)) > 0;
         let served = match &mut self.cluster {
             _ if core.is_held_back() || core.is_log_overrun && core.is_paused() => 0,
             None => self.mesh.serve(&mut core.engine, now, &mut NoPeers),
             Some(cluster) => self.mesh.serve(&mut core.engine, now, &mut cluster.links),
         };
-        answered || served > 0
+        replied || served > 0
     }
 
     /// Ends a turn: hands over what it has for other cores, clients and other nodes. True if work is left.
@@ -280,12 +284,12 @@ impl Worker {
         while let Some(ring) = self.mesh.next_sleeper() {
             self.net.wake(ring);
         }
-        self.police();
-        self.core.tell_watchers();
+        self.enforce_limits();
+        self.core.notify_watchers();
         self.sending.send(&mut self.core, &mut self.net);
-        more |= self.core.tell_watchers_late();
+        more |= self.core.notify_watchers_late();
         if let Some(cluster) = &mut self.cluster {
-            cluster.links.set_forward_room(self.core.engine.forward_room());
+            cluster.links.set_forward_capacity(self.core.engine.forward_capacity());
             more |= cluster.flush(&mut self.net, &mut self.mesh);
         }
         more |= self.await_journal();
@@ -300,13 +304,13 @@ impl Worker {
     }
 
     /// Holds the clients that were active in this turn to their limits, before their answers leave.
-    fn police(&mut self) {
+    fn enforce_limits(&mut self) {
         if self.core.node.config.auth_file.is_some() {
-            self.core.look_at_strangers();
+            self.core.check_unauthenticated_clients();
             self.core.audit_denials();
         }
-        if self.core.has_meters() {
-            self.core.settle_meters();
+        if self.core.has_rate_limiters() {
+            self.core.reconcile_rate_limiters();
         }
     }
 
@@ -345,13 +349,13 @@ impl Worker {
             NetEvent::ReceiveEnded { token, outcome } => {
                 let Some(connection) = self.core.connection(token) else { return };
                 if !connection.receive.end() {
-                    return self.net.note_stale();
+                    return self.net.record_stale();
                 }
                 match outcome {
                     Ok(()) => connection.life.advance(Life::HalfClosed),
                     Err(libc::ENOBUFS) => {
                         self.core.counters.read_buf_oom += 1;
-                        self.core.agenda.starved.push(token.index);
+                        self.core.ready_lists.starved.push(token.index);
                     }
                     Err(libc::ECANCELED) => {}
                     Err(_) => connection.life.advance(Life::Aborted),
@@ -383,13 +387,13 @@ impl Worker {
             let bytes = self.net.bytes(&buffer);
             core.time_arrival(token.index, bytes.len());
             let connection = core.connections.at(token.index);
-            core.poll_policy.note_arrival(connection, now);
-            core.unchecked.note(connection);
+            core.poll_policy.record_arrival(connection, now);
+            core.eof_probes.record(connection);
             core.counters.bytes_read += bytes.len() as u64;
             self.input_bytes += bytes.len();
             let is_much = self.input_bytes > TURN_INPUT_BYTES
                 || connection.is_paced()
-                || core.memory.restraint() > 0;
+                || core.memory.pressure_level() > 0;
             if is_much && bytes.len() > PACED_BYTES_MIN {
                 connection.pace();
             }
@@ -401,10 +405,10 @@ impl Worker {
                 core.input_through_layer(token.index, bytes, outbound);
             }
             if ended {
-                core.agenda.receive_again(core.connections.at(token.index));
+                core.ready_lists.receive_again(core.connections.at(token.index));
             }
         } else {
-            self.net.note_stale();
+            self.net.record_stale();
         }
         self.net.recycle(buffer);
     }
@@ -414,7 +418,7 @@ impl Worker {
         let now = core.now;
         let connection = core.connection(token);
         let Some(connection) = connection.filter(|it| it.receive == Receive::IntoItem) else {
-            return self.net.note_stale();
+            return self.net.record_stale();
         };
         connection.receive.end_into_item();
         connection.session.received(outcome.unwrap_or(0));
@@ -423,13 +427,13 @@ impl Worker {
             Ok(bytes) => {
                 core.time_arrival(token.index, bytes);
                 let connection = core.connections.at(token.index);
-                core.poll_policy.note_arrival(connection, now);
+                core.poll_policy.record_arrival(connection, now);
                 core.counters.bytes_read += bytes as u64;
                 self.input_bytes += bytes;
                 if self.input_bytes > TURN_INPUT_BYTES {
                     connection.pace();
                 }
-                core.agenda.receive_again(core.connections.at(token.index));
+                core.ready_lists.receive_again(core.connections.at(token.index));
                 core.input(token.index, &[], &mut outbound(&mut self.mesh, &mut self.cluster));
             }
             Err(libc::EINTR | libc::EAGAIN | libc::ECANCELED) => {}
@@ -467,13 +471,13 @@ impl Worker {
             .open(|token| Connection::new(socket, kind, tls, token, memory.clone(), *now));
         connection.arm_first(&mut self.net);
         let token = connection.token;
-        if connection.is_stranger() {
-            self.core.note_stranger(token);
+        if connection.is_unauthenticated() {
+            self.core.record_unauthenticated(token);
         }
         if let Some(share) = share {
             self.core.meter_address(token.index, *share);
         }
-        self.core.show_connection(token.index, None);
+        self.core.monitor_connection(token.index, None);
         token.index
     }
 
@@ -504,7 +508,7 @@ impl Worker {
             }
             CoreMessage::Query(number, query) => {
                 self.core.begin_rare_part();
-                let reply = self.core.answer_query(query);
+                let reply = self.core.reply_to_query(query);
                 self.core.end_part(StallCause::NodeCommand);
                 self.mesh.send(from, CoreMessage::Reply(number, reply));
             }
@@ -517,7 +521,7 @@ impl Worker {
             CoreMessage::Wait(message) => self.core.on_wait(message, &mut self.mesh),
             CoreMessage::Census(message) => {
                 let cluster = self.cluster.as_mut().expect("only clusters have replicas");
-                self.core.on_census(message, &mut cluster.links);
+                self.core.on_ack_count(message, &mut cluster.links);
             }
             CoreMessage::Command(command) => {
                 let cluster = self.cluster.as_mut().expect("only clusters have commands");
@@ -531,8 +535,8 @@ impl Worker {
     fn resume_stalled(&mut self) {
         let core = &mut self.core;
         core.resume_stalled(&mut outbound(&mut self.mesh, &mut self.cluster));
-        core.resume_answers(&mut self.mesh);
-        core.agenda.resume_receives(&mut core.connections, TURN_INPUT_BYTES);
+        core.resume_replies(&mut self.mesh);
+        core.ready_lists.resume_receives(&mut core.connections, TURN_INPUT_BYTES);
     }
 
     /// Shuts down: accepts nothing, answers received requests, closes. True once everything is

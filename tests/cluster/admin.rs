@@ -183,10 +183,10 @@ fn a_node_with_more_weight_gets_more_keys_and_only_who_has_the_key_gives_it() {
     let cluster = Cluster::form(2, &key);
     let node = &cluster.nodes[1];
     let reweight = ["reweight", "n1", "4"];
-    let stranger = refused(node, &reweight);
-    assert!(stranger.contains("--cluster-key-file"), "{stranger}");
-    let told = shown(node, &[&reweight[..], &key].concat());
-    assert!(told.starts_with("n1 has weight 4"), "{told}");
+    let unauthenticated = refused(node, &reweight);
+    assert!(unauthenticated.contains("--cluster-key-file"), "{unauthenticated}");
+    let reported = shown(node, &[&reweight[..], &key].concat());
+    assert!(reported.starts_with("n1 has weight 4"), "{reported}");
     let share = || cluster.nodes[0].view()["member:n1:share"].parse::<f64>().expect("a number");
     wait_for("the other node to know", || share() > 0.7);
     cluster.wait_ready();

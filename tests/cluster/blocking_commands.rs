@@ -7,10 +7,10 @@ use ringlane_harness::{Client, wait_for};
 use crate::THREE_COPIES;
 
 /// The strings and numbers of the next answer, however it is nested.
-fn answer(client: &mut Client) -> Vec<String> {
+fn reply(client: &mut Client) -> Vec<String> {
     let line = client.line();
     match (line.as_bytes()[0], line[1..].parse::<usize>()) {
-        (b'*', Ok(count)) => (0..count).flat_map(|_| answer(client)).collect(),
+        (b'*', Ok(count)) => (0..count).flat_map(|_| reply(client)).collect(),
         (b'$', Ok(_)) => vec![client.line()],
         (b'*' | b'$', _) => Vec::new(),
         _ => vec![line],
@@ -23,7 +23,7 @@ fn send(client: &mut Client, words: &str) {
 
 fn ask(client: &mut Client, words: &str) -> Vec<String> {
     send(client, words);
-    answer(client)
+    reply(client)
 }
 
 fn blocked(node: &Node) -> usize {
@@ -57,7 +57,7 @@ fn every_kind_of_wait_is_ended_through_any_node() {
             for node in cluster.up() {
                 let mut client = waiter(node, wait);
                 ask(&mut producer, write);
-                assert_eq!(answer(&mut client).join(" "), expected, "{wait}");
+                assert_eq!(reply(&mut client).join(" "), expected, "{wait}");
                 ask(&mut producer, "DEL s");
             }
         }
@@ -110,7 +110,7 @@ fn clients_that_have_left_and_nodes_that_have_died_give_up_their_places() {
         assert_eq!(ask(&mut producer, &format!("RPUSH {key} job")), [":1"]);
     }
     for (key, mut client) in keys.iter().zip(patient) {
-        assert_eq!(answer(&mut client), [key, "job"]);
+        assert_eq!(reply(&mut client), [key, "job"]);
     }
 }
 
@@ -146,7 +146,7 @@ fn a_group_delivers_each_entry_once_and_outlives_a_node() {
     let mut early =
         waiter(&cluster.nodes[1], "XREADGROUP GROUP g early COUNT 1 BLOCK 0 STREAMS jobs >");
     ask(&mut clients[2], "XADD jobs 0-1 job first");
-    assert_eq!(answer(&mut early), ["jobs", "0-1", "job", "first"]);
+    assert_eq!(reply(&mut early), ["jobs", "0-1", "job", "first"]);
     for number in 1..=ENTRIES {
         let (id, value) = (format!("{number}-0"), "v".repeat(200));
         ask(&mut clients[number % 3], &format!("XADD jobs {id} job {value}"));

@@ -24,8 +24,8 @@ fn fill(client: &mut Client, name: &str, numbers: std::ops::Range<usize>) {
         for (verb, kind, words) in
             [("RPUSH", 0, &one), ("SADD", 1, &one), ("HSET", 2, &two), ("ZADD", 3, &two)]
         {
-            let told = ask(client, &format!("{verb} {{{name}}}{} {words}", KINDS[kind]));
-            assert!(told[0].starts_with(':'), "{told:?}");
+            let reported = ask(client, &format!("{verb} {{{name}}}{} {words}", KINDS[kind]));
+            assert!(reported[0].starts_with(':'), "{reported:?}");
         }
     }
 }
@@ -43,8 +43,8 @@ fn stir(client: &mut Client, name: &str) {
     let commands = commands.map(|it| it.replace("{}", &format!("{{{name}}}")));
     let commands = Vec::from_iter(commands.iter().map(String::as_str));
     commands.iter().for_each(|it| assert!(!ask(client, it)[0].starts_with('-'), "{it}"));
-    let told = say(client, &[&["MULTI"], &commands[..], &commands[..], &["EXEC"]].concat());
-    assert!(told.len() > 12 && !told[0].starts_with('-'), "{told:?}");
+    let reported = say(client, &[&["MULTI"], &commands[..], &commands[..], &["EXEC"]].concat());
+    assert!(reported.len() > 12 && !reported[0].starts_with('-'), "{reported:?}");
 }
 
 /// All that they hold, and whether the hash expires.
@@ -68,7 +68,7 @@ fn await_copies(cluster: &Cluster, name: &str, expected: &[Vec<String>]) {
 }
 
 fn copied(cluster: &Cluster) -> u64 {
-    cluster.up().map(|node| node.figure("collections_copied")).sum()
+    cluster.up().map(|node| node.stat("collections_copied")).sum()
 }
 
 #[test]
@@ -105,9 +105,9 @@ fn a_scan_shows_each_member_whichever_node_each_step_is_sent_to() {
     fill(&mut clients[0], "a", 0..2000);
     let (mut cursor, mut found) = (String::from("0"), std::collections::BTreeSet::new());
     for step in 0..10_000 {
-        let mut told = ask(&mut clients[step % 4], &format!("SSCAN {{a}}set {cursor}"));
-        cursor = told.remove(0);
-        found.extend(told);
+        let mut reported = ask(&mut clients[step % 4], &format!("SSCAN {{a}}set {cursor}"));
+        cursor = reported.remove(0);
+        found.extend(reported);
         if cursor == "0" {
             break;
         }
@@ -124,8 +124,8 @@ fn a_transaction_that_is_refused_leaves_large_collections_as_they_were() {
     let expected = contents(&mut client, "a");
     let changes =
         ["MULTI", "LTRIM {a}list 500 900", "DEL {a}set", "SET {a}zset x", "EXPIRE {a}hash 9"];
-    let told = say(&mut client, &[&changes[..], &["HGETALL {a}hash"; 40], &["EXEC"]].concat());
-    assert!(told[0].contains("nothing was performed"), "{:?}", told[0]);
+    let reported = say(&mut client, &[&changes[..], &["HGETALL {a}hash"; 40], &["EXEC"]].concat());
+    assert!(reported[0].contains("nothing was performed"), "{:?}", reported[0]);
     await_copies(&cluster, "a", &expected);
     stir(&mut client, "a");
     await_copies(&cluster, "a", &contents(&mut client, "a"));
@@ -168,7 +168,7 @@ fn a_busy_queue_moves_to_new_nodes_and_outlives_all_that_had_it() {
             cluster.nodes[at].kill();
             cluster.nodes[at].start();
             cluster.wait_ready();
-            assert!(cluster.nodes[at].figure("collections_copied") >= 4);
+            assert!(cluster.nodes[at].stat("collections_copied") >= 4);
         }
         cluster.grow();
         cluster.wait_ready();
@@ -204,8 +204,8 @@ fn what_programs_and_scripts_do_to_large_collections_is_on_all_replicas_and_in_t
             // It comes upon a key after it has changed a large collection, and so is undone once.
             "EVAL return(redis.call('SET','{a}'..redis.call('LPOP',KEYS[1]),1)) 1 {a}list".into(),
         ] {
-            let told = ask(client, &command);
-            assert!(!told[0].starts_with('-'), "{command}: {told:?}");
+            let reported = ask(client, &command);
+            assert!(!reported[0].starts_with('-'), "{command}: {reported:?}");
         }
     };
     let all = |client: &mut Client| {
@@ -304,12 +304,12 @@ fn fields_expire_on_all_replicas() {
     for (name, count) in [("small", 20), ("large", 1500)] {
         fill(&mut clients[0], name, 0..count);
         let hash = format!("{{{name}}}hash");
-        for (command, answer) in [
+        for (command, reply) in [
             (format!("HEXPIREAT {hash} 4000000000 FIELDS 2 1 2"), ":1"),
             (format!("HPERSIST {hash} FIELDS 1 2"), ":1"),
             (format!("HPEXPIRE {hash} 1 FIELDS 2 3 4"), ":1"),
         ] {
-            assert_eq!(ask(&mut clients[1], &command).last().expect("an answer"), answer);
+            assert_eq!(ask(&mut clients[1], &command).last().expect("an answer"), reply);
         }
         wait_for("its end", || ask(&mut clients[2], &format!("HEXISTS {hash} 3")) == [":0"]);
         wait_for("a new field", || ask(&mut clients[2], &format!("HSETNX {hash} 3 new")) == [":1"]);

@@ -127,9 +127,9 @@ fn meta(clients: &mut [Client], key: &str, number: usize) {
     let count = clients.len();
     let token = clients[number % count].ask(&format!("ms {key} 5 c T90 F3\r\nhello"));
     for client in &mut *clients {
-        let answer = client.ask(&format!("mg {key} c s v"));
-        assert_eq!(format!("HD {}", answer.split(' ').nth(2).expect("a token")), token);
-        assert_eq!((answer.ends_with(" s5"), client.line().as_str()), (true, "hello"), "{answer}");
+        let reply = client.ask(&format!("mg {key} c s v"));
+        assert_eq!(format!("HD {}", reply.split(' ').nth(2).expect("a token")), token);
+        assert_eq!((reply.ends_with(" s5"), client.line().as_str()), (true, "hello"), "{reply}");
     }
     let mut next = (number..).map(|turn| turn % count).skip(1);
     let mut ask = |line: String| clients[next.next().expect("endless")].ask(&line);
@@ -182,7 +182,7 @@ fn classic(opcode: u8, extras: &[u8], key: &str, value: &[u8]) -> Vec<u8> {
 }
 
 /// Status, CAS token and body of an answer.
-fn classic_answer(client: &mut Client) -> (u16, u64, Vec<u8>) {
+fn classic_reply(client: &mut Client) -> (u16, u64, Vec<u8>) {
     let head = client.take(24);
     let number = |at: usize, bytes: usize| {
         head[at..at + bytes].iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte))
@@ -198,10 +198,10 @@ fn classic_binary(clients: &mut [Client]) {
         let node = clients[number % 3].socket().peer_addr().expect("connected");
         let mut writer = Client::new(TcpStream::connect(node).expect("the node takes clients"));
         writer.send(&classic(1, &[0, 0, 0, 9, 0, 0, 0, 0], &key, value.as_bytes()));
-        let (status, token, _) = classic_answer(&mut writer);
+        let (status, token, _) = classic_reply(&mut writer);
         assert_eq!(status, 0);
         writer.send(&classic(0, &[], &key, &[]));
-        let (status, read_token, body) = classic_answer(&mut writer);
+        let (status, read_token, body) = classic_reply(&mut writer);
         assert_eq!((status, read_token, &body[..4]), (0, token, &[0, 0, 0, 9][..]));
         assert_eq!(&body[4..], value.as_bytes());
         for client in &mut *clients {

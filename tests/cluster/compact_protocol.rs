@@ -16,7 +16,7 @@ const KEYS: usize = 30;
 
 /// What a node answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Reply {
     status: Status,
     /// Whether the request has further answers, and which entry this one is for.
     place: (bool, Option<u32>),
@@ -42,12 +42,12 @@ impl Client {
         Self { stream, received: Vec::new() }
     }
 
-    fn answer(&mut self) -> Answer {
+    fn reply(&mut self) -> Reply {
         loop {
             if let Some((response, length)) =
                 ResponseFrame::decode(&self.received).expect("known codes")
             {
-                let answer = Answer {
+                let reply = Reply {
                     key: response.key.to_vec(),
                     is_stale: response.is_stale,
                     status: response.status,
@@ -58,7 +58,7 @@ impl Client {
                     value: response.value.to_vec(),
                 };
                 self.received.drain(..length);
-                return answer;
+                return reply;
             }
             let mut chunk = [0; 4096];
             let bytes = self.stream.read(&mut chunk).expect("an answer in time");
@@ -67,19 +67,19 @@ impl Client {
         }
     }
 
-    fn ask(&mut self, frame: Frame<'_>) -> Answer {
+    fn ask(&mut self, frame: Frame<'_>) -> Reply {
         let mut bytes = Vec::new();
         frame.encode(&mut bytes);
         self.stream.write_all(&bytes).expect("the node takes requests");
-        self.answer()
+        self.reply()
     }
 
     /// Asks and wants `status`.
-    pub fn demand(&mut self, status: Status, frame: Frame<'_>) -> Answer {
-        let answer = self.ask(frame);
+    pub fn demand(&mut self, status: Status, frame: Frame<'_>) -> Reply {
+        let reply = self.ask(frame);
         let key = String::from_utf8_lossy(frame.key);
-        assert_eq!(answer.status, status, "{:?} {key}: {answer:?}", frame.opcode);
-        answer
+        assert_eq!(reply.status, status, "{:?} {key}: {reply:?}", frame.opcode);
+        reply
     }
 
     /// Sends a request of several entries.
@@ -98,25 +98,25 @@ impl Client {
 
     /// Sends a request of several entries; the answer to each, which comes in their order unless the
     /// request allows any.
-    fn ask_entries(&mut self, frame: &Frame<'_>, entries: &[Frame<'_>]) -> Vec<Answer> {
+    fn ask_entries(&mut self, frame: &Frame<'_>, entries: &[Frame<'_>]) -> Vec<Reply> {
         self.send_entries(frame, entries);
-        let mut answers: Vec<Answer> = entries.iter().map(|_| self.answer()).collect();
+        let mut replies: Vec<Reply> = entries.iter().map(|_| self.reply()).collect();
         let last = entries.len() - 1;
-        assert!(answers.iter().enumerate().all(|(at, answer)| answer.place.0 == (at < last)));
+        assert!(replies.iter().enumerate().all(|(at, reply)| reply.place.0 == (at < last)));
         if frame.flags & ANY_ORDER != 0 {
-            answers.sort_by_key(|answer| answer.place.1);
+            replies.sort_by_key(|reply| reply.place.1);
         }
-        let indices = answers.iter().map(|answer| answer.place.1);
-        assert!(indices.eq((0..entries.len()).map(|at| Some(at as u32))), "{answers:?}");
-        answers
+        let indices = replies.iter().map(|reply| reply.place.1);
+        assert!(indices.eq((0..entries.len()).map(|at| Some(at as u32))), "{replies:?}");
+        replies
     }
 
     /// Sends a request of several entries that has one answer: of how many entries it tells.
     fn sum(&mut self, opcode: Opcode, entries: &[Frame<'_>]) -> u64 {
         self.send_entries(&Frame { flags: SUMMARY, ..Frame::new(opcode, 4) }, entries);
-        let answer = self.answer();
-        assert_eq!((answer.status, answer.place), (Status::Ok, (false, None)), "{answer:?}");
-        u64::from_le_bytes(answer.value.try_into().expect("a number"))
+        let reply = self.reply();
+        assert_eq!((reply.status, reply.place), (Status::Ok, (false, None)), "{reply:?}");
+        u64::from_le_bytes(reply.value.try_into().expect("a number"))
     }
 }
 
@@ -145,13 +145,13 @@ fn commands(clients: &mut [Client], number: usize) {
     demand(Status::Ok, on(Append, key, b"7"));
     demand(Status::Ok, on(Prepend, key, b"2"));
     let details = Frame { flags: DETAILS, ..on(Get, key, b"") };
-    let mut seen: Vec<Answer> = (0..count).map(|_| demand(Status::Ok, details)).collect();
+    let mut seen: Vec<Reply> = (0..count).map(|_| demand(Status::Ok, details)).collect();
     assert_eq!((&*seen[0].value, seen[0].client_flags), (&b"2107"[..], 9));
-    for answer in &mut seen {
-        let left = answer.ttl_millis.take().expect("it expires");
+    for reply in &mut seen {
+        let left = reply.ttl_millis.take().expect("it expires");
         assert!((60_000..=90_000).contains(&left), "{left} ms left");
     }
-    assert!(seen.iter().all(|answer| *answer == seen[0]), "{seen:?}");
+    assert!(seen.iter().all(|reply| *reply == seen[0]), "{seen:?}");
     let version = seen[0].version;
     assert!(version.is_some());
     demand(Status::Ok, Frame { version, ..on(Cas, key, b"new") });
@@ -173,17 +173,17 @@ fn entries(clients: &mut [Client]) {
     let sets: Vec<Frame<'_>> =
         keys.iter().map(|key| on(Opcode::Set, key, key.as_bytes())).collect();
     let count = clients.len();
-    let statuses = |answers: Vec<Answer>| -> Vec<Status> {
-        answers.into_iter().map(|answer| answer.status).collect()
+    let statuses = |replies: Vec<Reply>| -> Vec<Status> {
+        replies.into_iter().map(|reply| reply.status).collect()
     };
     let stored = clients[0].ask_entries(&Frame::new(Opcode::Mset, 1), &sets);
     assert_eq!(statuses(stored), [Status::Ok; KEYS]);
     for client in &mut *clients {
         for flags in [0, ANY_ORDER] {
-            let answers =
+            let replies =
                 client.ask_entries(&Frame { flags, ..Frame::new(Opcode::Mget, 2) }, &sets);
-            let found = answers.iter().map(|answer| &answer.value[..]);
-            assert!(found.eq(keys.iter().map(|key| key.as_bytes())), "{answers:?}");
+            let found = replies.iter().map(|reply| &reply.value[..]);
+            assert!(found.eq(keys.iter().map(|key| key.as_bytes())), "{replies:?}");
         }
     }
     // Every third is gone before all of them are removed through another node.
@@ -219,12 +219,12 @@ fn outcomes(node: &Node, expected: [(Consistency, Status); 4]) {
             let key = &*format!("asked-{number}");
             let value = format!("{consistency:?} {number}").into_bytes();
             let set = Frame { consistency, ..on(Opcode::Set, key, &value) };
-            let answer = client.ask(set);
-            assert_eq!(answer.status, status, "{consistency:?} set {key}: {answer:?}");
-            let answer = client.ask(Frame { consistency, ..on(Opcode::Get, key, b"") });
-            assert_eq!(answer.status, status, "{consistency:?} get {key}: {answer:?}");
+            let reply = client.ask(set);
+            assert_eq!(reply.status, status, "{consistency:?} set {key}: {reply:?}");
+            let reply = client.ask(Frame { consistency, ..on(Opcode::Get, key, b"") });
+            assert_eq!(reply.status, status, "{consistency:?} get {key}: {reply:?}");
             if status == Status::Ok {
-                assert_eq!(answer.value, value, "{consistency:?} {key}");
+                assert_eq!(reply.value, value, "{consistency:?} {key}");
             }
         }
     }
@@ -250,8 +250,8 @@ fn a_request_says_how_many_replicas_it_wants_to_hear_from() {
     }
     let mut counted = |opcode, consistency, value| {
         let frame = Frame { flags: DETAILS, counts_replicas: true, ..on(opcode, "told-0", value) };
-        let answer = clients[0].demand(Ok, Frame { consistency, ..frame });
-        (answer.key, answer.is_stale)
+        let reply = clients[0].demand(Ok, Frame { consistency, ..frame });
+        (reply.key, reply.is_stale)
     };
     assert_eq!(counted(Opcode::Set, All, b"x"), (vec![3], false));
     assert_eq!(counted(Opcode::Get, Consistency::Stale, b""), (vec![2], false));

@@ -45,7 +45,7 @@ fn insist(addresses: &[SocketAddr], line: &str) -> String {
     let begun = Instant::now();
     for address in addresses.iter().cycle() {
         match Talk::new(*address).map_err(Trouble::from).and_then(|mut t| t.ask(line.as_bytes())) {
-            Ok(answer) => return answer,
+            Ok(reply) => return reply,
             Err(trouble) => assert!(begun.elapsed() < PATIENCE, "{line}: {trouble:?}"),
         }
         std::thread::sleep(Duration::from_millis(50));
@@ -58,8 +58,8 @@ impl Steps {
     pub fn start(name: &str, addresses: &[SocketAddr], clients: usize, count: u64) -> Self {
         let keys: Vec<String> = (0..count).map(|number| format!("{name}-{number}")).collect();
         for key in &keys {
-            let answer = insist(addresses, &format!("set {key} 0 0 1\r\n0\r\n"));
-            assert_eq!(answer, "STORED", "{key}");
+            let reply = insist(addresses, &format!("set {key} 0 0 1\r\n0\r\n"));
+            assert_eq!(reply, "STORED", "{key}");
         }
         let (end, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let start = |client: usize| {
@@ -117,9 +117,9 @@ fn step(
             None => Talk::new(addresses[turn % addresses.len()]).map_err(Trouble::from),
         };
         let outcome = connected.and_then(|mut connected| {
-            let answer = connected.ask(request.as_bytes());
-            talk = (!matches!(answer, Err(Trouble::Broken(_)))).then_some(connected);
-            answer
+            let reply = connected.ask(request.as_bytes());
+            talk = (!matches!(reply, Err(Trouble::Broken(_)))).then_some(connected);
+            reply
         });
         let counter = account.counters.entry(key.clone()).or_default();
         match outcome {
@@ -151,8 +151,8 @@ impl Account {
             let steps = numbers.len() as u64;
             for address in addresses {
                 // Adding nothing reads the newest, as any step does.
-                let answer = insist(&[*address], &format!("incr {key} 0\r\n"));
-                let number: u64 = answer.parse().unwrap_or_else(|_| panic!("{key}: {answer}"));
+                let reply = insist(&[*address], &format!("incr {key} 0\r\n"));
+                let number: u64 = reply.parse().unwrap_or_else(|_| panic!("{key}: {reply}"));
                 assert!(
                     (steps..=steps + open).contains(&number),
                     "{key} is {number} after {steps} steps and {open} that may count"

@@ -86,7 +86,7 @@ fn a_node_that_hung_for_a_while_answers_nothing_old() {
     outcome.account(all[2], false);
     cluster.wait_ready();
     println!("whole again {:?} after it was back", back.elapsed());
-    wait_for("the hints to be handed over", || cluster.up().all(|node| node.figure("hints") == 0));
+    wait_for("the hints to be handed over", || cluster.up().all(|node| node.stat("hints") == 0));
     through_it.run_for_requests(500);
     let through_it = through_it.stop();
     through_it.assert_truthful();
@@ -114,8 +114,8 @@ fn requests_that_wait_for_a_hung_replica_share_one_timeout() {
         client.send(b"set key 0 0 5\r\nafter\r\n");
     }
     for request in 0..REQUESTS {
-        let answer = client.line();
-        assert!(answer.starts_with("SERVER_ERROR "), "request {request}: {answer}");
+        let reply = client.line();
+        assert!(reply.starts_with("SERVER_ERROR "), "request {request}: {reply}");
     }
     let waited = begun.elapsed();
     println!("{REQUESTS} requests ended after {waited:?}");

@@ -37,8 +37,8 @@ fn nodes_wait_for_their_own_names_and_for_those_of_listed_members() {
     for (node, name) in nodes.iter().zip(&names) {
         let waits = format!("no cluster yet: waiting for this node's own name, {name}");
         wait_for("a word about the name", || node.log().contains(&waits));
-        let answer = node.client().try_store("key", b"too early");
-        assert!(answer.starts_with("SERVER_ERROR"), "{answer}");
+        let reply = node.client().try_store("key", b"too early");
+        assert!(reply.starts_with("SERVER_ERROR"), "{reply}");
     }
     // One that is not wanted any more ends although nobody ever knew of it.
     assert_eq!(nodes[1].leave().0.code(), Some(0), "{}", nodes[1].log());

@@ -109,7 +109,7 @@ fn each_key_has_a_linearizable_history_while_nodes_stop_die_and_come() {
         faults.expect("the faults were done");
         clients.into_iter().flat_map(|client| client.join().expect("no panic")).collect()
     });
-    let leased: u64 = cluster.up().map(|node| node.figure("leased_reads")).sum();
+    let leased: u64 = cluster.up().map(|node| node.stat("leased_reads")).sum();
     println!("{} operations, {leased} reads under a lease", events.len());
     assert!(leased > 0);
     for key in 0..KEYS {

@@ -42,8 +42,8 @@ fn the_key_changes_under_load_and_the_old_one_opens_nothing() {
     key_file("rotated", SECRETS[1]);
     assert!(rotate(&admins[..2]).contains("n2 would be locked out"));
     for _ in 0..2 {
-        let told = rotate(&admins);
-        assert!(told.starts_with("all 3 nodes use the new key"), "{told}");
+        let reported = rotate(&admins);
+        assert!(reported.starts_with("all 3 nodes use the new key"), "{reported}");
         load.run_for_requests(500);
     }
     let outcome = load.stop();

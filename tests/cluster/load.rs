@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use ringlane_harness::{Noise, PATIENCE};
 
 /// Longest wait of a client for an answer, above the nodes' own.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause between two requests of a client, which leaves the machine to the nodes.
 const PAUSE: Duration = Duration::from_micros(500);
 /// Longest value in bytes.
@@ -78,7 +78,7 @@ fn value(key: &str, number: u64) -> Vec<u8> {
 #[derive(Debug)]
 pub enum Trouble {
     /// The node said so.
-    Answered(String),
+    Replied(String),
     /// The connection broke, or nothing came.
     Broken(#[expect(dead_code, reason = "shown by Debug when a test fails")] io::Error),
 }
@@ -87,7 +87,7 @@ impl Trouble {
     /// Whether what was asked for may still happen: anything but a plain refusal.
     fn leaves_open(&self) -> bool {
         match self {
-            Self::Answered(line) => line.contains("outcome unknown"),
+            Self::Replied(line) => line.contains("outcome unknown"),
             Self::Broken(_) => true,
         }
     }
@@ -107,8 +107,8 @@ impl Talk {
     pub fn new(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&address, Duration::from_secs(1))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-        stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
+        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
         Ok(Self(BufReader::new(stream)))
     }
 
@@ -118,7 +118,7 @@ impl Talk {
         let mut line = String::new();
         self.0.read_line(&mut line)?;
         match line.strip_suffix("\r\n") {
-            Some(line) if line.starts_with("SERVER_ERROR") => Err(Trouble::Answered(line.into())),
+            Some(line) if line.starts_with("SERVER_ERROR") => Err(Trouble::Replied(line.into())),
             Some(line) => Ok(line.into()),
             None => Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
         }
@@ -183,7 +183,7 @@ pub struct Outcome {
     /// to the end of the first successful one.
     pub longest_gap: Duration,
     /// Requests that were answered.
-    pub answered: u64,
+    pub replied: u64,
     /// Reads that found what they should.
     pub hits: u64,
     /// Reads that found nothing although something was stored.
@@ -244,7 +244,7 @@ impl Load {
         let last = all.errors.last().map(|(at, what)| (at.elapsed(), what));
         println!(
             "{} answered, {} failed (last {last:?} ago), longest gap {:?}, {} hits, {} misses, {}",
-            all.answered,
+            all.replied,
             all.errors.len(),
             all.longest_gap,
             all.hits,
@@ -278,7 +278,7 @@ impl Worker {
                     let failing_since = record.failing_since.take().unwrap_or(begun);
                     let gap = failing_since.elapsed();
                     self.outcome.longest_gap = self.outcome.longest_gap.max(gap);
-                    self.outcome.answered += 1;
+                    self.outcome.replied += 1;
                     progress.fetch_add(1, Ordering::Relaxed);
                     done += 1;
                 }
@@ -320,9 +320,9 @@ impl Worker {
     fn set(&mut self, key: &str, record: &mut Record) -> Result<(), Trouble> {
         record.tried += 1;
         let number = record.tried;
-        let answer = self.talk()?.set(key, &value(key, number))?;
+        let reply = self.talk()?.set(key, &value(key, number))?;
         record.acknowledge(number);
-        self.demand(answer == "STORED", || format!("set {key} {number}: {answer}"));
+        self.demand(reply == "STORED", || format!("set {key} {number}: {reply}"));
         Ok(())
     }
 
@@ -331,8 +331,8 @@ impl Worker {
         let number = record.tried;
         let before = record.clone();
         record.deletions.insert(number);
-        let answer = self.talk()?.ask(format!("delete {key}\r\n").as_bytes())?;
-        if answer == "NOT_FOUND" {
+        let reply = self.talk()?.ask(format!("delete {key}\r\n").as_bytes())?;
+        if reply == "NOT_FOUND" {
             // Nothing was there, so nothing was changed.
             record.deletions.remove(&number);
             record.tried -= 1;
@@ -340,7 +340,7 @@ impl Worker {
             return Ok(());
         }
         record.acknowledge(number);
-        self.demand(answer == "DELETED", || format!("delete {key} {number}: {answer}"));
+        self.demand(reply == "DELETED", || format!("delete {key} {number}: {reply}"));
         Ok(())
     }
 
@@ -375,7 +375,7 @@ impl Outcome {
         self.violations.extend(other.violations);
         self.errors.extend(other.errors);
         self.longest_gap = self.longest_gap.max(other.longest_gap);
-        self.answered += other.answered;
+        self.replied += other.replied;
         self.hits += other.hits;
         self.misses += other.misses;
     }

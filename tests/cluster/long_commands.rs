@@ -24,8 +24,8 @@ fn element(number: usize) -> String {
 fn fill(client: &mut Client, start: &str, count: usize, words: impl Fn(usize) -> String) {
     for first in (0..count).step_by(500) {
         let words = Vec::from_iter((first..count.min(first + 500)).map(&words));
-        let told = ask(client, &format!("{start} {}", words.join(" ")));
-        assert!(told[0].starts_with(':'), "{told:?}");
+        let reported = ask(client, &format!("{start} {}", words.join(" ")));
+        assert!(reported[0].starts_with(':'), "{reported:?}");
     }
 }
 
@@ -151,8 +151,8 @@ fn search_and_remove(clients: &mut [Client]) {
         ("RPUSH list last".into(), ":4".into()),
     ];
     for (number, (command, expected)) in steps.into_iter().enumerate() {
-        let told = ask(&mut clients[number % clients.len()], &command);
-        assert_eq!(told, [expected], "{command:.30}");
+        let reported = ask(&mut clients[number % clients.len()], &command);
+        assert_eq!(reported, [expected], "{command:.30}");
     }
 }
 
@@ -188,10 +188,10 @@ fn long_removals_take_place_or_are_undone_with_their_transaction_or_script() {
     fill(&mut client, "RPUSH {a}long", COUNT, element);
     let removals = ["MULTI", "ZREMRANGEBYRANK {a}ranking 1 -2", "LREM {a}same 0 x"];
     let too_long = ["LRANGE {a}long 0 1500"; 8];
-    let told = say(&mut client, &[&removals[..], &too_long, &["EXEC"]].concat());
-    assert!(told[0].contains("nothing was performed"), "{:.80}", told[0]);
-    let told = say(&mut client, &[&removals[..], &["RPUSH {a}same y", "EXEC"]].concat());
-    assert_eq!(told, [format!(":{MANY}"), format!(":{MANY}"), ":1".into()]);
+    let reported = say(&mut client, &[&removals[..], &too_long, &["EXEC"]].concat());
+    assert!(reported[0].contains("nothing was performed"), "{:.80}", reported[0]);
+    let reported = say(&mut client, &[&removals[..], &["RPUSH {a}same y", "EXEC"]].concat());
+    assert_eq!(reported, [format!(":{MANY}"), format!(":{MANY}"), ":1".into()]);
     let script = "return{redis.call('LREM',KEYS[1],0,ARGV[1]),redis.call('LPOS',KEYS[1],ARGV[2])}";
     let script = format!("EVAL {script} 1 {{a}}long {} {}", element(7), element(COUNT - 1));
     assert_eq!(ask(&mut client, &script), [":1".into(), format!(":{}", COUNT - 2)]);

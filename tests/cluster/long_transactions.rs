@@ -35,7 +35,7 @@ fn results_and_copies_are_larger_than_any_message() {
         "for i = 1, ARGV[2] do redis.call(ARGV[1], KEYS[1], i .. string.rep('.', ARGV[3])) end";
     run(client, "EVAL", filling, "1 {a}set SADD 20000 8");
     run(client, "EVAL", filling, "1 {a}list RPUSH 3000 4000");
-    for (command, answer) in [
+    for (command, reply) in [
         ("SUNIONSTORE {a}union {a}set {a}none", ":20000"),
         ("ZUNIONSTORE {a}scores 2 {a}set {a}union", ":20000"),
         ("SORT {a}set ALPHA STORE {a}sorted", ":20000"),
@@ -44,7 +44,7 @@ fn results_and_copies_are_larger_than_any_message() {
         ("COPY {a}list {a}copy", ":0"),
         ("RENAME {a}copy {a}union", "+OK"),
     ] {
-        assert_eq!(ask(client, command), answer, "{command}");
+        assert_eq!(ask(client, command), reply, "{command}");
     }
     wait_for_copies(&cluster, "ZCOUNT {a}scores 2 2", ":20000");
     wait_for_copies(&cluster, "LINDEX {a}sorted 19999", "9999........");
@@ -86,7 +86,7 @@ fn nobody_sees_a_part(copies: &[&str]) {
     });
     wait_for_copies(&cluster, "LLEN {n}log", &format!(":{}", 6000 + pushed));
     wait_for_copies(&cluster, "GET {n}1000", "12");
-    assert!(cluster.up().map(|node| node.figure("transactions_sliced")).sum::<u64>() >= 6);
+    assert!(cluster.up().map(|node| node.stat("transactions_sliced")).sum::<u64>() >= 6);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn nobody_sees_a_part_of_a_long_script_where_keys_have_one_copy() {
 #[test]
 fn other_tags_are_served_while_a_script_runs() {
     let cluster = form(&THREE_COPIES);
-    let holds = |node: &&Node| node.figure("transactions_sliced") > 0;
+    let holds = |node: &&Node| node.stat("transactions_sliced") > 0;
     std::thread::scope(|scope| {
         let endless = || run(&mut cluster.nodes[0].client(), "EVAL", "while true do end", "1 {s}");
         let script = scope.spawn(endless);
@@ -141,8 +141,8 @@ fn a_collection_that_expires_under_a_step_is_no_lack_of_memory() {
     for step in ["COPY {e} {e}copy REPLACE", "LREM {e} 0 x"] {
         (0..10).for_each(|_| assert!(ask(client, &filling).starts_with(':')));
         ask(client, "PEXPIRE {e} 15");
-        let told = say(client, &["MULTI", step, "EXEC"]).join(" ");
-        assert!([":0", ":1", ":50000"].contains(&&*told), "{step}: {told}");
+        let reported = say(client, &["MULTI", step, "EXEC"]).join(" ");
+        assert!([":0", ":1", ":50000"].contains(&&*reported), "{step}: {reported}");
         ask(client, "DEL {e}");
     }
 }
@@ -156,9 +156,9 @@ fn what_needs_too_many_keys_or_too_much_memory_is_undone() {
         "for i = 1, 20000 do redis.call('get', KEYS[1] .. i) end",
         "for i = 1, 20 do redis.call('set', KEYS[1] .. i, string.rep('x', 100000)) end",
     ] {
-        let told =
+        let reported =
             run(client, "EVAL", &format!("redis.call('ltrim', KEYS[1], 5, 9) {rest}"), "1 {u}");
-        assert!(told[0].contains("too much: nothing was performed"), "{told:?}");
+        assert!(reported[0].contains("too much: nothing was performed"), "{reported:?}");
         assert_eq!([ask(client, "LLEN {u}"), ask(client, "EXISTS {u}1")], [":2000", ":0"]);
     }
 }

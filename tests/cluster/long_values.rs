@@ -36,8 +36,9 @@ fn get(client: &mut Client, key: &str) -> Vec<u8> {
 
 /// Keys that `node` keeps alone, found through another one.
 fn keys_of(cluster: &Cluster, node: usize, count: usize) -> Vec<String> {
-    let (mut client, mut keeper) = (cluster.nodes[0].client(), cluster.nodes[node].client());
-    let mut items = || keeper.stats()["curr_items"].clone();
+    let (mut client, mut snapshot_writer) =
+        (cluster.nodes[0].client(), cluster.nodes[node].client());
+    let mut items = || snapshot_writer.stats()["curr_items"].clone();
     let mut before = items();
     let mut keys = Vec::new();
     for number in 0.. {
@@ -86,10 +87,10 @@ struct Bystander {
 impl Bystander {
     fn start(node: &Node, key: &str) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
-        let (mut client, key, told) = (node.client(), key.to_owned(), ends.clone());
+        let (mut client, key, reported) = (node.client(), key.to_owned(), ends.clone());
         let thread = std::thread::spawn(move || {
             let mut waits = Vec::new();
-            while !told.load(Ordering::Relaxed) {
+            while !reported.load(Ordering::Relaxed) {
                 let begun = Instant::now();
                 assert_eq!(get(&mut client, &key), b"short");
                 waits.push(begun.elapsed());
@@ -118,14 +119,14 @@ fn a_burst_of_long_values_is_answered_and_each_comes_once() {
     for key in long {
         assert_eq!(client.try_store(key, &value(key)), "STORED");
     }
-    let received = || cluster.nodes[0].figure("link_bytes_received") as usize;
+    let received = || cluster.nodes[0].stat("link_bytes_received") as usize;
     let before = received();
     for count in [12, 24] {
         let bystander = Bystander::start(&cluster.nodes[0], short);
-        let answers = at_once(&cluster.nodes[0], count, |client, at| get(client, &long[at]));
+        let replies = at_once(&cluster.nodes[0], count, |client, at| get(client, &long[at]));
         bystander.end(&format!("{count} long values"));
-        for (at, answer) in answers.iter().enumerate() {
-            assert!(*answer == value(&long[at]), "{at} of {count}");
+        for (at, reply) in replies.iter().enumerate() {
+            assert!(*reply == value(&long[at]), "{at} of {count}");
         }
     }
     // Cores publish their figures now and then.
@@ -133,8 +134,8 @@ fn a_burst_of_long_values_is_answered_and_each_comes_once() {
     // A read may be put off and made again, but what is lost would come again as a whole.
     assert!(received() - before < 36 * LONG + LONG / 2, "{} bytes", received() - before);
     let view = cluster.nodes[0].view();
-    for figure in ["breakers_opened", "uncertain", "busy", "operations", "operation_bytes"] {
-        assert_eq!(view[figure], "0", "{figure}");
+    for stat in ["breakers_opened", "uncertain", "busy", "operations", "operation_bytes"] {
+        assert_eq!(view[stat], "0", "{stat}");
     }
 }
 
@@ -210,10 +211,10 @@ fn long_values_set_at_once_are_all_stored_on_three_nodes() {
     let cluster = Cluster::form(3, &[&THREE_COPIES[..], &["-m", "256"], &LONG_TIMEOUTS].concat());
     for count in [12, 48] {
         let keys: Vec<String> = (0..count).map(|number| format!("long{number}")).collect();
-        let answers = at_once(&cluster.nodes[0], count, |client, at| {
+        let replies = at_once(&cluster.nodes[0], count, |client, at| {
             client.try_store(&keys[at], &value(&keys[at]))
         });
-        assert!(answers.iter().all(|answer| answer == "STORED"), "{answers:?}");
+        assert!(replies.iter().all(|reply| reply == "STORED"), "{replies:?}");
         for node in &cluster.nodes {
             let mut client = node.client();
             for key in &keys {
@@ -221,7 +222,7 @@ fn long_values_set_at_once_are_all_stored_on_three_nodes() {
             }
         }
     }
-    assert_eq!(cluster.nodes[0].figure("breakers_opened"), 0);
+    assert_eq!(cluster.nodes[0].stat("breakers_opened"), 0);
 }
 
 /// Keys that the first node does not keep, in a cluster with two copies of each.
@@ -253,10 +254,10 @@ fn bursts_of_long_values_with_two_copies_are_stored_and_answered() {
     let cluster = Cluster::form(3, &[&replication[..], &["-m", "256"]].concat());
     let keys = keys_elsewhere(&cluster, 24);
     for count in [12, 24] {
-        let answers = at_once(&cluster.nodes[0], count, |client, at| {
+        let replies = at_once(&cluster.nodes[0], count, |client, at| {
             client.try_store(&keys[at], &value(&keys[at]))
         });
-        assert!(answers.iter().all(|answer| answer == "STORED"), "{answers:?}");
+        assert!(replies.iter().all(|reply| reply == "STORED"), "{replies:?}");
         // One copy is enough for an answer, so the other one may still be short.
         for node in &cluster.nodes[1..] {
             let mut client = node.client();
@@ -264,14 +265,14 @@ fn bursts_of_long_values_with_two_copies_are_stored_and_answered() {
                 wait_for("the other copy", || get(&mut client, key) == value(key));
             }
         }
-        let answers = at_once(&cluster.nodes[0], count, |client, at| get(client, &keys[at]));
-        for (at, answer) in answers.iter().enumerate() {
-            assert!(*answer == value(&keys[at]), "{at} of {count}");
+        let replies = at_once(&cluster.nodes[0], count, |client, at| get(client, &keys[at]));
+        for (at, reply) in replies.iter().enumerate() {
+            assert!(*reply == value(&keys[at]), "{at} of {count}");
         }
     }
     let view = cluster.nodes[0].view();
-    for figure in ["breakers_opened", "uncertain", "busy", "operations", "operation_bytes"] {
-        assert_eq!(view[figure], "0", "{figure}");
+    for stat in ["breakers_opened", "uncertain", "busy", "operations", "operation_bytes"] {
+        assert_eq!(view[stat], "0", "{stat}");
     }
 }
 
@@ -294,18 +295,18 @@ fn a_hung_node_costs_bounded_memory_and_its_own_keys_only() {
     let before = peak_mebibytes(&mut cluster.nodes[0]);
     cluster.nodes[1].freeze();
     let bystander = Bystander::start(&cluster.nodes[0], &others[0]);
-    let mut told = BTreeMap::<String, u32>::new();
+    let mut reported = BTreeMap::<String, u32>::new();
     for _ in 0..3 {
-        let answers = at_once(&cluster.nodes[0], keys.len(), |client, at| {
+        let replies = at_once(&cluster.nodes[0], keys.len(), |client, at| {
             client.try_store(&keys[at], &value(&keys[at]))
         });
-        answers.into_iter().for_each(|answer| *told.entry(answer).or_default() += 1);
+        replies.into_iter().for_each(|reply| *reported.entry(reply).or_default() += 1);
     }
     bystander.end("a hung node");
     let grown = peak_mebibytes(&mut cluster.nodes[0]) - before;
-    println!("{told:?}, {grown} MiB more");
-    assert!(told.keys().all(|answer| answer.starts_with("SERVER_ERROR ")), "{told:?}");
-    assert!(told.keys().any(|answer| answer.contains("not performed")), "{told:?}");
+    println!("{reported:?}, {grown} MiB more");
+    assert!(reported.keys().all(|reply| reply.starts_with("SERVER_ERROR ")), "{reported:?}");
+    assert!(reported.keys().any(|reply| reply.contains("not performed")), "{reported:?}");
     // What 40 connections send and hold besides, and buffers that grow by doubling.
     assert!(grown < 40 + 2 * (16 + 3 * 4) + 40, "{grown} MiB");
     cluster.nodes[1].resume();
@@ -323,22 +324,22 @@ fn long_requests_wait_for_memory_at_their_coordinator_and_are_sent_once() {
     let narrow = [&flags[..], &["--operation-memory", "1MiB"]].concat();
     let second = Node::new("n1", Some(&first), &narrow);
     let cluster = Cluster::of(vec![first, second]);
-    let (ours, before) = (&cluster.nodes[0], cluster.nodes[0].figure("link_bytes_sent"));
+    let (ours, before) = (&cluster.nodes[0], cluster.nodes[0].stat("link_bytes_sent"));
     // The first replica coordinates these, and holds them until the other one has them.
-    let answers = at_once(ours, COUNT, |client, at| {
+    let replies = at_once(ours, COUNT, |client, at| {
         let key = format!("added{at}");
         client.send(format!("add {key} 0 0 {LONG}\r\n").as_bytes());
         client.send(&value(&key));
         client.send(b"\r\n");
         client.line()
     });
-    assert!(answers.iter().all(|answer| answer == "STORED"), "{answers:?}");
+    assert!(replies.iter().all(|reply| reply == "STORED"), "{replies:?}");
     // Cores publish their figures now and then. Each value goes to the other node, as what it is.
-    let sent = || ours.figure("link_bytes_sent") - before;
+    let sent = || ours.stat("link_bytes_sent") - before;
     wait_for("the bytes to be counted", || sent() > (COUNT * LONG) as u64);
     let sent = sent();
-    println!("{} forwarded, {sent} bytes sent", ours.figure("forwarded"));
-    assert!(ours.figure("forwarded") > 4, "some are the other node's to coordinate");
+    println!("{} forwarded, {sent} bytes sent", ours.stat("forwarded"));
+    assert!(ours.stat("forwarded") > 4, "some are the other node's to coordinate");
     assert!(sent < (COUNT * LONG + (1 << 20)) as u64, "{sent} bytes for {COUNT} values");
 }
 
@@ -357,12 +358,12 @@ fn a_set_waits_for_slow_replicas_as_long_as_it_is_told_to() {
             ringlane_harness::signal(pid, "CONT");
         });
         // Enough of them to open the circuit breaker.
-        let answers = at_once(&cluster.nodes[0], 20, |client, at| {
-            let answer = client.try_store(&format!("key{at}"), b"value");
-            (answer, woken.load(Ordering::SeqCst))
+        let replies = at_once(&cluster.nodes[0], 20, |client, at| {
+            let reply = client.try_store(&format!("key{at}"), b"value");
+            (reply, woken.load(Ordering::SeqCst))
         });
-        assert!(answers.iter().all(|(answer, _)| answer == "STORED"), "{answers:?}");
-        assert!(answers.iter().all(|(_, after)| *after), "not before the other node had it");
+        assert!(replies.iter().all(|(reply, _)| reply == "STORED"), "{replies:?}");
+        assert!(replies.iter().all(|(_, after)| *after), "not before the other node had it");
     });
     cluster.nodes[1].resume();
 }
@@ -373,24 +374,24 @@ fn a_frozen_node_is_not_asked_for_a_while_and_asked_again_when_it_answers() {
     let mut cluster = Cluster::form(2, &patience);
     let keys = keys_of(&cluster, 1, 20);
     cluster.nodes[1].freeze();
-    let answers = at_once(&cluster.nodes[0], keys.len(), |client, at| {
+    let replies = at_once(&cluster.nodes[0], keys.len(), |client, at| {
         String::from_utf8(get(client, &keys[at])).expect("text")
     });
-    assert!(answers.iter().all(|answer| answer.starts_with("SERVER_ERROR ")), "{answers:?}");
-    assert_eq!(cluster.nodes[0].figure("breakers_opened"), 1);
+    assert!(replies.iter().all(|reply| reply.starts_with("SERVER_ERROR ")), "{replies:?}");
+    assert_eq!(cluster.nodes[0].stat("breakers_opened"), 1);
     wait_for("the opening to be logged", || cluster.nodes[0].log().contains("pauses requests to"));
     // Nobody waits for it now, since it is not asked.
-    let before = cluster.nodes[0].figure("forwarded");
+    let before = cluster.nodes[0].stat("forwarded");
     let mut client = cluster.nodes[0].client();
     for key in &keys {
-        let answer = String::from_utf8(get(&mut client, key)).expect("text");
-        assert!(answer.starts_with("SERVER_ERROR "), "{answer}");
+        let reply = String::from_utf8(get(&mut client, key)).expect("text");
+        assert!(reply.starts_with("SERVER_ERROR "), "{reply}");
     }
-    assert_eq!(cluster.nodes[0].figure("forwarded"), before);
+    assert_eq!(cluster.nodes[0].stat("forwarded"), before);
     assert_eq!(cluster.nodes[0].view()["member:n1:breaker"], "open");
     cluster.nodes[1].resume();
     // What it was asked before it answers now, and that is enough.
-    wait_for("the breaker to close", || cluster.nodes[0].figure("breakers_closed") == 1);
+    wait_for("the breaker to close", || cluster.nodes[0].stat("breakers_closed") == 1);
     wait_for("the closing to be logged", || cluster.nodes[0].log().contains("resumes requests to"));
     for key in &keys {
         assert_eq!(get(&mut client, key), b"short");

@@ -53,15 +53,15 @@ fn a_leaving_node_serves_its_own_clients_until_it_closes_them() {
     let cluster = Cluster::form(3, &THREE_COPIES);
     let mut client = cluster.nodes[2].client();
     ringlane_harness::signal(cluster.nodes[2].pid(), "TERM");
-    let mut answers = Vec::new();
+    let mut replies = Vec::new();
     while client.try_send(b"set key 0 0 1\r\nv\r\n")
-        && let Some(answer) = client.line_if_open()
+        && let Some(reply) = client.line_if_open()
     {
-        answers.push(answer);
+        replies.push(reply);
     }
     // A write may meet the change of the roster. Without links all of the last second would fail.
-    answers.retain(|answer| answer != "STORED");
-    assert!(answers.len() < 5, "{} failed: {}", answers.len(), answers[0]);
+    replies.retain(|reply| reply != "STORED");
+    assert!(replies.len() < 5, "{} failed: {}", replies.len(), replies[0]);
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn outsiders_are_refused_with_a_reason_and_the_cluster_goes_on() {
             let said = cluster.nodes[0].log();
             said.lines().any(|line| line.contains(&ip) && line.contains(reason))
         });
-        assert_eq!(cluster.nodes[0].figure("members"), 2, "{id} was let in");
+        assert_eq!(cluster.nodes[0].stat("members"), 2, "{id} was let in");
     }
     load.run_for_requests(500);
     let outcome = load.stop();

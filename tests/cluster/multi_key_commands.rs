@@ -35,8 +35,8 @@ fn on_keys_of_one_tag_they_are_replicated_and_lose_nothing() {
         for client in &mut clients {
             scope.spawn(|| {
                 for _ in 0..50 {
-                    let told = ask(client, "LMOVE {q}todo {q}done LEFT RIGHT");
-                    assert!(!told[0].starts_with('-'), "{told:?}");
+                    let reported = ask(client, "LMOVE {q}todo {q}done LEFT RIGHT");
+                    assert!(!reported[0].starts_with('-'), "{reported:?}");
                 }
             });
         }
@@ -45,8 +45,8 @@ fn on_keys_of_one_tag_they_are_replicated_and_lose_nothing() {
     assert_eq!(ask(&mut clients[2], "ZUNIONSTORE {q}twice 2 {q}set {q}set"), [":700"]);
     assert_eq!(ask(&mut clients[0], "MSET {q}w:m1 1 {q}w:m2 -1"), ["+OK"]);
     let sort = "SORT {q}done BY {q}w:* DESC LIMIT 0 1 STORE {q}best";
-    let told = say(&mut clients[1], &["MULTI", sort, "SMOVE {q}set {q}other m5", "EXEC"]);
-    assert!(told.ends_with(&[":1".into(), ":1".into()]), "{told:?}");
+    let reported = say(&mut clients[1], &["MULTI", sort, "SMOVE {q}set {q}other m5", "EXEC"]);
+    assert!(reported.ends_with(&[":1".into(), ":1".into()]), "{reported:?}");
     let reads = ["LRANGE {q}done 0 -1", "LLEN {q}todo", "ZCOUNT {q}twice 2 2", "LINDEX {q}best 0"];
     let expected = reads.map(|read| ask(&mut clients[0], read));
     let done = expected[0].iter().filter(|line| line.starts_with('m'));

@@ -105,7 +105,7 @@ fn check(option: Setting, addresses: &[SocketAddr], cores: &str) -> Vec<String> 
     let mut wrong = Vec::new();
     let mut noise = Noise::new(7);
     let mut stores = 0;
-    let mut asker = option.speaker(Protocol::Text, addresses[0]);
+    let mut requester = option.speaker(Protocol::Text, addresses[0]);
     for protocol in Protocol::ALL {
         // Connections are spread over the cores.
         let mut speakers = [0, 1].map(|_| option.speaker(protocol, addresses[0]));
@@ -115,7 +115,7 @@ fn check(option: Setting, addresses: &[SocketAddr], cores: &str) -> Vec<String> 
                 let key = format!("p{protocol:?}{bytes}:{number}");
                 stores += 1;
                 let speaker = &mut speakers[number % 2];
-                if let Err(words) = one_key(option, speaker, &mut asker, &key, &value) {
+                if let Err(words) = one_key(option, speaker, &mut requester, &key, &value) {
                     wrong.push(format!("{protocol:?}, {bytes} bytes: {words}"));
                     break;
                 }
@@ -129,7 +129,7 @@ fn check(option: Setting, addresses: &[SocketAddr], cores: &str) -> Vec<String> 
             wrong.push(format!("{protocol:?}, prefix statistics: {words}"));
         }
     }
-    if let Err(words) = traffic(&mut asker, cores) {
+    if let Err(words) = traffic(&mut requester, cores) {
         wrong.push(words);
     }
     wrong
@@ -145,7 +145,7 @@ fn demand_none(wrong: &[String]) {
 fn one_key(
     option: Setting,
     speaker: &mut Speaker,
-    asker: &mut Speaker,
+    requester: &mut Speaker,
     key: &str,
     value: &[u8],
 ) -> Result<(), String> {
@@ -159,7 +159,7 @@ fn one_key(
     if !shown || stored.is_some_and(|token| Some(token) != found.token) {
         return Err(format!("CAS token {stored:?} when stored and {:?} when read", found.token));
     }
-    let ttl = asker.line_of(&format!("mg {key} t"))?;
+    let ttl = requester.line_of(&format!("mg {key} t"))?;
     let seconds = ttl.strip_prefix("HD t").and_then(|text| text.parse::<i64>().ok());
     let right = match (option, seconds) {
         (Setting::DefaultTtl, Some(seconds)) => {
@@ -172,15 +172,15 @@ fn one_key(
 
 /// The prefixes as one protocol tells them; all of the stores above have to be among them.
 fn prefixes(option: Setting, speaker: &mut Speaker, stores: u64) -> Result<(), String> {
-    let told = speaker.stats("detail dump")?;
+    let reported = speaker.stats("detail dump")?;
     if option != Setting::Prefixes {
         return Ok(());
     }
-    let lines = told.iter().flat_map(|(_, value)| value.lines());
+    let lines = reported.iter().flat_map(|(_, value)| value.lines());
     let (mut get, mut hit, mut set) = (0, 0, 0);
     for line in lines.filter(|line| line.starts_with("PREFIX p")) {
-        let figures: Vec<u64> = line.split(' ').filter_map(|word| word.parse().ok()).collect();
-        let [gets, hits, sets, _] = figures[..] else { return Err(format!("{line:?}")) };
+        let stats: Vec<u64> = line.split(' ').filter_map(|word| word.parse().ok()).collect();
+        let [gets, hits, sets, _] = stats[..] else { return Err(format!("{line:?}")) };
         (get, hit, set) = (get + gets, hit + hits, set + sets);
     }
     // Each key is read once by its own protocol and once for its TTL.
@@ -191,10 +191,10 @@ fn prefixes(option: Setting, speaker: &mut Speaker, stores: u64) -> Result<(), S
 }
 
 /// What cores hand to each other is served by the other one.
-fn traffic(asker: &mut Speaker, cores: &str) -> Result<(), String> {
-    let figures = asker.stats("cores")?;
+fn traffic(requester: &mut Speaker, cores: &str) -> Result<(), String> {
+    let stats = requester.stats("cores")?;
     let sum = |what: &str| -> u64 {
-        let of_cores = figures.iter().filter(|(name, _)| name.ends_with(what));
+        let of_cores = stats.iter().filter(|(name, _)| name.ends_with(what));
         of_cores.filter_map(|(_, value)| value.parse::<u64>().ok()).sum()
     };
     let (forwarded, served) = (sum(":forwarded"), sum(":served"));

@@ -59,11 +59,11 @@ fn the_majority_goes_on_and_the_minority_says_so(cut: fn(&Network)) {
         });
         cluster.nodes[0].client().store("witness", b"after");
         for _ in 0..3 {
-            let answer = reader.ask("get witness");
-            assert!(answer.starts_with("SERVER_ERROR"), "a node without a quorum says {answer:?}");
+            let reply = reader.ask("get witness");
+            assert!(reply.starts_with("SERVER_ERROR"), "a node without a quorum says {reply:?}");
         }
-        let answer = reader.try_store("witness", b"from the minority");
-        assert!(answer.starts_with("SERVER_ERROR"), "a node without a quorum says {answer:?}");
+        let reply = reader.try_store("witness", b"from the minority");
+        assert!(reply.starts_with("SERVER_ERROR"), "a node without a quorum says {reply:?}");
         major.run_for_requests(2000);
         network.heal();
         let healed = Instant::now();

@@ -38,7 +38,7 @@ fn a_publisher_waits_for_a_full_link_and_each_message_crosses_it_once() {
     for number in 0..MESSAGES {
         expect(&mut subscriber, &["*3", "message", "news", &message(number)]);
     }
-    assert_eq!(cluster.nodes[0].figure("messages_published"), MESSAGES as u64);
+    assert_eq!(cluster.nodes[0].stat("messages_published"), MESSAGES as u64);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn a_message_of_a_transaction_that_a_full_link_cannot_take_is_counted() {
             send(&mut publisher, words);
         }
         expect(&mut publisher, &["+OK", "+QUEUED", "*1", ":0"]);
-        cluster.nodes[0].figure("messages_dropped") > 0
+        cluster.nodes[0].stat("messages_dropped") > 0
     });
     cluster.nodes[2].resume();
 }

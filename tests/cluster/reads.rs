@@ -14,7 +14,7 @@ fn replicas(node: &Node, key: &str) -> Vec<String> {
 
 /// How many requests each node serves for others while node `through` reads `key` 300 times.
 fn served(cluster: &Cluster, through: usize, key: &str) -> Vec<u64> {
-    let counts = || cluster.up().map(|node| node.figure("served")).collect::<Vec<_>>();
+    let counts = || cluster.up().map(|node| node.stat("served")).collect::<Vec<_>>();
     let (before, mut client) = (counts(), cluster.nodes[through].client());
     (0..300).for_each(|_| assert_eq!(client.fetch(key).as_deref(), Some(&b"x"[..])));
     counts().iter().zip(before).map(|(after, before)| after - before).collect()
@@ -33,10 +33,10 @@ fn replicas_are_in_different_zones_and_reads_stay_in_their_own() {
     assert_eq!(shown(east, &["status"]).lines().filter(|line| line.ends_with(" west")).count(), 2);
     let mut redis = east.client();
     redis.send(&[&["HELLO"][..], &["INFO", "server"], &["QUIT"]].map(resp::command).concat());
-    let told = String::from_utf8(redis.rest()).expect("text");
+    let reported = String::from_utf8(redis.rest()).expect("text");
     assert!(
-        told.contains("availability_zone\r\n$4\r\neast") && told.contains("zone:east"),
-        "{told}"
+        reported.contains("availability_zone\r\n$4\r\neast") && reported.contains("zone:east"),
+        "{reported}"
     );
     let placed: Vec<_> = (0..20).map(|key| (key, replicas(east, &key.to_string()))).collect();
     assert!(placed.iter().all(|(_, nodes)| nodes[0][..1] != nodes[1][..1]), "{placed:?}");
@@ -59,8 +59,8 @@ fn reads_through_a_node_without_a_copy_are_spread_over_the_replicas() {
 /// Reads `key` a thousand times in one go, and demands `value`.
 fn read_often(client: &mut Client, key: &str, value: u32) {
     client.send(format!("get {key}\r\n").repeat(1000).as_bytes());
-    let answers = format!("VALUE {key} 0 4\r\n{value:04}\r\nEND\r\n").repeat(1000);
-    assert!(client.take(answers.len()) == answers.as_bytes(), "not all show {value}");
+    let replies = format!("VALUE {key} 0 4\r\n{value:04}\r\nEND\r\n").repeat(1000);
+    assert!(client.take(replies.len()) == replies.as_bytes(), "not all show {value}");
 }
 
 #[test]
@@ -76,13 +76,13 @@ fn a_hot_key_is_leased_never_stale_and_told_to_clients() {
         while begun.elapsed().as_millis() < 1200 {
             clients.iter_mut().for_each(|client| read_often(client, "hot", value));
         }
-        value > 2 && cluster.up().all(|node| node.figure("leased_reads") > 0)
+        value > 2 && cluster.up().all(|node| node.stat("leased_reads") > 0)
     });
-    assert!(cluster.up().any(|node| node.figure("leases_revoked") > 0));
-    let before = cluster.nodes[0].figure("leased_reads");
+    assert!(cluster.up().any(|node| node.stat("leases_revoked") > 0));
+    let before = cluster.nodes[0].stat("leased_reads");
     wait_for("a meta get under a lease", || {
         assert_eq!(clients[0].ask("mg hot s"), "HD s4");
-        cluster.nodes[0].figure("leased_reads") > before
+        cluster.nodes[0].stat("leased_reads") > before
     });
     wait_for("one list of the cluster", || {
         let keys = clients[1].stats_of("hotkeys");
@@ -148,7 +148,7 @@ fn all_reads_may_be_stale_where_the_node_is_told_so() {
     client.store("key", b"x");
     cluster.nodes[1].freeze();
     assert_eq!(client.ask("mg key"), "HD X");
-    assert_eq!(cluster.nodes[0].figure("stale_reads"), 1);
+    assert_eq!(cluster.nodes[0].stat("stale_reads"), 1);
 }
 
 #[test]
@@ -167,13 +167,15 @@ fn a_batch_of_http_is_replicated_and_tells_of_each_operation() {
     let written = batch(&mut one, &(0..40).map(set).collect::<Vec<_>>());
     assert_eq!(ask(&mut other, "GET /cache/39", "Range: bytes=-3", b"").body, b"939");
     let uses = (0..40).flat_map(|key| ["get", "delete", "get"].map(|it| op(it, key)));
-    for (key, told) in batch(&mut other, &uses.collect::<Vec<_>>()).chunks(3).enumerate() {
+    for (key, reported) in batch(&mut other, &uses.collect::<Vec<_>>()).chunks(3).enumerate() {
         assert_eq!(
-            [&written[key]["nodesUpdated"], &told[0]["replicas"], &told[1]["nodesUpdated"]],
+            [&written[key]["nodesUpdated"], &reported[0]["replicas"], &reported[1]["nodesUpdated"]],
             [2; 3]
         );
-        assert!(told[0]["value"] == value(key) && told[0]["version"] == written[key]["version"]);
-        assert_eq!(told[2]["status"], 404);
+        assert!(
+            reported[0]["value"] == value(key) && reported[0]["version"] == written[key]["version"]
+        );
+        assert_eq!(reported[2]["status"], 404);
     }
     cluster.nodes[3].kill();
     cluster.wait_state(3, "dead");
@@ -193,12 +195,8 @@ fn a_request_of_http_chooses_its_consistency_and_hears_of_replicas() {
     let mut client = Client::new(socket.expect("it listens"));
     let mut ask = |method: &str, consistency: &str| {
         let line = format!("{method} /cache/key?consistency={consistency}");
-        let answer = http::ask(&mut client, &line, "", b"");
-        (
-            answer.status,
-            answer.number("Ringlane-Replicas"),
-            answer.field("Ringlane-Stale").is_some(),
-        )
+        let reply = http::ask(&mut client, &line, "", b"");
+        (reply.status, reply.number("Ringlane-Replicas"), reply.field("Ringlane-Stale").is_some())
     };
     assert_eq!(ask("PUT", "all"), (204, Some(3), false));
     cluster.nodes[2].kill();

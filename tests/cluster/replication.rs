@@ -14,15 +14,15 @@ fn key(number: usize) -> String {
 
 /// Whether a node has the key, as soon as it can tell.
 fn has(client: &mut Client, number: usize) -> bool {
-    let mut answer = String::new();
+    let mut reply = String::new();
     wait_for("an answer that is no error", || {
-        answer = client.ask(&format!("get {}", key(number)));
-        !answer.starts_with("SERVER_ERROR")
+        reply = client.ask(&format!("get {}", key(number)));
+        !reply.starts_with("SERVER_ERROR")
     });
-    if answer == "END" {
+    if reply == "END" {
         return false;
     }
-    assert!(answer.starts_with("VALUE "), "{answer}");
+    assert!(reply.starts_with("VALUE "), "{reply}");
     let value = client.line();
     assert_eq!((value, client.line()), (number.to_string(), "END".into()));
     true
@@ -132,7 +132,7 @@ fn hedged_reads_beside_a_stopped_node(nodes: usize, [replicas, write, read]: [&s
     // that keeps the bound well below the operation timeout.
     let starved = starved().saturating_sub(starved_before).min(Duration::from_secs(7));
     assert!(slowest < Duration::from_secs(3) + starved, "a read took {slowest:?}");
-    let hedged = cluster.up().map(|node| node.figure("hedged")).sum();
+    let hedged = cluster.up().map(|node| node.stat("hedged")).sum();
     cluster.nodes[nodes - 1].resume();
     hedged
 }

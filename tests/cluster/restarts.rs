@@ -94,9 +94,9 @@ fn delete(node: &Node, keys: Range<u32>) {
 
 /// Demands that keys have this value, or none.
 pub fn expect(node: &Node, keys: Range<u32>, value: Option<&str>) {
-    let answer = value.map_or("EN\r\n".into(), |value| format!("VA 3\r\n{value}\r\n"));
+    let reply = value.map_or("EN\r\n".into(), |value| format!("VA 3\r\n{value}\r\n"));
     let request = |key| format!("mg key:{} v\r\n", keys.start + key);
-    each(&mut node.client(), keys.len() as u32, request, &answer);
+    each(&mut node.client(), keys.len() as u32, request, &reply);
 }
 
 /// Keys below 100 are deleted, and the next 100 get new values.
@@ -139,7 +139,7 @@ fn a_node_that_returns_with_old_data_shows_nothing_that_was_changed_or_flushed()
     for key in 0..100 {
         wait_for("an answer", || match &*client.ask(&format!("mg key:{key}")) {
             "HD" => panic!("key {key} is back"),
-            answer => answer == "EN",
+            reply => reply == "EN",
         });
     }
     expect_changed(&cluster);
@@ -277,12 +277,12 @@ fn a_node_that_has_lost_a_core_does_not_stand_for_its_writes() {
 fn hits(node: &Node, keys: Range<u32>) -> usize {
     let mut client = node.client();
     let is_hit = |key: &u32| {
-        let mut answer = String::new();
+        let mut reply = String::new();
         wait_for("an answer", || {
-            answer = client.ask(&format!("mg key:{key}"));
-            answer == "HD" || answer == "EN"
+            reply = client.ask(&format!("mg key:{key}"));
+            reply == "HD" || reply == "EN"
         });
-        answer == "HD"
+        reply == "HD"
     };
     keys.filter(is_hit).count()
 }

@@ -74,9 +74,9 @@ fn a_full_coordinator_loses_no_job() {
 fn full_replicas_stop_the_writes_and_lose_no_job() {
     let flags =
         |memory| [&THREE_COPIES[..], &FLAGS, &["--eviction", "none", "-m", memory]].concat();
-    let roomy = Node::new("n0", None, &flags("256"));
-    let small = ["n1", "n2"].map(|id| Node::new(id, Some(&roomy), &flags("16")));
-    let mut cluster = Cluster::of([roomy].into_iter().chain(small).collect());
+    let nonfull = Node::new("n0", None, &flags("256"));
+    let small = ["n1", "n2"].map(|id| Node::new(id, Some(&nonfull), &flags("16")));
+    let mut cluster = Cluster::of([nonfull].into_iter().chain(small).collect());
     // Each node coordinates some of the tags.
     let (client, mut jobs) = (&mut cluster.nodes[1].client(), [0; 16]);
     for tag in (0..jobs.len()).cycle().take(24_000) {

@@ -7,8 +7,8 @@ use ringlane_harness::{Client, http, resp, wait_for};
 
 fn patch(node: &Node, settings: &str) -> (u16, String) {
     let mut client = Client::new(TcpStream::connect(node.admin_address()).expect("it listens"));
-    let answer = http::ask(&mut client, "PATCH /config", "", settings.as_bytes());
-    (answer.status, String::from_utf8(answer.body).expect("text"))
+    let reply = http::ask(&mut client, "PATCH /config", "", settings.as_bytes());
+    (reply.status, String::from_utf8(reply.body).expect("text"))
 }
 
 #[test]
@@ -16,7 +16,7 @@ fn the_members_agree_on_higher_quorums_and_take_them_back() {
     let flags = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
     let mut cluster = Cluster::form(3, &flags);
     let agreed = |cluster: &Cluster, write: u64| {
-        wait_for("all to know", || cluster.up().all(|node| node.figure("write_quorum") == write));
+        wait_for("all to know", || cluster.up().all(|node| node.stat("write_quorum") == write));
     };
     assert_eq!(patch(&cluster.nodes[0], r#"{"write-quorum": 1}"#).0, 400);
     assert_eq!(patch(&cluster.nodes[0], r#"{"write-quorum": 3, "memory": "x"}"#).0, 400);
@@ -24,7 +24,7 @@ fn the_members_agree_on_higher_quorums_and_take_them_back() {
     client.send(&resp::command(&["CONFIG", "SET", "write-quorum", "3"]));
     assert!(client.line().contains("use PATCH /config"));
     let mut client = cluster.nodes[1].client();
-    assert_eq!(cluster.nodes[0].figure("write_quorum"), 2);
+    assert_eq!(cluster.nodes[0].stat("write_quorum"), 2);
 
     wait_for("an agreement", || patch(&cluster.nodes[0], r#"{"write-quorum": 3}"#).0 == 200);
     agreed(&cluster, 3);
@@ -54,9 +54,9 @@ fn a_key_is_hot_by_the_threshold_of_the_moment() {
     let keys: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
     keys.iter().for_each(|key| client.store(key, b"v"));
     let mut forwarded = || {
-        let before = node.figure("forwarded");
+        let before = node.stat("forwarded");
         keys.iter().for_each(|key| (0..30).for_each(|_| assert!(client.fetch(key).is_some())));
-        node.figure("forwarded") - before
+        node.stat("forwarded") - before
     };
     let without_copies = forwarded();
     let (status, body) = patch(node, r#"{"hot-key-threshold": 3, "rebalance-rate": "2MiB"}"#);

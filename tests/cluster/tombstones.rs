@@ -9,12 +9,12 @@ use ringlane_harness::{Client, wait_for};
 use crate::THREE_COPIES;
 
 /// Sends one request for each number, and demands its answer.
-pub fn each(client: &mut Client, count: u32, request: impl Fn(u32) -> String, answer: &str) {
+pub fn each(client: &mut Client, count: u32, request: impl Fn(u32) -> String, reply: &str) {
     for first in (0..count).step_by(200) {
         let numbers = first..count.min(first + 200);
         client.send(numbers.clone().map(&request).collect::<String>().as_bytes());
-        let answers = client.take(answer.len() * numbers.len());
-        assert_eq!(String::from_utf8_lossy(&answers), answer.repeat(numbers.len()));
+        let replies = client.take(reply.len() * numbers.len());
+        assert_eq!(String::from_utf8_lossy(&replies), reply.repeat(numbers.len()));
     }
 }
 
@@ -35,7 +35,7 @@ fn deletions_evict_nothing_and_are_no_items() {
     );
     churn(&mut client, 20_000);
     each(&mut client, 2000, |key| format!("mg live:{key}\r\n"), "HD\r\n");
-    assert!(cluster.nodes[0].figure("tombstones_dropped") > 0);
+    assert!(cluster.nodes[0].stat("tombstones_dropped") > 0);
     let classes = client.stats_of("items");
     let numbers = classes.iter().filter(|(name, _)| name.ends_with(":number"));
     let listed: u64 = numbers.map(|(_, count)| count.parse::<u64>().expect("a number")).sum();
@@ -71,7 +71,7 @@ fn tombstones_of_a_calm_cluster_go_early_and_stay_away() {
     // They live for 215 s then, and the cluster has been calm for long enough after 275 s.
     let flags = [&THREE_COPIES[..], &["--hint-age", "90s"]].concat();
     let cluster = Cluster::form(3, &flags);
-    let tombstones = || cluster.up().map(|node| node.figure("tombstones")).sum::<u64>();
+    let tombstones = || cluster.up().map(|node| node.stat("tombstones")).sum::<u64>();
     sleep(Duration::from_secs(150));
     let deleted = Instant::now();
     churn(&mut cluster.nodes[0].client(), 1000);

@@ -32,7 +32,7 @@ pub fn hello(node: &Node) -> Vec<u8> {
 }
 
 /// Whether `node` tells of all its nodes where they are.
-fn tells_all(node: &Node, count: usize) -> bool {
+fn reports_all(node: &Node, count: usize) -> bool {
     let list = hello(node);
     let topology = Topology::from_bytes(&list).expect("a list of tags");
     topology.nodes.len() == count && topology.nodes.iter().all(|node| node.port > 0)
@@ -42,18 +42,18 @@ fn tells_all(node: &Node, count: usize) -> bool {
 fn every_key_asked_at_the_owner_that_hello_names_is_asked_once() {
     let mut cluster = Cluster::form(3, &["--vnodes", "40"]);
     for node in cluster.up() {
-        wait_for("HELLO to name all nodes", || tells_all(node, 3));
+        wait_for("HELLO to name all nodes", || reports_all(node, 3));
     }
     let lists: Vec<Vec<u8>> = cluster.up().map(hello).collect();
-    let told: Vec<_> = lists.iter().map(|l| Topology::from_bytes(l).expect("tags")).collect();
-    for (topology, node) in told.iter().zip(&cluster.nodes) {
+    let reported: Vec<_> = lists.iter().map(|l| Topology::from_bytes(l).expect("tags")).collect();
+    for (topology, node) in reported.iter().zip(&cluster.nodes) {
         assert_eq!(topology.this_node, node.id);
-        assert_eq!((topology.epoch, &topology.nodes), (told[0].epoch, &told[0].nodes));
+        assert_eq!((topology.epoch, &topology.nodes), (reported[0].epoch, &reported[0].nodes));
     }
-    let ring = told[0].ring.expect("a cluster has a ring");
+    let ring = reported[0].ring.expect("a cluster has a ring");
     assert_eq!((ring.points_per_weight, ring.replicas, ring.hash), (40, 1, "md5"));
     let parameters = RingParameters { hash: RingHash::Md5, points_per_weight: 40, replicas: 1 };
-    let nodes = &told[0].nodes;
+    let nodes = &reported[0].nodes;
     let members = nodes.iter().map(|node| RingNode::new(node.id, 1));
     let ring = Ring::new(0, parameters, members).expect("a ring of three");
     let mut streams: Vec<TcpStream> = nodes
@@ -63,14 +63,14 @@ fn every_key_asked_at_the_owner_that_hello_names_is_asked_once() {
             TcpStream::connect(address).expect("the node takes clients")
         })
         .collect();
-    let before: Vec<u64> = cluster.up().map(|node| node.figure("forwarded")).collect();
+    let before: Vec<u64> = cluster.up().map(|node| node.stat("forwarded")).collect();
     for number in 0..300u32 {
         let key = format!("key-{number}").into_bytes();
         let owner = usize::from(ring.owner(ring.point_of(&key)).0);
         ask(&mut streams[owner], &Frame::set(&key, b"value", number));
         assert_eq!(ask(&mut streams[owner], &Frame::get(&key, number)), b"value");
     }
-    let after: Vec<u64> = cluster.up().map(|node| node.figure("forwarded")).collect();
+    let after: Vec<u64> = cluster.up().map(|node| node.stat("forwarded")).collect();
     assert_eq!(before, after, "requests were forwarded");
 
     // Who is dead is said to be, and keeps its points until its seat is taken.

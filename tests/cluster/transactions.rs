@@ -14,13 +14,13 @@ const BANKS: usize = 8;
 pub fn say(client: &mut Client, commands: &[&str]) -> Vec<String> {
     let encoded = |line: &&str| command(&line.split(' ').collect::<Vec<_>>());
     client.send(&commands.iter().map(encoded).collect::<Vec<_>>().concat());
-    commands.iter().map(|_| answer(client)).last().expect("there is a command")
+    commands.iter().map(|_| reply(client)).last().expect("there is a command")
 }
 
-fn answer(client: &mut Client) -> Vec<String> {
+fn reply(client: &mut Client) -> Vec<String> {
     let line = client.line();
     match (line.as_bytes()[0], line[1..].parse::<usize>()) {
-        (b'*', Ok(count)) => (0..count).flat_map(|_| answer(client)).collect(),
+        (b'*', Ok(count)) => (0..count).flat_map(|_| reply(client)).collect(),
         (b'$', Ok(_)) => vec![client.line()],
         _ => vec![line],
     }
@@ -29,8 +29,8 @@ fn answer(client: &mut Client) -> Vec<String> {
 /// Moves a coin between the two accounts of a bank. Returns what they hold then, if that is told.
 fn transfer(client: &mut Client, bank: usize) -> Option<(i64, i64)> {
     let (take, give) = (format!("DECR {{{bank}}}from"), format!("INCR {{{bank}}}to"));
-    let told = say(client, &["MULTI", &take, &give, "EXEC"]);
-    let number = |at: usize| told.get(at)?.strip_prefix(':')?.parse().ok();
+    let reported = say(client, &["MULTI", &take, &give, "EXEC"]);
+    let number = |at: usize| reported.get(at)?.strip_prefix(':')?.parse().ok();
     number(0).zip(number(1))
 }
 
@@ -64,8 +64,8 @@ fn a_write_through_another_node_spoils_a_watched_transaction() {
         if tag % 2 == 1 {
             cluster.nodes[2].client().store(&key, b"by memcached");
         }
-        let told = say(&mut watcher, &["MULTI", &format!("SET {beside} mine"), "EXEC"]);
-        assert_eq!(told, [["+OK"], ["*-1"]][tag % 2]);
+        let reported = say(&mut watcher, &["MULTI", &format!("SET {beside} mine"), "EXEC"]);
+        assert_eq!(reported, [["+OK"], ["*-1"]][tag % 2]);
         let renamed = say(&mut other, &[&format!("RENAME {beside} {key}")]);
         assert_eq!(renamed, [["+OK"], ["-ERR no such key"]][tag % 2]);
         let found = say(&mut watcher, &[&format!("MGET {key} {beside}")]);
@@ -110,7 +110,7 @@ impl Drop for Ending<'_> {
 }
 
 #[test]
-fn keys_of_several_tags_are_performed_tag_by_tag_where_that_is_allowed() {
+fn keys_of_several_tags_are_executed_tag_by_tag_where_that_is_allowed() {
     let flags = [&THREE_COPIES[..], &["--cpus", "{cpu},{cpu}", "--split-transactions"]].concat();
     let cluster = Cluster::form(4, &flags);
     let mut client = cluster.nodes[0].client();
@@ -118,10 +118,10 @@ fn keys_of_several_tags_are_performed_tag_by_tag_where_that_is_allowed() {
     let both = |key| [format!("SET key{key} {}", value(key)), format!("GET key{key}")];
     let commands: Vec<String> = (0..500).flat_map(both).collect();
     let commands = ["MULTI"].into_iter().chain(commands.iter().map(|it| &it[..])).chain(["EXEC"]);
-    let told = say(&mut client, &commands.collect::<Vec<_>>());
-    assert!(told == (0..500).flat_map(|key| ["+OK".into(), value(key)]).collect::<Vec<_>>());
-    let told = say(&mut client, &["WATCH a", "MULTI", "SET b 1", "EXEC"]);
-    assert!(told[0].starts_with("-CROSSSLOT "), "{told:?}");
+    let reported = say(&mut client, &commands.collect::<Vec<_>>());
+    assert!(reported == (0..500).flat_map(|key| ["+OK".into(), value(key)]).collect::<Vec<_>>());
+    let reported = say(&mut client, &["WATCH a", "MULTI", "SET b 1", "EXEC"]);
+    assert!(reported[0].starts_with("-CROSSSLOT "), "{reported:?}");
 }
 
 #[test]
@@ -150,8 +150,8 @@ fn a_watched_key_that_comes_and_goes_through_another_node_has_changed() {
             assert_eq!(say(&mut other, &[&format!("SET {key} 1")]), ["+OK"]);
             assert_eq!(say(&mut other, &[&format!("DEL {key}")]), [":1"]);
         }
-        let told = say(&mut watcher, &["MULTI", &format!("SET {key}:beside mine"), "EXEC"]);
-        assert_eq!(told, [["+OK"], ["*-1"]][round % 2]);
+        let reported = say(&mut watcher, &["MULTI", &format!("SET {key}:beside mine"), "EXEC"]);
+        assert_eq!(reported, [["+OK"], ["*-1"]][round % 2]);
     }
 }
 

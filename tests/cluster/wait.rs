@@ -53,9 +53,9 @@ fn all_keys_that_pops_programs_and_scripts_have_changed_are_asked_about() {
         "EVAL return(redis.call('lpop',KEYS[2])) 2 {t}none LONG",
     ] {
         say(&mut cluster.nodes[0].client(), &[&format!("RPUSH {long} 1")]);
-        let told =
+        let reported =
             say(&mut cluster.nodes[0].client(), &[&write.replace("LONG", &long), "WAIT 2 0"]);
-        assert!(told[0].starts_with("-ERR WAIT"), "{write}: {told:?}");
+        assert!(reported[0].starts_with("-ERR WAIT"), "{write}: {reported:?}");
     }
 }
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use ringlane_cluster::provenance::Provenance;
+use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_snapshot::SnapshotManifest;
 use ringlane_types::wire::Reader;
 
@@ -46,8 +46,8 @@ impl<'a> Cursor<'a> {
 
     /// Reads the fields of a record, and shows those that do not vary between runs. A field is a
     /// width in bytes, `_` and a width if it varies, or `$` and the width of a length prefix.
-    fn show(&mut self, fields: &str) -> String {
-        let show = |field: &str| {
+    fn render(&mut self, fields: &str) -> String {
+        let render = |field: &str| {
             let width = field.trim_start_matches(['_', '$']).parse().unwrap();
             match &field[..1] {
                 "_" => "_".repeat(self.take(width).len().min(1)),
@@ -55,7 +55,7 @@ impl<'a> Cursor<'a> {
                 _ => self.take(width).iter().map(|byte| format!("{byte:02x}")).collect(),
             }
         };
-        fields.split_whitespace().map(show).collect::<Vec<String>>().join(" ")
+        fields.split_whitespace().map(render).collect::<Vec<String>>().join(" ")
     }
 
     /// Checks the magic bytes and returns the version that follows them.
@@ -88,15 +88,15 @@ fn without_times(mut bytes: &[u8]) -> String {
 fn snapshot(bytes: &[u8], listings: &mut Listings) {
     let mut file = Cursor(bytes);
     let listing = listings.entry(format!("snapshot-{}", file.version("RLSNAP-C"))).or_default();
-    listing.insert(format!("header {}", file.show("_8 4")));
+    listing.insert(format!("header {}", file.render("_8 4")));
     while !file.0.is_empty() {
         let length = file.number(8);
         assert_eq!(file.number(8), length, "the batch is not compressed");
         file.take(16);
         let mut batch = Cursor(file.take(length));
         while !batch.0.is_empty() {
-            let (kind, key) = (batch.number(1), batch.show("1 $2"));
-            let item = batch.show(if kind == 4 { "" } else { "1 1 4 _8 8 _4 $4" });
+            let (kind, key) = (batch.number(1), batch.render("1 $2"));
+            let item = batch.render(if kind == 4 { "" } else { "1 1 4 _8 8 _4 $4" });
             listing.insert(format!("record {key} => {kind:02x} {item}"));
         }
     }
@@ -107,14 +107,14 @@ fn manifest(bytes: &[u8], listings: &mut Listings) {
     let listing = listings.entry(format!("snapshot-{}", file.version("RLSNAP-M"))).or_default();
     file.take(12);
     file.prefixed(1);
-    let fields = file.show("$1 8 _8 _24 1 4 _16 8 8 _16 _128 128 _512 16 $4 _8");
+    let fields = file.render("$1 8 _8 _24 1 4 _16 8 8 _16 _128 128 _512 16 $4 _8");
     listing.insert(format!("manifest => {fields}, then {} bytes", file.0.len()));
 }
 
 fn log(bytes: &[u8], listings: &mut Listings) {
     let mut file = Cursor(bytes);
     let listing = listings.entry(format!("log-{}", file.version("RLJOURNL"))).or_default();
-    listing.insert(format!("header => {}", file.show("8 _8 8 _8 8 1 _8")));
+    listing.insert(format!("header => {}", file.render("8 _8 8 _8 8 1 _8")));
     while file.0.iter().any(|&byte| byte != 0) {
         assert_eq!(file.take(4), b"RLJB");
         file.take(4);
@@ -124,7 +124,7 @@ fn log(bytes: &[u8], listings: &mut Listings) {
         while !batch.0.is_empty() {
             let kind = batch.number(1);
             let optional = |bit, field| if kind & bit == 0 { "" } else { field };
-            let fields = batch.show(&match kind & 0x0f {
+            let fields = batch.render(&match kind & 0x0f {
                 1 => "2 _8".into(),
                 2 => "16 128".into(),
                 3 => "$4".into(),
@@ -146,11 +146,12 @@ fn log(bytes: &[u8], listings: &mut Listings) {
 /// The second number stands for the slab classes and hashes, and changes with `STATE_VERSION`.
 fn memory(bytes: &[u8], listings: &mut Listings) {
     let mut file = Cursor(bytes);
-    let (version, sizes, layout) = (file.version("RLMEMORY"), file.show("4 4 4"), file.show("8"));
-    let fields = file.show("8 8 8 _8 $1 _8 8");
+    let (version, sizes, layout) =
+        (file.version("RLMEMORY"), file.render("4 4 4"), file.render("8"));
+    let fields = file.render("8 8 8 _8 $1 _8 8");
     let words = file.number(4);
     file.take(8 * words + 8);
-    let fact = format!("header => {sizes} {fields}, {words} words, then {}", file.show("16"));
+    let fact = format!("header => {sizes} {fields}, {words} words, then {}", file.render("16"));
     listings.entry(format!("memory-{version}-{layout}")).or_default().insert(fact);
 }
 
@@ -239,7 +240,7 @@ fn each_format_is_written_as_recorded_for_its_version() {
 
 /// Only cluster nodes store a provenance, and it has the version of the file that contains it.
 #[test]
-fn the_provenance_of_cluster_data_is_written_as_recorded() {
+fn the_recovery_metadata_of_cluster_data_is_written_as_recorded() {
     let mut compared = 0;
     for release in Release::all() {
         for path in files(&release.path("stored/cluster-snapshots")) {
@@ -248,9 +249,9 @@ fn the_provenance_of_cluster_data_is_written_as_recorded() {
                 && Cursor(&bytes).version("RLSNAP-M") == ringlane_snapshot::FORMAT_VERSION as usize
             {
                 let recorded =
-                    &SnapshotManifest::decode(&bytes).unwrap().files[0].summary.provenance;
+                    &SnapshotManifest::decode(&bytes).unwrap().files[0].summary.recovery_metadata;
                 let mut written = Vec::new();
-                Provenance::read(&mut Reader::new(recorded)).unwrap().write(&mut written);
+                RecoveryMetadata::read(&mut Reader::new(recorded)).unwrap().write(&mut written);
                 assert_eq!(&written, recorded, "{}", path.display());
                 compared += 1;
             }

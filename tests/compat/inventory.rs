@@ -95,8 +95,8 @@ fn read(client: &mut Client, key: &[u8]) -> Vec<(String, String)> {
                 let name = String::from_utf8_lossy(group.elements()[1].bytes());
                 let pending = ask(&format!("XPENDING KEY {name} - + 1000"), &[]);
                 // The third element is the idle time, which grows.
-                let lasting = |it: &Reply| [0, 1, 3].map(|at| it.elements()[at].clone());
-                let pending = pending.elements().iter().flat_map(lasting).collect();
+                let persistent = |it: &Reply| [0, 1, 3].map(|at| it.elements()[at].clone());
+                let pending = pending.elements().iter().flat_map(persistent).collect();
                 note(&format!("pending in {name}"), Reply::Array(pending));
             }
             for pair in ask("XINFO STREAM KEY FULL COUNT 10", &[]).elements().chunks(2) {

@@ -10,24 +10,28 @@
 mod internal {
     pub use ringlane_cluster::breaker::BreakerState;
     pub use ringlane_cluster::coordinator::{
-        Census, ClientRef, CoordinatorCounters, CoordinatorSettings,
+        AckCount as Census, ClientRef, CoordinatorCounters, CoordinatorSettings,
     };
     pub use ringlane_cluster::dialler::LinkId;
     pub use ringlane_cluster::flushed::Flushed;
-    pub use ringlane_cluster::governor::{Departure, KeyRates, MemberStatus};
-    pub use ringlane_cluster::governor_notice::{GovernorNotice, Replicated};
     pub use ringlane_cluster::hints::HintCounters;
     pub use ringlane_cluster::hot_keys::HotKey;
     pub use ringlane_cluster::identity::{Boot, NodeKey};
     pub use ringlane_cluster::keys::{AuthKey, RotationRound};
     pub use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
-    pub use ringlane_cluster::membership::{Health, MembershipSettings, Terms};
+    pub use ringlane_cluster::manager::{Departure, KeyRates, MemberStatus};
+    pub use ringlane_cluster::manager_notice::{ManagerNotice as GovernorNotice, Replicated};
+    pub use ringlane_cluster::membership::{
+        ClusterFingerprint as Terms, Health, MembershipSettings,
+    };
     pub use ringlane_cluster::message::{WaitNote, Waiter};
     pub use ringlane_cluster::peers::BreakerCounters;
     pub use ringlane_cluster::quorum::Replication;
     pub use ringlane_cluster::record::RetentionTimes;
-    pub use ringlane_engine::cluster::{CensusAsker, PeerOutbox};
-    pub use ringlane_engine::{Engine, PrefixCounters, Survey, TimedCalls, Transaction};
+    pub use ringlane_engine::cluster::{AckCountRequester as CensusAsker, PeerOutbox};
+    pub use ringlane_engine::{
+        BigKeysReport as Survey, Engine, PrefixCounters, TimedCalls, Transaction,
+    };
     pub use ringlane_protocol::admin_command::{Classes, MemcachedKnobs};
     pub use ringlane_protocol::command_stats::{CommandId, CommandStats};
     pub use ringlane_protocol::compact::topology::HotRoute;
@@ -44,13 +48,15 @@ mod internal {
     };
     pub use ringlane_snapshot::{SavedRecord, SnapshotCompression, SnapshotManifest};
     pub use ringlane_types::ValueType;
-    pub use ringlane_types::call::{Arguments, Function};
+    pub use ringlane_types::call::{Arguments, KeyCommand as Function};
     pub use ringlane_types::channel::{ChannelKind, Publication};
     pub use ringlane_types::data::DataWriter;
     pub use ringlane_types::hash::HashSecret;
     pub use ringlane_types::key::{Database, Databases, KeyBuf};
     pub use ringlane_types::key_event::KeyspaceEvents;
-    pub use ringlane_types::request::{Allowance, Consistency, ItemRef, Request, Response};
+    pub use ringlane_types::request::{
+        Consistency, ItemRef, ReplyLimit as Allowance, Request, Response,
+    };
     pub use ringlane_types::time::Instant;
     pub use ringlane_types::users::{Credentials, Users};
 }

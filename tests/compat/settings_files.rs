@@ -108,8 +108,8 @@ fn logins(release: &Release) -> Facts {
 fn record() {
     let release = &ringlane_harness::skip_unless!(Release::to_record(), "RINGLANE_RECORD");
     // Ports and paths differ between two runs, and a default is not an effect of the file.
-    let lasting = &settings(release, true) & &settings(release, true);
-    release.write_facts("replies/config.txt", &(&lasting - &settings(release, false)));
+    let persistent = &settings(release, true) & &settings(release, true);
+    release.write_facts("replies/config.txt", &(&persistent - &settings(release, false)));
     release.write_facts("replies/logins.txt", &logins(release));
 }
 

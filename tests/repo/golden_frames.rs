@@ -12,10 +12,10 @@ use ringlane_protocol::compact::{
     encode_topology,
 };
 use ringlane_protocol::{
-    AdminAnswer, AdminCommand, Answer, Context, Decoder, Limits, Reply, ReplyForm, Step, encode,
-    encode_admin, encode_stat, encode_stats_end,
+    AdminCommand, AdminReply, Context, Decoder, ImmediateReply, Limits, ReplyContext, ReplyForm,
+    Step, encode, encode_admin, encode_stat, encode_stats_end,
 };
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Databases;
 use ringlane_types::request::Consistency;
@@ -34,9 +34,9 @@ enum Expect<'a> {
     /// A request for this key, answered so.
     Request(&'a [u8], Operation<'a>, Response<'a>),
     /// The decoder answers by itself.
-    Answer,
+    Reply,
     /// A command for the node, which answers by writing.
-    Node(AdminCommand<'a>, fn(&Reply<'_>, &mut Vec<u8>)),
+    Node(AdminCommand<'a>, fn(&ReplyContext<'_>, &mut Vec<u8>)),
 }
 
 /// One golden example: what a client means, what it means to the server, what comes back.
@@ -231,7 +231,7 @@ fn reads() -> Vec<Case<'static>> {
             expect: vec![
                 Expect::Request(b"a", get, Response::Miss),
                 Expect::Request(b"b", get, Response::Miss),
-                Expect::Answer,
+                Expect::Reply,
             ],
             received: vec![ok(Opcode::Noop, 6)],
         },
@@ -360,7 +360,7 @@ fn changes() -> Vec<Case<'static>> {
             sent: bytes(&[keyed(Opcode::GetDel, 27)]),
             expect: vec![Expect::Request(
                 b"key",
-                Operation::Call(Call::new(Function::GetDel, Arguments::default())),
+                Operation::Call(Call::new(KeyCommand::GetDel, Arguments::default())),
                 found,
             )],
             received: vec![Received {
@@ -441,8 +441,10 @@ fn node_commands<'a>(list: &'a [u8], clustered_list: &'a [u8]) -> Vec<Case<'a>> 
         Case {
             name: "HELLO",
             sent: bytes(&[Frame::new(Opcode::Hello, 30)]),
-            expect: vec![Expect::Node(AdminCommand::Hello, |reply, out| {
-                let ReplyForm::Compact(form) = reply.form else { panic!("{reply:?}") };
+            expect: vec![Expect::Node(AdminCommand::Hello, |reply_context, out| {
+                let ReplyForm::Compact(form) = reply_context.form else {
+                    panic!("{reply_context:?}")
+                };
                 encode_topology(form, &topology(), out);
             })],
             received: vec![Received { value: list, ..ok(Opcode::Hello, 30) }],
@@ -450,8 +452,10 @@ fn node_commands<'a>(list: &'a [u8], clustered_list: &'a [u8]) -> Vec<Case<'a>> 
         Case {
             name: "HELLO to one of two nodes",
             sent: bytes(&[Frame::new(Opcode::Hello, 34)]),
-            expect: vec![Expect::Node(AdminCommand::Hello, |reply, out| {
-                let ReplyForm::Compact(form) = reply.form else { panic!("{reply:?}") };
+            expect: vec![Expect::Node(AdminCommand::Hello, |reply_context, out| {
+                let ReplyForm::Compact(form) = reply_context.form else {
+                    panic!("{reply_context:?}")
+                };
                 encode_topology(form, &clustered(), out);
             })],
             received: vec![Received { value: clustered_list, ..ok(Opcode::Hello, 34) }],
@@ -459,7 +463,7 @@ fn node_commands<'a>(list: &'a [u8], clustered_list: &'a [u8]) -> Vec<Case<'a>> 
         Case {
             name: "SELECT database 7",
             sent: bytes(&[Frame { value: &[7], ..Frame::new(Opcode::Select, 35) }]),
-            expect: vec![Expect::Answer],
+            expect: vec![Expect::Reply],
             received: vec![ok(Opcode::Select, 35)],
         },
         Case {
@@ -467,17 +471,20 @@ fn node_commands<'a>(list: &'a [u8], clustered_list: &'a [u8]) -> Vec<Case<'a>> 
             sent: bytes(&[Frame { ttl_millis: Some(2000), ..Frame::new(Opcode::Flush, 31) }]),
             expect: vec![Expect::Node(
                 AdminCommand::FlushAll { databases: Databases::FIRST, at: flush_at },
-                |reply, out| encode_admin(reply, AdminAnswer::Done, out),
+                |reply_context, out| encode_admin(reply_context, AdminReply::Done, out),
             )],
             received: vec![ok(Opcode::Flush, 31)],
         },
         Case {
             name: "STATS",
             sent: bytes(&[Frame::new(Opcode::Stats, 32)]),
-            expect: vec![Expect::Node(AdminCommand::Stats { argument: b"" }, |reply, out| {
-                encode_stat(reply, b"pid", b"42", out);
-                encode_stats_end(reply, out);
-            })],
+            expect: vec![Expect::Node(
+                AdminCommand::Stats { argument: b"" },
+                |reply_context, out| {
+                    encode_stat(reply_context, b"pid", b"42", out);
+                    encode_stats_end(reply_context, out);
+                },
+            )],
             received: vec![
                 Received { more: true, key: b"pid", value: b"42", ..ok(Opcode::Stats, 32) },
                 ok(Opcode::Stats, 32),
@@ -486,7 +493,7 @@ fn node_commands<'a>(list: &'a [u8], clustered_list: &'a [u8]) -> Vec<Case<'a>> 
         Case {
             name: "GET without a key, which is a mistake",
             sent: bytes(&[Frame::new(Opcode::Get, 33)]),
-            expect: vec![Expect::Answer],
+            expect: vec![Expect::Reply],
             received: vec![Received {
                 value: b"key length out of bounds for this opcode",
                 ..received(Opcode::Get, Status::Invalid, 33)
@@ -501,7 +508,7 @@ fn examples() -> Vec<(String, Vec<u8>, Vec<u8>)> {
     for block in VECTORS.split("\n# ").skip(1) {
         let mut lines = block.lines();
         let title = lines.next().expect("a title");
-        let (mut sent, mut answered) = (Vec::new(), Vec::new());
+        let (mut sent, mut replied) = (Vec::new(), Vec::new());
         let mut into = &mut sent;
         for line in lines {
             let (line, _comment) = line.split_once(';').unwrap_or((line, ""));
@@ -511,7 +518,7 @@ fn examples() -> Vec<(String, Vec<u8>, Vec<u8>)> {
                     hex
                 }
                 Some(("< ", hex)) => {
-                    into = &mut answered;
+                    into = &mut replied;
                     hex
                 }
                 _ => line,
@@ -522,7 +529,7 @@ fn examples() -> Vec<(String, Vec<u8>, Vec<u8>)> {
                 into.push(u8::from_str_radix(pair, 16).unwrap_or_else(|_| panic!("{line}")));
             }
         }
-        examples.push((title.to_string(), sent, answered));
+        examples.push((title.to_string(), sent, replied));
     }
     examples
 }
@@ -539,22 +546,25 @@ fn serve(sent: &[u8], case: &Case<'_>) -> Vec<u8> {
     let (mut decoder, mut at, mut out) = (Decoder::default(), 0, Vec::new());
     for expect in &case.expect {
         match (decoder.next(&sent[at..], &context), expect) {
-            (Step::Request { consumed, request, reply, .. }, Expect::Request(key, as_, answer)) => {
+            (
+                Step::Request { consumed, request, reply_context, .. },
+                Expect::Request(key, as_, reply),
+            ) => {
                 assert_eq!(request.key, *key, "{}", case.name);
                 assert_eq!(format!("{:?}", request.operation), format!("{as_:?}"), "{}", case.name);
                 at += consumed;
-                encode(&reply, answer, NOW, &mut out);
+                encode(&reply_context, reply, NOW, &mut out);
             }
-            (Step::Answer { consumed, answer, skip }, Expect::Answer) => {
+            (Step::Reply { consumed, reply, skip }, Expect::Reply) => {
                 at += consumed + skip as usize;
-                if let Answer::Bytes(bytes) = answer {
+                if let ImmediateReply::Bytes(bytes) = reply {
                     out.extend_from_slice(bytes);
                 }
             }
-            (Step::Admin { consumed, command, reply }, Expect::Node(expected, answer)) => {
+            (Step::Admin { consumed, command, reply_context }, Expect::Node(expected, reply)) => {
                 assert_eq!(command, *expected, "{}", case.name);
                 at += consumed;
-                answer(&reply, &mut out);
+                reply(&reply_context, &mut out);
             }
             (step, _) => panic!("{}: {step:?}", case.name),
         }
@@ -575,19 +585,19 @@ fn golden_frames_are_what_client_and_server_write_and_read() {
     let cases = [reads(), stores(), changes(), node_commands].concat_all();
     let examples = examples();
     for case in &cases {
-        let Some((_, sent, answered)) = examples.iter().find(|(title, ..)| title == case.name)
+        let Some((_, sent, replied)) = examples.iter().find(|(title, ..)| title == case.name)
         else {
             panic!("no example '{}', which would be\n> {}", case.name, hex(&case.sent));
         };
         assert_eq!(hex(sent), hex(&case.sent), "client writes: {}", case.name);
-        assert_eq!(hex(answered), hex(&serve(sent, case)), "server answers: {}", case.name);
+        assert_eq!(hex(replied), hex(&serve(sent, case)), "server answers: {}", case.name);
         let (mut at, mut read) = (0, Vec::new());
-        while let Some((response, length)) = Received::decode(&answered[at..]).expect("known codes")
+        while let Some((response, length)) = Received::decode(&replied[at..]).expect("known codes")
         {
             at += length;
             read.push(response);
         }
-        assert_eq!(at, answered.len(), "{}: bytes left over", case.name);
+        assert_eq!(at, replied.len(), "{}: bytes left over", case.name);
         assert_eq!(read, case.received, "client reads: {}", case.name);
     }
     for (title, ..) in &examples {

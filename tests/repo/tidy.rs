@@ -363,8 +363,8 @@ fn the_rules_find_what_they_forbid() {
     assert_eq!(found(purity, "src/server/mod.rs", "use std::thread;"), [""; 0]);
     assert_eq!(found(fenced_unsafe, core, "unsafe { f() }").len(), 2);
     assert_eq!(found(fenced_unsafe, core, "#![allow(unsafe_code)]"), [""; 0]);
-    let noted = "// SAFETY: the pointer is from a Box.\nunsafe { f() }";
-    assert_eq!(found(fenced_unsafe, "crates/shard/src/prefetch.rs", noted), [""; 0]);
+    let recorded = "// SAFETY: the pointer is from a Box.\nunsafe { f() }";
+    assert_eq!(found(fenced_unsafe, "crates/shard/src/prefetch.rs", recorded), [""; 0]);
     assert_eq!(found(leftovers, core, "// TODO: more\nprintln!(\"x\");").len(), 2);
     assert_eq!(found(leftovers, "src/main.rs", "println!(\"x\");"), [""; 0]);
     assert_eq!(found(shape, core, "fn main() {}").len(), 1);

@@ -13,34 +13,34 @@ use ringlane_harness::require;
 
 mod host;
 
-use host::{Host, STATE, Told, directory, tool};
+use host::{Host, STATE, ToolOutput, directory, tool};
 
 fn concerns() -> Vec<String> {
     let output = tool().arg("list").output().expect("bash starts");
-    let told = Told::new("list", output).ends(0);
-    told.out.lines().map(str::to_owned).collect()
+    let reported = ToolOutput::new("list", output).ends(0);
+    reported.out.lines().map(str::to_owned).collect()
 }
 
 #[test]
 fn check_says_what_and_why_and_changes_nothing() {
     let host = Host::new("check");
     let before = host.values();
-    let told = host.tune("").ends(1);
+    let reported = host.tune("").ends(1);
     assert_eq!(host.values(), before);
     assert!(!host.has_state());
-    assert_eq!(told.error, "");
-    let lines: Vec<&str> = told.out.lines().collect();
+    assert_eq!(reported.error, "");
+    let lines: Vec<&str> = reported.out.lines().collect();
     let first_changes =
         lines.windows(3).filter(|l| l[0].starts_with("why") && l[1].starts_with("effect"));
-    assert!(first_changes.clone().count() >= 8, "{}", told.out);
-    assert!(first_changes.clone().all(|l| l[2].starts_with("change   /")), "{}", told.out);
+    assert!(first_changes.clone().count() >= 8, "{}", reported.out);
+    assert!(first_changes.clone().all(|l| l[2].starts_with("change   /")), "{}", reported.out);
     // A change belongs to the reason above it: none stands before the first reason of a concern.
-    for section in told.out.split("\n== ").skip(1) {
+    for section in reported.out.split("\n== ").skip(1) {
         let change = section.find("\nchange ");
         assert!(change.is_none() || section.find("\nwhy ") < change, "{section}");
     }
     for concern in concerns() {
-        assert!(told.out.contains(&format!("== {concern}: ")), "{concern} is silent");
+        assert!(reported.out.contains(&format!("== {concern}: ")), "{concern} is silent");
     }
 }
 
@@ -360,8 +360,11 @@ fn wrong_usage_is_refused_before_anything_happens() {
         "apply --nic eth0,eth7",
         "check apply",
     ] {
-        let told = host.tune(arguments).ends(2);
-        assert!(told.error.starts_with("tune: ") && told.error.lines().count() == 1, "{arguments}");
+        let reported = host.tune(arguments).ends(2);
+        assert!(
+            reported.error.starts_with("tune: ") && reported.error.lines().count() == 1,
+            "{arguments}"
+        );
     }
     assert_eq!(host.values(), before);
 }
@@ -378,7 +381,8 @@ fn every_concern_is_a_file_and_a_paragraph_of_the_manual() {
     let mut sorted = names.clone();
     sorted.sort();
     assert_eq!(files, sorted);
-    let help = Told::new("--help", tool().arg("--help").output().expect("bash starts")).ends(0);
+    let help =
+        ToolOutput::new("--help", tool().arg("--help").output().expect("bash starts")).ends(0);
     let manual = fs::read_to_string(directory().with_file_name("docs").join("tuning.md"));
     let manual = manual.expect("docs/tuning.md");
     for name in names {
@@ -408,10 +412,11 @@ fn this_host_is_looked_at_and_left_alone() {
     let watched = ["net/core/somaxconn", "net/core/rps_sock_flow_entries", "kernel/numa_balancing"]
         .map(|name| fs::read_to_string(Path::new("/proc/sys").join(name)).ok());
     for arguments in [&["check"][..], &["apply", "--dry-run", "--cpus", "0", "--busy-poll", "50"]] {
-        let told = Told::new("on this host", tool().args(arguments).output().expect("bash starts"));
-        assert!([0, 1].contains(&told.code), "{}{}", told.out, told.error);
-        assert_eq!(told.error, "");
-        assert!(told.out.contains("/proc/sys/net/core/somaxconn"), "{}", told.out);
+        let reported =
+            ToolOutput::new("on this host", tool().args(arguments).output().expect("bash starts"));
+        assert!([0, 1].contains(&reported.code), "{}{}", reported.out, reported.error);
+        assert_eq!(reported.error, "");
+        assert!(reported.out.contains("/proc/sys/net/core/somaxconn"), "{}", reported.out);
     }
     let now = ["net/core/somaxconn", "net/core/rps_sock_flow_entries", "kernel/numa_balancing"]
         .map(|name| fs::read_to_string(Path::new("/proc/sys").join(name)).ok());

@@ -62,24 +62,24 @@ impl Scene {
 
     /// All answers to these bytes.
     fn talk(&self, bytes: &[u8]) -> Vec<u8> {
-        let (mut stream, mut answers) = (self.send(bytes), Vec::new());
+        let (mut stream, mut replies) = (self.send(bytes), Vec::new());
         stream.shutdown(Shutdown::Write).expect("it is connected");
-        stream.read_to_end(&mut answers).expect("answers and their end");
-        answers
+        stream.read_to_end(&mut replies).expect("answers and their end");
+        replies
     }
 
     fn text(&self, user: &str, requests: &str) -> String {
         let login = set("auth", &format!("{user} secret"));
-        let answers = String::from_utf8(self.talk((login + requests).as_bytes())).expect("text");
-        answers.strip_prefix("STORED\r\n").expect("it is logged in").into()
+        let replies = String::from_utf8(self.talk((login + requests).as_bytes())).expect("text");
+        replies.strip_prefix("STORED\r\n").expect("it is logged in").into()
     }
 
     /// The first word of each line that answers commands of Redis, separated by commas.
     fn redis(&self, user: &str, lines: &str) -> String {
-        let answers = self.talk(&commands(&format!("AUTH {user} secret, {lines}")));
-        let answers = String::from_utf8_lossy(&answers);
-        let answers = answers.strip_prefix("+OK\r\n").unwrap_or(&answers);
-        answers.lines().filter_map(|line| line.split(' ').next()).collect::<Vec<_>>().join(" ")
+        let replies = self.talk(&commands(&format!("AUTH {user} secret, {lines}")));
+        let replies = String::from_utf8_lossy(&replies);
+        let replies = replies.strip_prefix("+OK\r\n").unwrap_or(&replies);
+        replies.lines().filter_map(|line| line.split(' ').next()).collect::<Vec<_>>().join(" ")
     }
 }
 
@@ -129,12 +129,12 @@ fn check_redis(scene: &Scene) {
         let mut words: Vec<&str> = name.split('|').collect();
         words.resize(spec.arity.unsigned_abs().into(), "own");
         if keys == Keys::NONE {
-            let told = scene.redis("idle", &words.join(" "));
+            let reported = scene.redis("idle", &words.join(" "));
             let is_above = name != "COMMAND"
                 && RespCommand::named(name.as_bytes())
                     .is_some_and(|it| it.subcommands().count() > 0);
             let is_free = ["AUTH", "HELLO", "QUIT", "RESET"].contains(&name) || is_above;
-            assert_eq!(told != "-NOPERM", is_free, "{name}: {told}");
+            assert_eq!(reported != "-NOPERM", is_free, "{name}: {reported}");
             continue;
         }
         let last = if keys.last < 0 { words.len() as i8 + keys.last } else { keys.last };
@@ -157,8 +157,8 @@ fn check_redis(scene: &Scene) {
                 words[place as usize] = key;
                 let is_source = name == "SORT" || name.ends_with("STORE") && place > 1;
                 let is_refused = is_refused && !(is_source && key == "read");
-                let told = scene.redis(user, &words.join(" "));
-                assert_eq!(told == "-NOPERM", is_refused, "{user}, {words:?}: {told}");
+                let reported = scene.redis(user, &words.join(" "));
+                assert_eq!(reported == "-NOPERM", is_refused, "{user}, {words:?}: {reported}");
             }
         }
     }
@@ -179,8 +179,9 @@ fn check_text(scene: &Scene) {
             };
             let words: Vec<&str> = spec.arguments.split(' ').filter_map(word).collect();
             let value = if spec.arguments.contains("BYTES") { "1\r\n" } else { "" };
-            let told = scene.text(user, &format!("{} {}\r\n{value}", spec.name, words.join(" ")));
-            assert_eq!(told == DENIED, is_refused, "{user}, {} {key}: {told}", spec.name);
+            let reported =
+                scene.text(user, &format!("{} {}\r\n{value}", spec.name, words.join(" ")));
+            assert_eq!(reported == DENIED, is_refused, "{user}, {} {key}: {reported}", spec.name);
         }
     }
     let others = "mg read T1\r\nmg read N1\r\nmg Zm9yZWlnbg== b\r\nflush_all\r\nstats\r\n";
@@ -201,8 +202,8 @@ fn every_text_command_for_the_node_needs_its_category() {
         };
         let line = format!("{}{arguments}\r\n", spec.name);
         let is_free = spec.categories.contain(Categories::CONNECTION);
-        let told = scene.text("idle", &line);
-        assert_eq!(told != DENIED, is_free, "{line}{told}");
+        let reported = scene.text("idle", &line);
+        assert_eq!(reported != DENIED, is_free, "{line}{reported}");
         assert_ne!(scene.text("root", &line), DENIED, "{line}");
     }
 }
@@ -303,10 +304,10 @@ fn a_node_with_passwords_writes_no_core_dump() {
 fn who_is_told_of_messages_or_changes_stays_its_user() {
     let scene = Scene::start(&[]);
     for command in ["SUBSCRIBE own", "CLIENT TRACKING ON"] {
-        let told = scene.redis(
+        let reported = scene.redis(
             "shop",
             &format!("HELLO 3, {command}, AUTH idle secret, RESET, AUTH idle secret"),
         );
-        assert!(told.ends_with("-ERR +RESET +OK"), "{command}: {told}");
+        assert!(reported.ends_with("-ERR +RESET +OK"), "{command}: {reported}");
     }
 }

@@ -52,17 +52,17 @@ impl Node {
     fn raw(&self, bytes: &[u8]) -> String {
         let mut stream = self.connect();
         stream.write_all(bytes).expect("it takes requests");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("an answer and a close");
-        answer
+        let mut reply = String::new();
+        stream.read_to_string(&mut reply).expect("an answer and a close");
+        reply
     }
 
     /// A page's status line and body.
     fn page(&self, path: &str) -> (String, String) {
         let request =
             format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-        let answer = self.raw(request.as_bytes());
-        let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
+        let reply = self.raw(request.as_bytes());
+        let (head, body) = reply.split_once("\r\n\r\n").expect("a head and a body");
         let length = format!("Content-Length: {}\r\n", body.len());
         assert!(format!("{head}\r\n").contains(&length), "{head}");
         (head.lines().next().expect("a status line").to_owned(), body.to_owned())
@@ -211,14 +211,14 @@ fn requests_that_cannot_be_served_are_told_why() {
         ("get stats\r\n\r\n", "400 Bad Request"),
         ("GET /health SPDY/3\r\n\r\n", "400 Bad Request"),
     ] {
-        let answer = node.raw(request.as_bytes());
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status}\r\n")), "{request}: {answer}");
+        let reply = node.raw(request.as_bytes());
+        assert!(reply.starts_with(&format!("HTTP/1.1 {status}\r\n")), "{request}: {reply}");
     }
     // Exactly as long as is read: what is left unread when a socket closes may cost the answer.
     let mut endless = b"GET /health HTTP/1.1\r\nX: ".to_vec();
     endless.resize(8 << 10, b'x');
-    let answer = node.raw(&endless);
-    assert!(answer.starts_with("HTTP/1.1 431 "), "{answer}");
+    let reply = node.raw(&endless);
+    assert!(reply.starts_with("HTTP/1.1 431 "), "{reply}");
     assert_eq!(node.page("/health").1, HEALTHY);
 }
 
@@ -227,9 +227,9 @@ fn a_connection_serves_one_request_after_the_other() {
     let node = Node::start();
     let request = "GET /health HTTP/1.1\r\n\r\n";
     let last = "HEAD /health?really HTTP/1.1\r\nConnection: close\r\n\r\n";
-    let answers = node.raw(format!("{request}{request}{last}").as_bytes());
-    assert_eq!(answers.matches("HTTP/1.1 200 OK\r\n").count(), 3, "{answers}");
-    assert_eq!(answers.matches(HEALTHY).count(), 2, "HEAD has no body: {answers}");
+    let replies = node.raw(format!("{request}{request}{last}").as_bytes());
+    assert_eq!(replies.matches("HTTP/1.1 200 OK\r\n").count(), 3, "{replies}");
+    assert_eq!(replies.matches(HEALTHY).count(), 2, "HEAD has no body: {replies}");
 }
 
 /// Who holds all the connections, silent or slow, does not keep a health check out.
@@ -253,8 +253,8 @@ fn a_newcomer_takes_the_place_of_the_connection_that_was_idle_for_longest() {
     // One had to go, of those that never got on.
     let mut last = idle.pop().expect("32 of them");
     last.write_all(b"lth HTTP/1.1\r\nConnection: close\r\n\r\n").expect("the slow one goes on");
-    let mut answer = String::new();
-    last.read_to_string(&mut answer).expect("an answer and a close");
-    assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
+    let mut reply = String::new();
+    last.read_to_string(&mut reply).expect("an answer and a close");
+    assert!(reply.starts_with("HTTP/1.1 200 OK"), "{reply}");
     assert_eq!(idle[8].read(&mut [0; 16]).ok(), Some(0), "the slowest is closed");
 }

@@ -29,14 +29,14 @@ use ringlane_harness::{Noise, cpu};
 
 use scene::{Attack, Scene};
 
-fn figure(name: &str) -> Option<u64> {
+fn stat(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is a number, not {text}")))
 }
 
 /// The limit on the bystander's p99 latency, if one is set. The attacks then run one at a time.
 fn p99_max() -> Option<Duration> {
-    figure("RINGLANE_ATTACK_P99_MILLIS").map(Duration::from_millis)
+    stat("RINGLANE_ATTACK_P99_MILLIS").map(Duration::from_millis)
 }
 
 /// Whether this attack is asked for.
@@ -58,8 +58,8 @@ impl Campaign {
         let mut scene = scene.unwrap_or_else(|| Scene::start(attack.setup));
         let suffered = catch_unwind(AssertUnwindSafe(|| scene.suffer(attack, noise)));
         match suffered {
-            Ok(figures) => {
-                println!("{:<40} {figures}", attack.name);
+            Ok(stats) => {
+                println!("{:<40} {stats}", attack.name);
                 self.scenes.push(scene);
             }
             // Whatever is left of it, the next attack gets a fresh one.
@@ -140,7 +140,7 @@ fn outsiders_at_the_cluster_ports() {
 #[test]
 #[ignore = "full tier: repeats all attacks for RINGLANE_ATTACK_SECONDS"]
 fn all_of_them_for_as_long_as_asked() {
-    let seconds = figure("RINGLANE_ATTACK_SECONDS").unwrap_or(60);
+    let seconds = stat("RINGLANE_ATTACK_SECONDS").unwrap_or(60);
     let _cpu = p99_max().map(|_| cpu::exclusive());
     let mut noise = Noise::new(ringlane_seeded::seed());
     let lists: [&[Attack]; 9] = [

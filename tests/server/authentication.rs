@@ -30,9 +30,9 @@ fn connect(server: &Server) -> TcpStream {
 fn log_in(stream: &mut (impl Read + Write), password: &str) -> String {
     let words = format!("alice {password}");
     let request = format!("set a 0 0 {}\r\n{words}\r\n", words.len());
-    let mut answer = [0; 6];
-    match stream.write_all(request.as_bytes()).and_then(|()| stream.read_exact(&mut answer)) {
-        Ok(()) => String::from_utf8_lossy(&answer).into_owned(),
+    let mut reply = [0; 6];
+    match stream.write_all(request.as_bytes()).and_then(|()| stream.read_exact(&mut reply)) {
+        Ok(()) => String::from_utf8_lossy(&reply).into_owned(),
         Err(error) => error.kind().to_string(),
     }
 }
@@ -100,11 +100,11 @@ fn strangers_have_ten_seconds_and_users_as_long_as_they_like() {
 fn who_logs_out_has_ten_seconds_from_then_on() {
     let server = start(&["--auth-file", USERS]);
     let mut client = connect(&server);
-    let mut say = |line: &[u8], answer: &[u8]| {
+    let mut say = |line: &[u8], reply: &[u8]| {
         client.write_all(line).expect("it is open");
-        let mut answered = vec![0; answer.len()];
-        client.read_exact(&mut answered).expect("an answer");
-        assert_eq!(answered, answer);
+        let mut replied = vec![0; reply.len()];
+        client.read_exact(&mut replied).expect("an answer");
+        assert_eq!(replied, reply);
     };
     say(b"*3\r\n$4\r\nAUTH\r\n$5\r\nalice\r\n$6\r\nsecret\r\n", b"+OK\r\n");
     std::thread::sleep(Duration::from_secs(3));
@@ -118,18 +118,18 @@ fn who_logs_out_has_ten_seconds_from_then_on() {
 #[test]
 fn a_crowd_of_strangers_makes_room_for_users() {
     let server = start(&["--auth-file", USERS, "-c", "40"]);
-    let mut strangers = Vec::new();
+    let mut unauthenticated = Vec::new();
     for _ in 0..200 {
-        strangers.push(connect(&server));
-        if strangers.len() % 20 == 0 {
+        unauthenticated.push(connect(&server));
+        if unauthenticated.len() % 20 == 0 {
             // A crowd that comes at once may fill the node until the first have left.
             let begun = Instant::now();
             while log_in(&mut connect(&server), "secret") != "STORED" {
-                assert!(begun.elapsed() < PATIENCE / 4, "no user beside {}", strangers.len());
+                assert!(begun.elapsed() < PATIENCE / 4, "no user beside {}", unauthenticated.len());
             }
         }
     }
-    assert!(is_closed(&mut strangers[0]), "the first one had to go");
+    assert!(is_closed(&mut unauthenticated[0]), "the first one had to go");
 }
 
 #[test]
@@ -137,11 +137,11 @@ fn who_guesses_is_refused_even_when_right() {
     let server = start(&["--auth-file", USERS]);
     let mut stream = connect(&server);
     let mut guess = |password: &str| {
-        let answer = log_in(&mut stream, password);
-        if answer == "CLIENT" {
+        let reply = log_in(&mut stream, password);
+        if reply == "CLIENT" {
             stream.read_exact(&mut [0; 31]).expect("the rest of the line");
         }
-        answer
+        reply
     };
     for _ in 0..40 {
         assert_eq!(guess("outdated"), "CLIENT");
@@ -221,13 +221,13 @@ fn nobody_waits_while_many_users_are_read_again() {
     many += "alice:second\n";
     fs::write(&path, many).expect("it is ours");
     server.signal("HUP");
-    let (mut stream, begun, mut answers) = (connect(&server), Instant::now(), 0);
+    let (mut stream, begun, mut replies) = (connect(&server), Instant::now(), 0);
     while log_in(&mut stream, "second") != "STORED" {
         stream.read_exact(&mut [0; 31]).expect("the rest of the line");
         assert!(begun.elapsed() < PATIENCE, "the new users are not read");
-        answers += 1;
+        replies += 1;
     }
-    assert!(answers > 50, "only {answers} answers while the file was read");
+    assert!(replies > 50, "only {replies} answers while the file was read");
 }
 
 #[test]
@@ -250,9 +250,9 @@ fn a_password_on_the_command_line_is_that_of_the_user_default() {
     let (get, quit) = ("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", "*1\r\n$4\r\nQUIT\r\n");
     let said = [get, &auth("-a:c"), &auth("-a:b"), get, quit].concat();
     stream.write_all(said.as_bytes()).expect("it reads");
-    let mut answers = String::new();
-    stream.read_to_string(&mut answers).expect("it answers");
-    let codes: Vec<_> = answers.lines().filter_map(|line| line.split(' ').next()).collect();
+    let mut replies = String::new();
+    stream.read_to_string(&mut replies).expect("it answers");
+    let codes: Vec<_> = replies.lines().filter_map(|line| line.split(' ').next()).collect();
     assert_eq!(codes, ["-NOAUTH", "-WRONGPASS", "+OK", "$-1", "+OK"]);
     for flags in [&["--requirepass", ""][..], &["--requirepass", "x", "--auth-file", USERS]] {
         let server = ringlane().arg("check").args(flags).output();

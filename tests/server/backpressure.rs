@@ -36,9 +36,9 @@ fn store_all(client: &mut Client) {
 }
 
 /// A sum of the figure over the cores.
-fn sum(server: &Server, figure: &str) -> u64 {
+fn sum(server: &Server, stat: &str) -> u64 {
     let stats = server.connect().stats_of("cores");
-    let ours = stats.iter().filter(|(name, _)| name.ends_with(&format!(":{figure}")));
+    let ours = stats.iter().filter(|(name, _)| name.ends_with(&format!(":{stat}")));
     ours.map(|(_, value)| value.parse::<u64>().expect("a number")).sum()
 }
 
@@ -242,24 +242,24 @@ fn unfinished_values_are_bounded_and_answered_in_the_protocols_words() {
     let now = server.rss_bytes();
     assert!(now < before + (64 + 8) * MIB + SLACK, "{now} bytes, from {before}");
     bystander.store("short", b"value");
-    let mut answers = [0, 0];
+    let mut replies = [0, 0];
     for (number, client) in clients.iter_mut().enumerate() {
         // One that moved nothing for long while others waited may be closed.
         if !client.try_send(rest) || !client.try_send(b"\r\nget up\r\n") {
             continue;
         }
-        let answer = match client.line_if_open() {
+        let reply = match client.line_if_open() {
             Some(line) => line,
             None => continue,
         };
-        match answer.as_str() {
-            "STORED" => answers[0] += 1,
-            "SERVER_ERROR out of memory storing object" => answers[1] += 1,
+        match reply.as_str() {
+            "STORED" => replies[0] += 1,
+            "SERVER_ERROR out of memory storing object" => replies[1] += 1,
             other => panic!("upload {number}: {other}"),
         }
         assert_eq!(client.line(), "END", "the connection goes on");
     }
-    assert!(answers[0] > 0, "{answers:?} stored and refused");
+    assert!(replies[0] > 0, "{replies:?} stored and refused");
     drop(clients);
     server.wait_for("nothing to be held", |server| sum(server, "connection_bytes") == 0);
     bystander.store("long", &value);

@@ -152,8 +152,8 @@ fn impossible_lengths_are_refused() {
     let mut witness = Witness::start(&TWO_CORES);
     for length in ["-1", "2147483646", "3000000000", "99999999999999999999", "1e3", "0x10", ""] {
         let mut client = witness.server.connect();
-        let answer = client.ask(&format!("set huge 0 0 {length}"));
-        assert!(answer.starts_with("CLIENT_ERROR"), "{length}: {answer}");
+        let reply = client.ask(&format!("set huge 0 0 {length}"));
+        assert!(reply.starts_with("CLIENT_ERROR"), "{length}: {reply}");
         assert_eq!(client.ask("mn"), "MN", "{length}: the connection goes on");
     }
     for number in ["-1", "99999999999999999999", "x"] {
@@ -163,8 +163,8 @@ fn impossible_lengths_are_refused() {
     }
     // A length that may be said but not stored: the data is dropped, the connection goes on.
     let mut client = witness.server.connect();
-    let answer = client.try_store("huge", &vec![b'v'; 3 << 20]);
-    assert_eq!(answer, "SERVER_ERROR object too large for cache");
+    let reply = client.try_store("huge", &vec![b'v'; 3 << 20]);
+    assert_eq!(reply, "SERVER_ERROR object too large for cache");
     assert_eq!(client.ask("mn"), "MN");
     drop(client);
     // The largest length that may be said, given up after a part of it.
@@ -189,10 +189,10 @@ fn impossible_binary_lengths_are_refused() {
         client.try_send(&frame);
         let _ = client.socket().shutdown(Shutdown::Write);
         // Either an error frame or a close; the end must come either way.
-        let answer = client.rest();
-        if let Some(&magic) = answer.first() {
-            assert_eq!(magic, 0x81, "opcode {opcode}: {answer:?}");
-            assert_ne!(answer[6..8], [0, 0], "opcode {opcode} with body {body} is no success");
+        let reply = client.rest();
+        if let Some(&magic) = reply.first() {
+            assert_eq!(magic, 0x81, "opcode {opcode}: {reply:?}");
+            assert_ne!(reply[6..8], [0, 0], "opcode {opcode} with body {body} is no success");
         }
     };
     for opcode in [0x00, 0x01, 0x02, 0x04, 0x05, 0x09, 0x0c, 0x0e, 0x1c, 0x21, 0xff] {
@@ -280,9 +280,9 @@ fn a_client_that_stopped_reading_gets_everything_once_it_reads() {
     });
     // Meanwhile the answers fill every buffer on the way.
     server.wait_for("the server to stall", |server| {
-        let answered = server.stat("cmd_get");
+        let replied = server.stat("cmd_get");
         std::thread::sleep(Duration::from_millis(200));
-        answered > 0 && server.stat("cmd_get") == answered
+        replied > 0 && server.stat("cmd_get") == replied
     });
     assert!(server.stat("cmd_get") < 2 * count, "it does not stall");
     for _ in 0..count {
@@ -479,9 +479,9 @@ fn a_half_closed_connection_gets_its_answers() {
     }
     client.send(&session);
     client.socket().shutdown(Shutdown::Write).expect("half a close");
-    let answers = String::from_utf8(client.rest()).expect("text");
-    assert_eq!(answers.matches("STORED\r\n").count(), 100);
-    assert_eq!(answers.matches("abc\r\nEND\r\n").count(), 100);
+    let replies = String::from_utf8(client.rest()).expect("text");
+    assert_eq!(replies.matches("STORED\r\n").count(), 100);
+    assert_eq!(replies.matches("abc\r\nEND\r\n").count(), 100);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use ringlane_harness::resp::command;
 use ringlane_harness::{Client, Server};
 
 /// The words of the next answer, which is a list, nothing or a number.
-fn answer(client: &mut Client) -> Vec<String> {
+fn reply(client: &mut Client) -> Vec<String> {
     let line = client.line();
     let Some(count) = line.strip_prefix('*') else { return vec![line] };
     let Ok(count) = count.parse::<usize>() else { return Vec::new() };
@@ -20,7 +20,7 @@ fn answer(client: &mut Client) -> Vec<String> {
 
 fn ask(client: &mut Client, words: &[&str]) -> Vec<String> {
     client.send(&command(words));
-    answer(client)
+    reply(client)
 }
 
 fn blocked_clients(server: &Server) -> u64 {
@@ -56,7 +56,7 @@ fn who_waits_longest_is_served_first_and_whoever_has_left_loses_nothing() {
     for (number, client) in waiting.iter_mut().enumerate() {
         let (key, value) = (["second", "third", "first"][number % 3], number.to_string());
         ask(&mut producer, &["RPUSH", key, &value]);
-        assert_eq!(answer(client), [key, &value]);
+        assert_eq!(reply(client), [key, &value]);
     }
     assert_eq!(ask(&mut producer, &["EXISTS", "first", "second", "third"]), [":0"]);
 }
@@ -174,13 +174,13 @@ fn consumers_of_a_group_are_served_one_after_the_other_and_all_hear_of_its_end()
         ask(&mut producer, &["XADD", "log", id, "a", "b"]);
     }
     server.wait_for("three are pending", |server| {
-        let mut asker = server.connect();
-        asker.send(&command(&["XPENDING", "log", "g", "-", "+", "9"]));
-        asker.line() == "*3"
+        let mut requester = server.connect();
+        requester.send(&command(&["XPENDING", "log", "g", "-", "+", "9"]));
+        requester.line() == "*3"
     });
     ask(&mut producer, &["XGROUP", "DESTROY", "log", "g"]);
-    let told = consumers.iter_mut().map(Client::line);
-    assert_eq!(told.filter(|first| first.contains("NOGROUP")).count(), 3);
+    let reported = consumers.iter_mut().map(Client::line);
+    assert_eq!(reported.filter(|first| first.contains("NOGROUP")).count(), 3);
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn a_turn_that_is_not_used_goes_to_the_next_one() {
         (waiter(&server, &["BLPOP", "a", "b", "0"]), waiter(&server, &["BLPOP", "b", "0"]));
     let mut producer = server.connect();
     producer.send(&[command(&["RPUSH", "a", "1"]), command(&["RPUSH", "b", "2"])].concat());
-    assert_eq!([answer(&mut first), answer(&mut second)], [["a", "1"], ["b", "2"]]);
+    assert_eq!([reply(&mut first), reply(&mut second)], [["a", "1"], ["b", "2"]]);
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn a_wait_follows_its_database_when_that_changes_places() {
     for line in ["SELECT 1", "RPUSH a 1", "SWAPDB 0 1", "SELECT 0", "RPUSH b 2"] {
         ask(&mut producer, &line.split(' ').collect::<Vec<_>>());
     }
-    assert_eq!([answer(&mut first), answer(&mut second)], [["a", "1"], ["b", "2"]]);
+    assert_eq!([reply(&mut first), reply(&mut second)], [["a", "1"], ["b", "2"]]);
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn long_elements_stay_in_their_list_until_their_clients_have_room() {
     server.signal("CONT");
     std::thread::scope(|scope| {
         for client in &mut clients {
-            scope.spawn(|| assert!(answer(client)[1] == element));
+            scope.spawn(|| assert!(reply(client)[1] == element));
         }
     });
     let cores = server.connect().stats_of("cores");
@@ -255,7 +255,7 @@ fn an_element_is_passed_along_clients_that_wait_to_move_it() {
     let movers = moves.map(|[from, to]| waiter(&server, &["BRPOPLPUSH", from, to, "0"]));
     let mut last = waiter(&server, &["BLPOP", "d", "0"]);
     assert_eq!(ask(&mut producer, &["RPUSH", "a", &job]), [":1"]);
-    assert_eq!(answer(&mut last), ["d", &job]);
+    assert_eq!(reply(&mut last), ["d", &job]);
     for mut mover in movers {
         assert_eq!([mover.line(), mover.line()], ["$30000", &job]);
     }
@@ -273,6 +273,6 @@ fn who_comes_later_takes_nothing_from_a_client_that_waits() {
         lines.find(|line| line.starts_with("blocked_clients:")).is_some_and(|it| it.ends_with('1'))
     });
     second.send(&[command(&["RPUSH", "jobs", "1"]), command(&["BLPOP", "jobs", "0.01"])].concat());
-    assert_eq!(answer(&mut first), ["jobs", "1"]);
+    assert_eq!(reply(&mut first), ["jobs", "1"]);
     assert_eq!([second.line(), second.line()], [":1", "*-1"]);
 }

@@ -30,7 +30,7 @@ struct CachingClient {
     /// Keys that it has asked for, in order.
     asked: Vec<Vec<u8>>,
     kept: HashMap<Vec<u8>, Value>,
-    told: u64,
+    reported: u64,
 }
 
 fn value(input: &[u8], at: &mut usize) -> Option<Value> {
@@ -63,7 +63,7 @@ impl CachingClient {
         socket.write_all(&command(&words)).expect("open");
         socket.read_exact(&mut greeting[..5]).expect("an answer");
         assert_eq!(&greeting[..5], b"+OK\r\n");
-        Self { socket, input: Vec::new(), asked: Vec::new(), kept: HashMap::new(), told: 0 }
+        Self { socket, input: Vec::new(), asked: Vec::new(), kept: HashMap::new(), reported: 0 }
     }
 
     /// Asks for a few keys that it does not keep.
@@ -114,9 +114,9 @@ impl CachingClient {
             at = end;
             match next {
                 Value::Push(parts) => self.forget(&parts),
-                answer => {
+                reply => {
                     let key = self.asked.remove(0);
-                    self.kept.insert(key, answer);
+                    self.kept.insert(key, reply);
                 }
             }
         }
@@ -126,7 +126,7 @@ impl CachingClient {
 
     fn forget(&mut self, parts: &[Value]) {
         assert_eq!(parts[0], Value::Text(b"invalidate".to_vec()));
-        self.told += 1;
+        self.reported += 1;
         match &parts[1] {
             Value::Null => self.kept.clear(),
             Value::List(keys) => {
@@ -189,7 +189,7 @@ fn check(flags: &[&str], tracking: &str) {
 /// Has clients of all `nodes` keep values while others change them, and compares all when that has ended.
 fn check_nodes(nodes: &[SocketAddr], tracking: &str) {
     let span = Duration::from_secs(if judges() { 3 } else { 1 });
-    let mut told = 0;
+    let mut reported = 0;
     std::thread::scope(|scope| {
         for seed in 0..2 {
             let server = nodes[seed as usize % nodes.len()];
@@ -224,14 +224,14 @@ fn check_nodes(nodes: &[SocketAddr], tracking: &str) {
             }
         }
         for client in clients {
-            told += client.told;
+            reported += client.reported;
             for (key, kept) in &client.kept {
                 let key_text = String::from_utf8_lossy(key);
                 assert_eq!(kept, &fresh.kept[key], "{key_text} of a client, and the server's");
             }
         }
     });
-    assert!(told > 100, "clients are told of {told} changes only");
+    assert!(reported > 100, "clients are told of {reported} changes only");
 }
 
 #[test]
@@ -298,12 +298,12 @@ fn a_client_that_waits_for_an_element_is_told_meanwhile() {
     client.socket.write_all(&command(&["BLPOP", "queue", "0"])).expect("open");
     let mut other = server.connect();
     server.wait_for("it waits", |server| {
-        let mut asker = server.connect();
-        asker.send(&[command(&["INFO", "clients"]), command(&["QUIT"])].concat());
-        String::from_utf8_lossy(&asker.rest()).contains("blocked_clients:1")
+        let mut requester = server.connect();
+        requester.send(&[command(&["INFO", "clients"]), command(&["QUIT"])].concat());
+        String::from_utf8_lossy(&requester.rest()).contains("blocked_clients:1")
     });
     other.store("key", b"new");
-    while client.told == 0 {
+    while client.reported == 0 {
         assert!(client.listen(Duration::from_secs(20)), "it is told");
     }
     client.asked.push(b"queue".to_vec());
@@ -331,27 +331,32 @@ fn no_client_of_a_cluster_keeps_what_has_changed() {
 #[test]
 fn a_client_hears_of_each_key_that_changes_on_other_nodes_and_forgets_all_when_one_dies() {
     let mut cluster = cluster(["1", "1", "1"]);
-    let mut keeper = CachingClient::new(cluster.nodes[0].address(), "CLIENT TRACKING ON");
+    let mut snapshot_writer = CachingClient::new(cluster.nodes[0].address(), "CLIENT TRACKING ON");
     let keys: Vec<Vec<u8>> = (0..40).map(|n| format!("key:{n}").into_bytes()).collect();
     // The other nodes have it forget everything when they begin to tell.
-    let keep_all = |keeper: &mut CachingClient| {
-        while keeper.listen(SILENCE) || !keys.iter().all(|key| keeper.kept.contains_key(key)) {
-            if keeper.asked.is_empty() && keeper.kept.len() < keys.len() {
-                keeper.ask_for(keys.clone());
+    let keep_all = |snapshot_writer: &mut CachingClient| {
+        while snapshot_writer.listen(SILENCE)
+            || !keys.iter().all(|key| snapshot_writer.kept.contains_key(key))
+        {
+            if snapshot_writer.asked.is_empty() && snapshot_writer.kept.len() < keys.len() {
+                snapshot_writer.ask_for(keys.clone());
             }
         }
     };
-    keep_all(&mut keeper);
+    keep_all(&mut snapshot_writer);
     for (number, key) in keys.iter().enumerate() {
         cluster.nodes[number % 4].client().store(str::from_utf8(key).expect("text"), b"new");
-        while keeper.kept.contains_key(key) {
-            assert!(keeper.listen(Duration::from_secs(10)), "it is not told of key {number}");
+        while snapshot_writer.kept.contains_key(key) {
+            assert!(
+                snapshot_writer.listen(Duration::from_secs(10)),
+                "it is not told of key {number}"
+            );
         }
-        assert_eq!(keeper.kept.len(), keys.len() - number - 1, "it keeps the others");
+        assert_eq!(snapshot_writer.kept.len(), keys.len() - number - 1, "it keeps the others");
     }
-    keep_all(&mut keeper);
+    keep_all(&mut snapshot_writer);
     cluster.nodes[2].kill();
-    while !keeper.kept.is_empty() {
-        assert!(keeper.listen(Duration::from_secs(20)), "it keeps values of a dead node");
+    while !snapshot_writer.kept.is_empty() {
+        assert!(snapshot_writer.listen(Duration::from_secs(20)), "it keeps values of a dead node");
     }
 }

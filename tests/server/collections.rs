@@ -110,7 +110,7 @@ fn connect(server: &Server) -> BufReader<TcpStream> {
 }
 
 /// The next answer, item by item.
-fn answer(client: &mut BufReader<TcpStream>, items: &mut Vec<String>) {
+fn reply(client: &mut BufReader<TcpStream>, items: &mut Vec<String>) {
     let mut line = String::new();
     client.read_line(&mut line).expect("an answer");
     let count = line.get(1..).and_then(|rest| rest.trim_end().parse::<i64>().ok());
@@ -122,7 +122,7 @@ fn answer(client: &mut BufReader<TcpStream>, items: &mut Vec<String>) {
         }
         (Some(b'*'), Some(count @ 0..)) => {
             items.push(line);
-            (0..count).for_each(|_| answer(client, items));
+            (0..count).for_each(|_| reply(client, items));
         }
 
         _ => items.push(line),
@@ -224,7 +224,7 @@ fn a_dump_that_cannot_be_stored_removes_nothing() {
     assert_eq!(ask(&command(&["SET", "key", "old"])), "+OK");
     let (many, long) =
         ("$1\r\n1\r\n".repeat(2000), format!("$600000\r\n{}\r\n", "x".repeat(600_000)));
-    for (value_type, last, answer) in [
+    for (value_type, last, reply) in [
         (List, "junk", "-ERR Bad data"),
         (List, &long, "-ERR the dump has an element that is too long"),
         (SortedSet, "$1\r\n1\r\n", "-ERR Bad data"),
@@ -237,8 +237,8 @@ fn a_dump_that_cannot_be_stored_removes_nothing() {
         let parts = [many.as_bytes(), last.as_bytes()].into_iter();
         write(parts, Dumped::Collection(value_type), &mut DataWriter(&mut request));
         DataWriter(&mut request).bytes(b"REPLACE");
-        let told = ask(&request);
-        assert!(told.starts_with(answer), "{value_type:?}: {told}");
+        let reported = ask(&request);
+        assert!(reported.starts_with(reply), "{value_type:?}: {reported}");
     }
     assert!(ask(&command(&["RESTORE", "key", "0", "no dump"])).starts_with("-BUSYKEY"));
 }
@@ -301,7 +301,7 @@ fn nobody_sees_a_part_of_a_long_command_even_if_its_client_leaves() {
         let is_done = (0..100_000).any(|look| {
             let (observer, mut items) = (&mut observers[look % 2], Vec::new());
             observer.get_mut().write_all(&command(&["LLEN", "list"])).expect("it reads");
-            answer(observer, &mut items);
+            reply(observer, &mut items);
             let length: u32 = items[0][1..].trim_end().parse().expect("a number");
             assert_eq!(length % 5000, 0);
             length == 5000 * round
@@ -327,7 +327,7 @@ fn compare_with_redis(batches: usize, batch: impl Fn(&mut Random) -> Vec<Vec<Str
         for line in &lines {
             let [ours, theirs] = clients.each_mut().map(|client| {
                 let mut items = Vec::new();
-                answer(client, &mut items);
+                reply(client, &mut items);
                 // Their order is nobody's business.
                 if ["SMEMBERS", "HGETALL"].contains(&line[0].as_str()) {
                     items.sort_unstable();

@@ -12,7 +12,7 @@ use ringlane_protocol::compact::opcode::request_flags::{ANY_ORDER, DETAILS, QUIE
 use ringlane_protocol::compact::{Opcode, Status, Topology};
 
 /// How long an answer may take before it counts as missing.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs `test` against a fresh server of one core and one of two.
 fn with_servers(test: impl Fn(&str)) {
@@ -31,7 +31,7 @@ struct Client {
 
 /// A response that outlives the buffer it came in.
 #[derive(Debug, PartialEq)]
-struct Answer {
+struct Reply {
     status: Status,
     opaque: u32,
     more: bool,
@@ -46,7 +46,7 @@ struct Answer {
 impl Client {
     fn connect(address: &str) -> Self {
         let stream = TcpStream::connect(address).expect("the server listens");
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT)).expect("above zero");
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).expect("above zero");
         stream.set_nodelay(true).expect("a TCP socket");
         Self { stream, received: Vec::new(), taken: 0 }
     }
@@ -62,11 +62,11 @@ impl Client {
         self.send(&bytes);
     }
 
-    fn answer(&mut self) -> Answer {
+    fn reply(&mut self) -> Reply {
         loop {
             let rest = &self.received[self.taken..];
             if let Some((response, length)) = ResponseFrame::decode(rest).expect("known codes") {
-                let answer = Answer {
+                let reply = Reply {
                     status: response.status,
                     opaque: response.opaque,
                     more: response.more,
@@ -78,7 +78,7 @@ impl Client {
                     value: response.value.to_vec(),
                 };
                 self.taken += length;
-                return answer;
+                return reply;
             }
             self.received.drain(..self.taken);
             self.taken = 0;
@@ -89,18 +89,18 @@ impl Client {
         }
     }
 
-    fn ask(&mut self, frame: Frame<'_>) -> Answer {
+    fn ask(&mut self, frame: Frame<'_>) -> Reply {
         self.send_frames(&[frame]);
-        self.answer()
+        self.reply()
     }
 
     /// All answers to one request, the last one without MORE.
-    fn answers(&mut self) -> Vec<Answer> {
-        let mut answers = vec![self.answer()];
-        while answers.last().is_some_and(|answer| answer.more) {
-            answers.push(self.answer());
+    fn replies(&mut self) -> Vec<Reply> {
+        let mut replies = vec![self.reply()];
+        while replies.last().is_some_and(|reply| reply.more) {
+            replies.push(self.reply());
         }
-        answers
+        replies
     }
 
     /// Nothing further was answered: the next answer is that of a NOOP.
@@ -138,9 +138,9 @@ fn a_key_is_another_item_in_each_database_and_a_flush_leaves_the_others() {
         for (number, status) in [(0, Status::Ok), (7, Status::Ok), (15, Status::NotFound)] {
             assert_eq!(select(&mut client, number), Status::Ok);
             for key in keys {
-                let answer = client.ask(Frame { key, ..Frame::new(Opcode::Get, 4) });
-                assert_eq!(answer.status, status, "in {number}");
-                assert!(status != Status::Ok || answer.value == [number]);
+                let reply = client.ask(Frame { key, ..Frame::new(Opcode::Get, 4) });
+                assert_eq!(reply.status, status, "in {number}");
+                assert!(status != Status::Ok || reply.value == [number]);
             }
         }
         assert_eq!(select(&mut client, 16), Status::Invalid);
@@ -164,19 +164,19 @@ fn quiet_sets_are_silent_and_an_mget_finds_them_in_order() {
             (0..310).for_each(|number| entries.get(&key(number)));
             entries.finish();
             client.send(&bytes);
-            let answers = client.answers();
+            let replies = client.replies();
             // Quiet leaves out the misses, but for the last entry's.
-            assert_eq!(answers.len(), if flags & QUIET == 0 { 310 } else { 301 });
-            assert_eq!(answers.last().and_then(|answer| answer.index), Some(309));
+            assert_eq!(replies.len(), if flags & QUIET == 0 { 310 } else { 301 });
+            assert_eq!(replies.last().and_then(|reply| reply.index), Some(309));
             let indexes: Vec<u32> =
-                answers.iter().map(|answer| answer.index.expect("an entry")).collect();
+                replies.iter().map(|reply| reply.index.expect("an entry")).collect();
             assert_eq!(indexes.iter().collect::<BTreeSet<_>>().len(), indexes.len());
             assert!(flags & ANY_ORDER != 0 || indexes.is_sorted());
-            for answer in &answers {
-                let number = answer.index.expect("an entry");
+            for reply in &replies {
+                let number = reply.index.expect("an entry");
                 let found = number < 300;
-                assert_eq!(answer.status, if found { Status::Ok } else { Status::NotFound });
-                assert_eq!(answer.value, if found { value(number) } else { Vec::new() });
+                assert_eq!(reply.status, if found { Status::Ok } else { Status::NotFound });
+                assert_eq!(reply.value, if found { value(number) } else { Vec::new() });
             }
         }
         client.expect_silence();
@@ -187,9 +187,9 @@ fn quiet_sets_are_silent_and_an_mget_finds_them_in_order() {
 fn many_keys_are_stored_and_removed_with_one_answer_each() {
     with_servers(|address| {
         let mut client = Client::connect(address);
-        let sum = |answer: Answer| {
-            assert_eq!((answer.more, answer.index), (false, None), "{answer:?}");
-            (answer.status, u64::from_le_bytes(answer.value.try_into().expect("a number")))
+        let sum = |reply: Reply| {
+            assert_eq!((reply.more, reply.index), (false, None), "{reply:?}");
+            (reply.status, u64::from_le_bytes(reply.value.try_into().expect("a number")))
         };
         let too_long = vec![b'x'; 1_500_000];
         for (spoilt, outcome) in [(false, (Status::Ok, 2000)), (true, (Status::TooLarge, 1999))] {
@@ -207,7 +207,7 @@ fn many_keys_are_stored_and_removed_with_one_answer_each() {
             }
             entries.finish();
             client.send(&bytes);
-            assert_eq!(sum(client.answer()), outcome);
+            assert_eq!(sum(client.reply()), outcome);
         }
         for removed in [1999, 0] {
             let mut bytes = Vec::new();
@@ -216,7 +216,7 @@ fn many_keys_are_stored_and_removed_with_one_answer_each() {
             (0..2100).for_each(|number| entries.get(&key(number)));
             entries.finish();
             client.send(&bytes);
-            assert_eq!(sum(client.answer()), (Status::Ok, removed));
+            assert_eq!(sum(client.reply()), (Status::Ok, removed));
         }
         client.expect_silence();
     });
@@ -236,11 +236,11 @@ fn any_order_answers_each_request_once_and_order_is_kept_without_it() {
                 .map(|opaque| Frame { flags, ..Frame::get(&keys[opaque as usize], opaque) })
                 .collect();
             client.send_frames(&gets);
-            let answers: Vec<Answer> = (0..1000).map(|_| client.answer()).collect();
-            let opaques: Vec<u32> = answers.iter().map(|answer| answer.opaque).collect();
+            let replies: Vec<Reply> = (0..1000).map(|_| client.reply()).collect();
+            let opaques: Vec<u32> = replies.iter().map(|reply| reply.opaque).collect();
             assert!(flags == ANY_ORDER || opaques.is_sorted());
             assert_eq!(opaques.iter().collect::<BTreeSet<_>>().len(), 1000);
-            assert!(answers.iter().all(|answer| answer.value == value(answer.opaque % 50)));
+            assert!(replies.iter().all(|reply| reply.value == value(reply.opaque % 50)));
         }
     });
 }
@@ -267,7 +267,7 @@ fn long_values_are_streamed_and_too_long_ones_cost_only_their_own_entry() {
         for piece in bytes.chunks(100_000) {
             client.send(piece);
         }
-        let statuses: Vec<Status> = client.answers().iter().map(|answer| answer.status).collect();
+        let statuses: Vec<Status> = client.replies().iter().map(|reply| reply.status).collect();
         assert_eq!(statuses, [Status::Ok, Status::Ok, Status::TooLarge, Status::Ok]);
         assert_eq!(client.ask(Frame::get(b"a", 6)).client_flags, 3);
         let found = client.ask(Frame { flags: DETAILS, ..Frame::get(b"b", 7) });
@@ -326,10 +326,10 @@ fn faults_leave_the_connection_in_step_until_they_cannot() {
         Frame { value: &[0x88; 300], ..Frame::get(b"abc", 8) }.encode(&mut unknown);
         unknown[0] = 0xf1;
         client.send(&unknown);
-        let mut answer = [0; 12];
-        client.stream.read_exact(&mut answer).expect("an answer");
-        assert_eq!((answer[0], answer[2]), (0xf1, Status::UnknownOpcode as u8));
-        let mut sentence = vec![0; answer[4] as usize];
+        let mut reply = [0; 12];
+        client.stream.read_exact(&mut reply).expect("an answer");
+        assert_eq!((reply[0], reply[2]), (0xf1, Status::UnknownOpcode as u8));
+        let mut sentence = vec![0; reply[4] as usize];
         client.stream.read_exact(&mut sentence).expect("a sentence");
         assert_eq!(client.ask(Frame::new(Opcode::Get, 9)).status, Status::Invalid);
         let no_key = Frame::set(b"", b"v", 10);
@@ -371,7 +371,7 @@ fn hello_tells_the_core_of_each_key_and_the_shard_port_that_reaches_it() {
     }
     let stats = |client: &mut Client| {
         client.send_frames(&[Frame { key: b"cores", ..Frame::new(Opcode::Stats, 3) }]);
-        client.answers()
+        client.replies()
     };
     // Every set went to the core that owns the key; only `anywhere` may have caused hops.
     let forwarded: Vec<(String, String)> = stats(&mut anywhere)
@@ -401,7 +401,7 @@ fn getdel_returns_a_value_once_however_long_it_is() {
                 assert_eq!(client.ask(Frame::set(&key, &value, 1)).status, Status::Ok);
                 let getdel = Frame { key: &key, ..Frame::new(Opcode::GetDel, 2) };
                 client.send_frames(&[getdel, getdel]);
-                let (first, second) = (client.answer(), client.answer());
+                let (first, second) = (client.reply(), client.reply());
                 assert_eq!((first.status, first.value == value), (Status::Ok, true));
                 assert_eq!((second.status, second.value.len()), (Status::NotFound, 0));
             }

@@ -58,7 +58,7 @@ const PHASES: [Phase; 4] = [
     },
 ];
 
-fn figure(name: &str) -> Option<u64> {
+fn stat(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is a number, not {text}")))
 }
@@ -66,7 +66,7 @@ fn figure(name: &str) -> Option<u64> {
 /// Repeats a phase for its share of the time.
 fn run(phase: &Phase) {
     let _cpu = cpu::shared();
-    let share = figure("RINGLANE_CONSERVATION_SECONDS").unwrap_or(SECONDS) / PHASES.len() as u64;
+    let share = stat("RINGLANE_CONSERVATION_SECONDS").unwrap_or(SECONDS) / PHASES.len() as u64;
     let share = Duration::from_secs(share.max(1));
     let begun = Instant::now();
     while begun.elapsed() + Duration::from_secs(1) < share {
@@ -87,23 +87,23 @@ fn one_run(phase: &Phase, seed: u64, span: Duration) {
         is_over: AtomicBool::new(false),
         evicts: phase.evicts,
         changes: phase.changes,
-        answers: AtomicU64::new(0),
+        replies: AtomicU64::new(0),
         resets: AtomicU64::new(0),
     };
     let begun = Instant::now();
     let (counts, faults) = use_until(&server, &shared, seed, begun + span);
-    let (answers, resets) =
-        (shared.answers.load(Ordering::Relaxed), shared.resets.load(Ordering::Relaxed));
+    let (replies, resets) =
+        (shared.replies.load(Ordering::Relaxed), shared.resets.load(Ordering::Relaxed));
     let flushes = shared.flushes.load(Ordering::Relaxed);
     let bursts = shared.bursts.load(Ordering::Relaxed);
     let done = format!(
-        "{answers} answers, {bursts} bursts, {resets} resets, {flushes} flushes in {:.1} s",
+        "{replies} answers, {bursts} bursts, {resets} resets, {flushes} flushes in {:.1} s",
         begun.elapsed().as_secs_f32()
     );
     server.assert_alive();
     assert_eq!(faults, 0, "wrong answers in \"{}\", seed {seed}, after {done}", phase.name);
     println!("  {done}");
-    assert!(answers > 100 && bursts > 0, "hardly anything was tried: {done}");
+    assert!(replies > 100 && bursts > 0, "hardly anything was tried: {done}");
     let evictions = server.stat("evictions");
     if phase.evicts {
         assert!(evictions > 0 || span < Duration::from_secs(5), "the memory was never full");
@@ -271,8 +271,8 @@ impl<'s> Leader<'s> {
         if self.noise.below(2) == 0 {
             assert_ne!(other.ask("delete leader"), "ERROR");
         } else {
-            let answer = other.try_store("leader", &value[..1000]);
-            assert!(answer == "STORED" || self.shared.evicts, "{answer}");
+            let reply = other.try_store("leader", &value[..1000]);
+            assert!(reply == "STORED" || self.shared.evicts, "{reply}");
         }
         std::thread::sleep(Duration::from_millis(100));
         first.extend(self.slow.take(value.len() - 1000));

@@ -349,10 +349,10 @@ fn ten_thousand_connections_open_close_and_are_listed_in_short_turns() {
     let longest = longest_turn(&server, |_| {
         let mut redis = TcpStream::connect(server.address()).expect("it accepts");
         redis.write_all(b"*2\r\n$6\r\nCLIENT\r\n$4\r\nLIST\r\n").expect("a request");
-        let (mut answer, mut length) = (BufReader::new(redis), String::new());
-        answer.read_line(&mut length).expect("an answer");
+        let (mut reply, mut length) = (BufReader::new(redis), String::new());
+        reply.read_line(&mut length).expect("an answer");
         let mut text = vec![0; length[1..].trim_end().parse().expect("a number of bytes")];
-        answer.read_exact(&mut text).expect("as much as was said");
+        reply.read_exact(&mut text).expect("as much as was said");
         assert!(text.iter().filter(|byte| **byte == b'\n').count() >= count);
     });
     judge("CLIENT LIST of 10,000 connections", longest);

@@ -56,7 +56,7 @@ const NOOP: u8 = 0x0a;
 const HEADER_BYTES: usize = 24;
 
 /// Sends quiet requests and a NOOP, and counts the answers before the NOOP's.
-fn answers(client: &mut Client, requests: &[u8]) -> usize {
+fn replies(client: &mut Client, requests: &[u8]) -> usize {
     client.send(&[requests, &packet(NOOP, b"", b"", b"")].concat());
     for count in 0.. {
         let head = client.take(HEADER_BYTES);
@@ -77,11 +77,11 @@ fn keys_chosen_by_the_published_seed_meet_on_one_core_and_in_no_chain() {
     let keys: Vec<_> = (0..KEYS).map(|number| chosen_key(seed, number)).collect();
     for keys in keys.chunks(500) {
         let sets: Vec<u8> = keys.iter().flat_map(|key| packet(SETQ, key, &[0; 8], b"v")).collect();
-        assert_eq!(answers(&mut client, &sets), 0, "a quiet set that fails is answered");
+        assert_eq!(replies(&mut client, &sets), 0, "a quiet set that fails is answered");
     }
     for keys in keys.chunks(500) {
         let gets: Vec<u8> = keys.iter().flat_map(|key| packet(GETQ, key, b"", b"")).collect();
-        assert_eq!(answers(&mut client, &gets), keys.len(), "each key has its value");
+        assert_eq!(replies(&mut client, &gets), keys.len(), "each key has its value");
     }
     let stats = server.connect().stats_of("cores");
     let of_core = |core: u32, name: &str| stats[&format!("core:{core}:{name}")].clone();

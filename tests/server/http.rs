@@ -6,7 +6,7 @@ mod description;
 use std::net::TcpStream;
 use std::process::Command;
 
-use ringlane_harness::http::{Answer, ask, read_answer};
+use ringlane_harness::http::{HttpResponse, ask, read_reply};
 use ringlane_harness::{Client, Noise, Server, free_port, require};
 
 /// A node of two cores, and its port for HTTP.
@@ -77,8 +77,8 @@ fn counters_begin_at_zero_and_answers_keep_their_order() {
         |n| format!("POST /cache/{}/incr?by=5 HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\n\r\n", n % 7);
     http.send((0..140).map(count).collect::<String>().as_bytes());
     for n in 0..140 {
-        assert_eq!(read_answer(&mut http, true).body, format!("{}\n", 5 * (n / 7 + 1)).as_bytes());
-        assert_eq!(read_answer(&mut http, true).status, 404);
+        assert_eq!(read_reply(&mut http, true).body, format!("{}\n", 5 * (n / 7 + 1)).as_bytes());
+        assert_eq!(read_reply(&mut http, true).status, 404);
     }
     assert_eq!(ask(&mut http, "POST /cache/0/incr?by=-1000", "", b"").body, b"0\n");
     ask(&mut http, "PUT /cache/0", "", b"word");
@@ -92,17 +92,17 @@ fn the_server_closes_behind_the_last_answer() {
         for key in 0..4 {
             let mut http = connect(port);
             let line = format!("PUT /cache/{key}");
-            let Answer { status: told, .. } =
+            let HttpResponse { status: reported, .. } =
                 ask(&mut http, &line, "Connection: close", &vec![7; bytes]);
-            assert_eq!((told, http.rest()), (status, vec![]), "{bytes}");
+            assert_eq!((reported, http.rest()), (status, vec![]), "{bytes}");
         }
     }
     let mut http = connect(port);
     http.send(format!("PUT /cache/0 HTTP/1.1\r\nContent-Length: {}\r\n\r\nx", u64::MAX).as_bytes());
-    assert_eq!(read_answer(&mut http, true).status, 413);
+    assert_eq!(read_reply(&mut http, true).status, 413);
     let mut http = connect(port);
     http.send(b"GET /cache/0 HTTP/1.0\r\n\r\nGET /cache/1 HTTP/1.0\r\n\r\n");
-    assert_eq!(read_answer(&mut http, true).status, 404, "a refused value takes the old one along");
+    assert_eq!(read_reply(&mut http, true).status, 404, "a refused value takes the old one along");
     assert_eq!(http.rest(), b"");
 }
 

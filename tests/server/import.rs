@@ -140,7 +140,7 @@ fn a_dump_of_valkey_9_is_read() {
     // `store_every_type` without the long values, saved by Valkey 9.1.
     let (directory, file) = (scratch("valkey-9"), "tests/data/valkey-9.rdb");
     assert!(import(&directory, &["--rdb", file]).contains(": 8 stored\n"));
-    let answers = [
+    let replies = [
         ("LINDEX list 2", "100000"),
         ("SISMEMBER set b", ":1"),
         ("HGET hash count", "7"),
@@ -149,7 +149,7 @@ fn a_dump_of_valkey_9_is_read() {
         ("SELECT 5", "+OK"),
         ("GET elsewhere", "5"),
     ];
-    converse(&start(&directory, &[]), &answers);
+    converse(&start(&directory, &[]), &replies);
 }
 
 #[test]

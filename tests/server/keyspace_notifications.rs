@@ -40,10 +40,10 @@ const MESSAGE: &[u8] = b"*4\r\n$8\r\npmessage\r\n$16\r\n__keyevent@0__:*\r\n$18\
 #[test]
 fn every_change_of_a_flood_is_told() {
     // Room for all messages: on a busy machine the subscriber may be held up for long.
-    let room = ["--subscriber-queue", "100MiB", "--connection-memory", "1GiB"];
+    let capacity = ["--subscriber-queue", "100MiB", "--connection-memory", "1GiB"];
     let flags = ["-t", "2", "-m", "64", "--notify-keyspace-events", "E$g"];
-    let server = Server::start(&[&flags[..], &room].concat());
-    let told = subscriber(&server, &["__keyevent@0__:*"]);
+    let server = Server::start(&[&flags[..], &capacity].concat());
+    let reported = subscriber(&server, &["__keyevent@0__:*"]);
     let (writers, each) = (3u64, 200_000u64);
     std::thread::scope(|scope| {
         for writer in 0..writers {
@@ -68,7 +68,7 @@ fn every_change_of_a_flood_is_told() {
             });
         }
         // Taken as fast as they come: who reads slowly is closed.
-        let (mut socket, mut bytes) = (told.socket(), Vec::new());
+        let (mut socket, mut bytes) = (reported.socket(), Vec::new());
         let expected_bytes = (each * writers) as usize * MESSAGE.len();
         let mut buffer = vec![0; 1 << 20];
         while bytes.len() < expected_bytes {
@@ -90,7 +90,7 @@ fn every_change_of_a_flood_is_told() {
 fn changes_of_all_protocols_are_published_in_json() {
     let flags = ["-t", "2", "--change-channel", "changes"];
     let server = Server::start(&flags);
-    let mut told = subscriber(&server, &["changes"]);
+    let mut reported = subscriber(&server, &["changes"]);
     let mut redis = server.connect();
     let mut memcached = server.connect();
     let since = Instant::now();
@@ -111,7 +111,7 @@ fn changes_of_all_protocols_are_published_in_json() {
     assert_eq!(memcached.ask("flush_all"), "OK");
     let mut heard = Vec::new();
     while heard.len() < 9 {
-        let text = message(&mut told).pop().expect("a message");
+        let text = message(&mut reported).pop().expect("a message");
         let (text, rest) = text.split_once(",\"timestamp\":").expect("a time");
         assert!(rest.strip_suffix('}').is_some_and(|time| time.parse::<u64>().is_ok()), "{rest}");
         heard.push(text.to_owned());
@@ -145,9 +145,9 @@ fn who_hears_of_a_flush_finds_nothing_on_any_core() {
     let (mut writer, mut readers) = (server.connect(), [(); 4].map(|()| server.connect()));
     for round in 0..40 {
         keys.iter().for_each(|key| writer.store(key, b"old"));
-        let mut told = subscriber(&server, &["c"]);
+        let mut reported = subscriber(&server, &["c"]);
         writer.send(b"flush_all\r\n");
-        while !message(&mut told)[3].contains("\"flush\"") {}
+        while !message(&mut reported)[3].contains("\"flush\"") {}
         readers[round % 4].send(&command(&exists));
         assert_eq!(readers[round % 4].line(), ":0");
         assert_eq!(writer.line(), "OK");
@@ -178,7 +178,7 @@ fn each_eviction_is_told_on_both_kinds_of_channels() {
 #[test]
 fn commands_are_told_by_what_they_have_done() {
     let server = Server::start(&["-t", "2", "--notify-keyspace-events", "Khtlzg"]);
-    let (mut told, mut client) = (subscriber(&server, &["__keyspace@0__:*"]), server.connect());
+    let (mut reported, mut client) = (subscriber(&server, &["__keyspace@0__:*"]), server.connect());
     for (line, events) in [
         ("HSET hash a 1 b 2", "hset"),
         ("HPEXPIRE hash 900000 FIELDS 1 a", "hexpire"),
@@ -198,7 +198,7 @@ fn commands_are_told_by_what_they_have_done() {
     ] {
         client.send(&command(&Vec::from_iter(line.split(' '))));
         for event in events.split_whitespace() {
-            assert_eq!(message(&mut told)[3], event, "{line}");
+            assert_eq!(message(&mut reported)[3], event, "{line}");
         }
     }
 }

@@ -24,7 +24,7 @@ impl Client {
     }
 
     /// The strings of the next answer and its other lines, without those that begin lists.
-    fn answer(&mut self) -> Vec<String> {
+    fn reply(&mut self) -> Vec<String> {
         let (mut items, mut left) = (Vec::new(), 1);
         while left > 0 {
             let mut line = String::new();
@@ -46,7 +46,7 @@ impl Client {
 
     fn list(&mut self, line: &str) -> Vec<String> {
         self.send(&line.split(' ').collect::<Vec<_>>());
-        self.answer()
+        self.reply()
     }
 
     fn ask(&mut self, line: &str) -> String {
@@ -65,7 +65,7 @@ impl Client {
         words.push(payload.chars().map(|byte| byte as u8).collect());
         words.extend(options.iter().map(|option| option.as_bytes().to_vec()));
         self.send(&words);
-        self.answer().join(" ")
+        self.reply().join(" ")
     }
 
     fn awaits(&mut self, line: &str, expected: &str) {
@@ -100,11 +100,11 @@ fn answers_have_any_length_and_stay_in_order() {
         client.send(&["LRANGE", "list", "7", "-9"]);
         client.send(&["SMEMBERS", "set"]);
         client.send(&["PING"]);
-        assert!(client.answer() == all[7..COUNT - 8]);
-        let mut members = client.answer();
+        assert!(client.reply() == all[7..COUNT - 8]);
+        let mut members = client.reply();
         members.sort();
         assert!(members == all);
-        assert_eq!(client.answer(), ["+PONG"]);
+        assert_eq!(client.reply(), ["+PONG"]);
         let mut fields = client.list("HGETALL hash");
         fields.as_chunks_mut::<2>().0.sort();
         assert!(fields == pairs.as_flattened());
@@ -117,8 +117,8 @@ fn answers_have_any_length_and_stay_in_order() {
         let mut leaving = Client::of(&server);
         let last = [command(&["LRANGE", "list", "0", "2999"]), command(&["QUIT"])].concat();
         leaving.0.get_mut().write_all(&last).expect("it reads");
-        assert!(leaving.answer() == all[..3000]);
-        assert_eq!(leaving.answer(), ["+OK"]);
+        assert!(leaving.reply() == all[..3000]);
+        assert_eq!(leaving.reply(), ["+OK"]);
     }
 }
 
@@ -136,7 +136,7 @@ fn a_long_answer_is_of_one_moment_and_holds_up_nobody() {
         assert!(reader.0.fill_buf().expect("it begins").starts_with(b"*"));
         assert!(changes.iter().all(|change| !writer.ask(change).starts_with('-')));
         writer.fill("RPUSH other", COUNT, self::element);
-        assert!(reader.answer().into_iter().eq((0..COUNT).map(element)));
+        assert!(reader.reply().into_iter().eq((0..COUNT).map(element)));
     }
 }
 
@@ -148,7 +148,7 @@ fn large_ones_are_copied_renamed_and_moved_with_their_deadlines() {
     assert_eq!(client.ask("HEXPIREAT a 4000000000 FIELDS 2 7 2999"), ":1 :1");
     assert_eq!(client.ask("EXPIREAT a 3000000000"), ":1");
     client.fill("RPUSH list", 4 * COUNT, element);
-    for (line, answer) in [
+    for (line, reply) in [
         ("SET taken x", "+OK"),
         ("COPY a taken", ":0"),
         ("RENAMENX a taken", ":0"),
@@ -164,7 +164,7 @@ fn large_ones_are_copied_renamed_and_moved_with_their_deadlines() {
         ("HEXPIRETIME b FIELDS 3 7 8 2999", ":4000000000 :-1 :4000000000"),
         ("TTL list", ":-1"),
     ] {
-        assert_eq!(client.ask(line), answer, "{line}");
+        assert_eq!(client.ask(line), reply, "{line}");
     }
     assert!(client.list("LRANGE list 0 -1").into_iter().eq((0..4 * COUNT).map(element)));
 }

@@ -73,9 +73,9 @@ impl Node {
         let mut stream = UnixStream::connect(&self.socket).expect("it listens");
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         stream.write_all(b"mn\r\n").expect("it takes requests");
-        let mut answer = [0; 4];
-        stream.read_exact(&mut answer).expect("an answer");
-        assert_eq!(&answer, b"MN\r\n");
+        let mut reply = [0; 4];
+        stream.read_exact(&mut reply).expect("an answer");
+        assert_eq!(&reply, b"MN\r\n");
     }
 }
 
@@ -102,10 +102,9 @@ fn signals_that_ask_for_what_it_does_not_offer_do_not_end_it() {
     let mut node = Node::start(&scratch("ignored"));
     let ignored = "SIGUSR2 ignored: there is no --snapshot-dir";
     let nothing_to_read = "nothing to reload: there is no --config, no --auth-file";
-    for (signal, answer) in [("HUP", nothing_to_read), ("USR2", ignored), ("HUP", nothing_to_read)]
-    {
+    for (signal, reply) in [("HUP", nothing_to_read), ("USR2", ignored), ("HUP", nothing_to_read)] {
         node.signal(signal);
-        node.read_until(answer);
+        node.read_until(reply);
     }
     node.signal("PIPE");
     node.assert_serves();
@@ -210,10 +209,10 @@ fn a_process_ends_although_nobody_reads_what_it_says() {
     ends_unheard(&["--no-such-flag"], 1, |_| {});
     let socket = scratch("unheard").join("r.sock");
     let path = socket.to_str().expect("text");
-    let mut told = false;
+    let mut reported = false;
     ends_unheard(&["-m", "16", "-t", "1", "--log", "trace", "-s", path], 0, |process| {
-        if !told && UnixStream::connect(&socket).is_ok() {
-            told = true;
+        if !reported && UnixStream::connect(&socket).is_ok() {
+            reported = true;
             process.signal("TERM");
         }
     });

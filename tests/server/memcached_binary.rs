@@ -15,7 +15,7 @@ use ringlane_harness::{Server, reference, require};
 const RECORD: &str = include_str!("../data/memcached_binary_packets.txt");
 
 /// How long an answer may take before it counts as missing.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 const HEADER_BYTES: usize = 24;
 
@@ -23,7 +23,7 @@ const HEADER_BYTES: usize = 24;
 struct Section {
     title: String,
     sent: Vec<Vec<u8>>,
-    answered: Vec<Vec<u8>>,
+    replied: Vec<Vec<u8>>,
     closes: bool,
 }
 
@@ -63,7 +63,7 @@ fn play(address: &str) {
 impl Section {
     fn play(&self, address: &str, tokens: &mut Tokens) -> Result<(), String> {
         let mut stream = TcpStream::connect(address).map_err(|error| error.to_string())?;
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT)).expect("a timeout above zero");
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).expect("a timeout above zero");
         let mut sent = self.sent.concat();
         let mut at = 0;
         for packet in &self.sent {
@@ -76,24 +76,24 @@ impl Section {
         std::thread::scope(|scope| {
             // A server that closes early does not read the rest, which is not the point here.
             scope.spawn(move || writer.write_all(&sent));
-            for expected in &self.answered {
-                let mut answer = vec![0; HEADER_BYTES];
+            for expected in &self.replied {
+                let mut reply = vec![0; HEADER_BYTES];
                 stream
-                    .read_exact(&mut answer)
+                    .read_exact(&mut reply)
                     .map_err(|error| format!("{error} instead of {}", shown(expected)))?;
-                let body: [u8; 4] = answer[8..12].try_into().expect("four bytes");
-                answer.resize(HEADER_BYTES + u32::from_be_bytes(body) as usize, 0);
+                let body: [u8; 4] = reply[8..12].try_into().expect("four bytes");
+                reply.resize(HEADER_BYTES + u32::from_be_bytes(body) as usize, 0);
                 stream
-                    .read_exact(&mut answer[HEADER_BYTES..])
-                    .map_err(|error| format!("{error} within {}", shown(&answer)))?;
-                tokens.learn(cas_of(expected), cas_of(&answer))?;
-                let mut as_recorded = answer.clone();
+                    .read_exact(&mut reply[HEADER_BYTES..])
+                    .map_err(|error| format!("{error} within {}", shown(&reply)))?;
+                tokens.learn(cas_of(expected), cas_of(&reply))?;
+                let mut as_recorded = reply.clone();
                 as_recorded[16..HEADER_BYTES].copy_from_slice(&expected[16..HEADER_BYTES]);
                 if as_recorded != *expected {
                     return Err(format!(
                         "\n  expected {}\n  answered {}",
                         shown(expected),
-                        shown(&answer)
+                        shown(&reply)
                     ));
                 }
             }
@@ -158,14 +158,14 @@ fn sections() -> Vec<Section> {
             "# " => sections.push(Section {
                 title: rest.to_string(),
                 sent: Vec::new(),
-                answered: Vec::new(),
+                replied: Vec::new(),
                 closes: false,
             }),
             _ => {
                 let section = sections.last_mut().expect("a title comes first");
                 match kind {
                     "> " => section.sent.push(packet(rest)),
-                    "< " => section.answered.push(packet(rest)),
+                    "< " => section.replied.push(packet(rest)),
                     _ if line == "closed" => section.closes = true,
                     _ => panic!("not understood: {line}"),
                 }

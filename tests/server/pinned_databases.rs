@@ -12,12 +12,12 @@ fn start(flags: &[&str], pinned: &str) -> Server {
 }
 
 /// Gives a command for each key of databases 1 and 2.
-fn for_all_keys(server: &Server, command: &str, answer: &str) {
+fn for_all_keys(server: &Server, command: &str, reply: &str) {
     let mut client = server.connect();
     for database in 1..=2 {
         assert_eq!(redis(&mut client, &format!("SELECT {database}")), "+OK");
         for key in 0..KEYS {
-            assert_eq!(redis(&mut client, &command.replace("KEY", &key.to_string())), answer);
+            assert_eq!(redis(&mut client, &command.replace("KEY", &key.to_string())), reply);
         }
         assert_eq!(redis(&mut client, "DBSIZE"), format!(":{KEYS}"));
     }
@@ -53,13 +53,13 @@ fn keys_leave_and_enter_a_pinned_database_which_itself_stays_in_its_place() {
     converse(&server, &[("SWAPDB 0 1", refusal), ("SWAPDB 2 3", "+OK"), ("SELECT 1", "+OK")]);
     let mut client = server.connect();
     for key in 0..KEYS {
-        for (command, answer) in [
+        for (command, reply) in [
             ("SELECT 1".into(), "+OK"),
             (format!("MOVE {key} 2"), ":1"),
             ("SELECT 2".into(), "+OK"),
             (format!("COPY {key} {key} DB 1"), ":1"),
         ] {
-            assert_eq!(redis(&mut client, &command), answer);
+            assert_eq!(redis(&mut client, &command), reply);
         }
     }
     for_all_keys(&server, "STRLEN KEY", ":5");

@@ -26,7 +26,7 @@ use ringlane_harness::users::{USERS, guard_users};
 use ringlane_harness::{Server, free_port, reference, resp, scratch_dir};
 
 /// How long an answer may take before it counts as missing.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One exchange, or what stands between two.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ enum Line {
     /// The command as written, sign included, the common answer, and another one of this server.
     Asks {
         command: String,
-        answer: Vec<String>,
+        reply: Vec<String>,
         ours: Vec<String>,
     },
 }
@@ -48,7 +48,7 @@ fn read(text: &str) -> Vec<Line> {
     for line in text.lines() {
         if line.starts_with("> ") || line.starts_with("2> ") || line == "<" {
             let command = line.to_owned();
-            lines.push(Line::Asks { command, answer: Vec::new(), ours: Vec::new() });
+            lines.push(Line::Asks { command, reply: Vec::new(), ours: Vec::new() });
         } else if let Some(seconds) = line.strip_prefix("! sleep ") {
             let seconds = seconds.parse().expect("a number of seconds");
             lines.push(Line::Sleep(Duration::from_secs_f64(seconds)));
@@ -59,12 +59,12 @@ fn read(text: &str) -> Vec<Line> {
         } else if line.is_empty() || line.starts_with("# ") {
             lines.push(Line::Comment(line.to_owned()));
         } else {
-            let Some(Line::Asks { answer, ours, .. }) = lines.last_mut() else {
+            let Some(Line::Asks { reply, ours, .. }) = lines.last_mut() else {
                 panic!("an answer without a command: {line}");
             };
             match line.strip_prefix('~') {
                 Some(line) => ours.push(line.to_owned()),
-                None => answer.push(line.to_owned()),
+                None => reply.push(line.to_owned()),
             }
         }
     }
@@ -79,9 +79,9 @@ fn written(lines: &[Line]) -> String {
             Line::Sleep(pause) => text += &format!("! sleep {}\n", pause.as_secs_f64()),
             Line::Version3 => text += "! version 3\n",
             Line::Quiet(command) => text += &format!("! quiet {command}\n"),
-            Line::Asks { command, answer, ours } => {
+            Line::Asks { command, reply, ours } => {
                 text += &format!("{command}\n");
-                answer.iter().for_each(|line| text += &format!("{line}\n"));
+                reply.iter().for_each(|line| text += &format!("{line}\n"));
                 ours.iter().for_each(|line| text += &format!("~{line}\n"));
             }
         }
@@ -141,7 +141,7 @@ struct Connection {
 impl Connection {
     fn open(address: &str, form: Form) -> Self {
         let stream = TcpStream::connect(address).expect("the server listens");
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT)).expect("above zero");
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).expect("above zero");
         stream.set_nodelay(true).expect("a TCP socket");
         Self { stream, form }
     }
@@ -253,12 +253,12 @@ fn play(
                 Line::Quiet(command) => connection.send(command),
                 Line::Version3 => assert!(connection.ask("HELLO 3")[0].starts_with('%')),
                 Line::Asks { command, .. } => {
-                    let answer = match command.split_once("> ") {
+                    let reply = match command.split_once("> ") {
                         Some(("", command)) => connection.ask(command),
                         Some((_, command)) => other.ask(command),
                         None => connection.next(),
                     };
-                    hear(&name, line, answer);
+                    hear(&name, line, reply);
                 }
             }
         }
@@ -293,11 +293,11 @@ fn ringlane_answers_as_the_conversations_say() {
             Form::Lines => format!("127.0.0.1:{redis_port}"),
         };
         let mut failures = Vec::new();
-        play(&address, (form, kind), |file, line, answered| {
-            let Line::Asks { command, answer, ours } = line else { unreachable!("it was asked") };
-            let expected = if ours.is_empty() { answer } else { ours };
-            if *expected != answered {
-                failures.push(format!("{file}: {command}\n  {expected:?}\n  {answered:?}"));
+        play(&address, (form, kind), |file, line, replied| {
+            let Line::Asks { command, reply, ours } = line else { unreachable!("it was asked") };
+            let expected = if ours.is_empty() { reply } else { ours };
+            if *expected != replied {
+                failures.push(format!("{file}: {command}\n  {expected:?}\n  {replied:?}"));
             }
         });
         let failures = failures.join("\n");
@@ -310,26 +310,31 @@ fn what_people_type_is_understood_on_the_port_for_redis() {
     let redis_port = free_port();
     let flags = ["--cores", "2", "--redis-port", &redis_port.to_string()];
     let _server = Server::listening(&flags);
-    let told = |typed: &[u8]| {
+    let reported = |typed: &[u8]| {
         let mut stream = TcpStream::connect(("127.0.0.1", redis_port)).expect("the server listens");
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT)).expect("above zero");
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).expect("above zero");
         stream.write_all(typed).expect("the server reads");
         let _ = stream.shutdown(std::net::Shutdown::Write);
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).expect("an answer and its end");
-        String::from_utf8(answer).expect("text")
+        let mut reply = Vec::new();
+        stream.read_to_end(&mut reply).expect("an answer and its end");
+        String::from_utf8(reply).expect("text")
     };
-    assert_eq!(told(b"PING\r\n"), "+PONG\r\n");
-    assert_eq!(told(b"SET a \"b c\"\r\nget a\n"), "+OK\r\n$3\r\nb c\r\n");
-    assert_eq!(told(b"\r\n  \r\n*1\r\n$4\r\nPING\r\n PING 'it\\'s'\n"), "+PONG\r\n$4\r\nit's\r\n");
+    assert_eq!(reported(b"PING\r\n"), "+PONG\r\n");
+    assert_eq!(reported(b"SET a \"b c\"\r\nget a\n"), "+OK\r\n$3\r\nb c\r\n");
     assert_eq!(
-        told(b"MSET b 1 c \"2 3\"\r\nMGET b none c\r\n"),
+        reported(b"\r\n  \r\n*1\r\n$4\r\nPING\r\n PING 'it\\'s'\n"),
+        "+PONG\r\n$4\r\nit's\r\n"
+    );
+    assert_eq!(
+        reported(b"MSET b 1 c \"2 3\"\r\nMGET b none c\r\n"),
         "+OK\r\n*3\r\n$1\r\n1\r\n$-1\r\n$3\r\n2 3\r\n"
     );
-    assert!(told(b"set a 0 0 1\r\n").starts_with("-ERR syntax error"), "not memcached's set");
-    assert!(told(b"SET a \"b\r\nPING\r\n").starts_with("-ERR Protocol error: unbalanced quotes"));
-    assert_eq!(told(b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\nSET a stolen\r\n"), "");
-    assert_eq!(told(b"GET a\r\n"), "$3\r\nb c\r\n");
+    assert!(reported(b"set a 0 0 1\r\n").starts_with("-ERR syntax error"), "not memcached's set");
+    assert!(
+        reported(b"SET a \"b\r\nPING\r\n").starts_with("-ERR Protocol error: unbalanced quotes")
+    );
+    assert_eq!(reported(b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\nSET a stolen\r\n"), "");
+    assert_eq!(reported(b"GET a\r\n"), "$3\r\nb c\r\n");
 }
 
 #[test]
@@ -340,18 +345,18 @@ fn clients_of_the_redis_port_leave_connections_to_others() {
     let _server = Server::listening_on(port, &flags);
     let ping = |port: u16| {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the server listens");
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT)).expect("above zero");
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).expect("above zero");
         let _ = stream.write_all(b"*1\r\n$4\r\nPING\r\n");
-        let mut answer = [0; 5];
-        stream.read_exact(&mut answer).expect("an answer");
-        (stream, answer)
+        let mut reply = [0; 5];
+        stream.read_exact(&mut reply).expect("an answer");
+        (stream, reply)
     };
     let mut open = vec![ping(redis_port), ping(redis_port)];
-    assert!(open.iter().all(|(_, answer)| answer == b"+PONG"));
+    assert!(open.iter().all(|(_, reply)| reply == b"+PONG"));
     assert_eq!(&ping(redis_port).1, b"-ERR ", "one too many");
     assert_eq!(&ping(port).1, b"+PONG", "the other port has its own");
     open.pop();
-    let end = Instant::now() + ANSWER_TIMEOUT;
+    let end = Instant::now() + REPLY_TIMEOUT;
     while &ping(redis_port).1 != b"+PONG" {
         assert!(Instant::now() < end, "a closed connection makes room");
     }
@@ -359,20 +364,20 @@ fn clients_of_the_redis_port_leave_connections_to_others() {
 
 #[test]
 fn redis_answers_as_the_conversations_say() {
-    redis_answers(Kind::Plain);
+    redis_replies(Kind::Plain);
 }
 
 #[test]
 fn redis_with_a_password_answers_as_the_conversation_says() {
-    redis_answers(Kind::Guarded);
+    redis_replies(Kind::Guarded);
 }
 
 #[test]
 fn redis_in_cluster_mode_answers_as_the_conversation_says() {
-    redis_answers(Kind::Cluster);
+    redis_replies(Kind::Cluster);
 }
 
-fn redis_answers(kind: Kind) {
+fn redis_replies(kind: Kind) {
     let mut arguments = Vec::new();
     let directory = scratch_dir(&format!("redis-{}", free_port()));
     let (file, bus_port) = (directory.join("nodes.conf"), free_port().to_string());
@@ -396,15 +401,14 @@ fn redis_answers(kind: Kind) {
     }
     let renews = std::env::var_os("RINGLANE_RENEW").is_some();
     let mut failures = Vec::new();
-    let heard =
-        play(&server.address().to_string(), (Form::Arrays, kind), |file, line, answered| {
-            let Line::Asks { command, answer, ours } = line else { unreachable!("it was asked") };
-            if renews {
-                *answer = answered;
-            } else if *answer != answered && (ours.is_empty() || !answer.is_empty()) {
-                failures.push(format!("{file}: {command}\n  {answer:?}\n  {answered:?}"));
-            }
-        });
+    let heard = play(&server.address().to_string(), (Form::Arrays, kind), |file, line, replied| {
+        let Line::Asks { command, reply, ours } = line else { unreachable!("it was asked") };
+        if renews {
+            *reply = replied;
+        } else if *reply != replied && (ours.is_empty() || !reply.is_empty()) {
+            failures.push(format!("{file}: {command}\n  {reply:?}\n  {replied:?}"));
+        }
+    });
     if renews {
         heard
             .iter()
@@ -434,20 +438,20 @@ fn nothing_survives_a_flush_under_another_name() {
 #[test]
 fn a_dumped_value_keeps_its_flags_of_memcached() {
     let server = Server::listening(&["--cores", "2"]);
-    let told = |line: &str| {
+    let reported = |line: &str| {
         let mut stream = TcpStream::connect(server.address()).expect("the server listens");
         stream.write_all(format!("{line}\r\nquit\r\n").as_bytes()).expect("the server reads");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("an answer and its end");
-        answer
+        let mut reply = String::new();
+        stream.read_to_string(&mut reply).expect("an answer and its end");
+        reply
     };
-    assert_eq!(told("set a 70000 0 5\r\nvalue"), "STORED\r\n");
+    assert_eq!(reported("set a 70000 0 5\r\nvalue"), "STORED\r\n");
     let mut connection = Connection::open(&server.address().to_string(), Form::Arrays);
     let dumped = connection.ask("DUMP a")[1].trim().to_owned();
     for copy in ["b", "c", "d", "e"] {
         assert_eq!(connection.ask(&format!("RESTORE {copy} 0 {dumped}")), ["+OK"]);
         assert_eq!(
-            told(&format!("get {copy}")),
+            reported(&format!("get {copy}")),
             format!("VALUE {copy} 70000 5\r\nvalue\r\nEND\r\n")
         );
     }
@@ -571,9 +575,9 @@ fn what_is_switched_off_is_refused() {
     let server = Server::listening(&flags);
     let mut connection = Connection::open(&server.address().to_string(), Form::Arrays);
     for command in ["KEYS *", "SCAN 0", "FLUSHALL", "FLUSHDB"] {
-        let answer = connection.ask(command);
-        assert!(answer[0].starts_with("-NOPERM "), "{command}: {answer:?}");
+        let reply = connection.ask(command);
+        assert!(reply[0].starts_with("-NOPERM "), "{command}: {reply:?}");
         let within = ["MULTI", command, "EXEC"].map(|line| connection.ask(line));
-        assert_eq!(within[2][1..], answer);
+        assert_eq!(within[2][1..], reply);
     }
 }

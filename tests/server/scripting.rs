@@ -9,10 +9,10 @@ pub fn start(flags: &[&str]) -> Server {
 }
 
 /// The items of the next answer, separated by spaces.
-fn answer(client: &mut Client) -> String {
+fn reply(client: &mut Client) -> String {
     let line = client.line();
     match (line.as_bytes()[0], line[1..].parse::<usize>()) {
-        (b'*', Ok(count)) => Vec::from_iter((0..count).map(|_| answer(client))).join(" "),
+        (b'*', Ok(count)) => Vec::from_iter((0..count).map(|_| reply(client))).join(" "),
         (b'$', Ok(bytes)) => String::from_utf8_lossy(&client.take(bytes + 2)[..bytes]).into(),
         _ => line,
     }
@@ -20,7 +20,7 @@ fn answer(client: &mut Client) -> String {
 
 pub fn ask(client: &mut Client, words: &[&str]) -> String {
     client.send(&resp::command(words));
-    answer(client)
+    reply(client)
 }
 
 #[test]
@@ -66,8 +66,8 @@ fn undeclared_keys_are_those_of_the_cores_of_declared_ones() {
         "'renamenx', KEYS[1], 'key' .. i",
     ] {
         let script = format!("for i = 1, 64 do redis.pcall({command}) end");
-        let told = ask(client, &["EVAL", &script, "1", "{tag}1"]);
-        assert!(told.contains("not named beforehand"), "{command}: {told}");
+        let reported = ask(client, &["EVAL", &script, "1", "{tag}1"]);
+        assert!(reported.contains("not named beforehand"), "{command}: {reported}");
     }
     ask(client, &["SELECT", "1"]);
     assert_eq!(ask(client, &["EVAL", count, "1", "any", "key"]), ":64");
@@ -106,9 +106,9 @@ fn nobody_hears_of_the_key_in_which_a_result_waits() {
     );
     client.send(&resp::command(&["SUNIONSTORE", "{a}set", "{a}set", "{a}other"]));
     (0..50).for_each(|_| assert_eq!(ask(&mut walker, &["KEYS", "*staging"]), ""));
-    assert_eq!([answer(&mut client), ask(&mut client, &["SET", "{a}last", "1"])], [":5000", "+OK"]);
-    let told = std::iter::repeat_with(|| answer(&mut listener));
-    told.inspect(|it| assert!(!it.contains("staging"), "{it}")).find(|it| it.contains("last"));
+    assert_eq!([reply(&mut client), ask(&mut client, &["SET", "{a}last", "1"])], [":5000", "+OK"]);
+    let reported = std::iter::repeat_with(|| reply(&mut listener));
+    reported.inspect(|it| assert!(!it.contains("staging"), "{it}")).find(|it| it.contains("last"));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_script_without_an_end_is_told_of_and_killed() {
     server.wait_for("BUSY", |server| ask(&mut server.connect(), &["PING"]).starts_with("-BUSY"));
     assert!(ask(other, &["GET", "key"]).starts_with("-BUSY"));
     assert_eq!(ask(other, &["SCRIPT", "KILL"]), "+OK");
-    assert!(answer(stuck).contains("killed by user"));
+    assert!(reply(stuck).contains("killed by user"));
     assert_eq!(ask(stuck, &["GET", "key"]), "$-1");
 }
 
@@ -150,7 +150,7 @@ fn transactions_are_discarded_while_a_busy_script_has_all_keys() {
     );
     assert!(ask(&mut late, &["INCR", "key"]).starts_with("-BUSY"));
     assert_eq!(ask(&mut early, &["SCRIPT", "KILL"]), "+OK");
-    assert!(answer(&mut stuck).contains("killed by user"));
+    assert!(reply(&mut stuck).contains("killed by user"));
     assert!(ask(&mut late, &["EXEC"]).contains("previous errors"));
     assert_eq!(ask(&mut late, &["GET", "key"]), "$-1");
 }
@@ -162,9 +162,9 @@ fn limits_end_a_script_and_roll_back_its_writes() {
     for (rest, limit) in
         [("while true do end", "--script-time-limit"), ("return ('a'):rep(3e6)", "--script-memory")]
     {
-        let told =
+        let reported =
             ask(client, &["EVAL", &format!("redis.call('incr', KEYS[1]) {rest}"), "1", "key"]);
-        assert!(told.contains(limit), "{told}");
+        assert!(reported.contains(limit), "{reported}");
     }
     assert_eq!(ask(client, &["GET", "key"]), "$-1");
     let server = start(&["--script-instructions", "2000000"]);
@@ -189,9 +189,9 @@ fn statistics_count_as_those_of_redis() {
         ask(&mut client, &Vec::from_iter(line.split(' ')));
     }
     assert!(ask(&mut other, &["CLIENT", "LIST"]).contains("cmd=exec"));
-    let told = ask(&mut other, &["INFO", "errorstats", "persistence"]);
+    let reported = ask(&mut other, &["INFO", "errorstats", "persistence"]);
     for line in ["errorstat_MADE_UP:count=1", "rdb_changes_since_last_save:2"] {
-        assert!(told.lines().any(|it| it == line), "{told}");
+        assert!(reported.lines().any(|it| it == line), "{reported}");
     }
 }
 
@@ -251,8 +251,8 @@ fn what_a_script_does_reaches_subscribers_and_those_who_wait() {
         let script =
             "redis.call('publish', 'news', KEYS[1]) return redis.call('rpush', KEYS[1], 'job')";
         assert_eq!(ask(&mut client, &["EVAL", script, "1", key]), ":1");
-        assert_eq!(answer(&mut subscriber), format!("message news {key}"));
-        assert_eq!(answer(&mut waiter), format!("{key} job"));
+        assert_eq!(reply(&mut subscriber), format!("message news {key}"));
+        assert_eq!(reply(&mut waiter), format!("{key} job"));
     }
 }
 

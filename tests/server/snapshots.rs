@@ -50,8 +50,8 @@ pub(super) fn redis(client: &mut Client, command: &str) -> String {
 #[track_caller]
 pub(super) fn converse(server: &Server, exchanges: &[(&str, &str)]) {
     let mut client = server.connect();
-    for (command, answer) in exchanges {
-        assert_eq!(redis(&mut client, command), *answer, "{command}");
+    for (command, reply) in exchanges {
+        assert_eq!(redis(&mut client, command), *reply, "{command}");
     }
 }
 
@@ -369,9 +369,9 @@ fn snapshots_are_taken_by_time_and_over_http_and_failures_are_told() {
     let server = start(&directory, &["--admin", &address]);
     let mut admin = Client::new(TcpStream::connect(&address).expect("it listens"));
     assert_eq!(http::ask(&mut admin, "POST /snapshot", "Origin: http://page", b"").status, 403);
-    let answer = http::ask(&mut admin, "POST /snapshot", "", b"");
-    let page: serde_json::Value = serde_json::from_slice(&answer.body).expect("JSON");
-    assert_eq!((answer.status, page["saves"].as_u64()), (200, Some(1)));
+    let reply = http::ask(&mut admin, "POST /snapshot", "", b"");
+    let page: serde_json::Value = serde_json::from_slice(&reply.body).expect("JSON");
+    assert_eq!((reply.status, page["saves"].as_u64()), (200, Some(1)));
     let mut client = server.connect();
     let seconds = page["saved_at_ms"].as_u64().expect("a time") / 1000;
     assert_eq!(redis(&mut client, "LASTSAVE"), format!(":{seconds}"));

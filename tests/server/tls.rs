@@ -175,10 +175,10 @@ fn no_port_answers_plainly_if_all_are_encrypted() {
         assert_eq!(plain.read(&mut [0]).unwrap(), 0, "{request}");
     }
     for port in [format!("--address 127.0.0.1:{main}"), format!("--admin 127.0.0.1:{admin}")] {
-        let told =
+        let reported =
             |by: &Authority| complaint(&format!("cluster status {port} --tls-ca {}", by.file()));
-        assert!(told(&authority).contains("is standalone"));
-        assert!(told(&Authority::new()).contains("UnknownIssuer"));
+        assert!(reported(&authority).contains("is standalone"));
+        assert!(reported(&Authority::new()).contains("UnknownIssuer"));
     }
 }
 

@@ -131,9 +131,9 @@ fn a_full_node_that_evicts_nothing_has_room_for_its_own_items_again() {
 /// Fills every core of a node of 64 MiB.
 fn fill_until_refused(server: &Server) {
     let mut client = server.connect();
-    let answers: Vec<_> =
+    let replies: Vec<_> =
         (0..1500).map(|key| client.try_store(&format!("key{key}"), &[b'v'; 60_000])).collect();
-    assert!(answers[1400..].iter().all(|answer| answer.starts_with("SERVER_ERROR")));
+    assert!(replies[1400..].iter().all(|reply| reply.starts_with("SERVER_ERROR")));
 }
 
 #[test]
@@ -307,8 +307,8 @@ fn is_waiting(client: &mut Client) -> bool {
 /// A figure of the admin port, for which every core has to take a turn.
 fn metric(admin: u16, name: &str) -> f64 {
     // On a busy machine a turn that logs long values can outlast the patience of that port.
-    let mut answers = (0..30).map(|_| http::ask(&mut connect(admin), "GET /metrics", "", b""));
-    let body = answers.find(|answer| answer.status == 200).expect("all cores take turns").body;
+    let mut replies = (0..30).map(|_| http::ask(&mut connect(admin), "GET /metrics", "", b""));
+    let body = replies.find(|reply| reply.status == 200).expect("all cores take turns").body;
     let text = String::from_utf8_lossy(&body);
     let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("no {name} in {text}"))
@@ -451,9 +451,9 @@ fn a_full_or_failing_disk_refuses_writes_until_it_is_mended() {
         scene.0.steer(fault, true);
         let mut client = server.connect();
         assert!(send(&mut client, &["SET unsure 1"]));
-        let answer = client.line_if_open();
+        let reply = client.line_if_open();
         assert!(
-            fsync != "always" || answer.is_none_or(|it| it.starts_with("-MISCONF")),
+            fsync != "always" || reply.is_none_or(|it| it.starts_with("-MISCONF")),
             "acknowledged"
         );
         server.wait_for("the failure", |server| {

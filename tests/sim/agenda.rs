@@ -38,8 +38,8 @@ pub enum Happening {
         address: SocketAddr,
     },
     /// A client asks for the next part of an answer.
-    ReadOn {
-        asker: ringlane_cluster::coordinator::ClientRef,
+    ContinueReply {
+        requester: ringlane_cluster::coordinator::ClientRef,
         next: ringlane_types::data::NextPart,
     },
     Wake,

@@ -43,17 +43,17 @@ impl Register {
         self.writes[write].asked = Instant::from_millis(u64::MAX);
     }
 
-    /// Whether a read asked for at `asked` may show `value` at `answered`: some write of it began
+    /// Whether a read asked for at `asked` may show `value` at `replied`: some write of it began
     /// before the answer, and no write that began after that one's end was acknowledged before the
     /// read began.
     pub fn may_show(
         &self,
         value: Option<u64>,
         asked: Instant,
-        answered: Instant,
+        replied: Instant,
     ) -> Result<(), String> {
         let candidates =
-            self.writes.iter().filter(|write| write.value == value && write.asked <= answered);
+            self.writes.iter().filter(|write| write.value == value && write.asked <= replied);
         let mut stale = None;
         for candidate in candidates {
             let later = self.writes.iter().find(|other| {
@@ -97,9 +97,9 @@ impl Counter {
 
     /// Whether a read may show `number`: every step acknowledged before it began is in it, and
     /// nothing that was not asked for.
-    pub fn may_show(&self, number: u64, asked: Instant, answered: Instant) -> Result<(), String> {
+    pub fn may_show(&self, number: u64, asked: Instant, replied: Instant) -> Result<(), String> {
         let least = self.acknowledged.iter().filter(|(at, _)| *at < asked).map(|(_, n)| *n).max();
-        let most = self.asked.iter().filter(|at| **at <= answered).count() as u64;
+        let most = self.asked.iter().filter(|at| **at <= replied).count() as u64;
         if number < least.unwrap_or(0) {
             return Err(format!("a read shows {number} after {least:?} was acknowledged"));
         }

@@ -25,7 +25,7 @@ fn with_data(seed: u64) -> Options {
 }
 
 /// Runs so many seeds in a debug build, and so many otherwise. Returns how many, and their figures.
-fn run(counts: (u64, u64), options: fn(u64) -> Options) -> (u64, crate::options::Figures) {
+fn run(counts: (u64, u64), options: fn(u64) -> Options) -> (u64, crate::options::Stats) {
     let count = if cfg!(debug_assertions) { counts.0 } else { counts.1 };
     let count = setting("RINGLANE_SIM_SEEDS").unwrap_or(count);
     let totals = run_seeds(setting("RINGLANE_SIM_FIRST").unwrap_or(1), count, options).0;
@@ -36,7 +36,7 @@ fn run(counts: (u64, u64), options: fn(u64) -> Options) -> (u64, crate::options:
 #[test]
 fn long_answers_searches_and_removals_are_of_one_version_whatever_fails() {
     let (count, totals) = run((6, 60), with_long_elements);
-    assert!(totals.answered_in_parts > count && totals.answered_later > count);
+    assert!(totals.replied_in_parts > count && totals.replied_later > count);
     assert!(totals.crashes > 0 && totals.collections_copied > 0);
 }
 
@@ -100,12 +100,12 @@ fn snapshots_without_their_logs_are_caught() {
 }
 
 #[test]
-fn an_amendment_of_another_version_is_caught() {
+fn an_delta_of_another_version_is_caught() {
     is_caught(Sabotage::IgnoreBases);
 }
 
 #[test]
-fn an_amendment_that_is_made_twice_is_caught() {
+fn an_delta_that_is_made_twice_is_caught() {
     is_caught(Sabotage::AmendTwice);
 }
 

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
 
-use ringlane_shard::{CollectionState, LastingMemory, LoadOutcome, Shard};
+use ringlane_shard::{CollectionState, LoadOutcome, PersistentMemory, Shard};
 use ringlane_types::time::Instant;
 
 /// A snapshot is begun after so many turns that have written.
@@ -20,7 +20,7 @@ pub enum Saved {
     /// All records of the last one that was begun.
     Snapshot(Rc<[u8]>),
     /// The memory as its process has left it.
-    Memory(Rc<RefCell<Option<LastingMemory>>>),
+    Memory(Rc<RefCell<Option<PersistentMemory>>>),
 }
 
 impl fmt::Debug for Saved {
@@ -37,9 +37,9 @@ pub struct Disk {
 }
 
 /// Zeroes for a shard with records and so many bytes.
-pub fn new_memory(bytes: u64) -> LastingMemory {
-    let regions = LastingMemory::sizes(bytes, 0, Some(0)).map(|bytes| vec![0; bytes].into());
-    LastingMemory::new(regions).expect("it has its size")
+pub fn new_memory(bytes: u64) -> PersistentMemory {
+    let regions = PersistentMemory::sizes(bytes, 0, Some(0)).map(|bytes| vec![0; bytes].into());
+    PersistentMemory::new(regions).expect("it has its size")
 }
 
 impl Disk {

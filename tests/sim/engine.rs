@@ -12,7 +12,7 @@ fn streamed_from(body_bytes_streamed: u32) -> Limits {
 }
 
 /// What a node answers to `input`, which arrives in pieces, and what it has counted.
-fn answers(settings: NodeSettings, input: &[u8], cuts: &[usize], choices: &[usize]) -> Vec<u8> {
+fn replies(settings: NodeSettings, input: &[u8], cuts: &[usize], choices: &[usize]) -> Vec<u8> {
     let mut node = TestNode::new(settings);
     node.talk(input, cuts, choices);
     with_counts(node)
@@ -68,13 +68,13 @@ proptest! {
     ) {
         let input = commands.concat().into_bytes();
         let one = NodeSettings { limits: streamed_from(streamed), ..NodeSettings::default() };
-        let whole = answers(one.clone(), &input, &[], &[0]);
-        let cut = answers(one.clone(), &input, &cuts, &[0]);
+        let whole = replies(one.clone(), &input, &[], &[0]);
+        let cut = replies(one.clone(), &input, &cuts, &[0]);
         prop_assert_eq!(String::from_utf8_lossy(&cut), String::from_utf8_lossy(&whole));
         let several = NodeSettings { core_count, ..one };
-        let shared = answers(several.clone(), &input, &cuts, &choices);
+        let shared = replies(several.clone(), &input, &cuts, &choices);
         prop_assert_eq!(String::from_utf8_lossy(&shared), String::from_utf8_lossy(&whole));
-        let sliced = answers(NodeSettings { quantum, ..several }, &input, &cuts, &choices);
+        let sliced = replies(NodeSettings { quantum, ..several }, &input, &cuts, &choices);
         prop_assert_eq!(String::from_utf8_lossy(&sliced), String::from_utf8_lossy(&whole));
     }
 }
@@ -121,7 +121,7 @@ proptest! {
         const BATCH: usize = 24;
         const COPIED: usize = 8 << 10;
         let input = commands.concat().into_bytes();
-        let whole = answers(NodeSettings::default(), &input, &[], &[0]);
+        let whole = replies(NodeSettings::default(), &input, &[], &[0]);
         let limits = streamed_from(streamed);
         let mut node = TestNode::new(NodeSettings { core_count, limits, ..NodeSettings::default() });
         node.talk(&input, &cuts, &choices);
@@ -210,13 +210,13 @@ fn a_long_copy_of_a_value_waits_for_connection_memory() {
             &[0],
         );
         node.out.bytes.clear();
-        node.admit_answers(9_999);
+        node.admit_replies(9_999);
         node.arrive(format!("{question}\r\nSTRLEN key\r\n").as_bytes(), 0);
         assert_eq!(node.out.bytes, b"", "{question}");
-        node.admit_answers(usize::MAX);
+        node.admit_replies(usize::MAX);
         node.talk(b"", &[], &[0]);
-        let answer = format!("$10000\r\n{value}\r\n:");
-        assert!(node.out.bytes.starts_with(answer.as_bytes()), "{question}");
+        let reply = format!("$10000\r\n{value}\r\n:");
+        assert!(node.out.bytes.starts_with(reply.as_bytes()), "{question}");
     }
 }
 

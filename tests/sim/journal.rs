@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use ringlane_cluster::provenance::Provenance;
 use ringlane_cluster::record::{Content, RecordBuf};
+use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster::store::ReplicaStore;
 use ringlane_cluster::version::Version;
 use ringlane_types::key::{Databases, KeyBuf};
@@ -19,7 +19,7 @@ pub enum Entry {
     Clear,
     /// In the place of records, what a real shard has written.
     Saved(crate::disk::Saved),
-    Mark(Box<Provenance>),
+    Mark(Box<RecoveryMetadata>),
 }
 
 /// The entries, and their number at the end of each turn.
@@ -46,9 +46,9 @@ impl Journal {
         }
     }
 
-    pub fn provenance(&self) -> Option<Provenance> {
+    pub fn recovery_metadata(&self) -> Option<RecoveryMetadata> {
         self.valid().iter().rev().find_map(|entry| match entry {
-            Entry::Mark(provenance) => Some(Provenance::clone(provenance)),
+            Entry::Mark(recovery_metadata) => Some(RecoveryMetadata::clone(recovery_metadata)),
             _ => None,
         })
     }

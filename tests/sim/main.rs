@@ -35,7 +35,7 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use options::{Figures, Options, Sabotage};
+use options::{Options, Sabotage, Stats};
 use ringlane_seeded::cases;
 use world::World;
 
@@ -59,7 +59,7 @@ fn run_seeds(first: u64, count: u64, options: impl Fn(u64) -> Options + Sync) ->
                     }
                     let run = AssertUnwindSafe(|| World::run(seed, options(seed)));
                     match catch_unwind(run).unwrap_or_else(|_| Err("a panic".into())) {
-                        Ok(figures) => totals.lock().unwrap().add(&figures),
+                        Ok(stats) => totals.lock().unwrap().add(&stats),
                         Err(why) => {
                             println!("seed {seed}: {why}");
                             *failed.lock().unwrap() = Some((seed, why));
@@ -79,11 +79,11 @@ fn run_seeds(first: u64, count: u64, options: impl Fn(u64) -> Options + Sync) ->
 
 /// What all runs together have exercised.
 #[derive(Debug, Default)]
-struct Totals(Figures);
+struct Totals(Stats);
 
 impl Totals {
-    fn add(&mut self, figures: &Figures) {
-        self.0.add(figures);
+    fn add(&mut self, stats: &Stats) {
+        self.0.add(stats);
     }
 }
 
@@ -218,7 +218,7 @@ fn one_seed() {
     options.keeps_data = setting("RINGLANE_SIM_DATA").is_some();
     options.trace = setting("RINGLANE_SIM_TRACE").is_some();
     match World::run(seed, options) {
-        Ok(figures) => println!("seed {seed}: {figures:?}"),
+        Ok(stats) => println!("seed {seed}: {stats:?}"),
         Err(why) => panic!("seed {seed}: {why}"),
     }
 }
@@ -240,7 +240,7 @@ fn seeds_that_failed_once_pass() {
 #[test]
 fn equal_seeds_give_equal_runs() {
     for seed in 1..4 {
-        let run = || World::run(seed, Options::of_seed(seed)).map(|figures| format!("{figures:?}"));
+        let run = || World::run(seed, Options::of_seed(seed)).map(|stats| format!("{stats:?}"));
         assert_eq!(run(), run(), "seed {seed}");
     }
 }

@@ -92,11 +92,11 @@ impl Network {
 pub fn describe(bytes: &[u8]) -> String {
     use TransactionMessage::{Read, Records, Write};
     let list = |entries| {
-        let show = |it: Entry<'_>| {
+        let visit = |it: Entry<'_>| {
             let record = it.record.map(|record| record.version.0);
             format!("{} {} {record:?}", it.key.escape_ascii(), it.known.0)
         };
-        Vec::from_iter(Entry::all(entries).map(show))
+        Vec::from_iter(Entry::all(entries).map(visit))
     };
     match (TransactionMessage::read(bytes), IntentMessage::read(bytes)) {
         (Ok(Read { promise, entries, .. }), _) => {

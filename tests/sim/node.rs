@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use ringlane_cluster::coordinator::{ClientRef, Coordinator, CoordinatorSettings, Effects, Turn};
 use ringlane_cluster::frame::{Opener, Sealer};
-use ringlane_cluster::governor::{self, Governor, GovernorSettings};
-use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, Identity, NodeKey};
 use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer, PeerBuffer, PeerFacts};
+use ringlane_cluster::manager::{self, ClusterManager, ManagerSettings};
+use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{
     Entry, LeaseMessage, Message, Messages, NodeMessage, OperationId, ReadOutcome,
     TransactionMessage,
@@ -31,7 +31,7 @@ use crate::store::SimStore;
 
 /// The answer a client got, owned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Reply {
     Hit(Vec<u8>, u64),
     /// A hit that no quorum has confirmed.
     Stale,
@@ -50,29 +50,29 @@ pub enum Answer {
     Other,
 }
 
-impl Answer {
+impl Reply {
     fn of(response: &Response<'_>) -> Self {
         match response {
-            Response::Hit(hit) if hit.marks.has(Marks::UNCONFIRMED) => Answer::Stale,
-            Response::Hit(hit) => Answer::Hit(hit.value.to_vec(), hit.cas),
-            Response::Miss => Answer::Miss,
-            Response::Stored { .. } => Answer::Stored,
-            Response::NotStored => Answer::NotStored,
-            Response::Exists => Answer::Exists,
-            Response::NotFound => Answer::NotFound,
-            Response::Deleted => Answer::Deleted,
-            Response::Number(number) => Answer::Number(number.value),
+            Response::Hit(hit) if hit.marks.has(Marks::UNCONFIRMED) => Reply::Stale,
+            Response::Hit(hit) => Reply::Hit(hit.value.to_vec(), hit.cas),
+            Response::Miss => Reply::Miss,
+            Response::Stored { .. } => Reply::Stored,
+            Response::NotStored => Reply::NotStored,
+            Response::Exists => Reply::Exists,
+            Response::NotFound => Reply::NotFound,
+            Response::Deleted => Reply::Deleted,
+            Response::Number(number) => Reply::Number(number.value),
             Response::QuorumNotReached { .. }
             | Response::Uncertain
             | Response::Busy
             | Response::Loading
             | Response::Unlogged
-            | Response::Forbidden => Answer::Unclear,
-            Response::OverAllowance { value_bytes, request } => {
-                Answer::Over(*value_bytes, request.to_vec())
+            | Response::Forbidden => Reply::Unclear,
+            Response::ReplyTooLarge { value_bytes, request } => {
+                Reply::Over(*value_bytes, request.to_vec())
             }
-            Response::Data(data) => Answer::Data(data.0.to_vec()),
-            _ => Answer::Other,
+            Response::Data(data) => Reply::Data(data.0.to_vec()),
+            _ => Reply::Other,
         }
     }
 }
@@ -89,7 +89,7 @@ pub struct Wants {
     /// From this core, to that one.
     pub frames: Vec<(u16, Peer, Vec<u8>)>,
     pub datagrams: Vec<(SocketAddr, Vec<u8>)>,
-    pub answers: Vec<(ClientRef, Answer)>,
+    pub replies: Vec<(ClientRef, Reply)>,
     /// Links that are wanted, or not any more.
     pub links: Vec<(NodeKey, Boot, bool)>,
     /// Nodes of which it is to be found out whether they listen.
@@ -109,7 +109,7 @@ pub struct Node {
     pub skew: i64,
     /// Its clocks, if it keeps cluster time. Otherwise `skew` never changes.
     pub clocks: Option<Clocks>,
-    pub governor: Governor,
+    pub manager: ClusterManager,
     pub cores: Vec<Core>,
     pub hash_seed: u64,
     pub hash_secret: Rc<HashSecret>,
@@ -120,7 +120,7 @@ pub struct Node {
     pub is_deaf: bool,
     pub leaving: bool,
     /// It was ordered to leave, and may not have finished.
-    pub told_to_leave: bool,
+    pub asked_to_leave: bool,
     /// It is started again when it has left.
     pub returns: bool,
     pub handed_over: bool,
@@ -143,7 +143,7 @@ pub struct Parts {
     pub address: SocketAddr,
     pub skew: i64,
     pub core_count: u16,
-    pub governor: GovernorSettings,
+    pub manager: ManagerSettings,
     pub coordinator: CoordinatorSettings,
     pub seed: u64,
     pub sabotage: Option<Sabotage>,
@@ -157,7 +157,7 @@ pub struct TurnEffects<'h> {
     linked: &'h dyn Fn(Peer) -> bool,
     full: &'h HashSet<(u16, Peer)>,
     frames: Vec<(Peer, Vec<u8>)>,
-    answers: &'h mut Vec<(ClientRef, Answer)>,
+    replies: &'h mut Vec<(ClientRef, Reply)>,
     settled: Option<u64>,
     sabotage: Option<Sabotage>,
     forwarded: &'h mut HashSet<(u16, OperationId)>,
@@ -182,7 +182,7 @@ impl Effects for TurnEffects<'_> {
         self.buffer_for(to).map_or(PeerBuffer::Unlinked, PeerBuffer::Open)
     }
 
-    fn takes_long_answer(&mut self, to: Peer) -> bool {
+    fn takes_long_reply(&mut self, to: Peer) -> bool {
         !(self.linked)(to) || !self.full.contains(&(self.core, to))
     }
 
@@ -190,8 +190,8 @@ impl Effects for TurnEffects<'_> {
         Some(crate::slices::script(step, database))
     }
 
-    fn answer(&mut self, asker: ClientRef, response: &Response<'_>) {
-        self.answers.push((asker, Answer::of(response)));
+    fn reply(&mut self, requester: ClientRef, response: &Response<'_>) {
+        self.replies.push((requester, Reply::of(response)));
     }
 
     fn ranges_complete(&mut self, epoch: u64) {
@@ -269,7 +269,7 @@ fn write_half(message: &[u8], out: &mut Vec<u8>) -> bool {
 
 impl Node {
     pub fn new(parts: Parts) -> Self {
-        let Parts { id, boot, address, skew, core_count, governor, coordinator, seed, .. } = parts;
+        let Parts { id, boot, address, skew, core_count, manager, coordinator, seed, .. } = parts;
         let Parts { sabotage, shards, .. } = parts;
         let identity = Identity::new(&id, boot, address, address);
         let key = identity.key;
@@ -288,7 +288,7 @@ impl Node {
             })
             .collect();
         Self {
-            governor: Governor::new(identity, governor, seed),
+            manager: ClusterManager::new(identity, manager, seed),
             key,
             id,
             boot,
@@ -302,7 +302,7 @@ impl Node {
             running: true,
             is_deaf: false,
             leaving: false,
-            told_to_leave: false,
+            asked_to_leave: false,
             returns: false,
             handed_over: false,
             view: None,
@@ -335,7 +335,7 @@ impl Node {
     /// When it wants to be woken, in the world's time.
     pub fn next_deadline(&self) -> Option<Instant> {
         let cores = self.cores.iter().filter_map(|core| core.coordinator.next_deadline());
-        let own = cores.chain(self.governor.next_deadline()).min()?;
+        let own = cores.chain(self.manager.next_deadline()).min()?;
         Some(Instant::from_millis(own.as_millis().saturating_add_signed(-self.skew)))
     }
 
@@ -354,7 +354,7 @@ impl Node {
             linked,
             full: &self.full,
             frames: Vec::new(),
-            answers: &mut wants.answers,
+            replies: &mut wants.replies,
             settled: None,
             sabotage: self.sabotage,
             forwarded: &mut self.forwarded,
@@ -366,41 +366,39 @@ impl Node {
         let settled = effects.settled;
         wants.frames.extend(effects.sealed());
         if let Some(epoch) = settled {
-            let event = governor::GovernorEvent::Settled { core: core as usize, epoch };
-            self.on_governor(event, now, linked, wants);
+            let event = manager::ManagerEvent::Settled { core: core as usize, epoch };
+            self.on_manager(event, now, linked, wants);
         }
     }
 
     /// Tells the governor something and does what follows inside the node.
-    pub fn on_governor(
+    pub fn on_manager(
         &mut self,
-        event: governor::GovernorEvent<'_>,
+        event: manager::ManagerEvent<'_>,
         now: Instant,
         linked: &dyn Fn(Peer) -> bool,
         wants: &mut Wants,
     ) {
         let mut effects = Vec::new();
-        self.clocks.iter().for_each(|clocks| self.governor.set_clocks(clocks.read(now)));
+        self.clocks.iter().for_each(|clocks| self.manager.set_clocks(clocks.read(now)));
         self.skew = self.time(now).millis_after(now);
-        self.governor.handle(event, self.time(now), &mut effects);
+        self.manager.handle(event, self.time(now), &mut effects);
         for effect in effects {
             match effect {
-                governor::GovernorEffect::Datagram { to, bytes } => {
-                    wants.datagrams.push((to, bytes))
-                }
-                governor::GovernorEffect::Send { to, bytes } => {
+                manager::ManagerEffect::Datagram { to, bytes } => wants.datagrams.push((to, bytes)),
+                manager::ManagerEffect::Send { to, bytes } => {
                     wants.frames.push((NODE_CORE, Peer { node: to, core: NODE_CORE }, bytes));
                 }
-                governor::GovernorEffect::Link { node, boot, wanted, .. } => {
+                manager::ManagerEffect::Link { node, boot, wanted, .. } => {
                     wants.links.push((node, boot, wanted));
                 }
-                governor::GovernorEffect::ProbeListener { node, address } => {
+                manager::ManagerEffect::ProbeListener { node, address } => {
                     wants.calls.push((node, address))
                 }
-                governor::GovernorEffect::Notice(notice) => {
+                manager::ManagerEffect::Notice(notice) => {
                     match &notice {
-                        GovernorNotice::ViewChanged(view) => self.view = Some(view.clone()),
-                        GovernorNotice::Restarted { boot, kept } => {
+                        ManagerNotice::ViewChanged(view) => self.view = Some(view.clone()),
+                        ManagerNotice::Restarted { boot, kept } => {
                             (self.boot, self.view) = (*boot, None);
                             self.full.clear();
                             // New links count their frames from the start.
@@ -409,7 +407,7 @@ impl Node {
                                 self.cores.iter_mut().for_each(|core| core.store.clear());
                             }
                         }
-                        GovernorNotice::Redundant => wants.is_redundant = true,
+                        ManagerNotice::Redundant => wants.is_redundant = true,
                         _ => {}
                     }
                     for core in 0..self.cores.len() as u16 {
@@ -417,20 +415,20 @@ impl Node {
                         self.on_core(core, now, linked, wants, |coordinator, turn| {
                             coordinator.notice(notice, turn);
                             let horizon = turn.store.tombstone_horizon();
-                            turn.store.mark(coordinator.provenance(horizon));
+                            turn.store.mark(coordinator.recovery_metadata(horizon));
                         });
                     }
                 }
-                governor::GovernorEffect::AdjustClock(adjustment) => {
+                manager::ManagerEffect::AdjustClock(adjustment) => {
                     let step =
                         self.clocks.as_mut().expect("they were read").adjust(adjustment, now);
                     self.cores.iter_mut().for_each(|core| core.coordinator.clock_skipped(step));
                     self.skew = self.time(now).millis_after(now);
                 }
-                governor::GovernorEffect::Superseded { .. } => self.running = false,
-                governor::GovernorEffect::DataRejected(_) => {}
-                governor::GovernorEffect::HandedOver => self.handed_over = true,
-                governor::GovernorEffect::Log(line) => wants.log.push(line.text),
+                manager::ManagerEffect::Superseded { .. } => self.running = false,
+                manager::ManagerEffect::DataRejected(_) => {}
+                manager::ManagerEffect::HandedOver => self.handed_over = true,
+                manager::ManagerEffect::Log(line) => wants.log.push(line.text),
             }
         }
     }

@@ -196,15 +196,15 @@ impl Options {
 
 /// What a run has exercised.
 #[derive(Clone, Debug, Default)]
-pub struct Figures {
+pub struct Stats {
     pub acknowledged: u64,
     pub unclear: u64,
     pub transactions: u64,
     /// Those that were refused after they had begun.
     pub undone: u64,
-    pub answered_in_parts: u64,
+    pub replied_in_parts: u64,
     /// Commands that went into a backlog.
-    pub answered_later: u64,
+    pub replied_later: u64,
     /// Cores that have taken over their memory.
     pub warm_starts: u64,
     pub collections_copied: u64,
@@ -246,18 +246,18 @@ pub struct Figures {
     /// Nodes that were forgotten, and have dropped their records.
     pub redundant: u64,
     /// Bytes of gossip, and of frames between governors.
-    pub governor_bytes: u64,
+    pub manager_bytes: u64,
     pub events: u64,
 }
 
-impl Figures {
-    pub fn add(&mut self, other: &Figures) {
+impl Stats {
+    pub fn add(&mut self, other: &Stats) {
         self.acknowledged += other.acknowledged;
         self.unclear += other.unclear;
         self.transactions += other.transactions;
         self.undone += other.undone;
-        self.answered_in_parts += other.answered_in_parts;
-        self.answered_later += other.answered_later;
+        self.replied_in_parts += other.replied_in_parts;
+        self.replied_later += other.replied_later;
         self.warm_starts += other.warm_starts;
         self.collections_copied += other.collections_copied;
         self.sliced += other.sliced;
@@ -290,7 +290,7 @@ impl Figures {
         self.promotions += other.promotions;
         self.quorum_changes += other.quorum_changes;
         self.redundant += other.redundant;
-        self.governor_bytes += other.governor_bytes;
+        self.manager_bytes += other.manager_bytes;
         self.events += other.events;
     }
 }

@@ -12,8 +12,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use ringlane_cluster::store::SliceMark;
 use ringlane_programs::Copying;
-use ringlane_types::call::{Arguments, Call, Function};
-use ringlane_types::data::Data;
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Key, KeyBuf};
 use ringlane_types::key_event::KeyEvent;
@@ -35,7 +35,7 @@ pub struct Watch {
 
 impl Watch {
     /// Returns the keys that it has changed, if that is the end.
-    pub fn note(&mut self, slice: SliceMark) -> BTreeSet<KeyBuf> {
+    pub fn record(&mut self, slice: SliceMark) -> BTreeSet<KeyBuf> {
         self.slice = Some(slice);
         if slice == SliceMark::Ends { std::mem::take(&mut self.changed) } else { BTreeSet::new() }
     }
@@ -73,7 +73,7 @@ pub fn add_detour(key: Key<'_>, number: u32, steps: &mut Vec<u8>) {
     let other = aside(key);
     match number % 3 {
         0 => {
-            let script = Call::new(Function::Script, Arguments(key.bytes));
+            let script = Call::new(KeyCommand::Script, Arguments(key.bytes));
             add(Role::Command, key, Operation::Call(script));
         }
         1 => {
@@ -105,7 +105,7 @@ impl Program for ThereAndBack {
         }
         match self.0.front_mut().map(|renaming| renaming.next(context)) {
             None => ProgramStep::Done(Response::Miss),
-            Some(ProgramStep::Done(Response::Data(Data(b"+OK\r\n")))) => {
+            Some(ProgramStep::Done(Response::Data(EncodedResp(b"+OK\r\n")))) => {
                 self.1 = true;
                 ProgramStep::Worked(1)
             }
@@ -113,8 +113,8 @@ impl Program for ThereAndBack {
         }
     }
 
-    fn answered(&mut self, response: &Response<'_>) {
-        self.0[0].answered(response);
+    fn replied(&mut self, response: &Response<'_>) {
+        self.0[0].replied(response);
     }
 }
 

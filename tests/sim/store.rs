@@ -1,10 +1,10 @@
 //! The stores of the simulated nodes: naive ones or real shards, either of which may break a rule on
 //! purpose.
 
-use ringlane_cluster::amendment::SentAmendment;
+use ringlane_cluster::delta::SentDelta;
 use ringlane_cluster::map_store::MapStore;
-use ringlane_cluster::provenance::Provenance;
 use ringlane_cluster::record::{Content, Live, Record, RecordBuf, RetentionTimes};
+use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster::store::{Merged, ReplicaStore, Scanned, SliceMark};
 use ringlane_cluster::version::Version;
 use ringlane_engine::store::{ShardStore, enable_tombstones, record_of};
@@ -53,20 +53,22 @@ impl SimStore {
     }
 
     /// Saves the provenance of its records.
-    pub fn mark(&mut self, provenance: Option<Provenance>) {
-        provenance.into_iter().for_each(|provenance| self.note(Entry::Mark(Box::new(provenance))));
+    pub fn mark(&mut self, recovery_metadata: Option<RecoveryMetadata>) {
+        recovery_metadata
+            .into_iter()
+            .for_each(|recovery_metadata| self.record(Entry::Mark(Box::new(recovery_metadata))));
     }
 
-    fn note(&mut self, entry: Entry) {
+    fn record(&mut self, entry: Entry) {
         if let Some(journal) = &mut self.journal {
             journal.0.push(entry);
         }
     }
 
-    fn note_record(&mut self, key: Key<'_>, now: Instant) {
+    fn record_stored(&mut self, key: Key<'_>, now: Instant) {
         if !self.watch.changes(key) && self.journal.is_some() && self.turns.disk.is_none() {
             let record = self.read(key, now).map(|record| RecordBuf::copied(&record));
-            self.note(Entry::Record(key.into(), record));
+            self.record(Entry::Record(key.into(), record));
         }
     }
 
@@ -95,24 +97,23 @@ impl SimStore {
         bytes: &'r mut Vec<u8>,
         now: Instant,
     ) -> Record<'r> {
-        let (Some(amendment), Content::Live(live)) = (SentAmendment::of(&record), record.content)
-        else {
+        let (Some(delta), Content::Live(live)) = (SentDelta::of(&record), record.content) else {
             return record;
         };
         *bytes = live.value.to_vec();
         match self.sabotage {
             Some(Sabotage::IgnoreBases) => {
-                let held = self.read(key, now).map_or(amendment.base, |held| held.version);
+                let held = self.read(key, now).map_or(delta.base, |held| held.version);
                 bytes[..8].copy_from_slice(&held.0.to_le_bytes());
             }
             Some(Sabotage::SkipRemovals) => {
-                use ringlane_types::call::Function::{HDel, LRem, ZRemRangeByScore};
+                use ringlane_types::call::KeyCommand::{HDel, LRem, ZRemRangeByScore};
                 bytes.truncate(9);
                 let kept = |it: &Call<'_>| !matches!(it.function, HDel | LRem | ZRemRangeByScore);
-                amendment.calls().filter(kept).for_each(|it| SentAmendment::add_call(&it, bytes));
+                delta.calls().filter(kept).for_each(|it| SentDelta::add_call(&it, bytes));
             }
             Some(Sabotage::AmendTwice) if record.version.0.is_multiple_of(5) => {
-                amendment.calls().for_each(|call| SentAmendment::add_call(&call, bytes));
+                delta.calls().for_each(|call| SentDelta::add_call(&call, bytes));
             }
             _ => {}
         }
@@ -158,7 +159,7 @@ impl ReplicaStore for SimStore {
         let record = &self.sabotaged(key, *record, &mut amended, now);
         let merged = self.with(|store| store.merge(key, record, now));
         self.drop_tombstone(key, now);
-        self.note_record(key, now);
+        self.record_stored(key, now);
         merged
     }
 
@@ -170,7 +171,7 @@ impl ReplicaStore for SimStore {
         now: Instant,
     ) {
         self.with(|store| store.roll_back(key, attempt, record, now));
-        self.note_record(key, now);
+        self.record_stored(key, now);
     }
 
     fn execute(
@@ -182,7 +183,7 @@ impl ReplicaStore for SimStore {
     ) {
         self.execute_in_time(request, version, now, response);
         if version != Version::NONE {
-            self.note_record(request.full_key(), now);
+            self.record_stored(request.full_key(), now);
         }
     }
 
@@ -191,15 +192,15 @@ impl ReplicaStore for SimStore {
         cursor: u64,
         count: usize,
         now: Instant,
-        show: &mut dyn FnMut(Scanned<'_>),
+        visit: &mut dyn FnMut(Scanned<'_>),
     ) -> Option<u64> {
         self.watch.allow(None);
-        self.with(|store| store.scan(cursor, count, now, show))
+        self.with(|store| store.scan(cursor, count, now, visit))
     }
 
     fn forget(&mut self, key: Key<'_>, version: Version) {
         self.with(|store| store.forget(key, version));
-        self.note_record(key, version.instant());
+        self.record_stored(key, version.instant());
     }
 
     fn hold_tombstones(&mut self, since: Option<Instant>) {
@@ -226,7 +227,7 @@ impl ReplicaStore for SimStore {
 
     fn flush(&mut self, databases: Databases, version: Version) {
         self.with(|store| store.flush(databases, version));
-        self.note(Entry::Flush(databases, version));
+        self.record(Entry::Flush(databases, version));
     }
 
     fn record_count(&self) -> u64 {
@@ -241,15 +242,15 @@ impl ReplicaStore for SimStore {
         if let (Kind::Shard(shard), Some(disk)) = (&mut self.kind, &mut self.turns.disk) {
             disk.abandon_snapshot(shard);
         }
-        self.note(Entry::Clear);
+        self.record(Entry::Clear);
     }
 
-    fn add_effect(&mut self, call: &Call<'_>, amendment: &mut Vec<u8>) -> bool {
+    fn add_effect(&mut self, call: &Call<'_>, delta: &mut Vec<u8>) -> bool {
         if self.sabotage == Some(Sabotage::LeaveChanceToReplicas) {
-            SentAmendment::add_call(call, amendment);
+            SentDelta::add_call(call, delta);
             return true;
         }
-        self.with(|store| store.add_effect(call, amendment))
+        self.with(|store| store.add_effect(call, delta))
     }
 
     fn has_backlogs(&self) -> bool {
@@ -273,13 +274,13 @@ impl ReplicaStore for SimStore {
         self.with(|store| store.end_checkpoints(restores, now));
     }
 
-    fn note_slice(&mut self, slice: SliceMark) {
-        self.with(|store| store.note_slice(slice));
+    fn record_slice(&mut self, slice: SliceMark) {
+        self.with(|store| store.record_slice(slice));
         // The log has all of a transaction or nothing.
         self.watch
-            .note(slice)
+            .record(slice)
             .iter()
-            .for_each(|key| self.note_record(key.get(), Instant::default()));
+            .for_each(|key| self.record_stored(key.get(), Instant::default()));
     }
 
     fn amend_further(&mut self, key: Key<'_>, part: &Record<'_>, now: Instant) -> Merged {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, KeyBuf};
 use ringlane_types::request::{
@@ -14,7 +14,7 @@ use ringlane_types::request::{
 use ringlane_types::time::{Deadline, Instant};
 
 use crate::checks::{Counter, Register};
-use crate::node::Answer;
+use crate::node::Reply;
 
 mod collections;
 mod transactions;
@@ -70,7 +70,7 @@ pub enum Kind {
     /// On the keys of a number, if the first has this token. The value of its request is its steps.
     Transaction(u32, Option<u64>),
     /// The value is its arguments.
-    Call(Function),
+    Call(KeyCommand),
 }
 
 impl Owned {
@@ -98,7 +98,7 @@ impl Owned {
             Kind::Add => store(StoreMode::Add, None),
             Kind::CompareAndSet(token) => store(StoreMode::Set, Some(token)),
             Kind::Transaction(..) => {
-                Operation::Call(Call::new(Function::Transaction, Arguments(&self.value)))
+                Operation::Call(Call::new(KeyCommand::Transaction, Arguments(&self.value)))
             }
             Kind::Call(function) => Operation::Call(Call::new(function, Arguments(&self.value))),
             Kind::AddZero => Operation::Arithmetic(Arithmetic::by(0, false)),
@@ -266,15 +266,15 @@ impl Workload {
     }
 
     /// Client `number` gets an answer.
-    pub fn answered(&mut self, number: usize, answer: &Answer, now: Instant) -> Result<(), String> {
+    pub fn replied(&mut self, number: usize, reply: &Reply, now: Instant) -> Result<(), String> {
         let Some((asked, began)) = self.clients[number].waiting.take() else {
-            return Err(format!("client {number} was answered twice: {answer:?}"));
+            return Err(format!("client {number} was answered twice: {reply:?}"));
         };
         // A refused client does not ask again at once.
-        let refused = if *answer == Answer::Unclear { 50 } else { 0 };
+        let refused = if *reply == Reply::Unclear { 50 } else { 0 };
         let pause = refused + self.random.random_range(1..=self.pause_max);
         self.clients[number].next_at = now.after(Duration::from_millis(pause));
-        if *answer == Answer::Unclear {
+        if *reply == Reply::Unclear {
             self.unclear += 1;
             return Ok(());
         }
@@ -283,80 +283,80 @@ impl Workload {
             let next_at = &mut self.clients[number].next_at;
             *next_at = self.burst_at.clamp(now.after(Duration::from_millis(1)), *next_at);
         }
-        self.check(number, &asked, began, answer, now)
+        self.check(number, &asked, began, reply, now)
             .map_err(|why| format!("{asked:?}, asked at {}: {why}", began.as_millis() % 1_000_000))
     }
 
-    /// Whether `answer` to what was `asked` at `began` agrees with everything acknowledged before.
+    /// Whether `reply` to what was `asked` at `began` agrees with everything acknowledged before.
     fn check(
         &mut self,
         number: usize,
         asked: &Asked,
         began: Instant,
-        answer: &Answer,
+        reply: &Reply,
         now: Instant,
     ) -> Result<(), String> {
         let value_of =
             |bytes: &[u8]| -> Option<u64> { std::str::from_utf8(bytes).ok()?.parse().ok() };
-        match (asked, answer) {
-            (Asked::Read(key), Answer::Hit(value, _)) => {
+        match (asked, reply) {
+            (Asked::Read(key), Reply::Hit(value, _)) => {
                 self.registers.entry(key.clone()).or_default().may_show(value_of(value), began, now)
             }
-            (Asked::Read(key), Answer::Miss) => {
+            (Asked::Read(key), Reply::Miss) => {
                 self.registers.entry(key.clone()).or_default().may_show(None, began, now)
             }
-            (Asked::Write(key, write), Answer::Stored) => {
+            (Asked::Write(key, write), Reply::Stored) => {
                 self.registers.get_mut(key).expect("asked").acknowledge(*write, now);
                 Ok(())
             }
-            (Asked::Delete(key, write), Answer::Deleted) => {
+            (Asked::Delete(key, write), Reply::Deleted) => {
                 self.registers.get_mut(key).expect("asked").acknowledge(*write, now);
                 Ok(())
             }
-            (Asked::Delete(key, write), Answer::NotFound) => {
+            (Asked::Delete(key, write), Reply::NotFound) => {
                 // A read that showed nothing, and no write.
                 let register = self.registers.get_mut(key).expect("asked");
                 register.withdraw(*write);
                 register.may_show(None, began, now)
             }
-            (Asked::Increment(key), Answer::Number(number)) => {
+            (Asked::Increment(key), Reply::Number(number)) => {
                 let counter = self.counters.get_mut(key).expect("asked");
                 counter
                     .acknowledge(*number, now)
                     .and_then(|()| counter.may_show(*number, began, now))
             }
-            (Asked::ReadCounter(key), Answer::Hit(value, _)) => {
+            (Asked::ReadCounter(key), Reply::Hit(value, _)) => {
                 let counter = self.counters.entry(key.clone()).or_default();
                 counter.may_show(value_of(value).unwrap_or(u64::MAX), began, now)
             }
-            (Asked::ReadCounter(key), Answer::Miss) => {
+            (Asked::ReadCounter(key), Reply::Miss) => {
                 self.counters.entry(key.clone()).or_default().may_show(0, began, now)
             }
-            (Asked::Look(key), Answer::Hit(value, token)) => {
+            (Asked::Look(key), Reply::Hit(value, token)) => {
                 let base = value_of(value).unwrap_or(u64::MAX - 1);
                 self.clients[number].looked = Some((key.clone(), base, Some(*token)));
                 let counter = self.counters.entry(key.clone()).or_default();
                 counter.may_show(base, began, now)
             }
-            (Asked::Look(key), Answer::Miss) => {
+            (Asked::Look(key), Reply::Miss) => {
                 self.clients[number].looked = Some((key.clone(), 0, None));
                 self.counters.entry(key.clone()).or_default().may_show(0, began, now)
             }
-            (Asked::CompareAndStore(key, value), Answer::Stored) => {
+            (Asked::CompareAndStore(key, value), Reply::Stored) => {
                 let counter = self.counters.get_mut(key).expect("asked");
                 counter.acknowledge(*value, now)
             }
-            (Asked::CompareAndStore(..), Answer::Exists | Answer::NotFound | Answer::NotStored) => {
+            (Asked::CompareAndStore(..), Reply::Exists | Reply::NotFound | Reply::NotStored) => {
                 Ok(())
             }
-            (Asked::Transaction(counting), answer) => {
-                self.check_transaction(counting, answer, (began, now))
+            (Asked::Transaction(counting), reply) => {
+                self.check_transaction(counting, reply, (began, now))
             }
-            (Asked::Collections(commands), answer) => {
-                self.check_commands(commands, answer, (began, now))
+            (Asked::Collections(commands), reply) => {
+                self.check_commands(commands, reply, (began, now))
             }
-            (Asked::Transfer(transfer), answer) => self.check_transfer(*transfer, answer),
-            (asked, answer) => Err(format!("{asked:?} was answered {answer:?}")),
+            (Asked::Transfer(transfer), reply) => self.check_transfer(*transfer, reply),
+            (asked, reply) => Err(format!("{asked:?} was answered {reply:?}")),
         }
     }
 }

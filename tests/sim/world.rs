@@ -8,20 +8,20 @@ use std::time::Duration;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use ringlane_cluster::coordinator::ClientRef;
-use ringlane_cluster::governor::GovernorEvent;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer};
+use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::message::Messages;
-use ringlane_types::call::Function;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::request::{Allowance, Consistency, NEEDS_SLICES, Request};
+use ringlane_types::request::{Consistency, NEEDS_SLICES, ReplyLimit, Request};
 use ringlane_types::time::Instant;
 
 use crate::agenda::{Due, Happening};
 use crate::network::{Network, describe};
-use crate::node::{Answer, Node, Wants};
-use crate::options::{Figures, Options};
+use crate::node::{Node, Reply, Wants};
+use crate::options::{Options, Stats};
 use crate::workload::{Kind, Workload};
 
 mod clocks;
@@ -64,10 +64,10 @@ pub struct World {
     /// Those that were made again with time, by client and request number.
     following: std::collections::BTreeMap<(usize, u32), parts::Following>,
     fault_at: Instant,
-    figures: Figures,
+    stats: Stats,
     broken: Option<String>,
     /// The last answer to a request of `copies`, and that one's number.
-    sought: Option<(u32, Answer)>,
+    sought: Option<(u32, Reply)>,
     /// Keys that were found there.
     found: u32,
     /// That of all requests.
@@ -75,10 +75,10 @@ pub struct World {
 }
 
 impl World {
-    pub fn run(seed: u64, options: Options) -> Result<Figures, String> {
+    pub fn run(seed: u64, options: Options) -> Result<Stats, String> {
         let mut world = Self::new(seed, options);
         world.play()?;
-        Ok(world.figures)
+        Ok(world.stats)
     }
 
     fn new(seed: u64, options: Options) -> Self {
@@ -121,7 +121,7 @@ impl World {
             workload,
             requests: 0,
             following: <_>::default(),
-            figures: Figures::default(),
+            stats: Stats::default(),
             broken: None,
             sought: None,
             found: 0,
@@ -177,7 +177,7 @@ impl World {
         if self.now >= end && next.is_none_or(|at| at > self.now) {
             return self.verdict();
         }
-        self.figures.events += 1;
+        self.stats.events += 1;
         if next.is_some_and(|at| at <= self.now) {
             let Reverse(due) = self.queue.pop().expect("just looked at");
             self.happen(due);
@@ -198,8 +198,8 @@ impl World {
     }
 
     /// Tells the governor of node `at` something.
-    fn tell(&mut self, at: usize, event: GovernorEvent<'_>) {
-        self.on(at, |node, now, linked, wants| node.on_governor(event, now, linked, wants));
+    fn report(&mut self, at: usize, event: ManagerEvent<'_>) {
+        self.on(at, |node, now, linked, wants| node.on_manager(event, now, linked, wants));
     }
 
     /// Calls a node and does what it wants.
@@ -215,7 +215,7 @@ impl World {
         for line in std::mem::take(&mut wants.log) {
             self.trace(|| format!("n{at}: {line}"));
         }
-        self.figures.redundant += u64::from(wants.is_redundant);
+        self.stats.redundant += u64::from(wants.is_redundant);
         for (node, boot, wanted) in wants.links {
             self.want_link(at, node, boot, wanted);
         }
@@ -226,15 +226,15 @@ impl World {
         for (core, to, body) in wants.frames {
             self.post(at, core, to, &body);
         }
-        for (asker, answer) in wants.answers {
-            self.answered(asker, &answer);
+        for (requester, reply) in wants.replies {
+            self.replied(requester, &reply);
         }
         if std::mem::take(&mut self.nodes[at].handed_over) || self.is_released(at) {
             self.trace(|| format!("n{at} has handed over"));
-            self.figures.leaves += 1;
+            self.stats.leaves += 1;
             let mut goodbye = Wants::default();
             let now = self.now;
-            self.nodes[at].on_governor(GovernorEvent::Shutdown, now, &|_| false, &mut goodbye);
+            self.nodes[at].on_manager(ManagerEvent::Shutdown, now, &|_| false, &mut goodbye);
             self.gossip(at, goodbye.datagrams);
             self.nodes[at].leaving = !self.nodes[at].returns;
             self.end(at);
@@ -245,7 +245,7 @@ impl World {
     fn gossip(&mut self, at: usize, datagrams: Vec<(SocketAddr, Vec<u8>)>) {
         let from = self.nodes[at].address;
         for (to, bytes) in datagrams {
-            self.figures.governor_bytes += bytes.len() as u64;
+            self.stats.manager_bytes += bytes.len() as u64;
             let Some(to) = self.nodes.iter().position(|node| node.address == to) else { continue };
             for delay in self.network.send(at, to) {
                 self.schedule(to, delay, Happening::Datagram { from, bytes: bytes.clone() });
@@ -273,7 +273,7 @@ impl World {
             self.schedule(at, delay, Happening::PeerBuffer { core, peer: to });
         }
         let bytes = self.nodes[at].seal(core, to, boot, body);
-        self.figures.governor_bytes += if core == NODE_CORE { bytes.len() as u64 } else { 0 };
+        self.stats.manager_bytes += if core == NODE_CORE { bytes.len() as u64 } else { 0 };
         let (from, from_boot) = (Peer { node: self.nodes[at].key(), core }, self.nodes[at].boot);
         for delay in self.network.send(at, target) {
             let bytes = bytes.clone();
@@ -300,7 +300,7 @@ impl World {
         let Some(to) = self.nodes.iter().position(|other| other.address == address) else { return };
         let reaches = self.network.reaches(at, to) && self.network.reaches(to, at);
         if if reaches { !self.nodes[to].running } else { self.network.refusing } {
-            self.figures.refused += 1;
+            self.stats.refused += 1;
             let delay = Duration::from_millis(self.random.random_range(1..20));
             self.schedule(at, delay, Happening::Refused { node, address });
         }
@@ -353,14 +353,14 @@ impl World {
         }
         match what {
             Happening::Datagram { from, bytes } => self.on(at, |node, now, linked, wants| {
-                let event = GovernorEvent::Datagram { from, bytes: &bytes };
-                node.on_governor(event, now, linked, wants);
+                let event = ManagerEvent::Datagram { from, bytes: &bytes };
+                node.on_manager(event, now, linked, wants);
             }),
             Happening::Frame { from, from_boot, core, bytes } => {
                 self.frame(at, from, from_boot, core, &bytes);
             }
             Happening::LinkUp { node, boot } => self.link_up(at, node, boot),
-            Happening::ReadOn { asker, next } => self.read_on(at, asker, next),
+            Happening::ContinueReply { requester, next } => self.read_on(at, requester, next),
             Happening::PeerBuffer { core, peer } => {
                 self.nodes[at].full.remove(&(core, peer));
                 self.on(at, |this, now, linked, wants| {
@@ -370,14 +370,14 @@ impl World {
                 });
             }
             Happening::Refused { node, address } => self.on(at, |this, now, linked, wants| {
-                let event = GovernorEvent::ConnectionRefused { node, address };
-                this.on_governor(event, now, linked, wants);
+                let event = ManagerEvent::ConnectionRefused { node, address };
+                this.on_manager(event, now, linked, wants);
             }),
             Happening::LinkDown { node, boot, lost } => self.link_down(at, node, boot, lost),
             Happening::Wake => {
                 self.wake_at[at] = None;
                 self.on(at, |node, now, linked, wants| {
-                    node.on_governor(GovernorEvent::Tick, now, linked, wants);
+                    node.on_manager(ManagerEvent::Tick, now, linked, wants);
                     for core in 0..node.cores.len() as u16 {
                         node.on_core(core, now, linked, wants, |c, turn| c.tick(turn));
                     }
@@ -393,8 +393,8 @@ impl World {
         let Some(body) = self.nodes[at].open(from, from_boot, core, bytes) else { return };
         if core == NODE_CORE {
             return self.on(at, |node, now, linked, wants| {
-                let event = GovernorEvent::Message { from: from.node, bytes: &body };
-                node.on_governor(event, now, linked, wants);
+                let event = ManagerEvent::Message { from: from.node, bytes: &body };
+                node.on_manager(event, now, linked, wants);
             });
         }
         if !self.links[at].contains(&(from.node, from_boot)) || self.nodes[at].is_deaf {
@@ -438,7 +438,7 @@ impl World {
                 this.link(LinkEvent::Down { peer, boot }, now, linked, wants);
             }
             if lost {
-                this.on_governor(GovernorEvent::LinkLost { node }, now, linked, wants);
+                this.on_manager(ManagerEvent::LinkLost { node }, now, linked, wants);
             }
         });
         // A link that was made again meanwhile came after this one was seen to be gone.
@@ -468,7 +468,7 @@ impl World {
         }
         self.requests += 1;
         self.asked[client] = (self.requests, at);
-        let asker = ClientRef {
+        let requester = ClientRef {
             core: 0,
             connection: client as u32,
             generation: self.requests,
@@ -476,33 +476,33 @@ impl World {
         };
         self.trace(|| format!("client {client} asks n{at}: {:?} {}", owned.kind, owned.key));
         let limited = self.options.limited_reads && self.requests.is_multiple_of(2);
-        let usual = if self.options.long_elements { Allowance(1 << 20) } else { Allowance::FULL };
-        let allowance = if limited { Allowance(0) } else { usual };
+        let usual = if self.options.long_elements { ReplyLimit(1 << 20) } else { ReplyLimit::FULL };
+        let reply_limit = if limited { ReplyLimit(0) } else { usual };
         let secret = self.nodes[at].hash_secret.clone();
         let key = owned.place(self.options.databases);
         if self.options.slice_work.is_some()
-            && matches!(owned.kind, Kind::Call(Function::Transaction))
+            && matches!(owned.kind, Kind::Call(KeyCommand::Transaction))
         {
             crate::slices::add_detour(key.get(), self.requests / 2, &mut owned.value);
         }
-        self.hand(at, asker, &owned.request(&key, &secret).with_allowance(allowance));
+        self.hand(at, requester, &owned.request(&key, &secret).with_reply_limit(reply_limit));
     }
 
     /// Passes a client's request to a node.
-    fn hand(&mut self, at: usize, asker: ClientRef, request: &Request<'_>) {
+    fn hand(&mut self, at: usize, requester: ClientRef, request: &Request<'_>) {
         let (consistency, pinned) = (self.consistency, self.options.pinned);
         self.on(at, |node, now, linked, wants| {
             let core = node.facts().core_of(request.full_key().placed_as(pinned));
             node.on_core(core, now, linked, wants, |coordinator, turn| {
                 let place = coordinator.point_of(request.full_key());
-                coordinator.request(asker, consistency, place, request, turn);
+                coordinator.request(requester, consistency, place, request, turn);
             });
         });
     }
 
     /// Makes a read again that was put off, with room for the value as it was.
-    fn make_again(&mut self, asker: ClientRef, value_bytes: u32, request: &[u8]) {
-        let at = self.asked[asker.connection as usize].1;
+    fn make_again(&mut self, requester: ClientRef, value_bytes: u32, request: &[u8]) {
+        let at = self.asked[requester.connection as usize].1;
         let request = match codec::decode_request(request) {
             Ok(request) => request,
             Err(error) => {
@@ -514,34 +514,34 @@ impl World {
         if request.hash != KeyHash::of_key(request.full_key(), &self.nodes[at].hash_secret) {
             self.broken.get_or_insert("a read came back with another hash".into());
         }
-        self.figures.put_off += 1;
-        let mut allowance = Allowance(value_bytes);
+        self.stats.put_off += 1;
+        let mut reply_limit = ReplyLimit(value_bytes);
         if value_bytes >= NEEDS_SLICES {
-            let asked = (asker.connection as usize, asker.generation);
+            let asked = (requester.connection as usize, requester.generation);
             self.following.insert(asked, (request.full_key().into(), None));
-            allowance = Allowance::IN_PARTS;
+            reply_limit = ReplyLimit::IN_PARTS;
         }
         if self.nodes[at].running {
-            self.hand(at, asker, &request.with_allowance(allowance));
+            self.hand(at, requester, &request.with_reply_limit(reply_limit));
         }
     }
 
-    fn answered(&mut self, asker: ClientRef, answer: &Answer) {
-        if asker.core == copies::SEEKER {
-            self.sought = Some((asker.generation, answer.clone()));
+    fn replied(&mut self, requester: ClientRef, reply: &Reply) {
+        if requester.core == copies::SEEKER {
+            self.sought = Some((requester.generation, reply.clone()));
             return;
         }
-        let client = asker.connection as usize;
-        if self.asked[client].0 != asker.generation {
+        let client = requester.connection as usize;
+        if self.asked[client].0 != requester.generation {
             return;
         }
-        self.trace(|| format!("client {client} is told {answer:?}"));
-        if let Answer::Over(value_bytes, request) = answer {
-            return self.make_again(asker, *value_bytes, request);
+        self.trace(|| format!("client {client} is told {reply:?}"));
+        if let Reply::Over(value_bytes, request) = reply {
+            return self.make_again(requester, *value_bytes, request);
         }
-        let Some(answer) = &self.gather_parts(asker, answer) else { return };
+        let Some(reply) = &self.gather_parts(requester, reply) else { return };
         self.asked[client].0 = 0;
-        if let Err(why) = self.workload.answered(client, answer, self.now) {
+        if let Err(why) = self.workload.replied(client, reply, self.now) {
             self.broken.get_or_insert(why);
         }
     }
@@ -552,7 +552,7 @@ impl World {
             let alive = self.nodes[self.asked[client].1].running;
             if !alive || self.now.since(*began) > PATIENCE {
                 self.asked[client].0 = 0;
-                self.workload.answered(client, &Answer::Unclear, self.now)?;
+                self.workload.replied(client, &Reply::Unclear, self.now)?;
             }
         }
         Ok(())

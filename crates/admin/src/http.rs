@@ -322,11 +322,11 @@ mod tests {
 
     #[test]
     fn an_answer_tells_its_length_and_a_head_keeps_the_body_to_itself() {
-        let answer = HttpResponse::text(HttpStatus::Ok, "ok");
-        let whole = String::from_utf8(answer.bytes(false, true)).unwrap();
+        let reply = HttpResponse::text(HttpStatus::Ok, "ok");
+        let whole = String::from_utf8(reply.bytes(false, true)).unwrap();
         assert!(whole.starts_with("HTTP/1.1 200 OK\r\n") && whole.ends_with("\r\n\r\nok\n"));
         assert!(whole.contains("Content-Length: 3\r\n") && whole.contains("keep-alive"));
-        let head = String::from_utf8(answer.bytes(true, false)).unwrap();
+        let head = String::from_utf8(reply.bytes(true, false)).unwrap();
         assert!(head.ends_with("Connection: close\r\n\r\n") && head.contains("Content-Length: 3"));
         let refusal =
             HttpResponse::text(HttpStatus::MethodNotAllowed("GET, HEAD"), "no").bytes(false, true);

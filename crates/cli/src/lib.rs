@@ -16,14 +16,14 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use ringlane_config::values;
 use ringlane_sys::host::HostFacts;
 
-mod asking;
+mod client;
+mod cluster_commands;
 mod dialling;
 mod file;
 mod hash_password;
-mod inquire;
 mod key_file;
 mod memcached;
-mod operate;
+mod node_commands;
 mod redis;
 mod reread;
 pub mod resolve;
@@ -95,7 +95,7 @@ enum CliCommand {
     Check(Flags),
     /// Inspect or administer the cluster of a running node.
     #[command(subcommand)]
-    Cluster(inquire::Inquiry),
+    Cluster(cluster_commands::Inquiry),
     /// Take, list, verify, inspect, merge or import snapshots.
     #[command(subcommand)]
     Snapshot(snapshots::SnapshotCommand),
@@ -104,7 +104,7 @@ enum CliCommand {
     /// Hash a password from standard input, for a TOML users file.
     HashPassword,
     #[command(flatten)]
-    Operate(operate::NodeOperation),
+    Operate(node_commands::NodeOperation),
     /// Print a shell completion script.
     Completions {
         /// The shell
@@ -139,14 +139,14 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         Some(CliCommand::HashPassword) => {
             return hash_password::hash_of_input().map(Command::Print);
         }
-        Some(CliCommand::Operate(operation)) => return operation.perform().map(Command::Exit),
+        Some(CliCommand::Operate(operation)) => return operation.execute().map(Command::Exit),
         Some(CliCommand::Completions { shell }) => return Ok(Command::Print(completions(shell))),
         Some(CliCommand::Snapshot(command)) => return snapshots::run(&command).map(Command::Print),
         Some(CliCommand::Warm(arguments)) => {
             return transfer::warming::warm(&arguments).map(Command::Print).map_err(CliError);
         }
         Some(CliCommand::Cluster(inquiry)) => {
-            return inquire::inquire(inquiry).map(Command::Print);
+            return cluster_commands::inquire(inquiry).map(Command::Print);
         }
     };
     let host = HostFacts::gather();

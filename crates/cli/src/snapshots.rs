@@ -11,8 +11,8 @@ use ringlane_types::ValueType;
 use ringlane_types::time::{Deadline, Instant};
 
 use super::CliError;
-use super::asking::Asker;
-use super::operate::NodeArguments;
+use super::client::NodeClient;
+use super::node_commands::NodeArguments;
 use super::transfer::{SourceArguments, importing};
 
 mod merging;
@@ -64,7 +64,7 @@ pub(super) enum SnapshotCommand {
 pub(super) fn run(command: &SnapshotCommand) -> Result<String, CliError> {
     match command {
         SnapshotCommand::Save(node) => {
-            Asker::save(node.port())?;
+            NodeClient::save(node.port())?;
             Ok(if node.wants_json() { "{\"saved\":true}\n" } else { "saved\n" }.into())
         }
         SnapshotCommand::Merge { directory, sources } => {

@@ -13,7 +13,7 @@ use std::time::{self, Duration, SystemTime};
 
 use clap::Args;
 
-use super::asking::Port;
+use super::client::Port;
 use super::dialling::Dialling;
 use ringlane_config::values::{PositiveNumber, UnitDuration, printable};
 use ringlane_types::ValueType;
@@ -30,7 +30,7 @@ pub(super) mod warming;
 /// Most keys that are asked for, or stored, in one round trip.
 const BATCH_MAX: usize = 100;
 /// Time between two lines about the progress.
-const TELL_EVERY: Duration = Duration::from_secs(2);
+const REPORT_EVERY: Duration = Duration::from_secs(2);
 
 /// Why some hashes are left out: without their TTLs the fields would be served for too long.
 const EXPIRING_FIELDS: &str = "hash field expiry is not supported";
@@ -127,7 +127,7 @@ struct Transfer<'d> {
     rate: Option<u32>,
     /// When the next batch may begin.
     due: time::Instant,
-    told: time::Instant,
+    reported: time::Instant,
     /// How many keys there are, as far as the source knows.
     expected: u64,
     fates: BTreeMap<Fate, u64>,
@@ -144,10 +144,10 @@ impl SourceArguments {
         usual_rate: Option<u32>,
     ) -> Result<(String, Instant), String> {
         let (ttl, rate) = (self.ttl.map(|ttl| ttl.0), self.rate.map(|rate| rate.0).or(usual_rate));
-        let (due, told, as_of) = (time::Instant::now(), time::Instant::now(), wall_time());
+        let (due, reported, as_of) = (time::Instant::now(), time::Instant::now(), wall_time());
         let fates = BTreeMap::new();
         let mut transfer =
-            Transfer { destination, ttl, rate, due, told, expected: 0, fates, as_of };
+            Transfer { destination, ttl, rate, due, reported, expected: 0, fates, as_of };
         let dialling = Dialling::of(self.peer_tls_ca.clone(), self.peer_login_file.clone());
         for address in &self.peer {
             peer::read(Port::Client(address, &dialling), &mut transfer)?;
@@ -199,11 +199,11 @@ impl Transfer<'_> {
             }
         }
         self.destination.store(&items)?.into_iter().for_each(|fate| self.count(fate));
-        if self.told.elapsed() >= TELL_EVERY {
+        if self.reported.elapsed() >= REPORT_EVERY {
             let done: u64 = self.fates.values().sum();
             let all = self.expected.max(done).max(1);
             eprintln!("{} % of {all} keys: {}", done * 100 / all, self.tally());
-            self.told = time::Instant::now();
+            self.reported = time::Instant::now();
         }
         Ok(())
     }

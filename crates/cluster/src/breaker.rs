@@ -262,9 +262,9 @@ mod tests {
     #[test]
     fn opening_and_closing_are_told_once() {
         let mut breaker = Breaker::new(BreakerSettings::default(), NOW);
-        let told: Vec<bool> = (0..12).map(|_| breaker.failed(NOW)).collect();
-        assert_eq!(told.iter().filter(|told| **told).count(), 1);
-        assert!(told[9], "with the tenth");
+        let reported: Vec<bool> = (0..12).map(|_| breaker.failed(NOW)).collect();
+        assert_eq!(reported.iter().filter(|reported| **reported).count(), 1);
+        assert!(reported[9], "with the tenth");
         let later = NOW.after(30 * SECOND);
         assert!(breaker.admits(later) && !breaker.failed(later), "it stays open");
         assert!(breaker.succeeded(later) && !breaker.succeeded(later));

@@ -33,7 +33,7 @@
 //! every [`CHECK_EVERY`] resends what was lost, asks further replicas or gives up. Reads ask another
 //! one sooner (`hedging`). What each does is its phase; see `operation`, and `progress` for what drives it.
 //!
-//! Reads have three short cuts: to the nearest replica (`spreading`), to none at all for a hot key (`leases`), and
+//! Reads have three short cuts: to the nearest replica (`replica_selector`), to none at all for a hot key (`leases`), and
 //! past a quorum that cannot be had (`stale`). A `transaction` is a guarded write of several keys.
 //!
 //! Of a large collection replicas are sent what a write has done to it. One that lacks the version before does a `catch_up`.
@@ -45,8 +45,8 @@ use std::time::Duration;
 use arrayvec::ArrayVec;
 
 use super::breaker::BreakerState;
+use super::delta_log::DeltaLog;
 use super::hints::Hints;
-use super::history::History;
 use super::hot_keys::HotKeys;
 use super::identity::{Boot, NodeKey};
 use super::link::{Peer, PeerBuffer};
@@ -70,15 +70,15 @@ use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::{call::Arguments, program::Program};
 
+mod ack_count;
 mod anti_entropy;
-mod attempts;
+mod background_tasks;
 mod catch_up;
-mod census;
+mod catch_up_queue;
 mod client_ref;
 mod commit;
 mod completion;
 mod congested;
-mod duties;
 mod evidence;
 mod execution;
 mod exports;
@@ -88,10 +88,8 @@ mod full_replicas;
 mod grants;
 mod handoff;
 mod hedging;
-mod holding;
 mod intents;
 mod key_queue;
-mod leads;
 mod leases;
 mod leaving;
 mod long_calls;
@@ -110,15 +108,16 @@ mod range_transfer;
 mod reading;
 mod recovery;
 mod replica;
+mod replica_selector;
 mod replicas;
 mod report;
 mod routing;
 mod serving;
 mod settings;
 mod shared;
-mod spreading;
 mod staging;
 mod stale;
+mod tag_lock;
 #[cfg(test)]
 mod tests;
 mod timer;
@@ -127,33 +126,34 @@ mod topology;
 mod tracking;
 mod transaction;
 mod transaction_keys;
+mod unconfirmed_writes;
 mod undo;
 mod waiting;
 mod writing;
 
+pub use ack_count::AckCount;
+use ack_count::LatestWrites;
 use anti_entropy::AntiEntropy;
-use attempts::Attempts;
-pub use census::Census;
-use census::LatestWrites;
+use background_tasks::BackgroundTasks;
 pub use client_ref::ClientRef;
-use congested::{RoomQueues, Sent};
-use duties::Duties;
+use congested::{CapacityQueues, Sent};
 use grants::Grants;
 pub use grants::LEASE_MAX;
 use hedging::Hedging;
 use key_queue::{KeyQueues, QueueKey};
 pub use leases::LeaseSettings;
 use leases::Leases;
-use operation::{Asked, Kind, Origin, Progress};
+use operation::{Kind, Origin, Progress, RequestInfo};
 use operations::Operations;
 use phase::Phase;
 use range_source::RangeSource;
 use range_transfer::RangeTransfers;
+use replica_selector::ReplicaSelector;
 pub use settings::{CoordinatorCounters, CoordinatorSettings};
-use spreading::Spreading;
 use timer::{Timer, Timers};
 use topology::Topology;
 use tracking::Trackers;
+use unconfirmed_writes::UnconfirmedWrites;
 
 /// How often an operation in progress is checked.
 pub const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -181,7 +181,7 @@ pub trait Effects {
 
     /// Whether a long answer to `to` should be made now. If not,
     /// [`Coordinator::on_buffer_available`] is called when it should.
-    fn takes_long_answer(&mut self, _to: Peer) -> bool {
+    fn takes_long_reply(&mut self, _to: Peer) -> bool {
         true
     }
 
@@ -197,11 +197,11 @@ pub trait Effects {
     }
 
     /// Answers a client's request.
-    fn answer(&mut self, asker: ClientRef, response: &Response<'_>);
+    fn reply(&mut self, requester: ClientRef, response: &Response<'_>);
 
     /// Answers a client's request with a response encoded by the codec, which must be complete.
-    fn pass_on(&mut self, asker: ClientRef, response: &[u8]) {
-        self.answer(asker, &codec::decode_response(response).expect("whole"));
+    fn pass_on(&mut self, requester: ClientRef, response: &[u8]) {
+        self.reply(requester, &codec::decode_response(response).expect("whole"));
     }
 
     /// A client of another node has published a message, for subscribers of this one.
@@ -211,7 +211,7 @@ pub trait Effects {
     fn invalidate(&mut self, _key: Option<Key<'_>>) {}
 
     /// Another node tells of a client that waits for elements.
-    fn note_wait(&mut self, _note: super::message::WaitNote) {}
+    fn record_wait(&mut self, _note: super::message::WaitNote) {}
 
     /// Everything this core gained up to the roster of this epoch has been copied.
     fn ranges_complete(&mut self, epoch: u64);
@@ -235,35 +235,35 @@ pub struct Coordinator {
     clock: VersionClock,
     operations: Operations,
     key_queues: KeyQueues,
-    room_queues: RoomQueues,
+    capacity_queues: CapacityQueues,
     /// When operations are to be checked, in order.
     checks: VecDeque<(Instant, OperationId)>,
     hedging: Hedging,
-    holding: holding::Holding,
+    holding: tag_lock::TagLock,
     hints: Hints,
     /// When a write that was coordinated here last missed a replica for good.
     missed_replica_at: Instant,
-    attempts: Attempts,
+    attempts: UnconfirmedWrites,
     promises: Promises,
     intents: intents::Intents,
     evidence: evidence::Evidence,
     recoveries: BTreeMap<Point, recovery::Recovery>,
     full_replicas: full_replicas::FullReplicas,
-    history: History,
-    catch_ups: leads::CatchUps,
+    history: DeltaLog,
+    catch_ups: catch_up_queue::CatchUps,
     exports: exports::Exports,
     /// Keys for whose backlogs operations wait.
     busy_keys: Vec<ringlane_types::key::KeyBuf>,
     hot_keys: HotKeys,
     leases: Leases,
     grants: Grants,
-    spreading: Spreading,
+    replica_selector: ReplicaSelector,
     trackers: Trackers,
     latest_writes: LatestWrites,
     /// The newest version up to which any database is flushed.
     flushed: Version,
     barriers: flushing::Barriers,
-    vouched: old_data::Vouched,
+    watermark: old_data::FreshnessWatermark,
     transfers: RangeTransfers,
     range_source: RangeSource,
     leaving: Option<Box<leaving::Leaving>>,
@@ -292,31 +292,31 @@ impl Coordinator {
             clock: VersionClock::new(TieBreaker::of_slot(0), settings.retention.drift),
             operations: Operations::new(settings.operations_max),
             key_queues: KeyQueues::new(hasher()),
-            room_queues: RoomQueues::new(hasher()),
+            capacity_queues: CapacityQueues::new(hasher()),
             checks: VecDeque::new(),
             hedging: Hedging::default(),
-            holding: holding::Holding::default(),
+            holding: tag_lock::TagLock::default(),
             hints: Hints::new(settings.hints),
             missed_replica_at: Instant::default(),
-            attempts: Attempts::new(settings.hash_secret.clone()),
+            attempts: UnconfirmedWrites::new(settings.hash_secret.clone()),
             promises: Promises::default(),
             intents: intents::Intents::new(&settings),
             evidence: Default::default(),
             recoveries: BTreeMap::new(),
             full_replicas: Default::default(),
-            history: History::new(hasher()),
-            catch_ups: leads::CatchUps::new(hasher()),
+            history: DeltaLog::new(hasher()),
+            catch_ups: catch_up_queue::CatchUps::new(hasher()),
             exports: exports::Exports::default(),
             busy_keys: Vec::new(),
             hot_keys: HotKeys::new(settings.hot_keys, hasher()),
             leases: Leases::new(settings.hot_keys.cache_bytes_max, hasher()),
             grants: Grants::new(hasher()),
-            spreading: Spreading::new(me, hasher()),
+            replica_selector: ReplicaSelector::new(me, hasher()),
             trackers: Trackers::default(),
             latest_writes: LatestWrites::default(),
             flushed: Version::NONE,
             barriers: flushing::Barriers::default(),
-            vouched: old_data::Vouched::default(),
+            watermark: old_data::FreshnessWatermark::default(),
             transfers: RangeTransfers::new(hasher()),
             range_source: RangeSource::default(),
             leaving: None,
@@ -339,7 +339,7 @@ impl Coordinator {
 
     /// Bytes of requests that other nodes may forward now. They have a limit of their own, since
     /// requests of this node's clients may be waiting for those that other nodes forward.
-    pub fn forward_room(&self) -> usize {
+    pub fn forward_capacity(&self) -> usize {
         if self.operations.is_full() {
             return 0;
         }
@@ -412,7 +412,7 @@ impl Coordinator {
     /// now or later.
     pub fn request<S: ReplicaStore, O: Effects>(
         &mut self,
-        asker: ClientRef,
+        requester: ClientRef,
         consistency: Consistency,
         point: Point,
         request: &Request<'_>,
@@ -420,34 +420,36 @@ impl Coordinator {
     ) {
         debug_assert!(point == self.point_of(request.full_key()), "computed from the key");
         let bytes = codec::encoded_request_bytes(request);
-        if self.holds_too_much(Origin::Client(asker), request.key.len() + bytes) {
+        if self.holds_too_much(Origin::Client(requester), request.key.len() + bytes) {
             self.counters.busy += 1;
-            return turn.effects.answer(asker, &Response::Busy);
+            return turn.effects.reply(requester, &Response::Busy);
         }
         let kind = Kind::of(&request.operation);
         let is_stale = self.settings.stale_reads && consistency == Consistency::Configured;
         let consistency = if is_stale { Consistency::Stale } else { consistency };
-        let (origin, until) = (Origin::Client(asker), self.until(turn.now));
-        let asked = Asked { origin, kind, consistency, point, until };
+        let (origin, until) = (Origin::Client(requester), self.until(turn.now));
+        let asked = RequestInfo { origin, kind, consistency, point, until };
         let Some(mut operation) = self.operations.begin(asked) else {
             self.counters.quorum_failures += 1;
             let needed = self.needed(kind, consistency);
-            return turn.effects.answer(asker, &Response::QuorumNotReached { needed, reached: 0 });
+            return turn
+                .effects
+                .reply(requester, &Response::QuorumNotReached { needed, reached: 0 });
         };
         let task = &mut operation.task;
         let is_whole = task.set_keys(request, self.settings.pinned);
         assert!(is_whole, "the caller makes transactions of few steps on one tag");
         task.request.resize(bytes, 0);
         // Other nodes hash under their own secrets and must not learn this one's.
-        let untold = Request { hash: request.hash.public(), ..*request };
-        codec::encode_request(&untold, &mut task.request);
+        let unreported = Request { hash: request.hash.public(), ..*request };
+        codec::encode_request(&unreported, &mut task.request);
         let id = task.id;
-        let queue = |this: &Self| QueueKey::of(asker, this.hash(request.full_key()));
+        let queue = |this: &Self| QueueKey::of(requester, this.hash(request.full_key()));
         // Half, so that the message around the request need not be measured.
         let keeps_order = self.settings.replication.replicas() > 1
             || bytes > crate::flow::LONG_BYTES / 2
             || !self.key_queues.is_empty() && self.key_queues.has(queue(self));
-        if keeps_order && !self.key_queues.enter(queue(self), asker.sequence, id) {
+        if keeps_order && !self.key_queues.enter(queue(self), requester.sequence, id) {
             operation.phase = Phase::Queued;
             return self.operations.give_back(operation, Progress::Waits);
         }
@@ -473,7 +475,7 @@ impl Coordinator {
     /// determined quickly.
     #[inline]
     pub fn key_of<'b>(&'b self, bytes: &'b [u8]) -> Option<Key<'b>> {
-        match Message::answered_read(bytes) {
+        match Message::replied_read(bytes) {
             Some(id) => Some(self.operations.get(id)?.task.key.get()),
             None => Message::key_of(bytes),
         }
@@ -530,7 +532,8 @@ impl Coordinator {
         self.hand_over_hints(turn);
         self.announce_memory(turn);
         if !self.holding.is_active() {
-            let Duties { transfers, anti_entropy, mut shared, .. } = self.duties();
+            let BackgroundTasks { transfers, anti_entropy, mut shared, .. } =
+                self.background_tasks();
             transfers.tick(&mut shared, turn);
             anti_entropy.tick(&mut shared, turn);
             self.continue_leaving(turn);
@@ -562,7 +565,7 @@ impl Coordinator {
                 Sent::Yes
             }
             PeerBuffer::Full => {
-                self.wait_for_room(to, id);
+                self.wait_for_capacity(to, id);
                 Sent::Later
             }
             PeerBuffer::Unlinked => Sent::No,

@@ -72,7 +72,7 @@ pub enum Class {
     /// Performed on arrival: replicas' writes and reads, and messages without an answer.
     Request,
     /// Answers.
-    Answer,
+    Reply,
     /// Clients' requests that the receiver is to coordinate, for which it needs memory of its own.
     Forward,
 }
@@ -81,11 +81,11 @@ pub enum Class {
 pub(crate) const CLASSES: usize = 3;
 
 impl Class {
-    const ALL: [Self; CLASSES] = [Self::Request, Self::Answer, Self::Forward];
+    const ALL: [Self; CLASSES] = [Self::Request, Self::Reply, Self::Forward];
 
     fn of(message: &[u8]) -> Self {
         match message {
-            message if Message::is_answer(message) => Self::Answer,
+            message if Message::is_reply(message) => Self::Reply,
             message if Message::is_forward(message) => Self::Forward,
             _ => Self::Request,
         }
@@ -216,7 +216,7 @@ impl Sending {
 
     /// Where messages are collected; they go out with the next send.
     #[inline]
-    pub fn room(&mut self) -> &mut Vec<u8> {
+    pub fn capacity(&mut self) -> &mut Vec<u8> {
         if self.short.is_empty() {
             self.sealer.begin(&mut self.short);
         }
@@ -236,7 +236,7 @@ impl Sending {
     }
 
     /// Whether anything that had to wait may be retried.
-    pub fn is_roomy(&self, others_max: usize) -> bool {
+    pub fn is_nonfull(&self, others_max: usize) -> bool {
         let long = |class| !self.is_full(class, usize::MAX, others_max);
         !self.is_full(Class::Request, 0, others_max) && Class::ALL.into_iter().all(long)
     }
@@ -267,7 +267,7 @@ impl Sending {
     }
 
     /// Tells the peer with the next send that it may send up to `up_to` bytes of `class`.
-    pub fn tell_credit(&mut self, class: Class, up_to: u64) {
+    pub fn grant_credit(&mut self, class: Class, up_to: u64) {
         self.owed[class as usize] = Some(up_to);
     }
 
@@ -295,7 +295,7 @@ impl Sending {
         let mut dropped = 0;
         for message in split(&buffer[HEAD_BYTES..]) {
             if message.len() <= LONG_BYTES {
-                self.room().extend_from_slice(message);
+                self.capacity().extend_from_slice(message);
             } else if message.len() > self.message_bytes_max {
                 dropped += 1;
             } else if message.as_ptr_range() != last {

@@ -45,7 +45,7 @@ use super::identity::{Boot, NodeKey};
 use super::keys::{AuthKey, Keyring};
 use super::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
 pub use super::link::{VERSION, VERSION_MIN};
-use super::membership::{self, Terms};
+use super::membership::{self, ClusterFingerprint};
 use ringlane_types::wire::{Reader, Writer};
 
 mod facts;
@@ -86,7 +86,7 @@ pub struct Party {
     /// Its cluster.
     pub affiliation: Affiliation,
     /// What both must have in common.
-    pub terms: Terms,
+    pub terms: ClusterFingerprint,
     /// The cluster's key.
     pub key: Option<Keyring>,
     /// With a static list: the ids that may be met.

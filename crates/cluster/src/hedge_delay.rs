@@ -43,10 +43,10 @@ impl HedgeDelay {
         self.delay
     }
 
-    /// One more answer of the current window is late, in which `answers` have come so far.
-    pub(crate) fn note_late(&mut self, answers: u32) {
+    /// One more answer of the current window is late, in which `replies` have come so far.
+    pub(crate) fn record_late(&mut self, replies: u32) {
         self.late += 1;
-        if self.late >= LATE_MIN && self.late > answers / LATE_PART {
+        if self.late >= LATE_MIN && self.late > replies / LATE_PART {
             self.delay = (self.delay * 2).min(HEDGE_AFTER_MAX);
             self.late = 0;
         }
@@ -63,12 +63,12 @@ mod tests {
         let window = |number: u64| Instant::from_millis(10_000 * number);
         let mut delay = HedgeDelay::default();
         assert_eq!(delay.in_window(window(1)), HEDGE_AFTER_MIN);
-        (0..100).for_each(|_| delay.note_late(10_000));
+        (0..100).for_each(|_| delay.record_late(10_000));
         assert_eq!(delay.in_window(window(1)), HEDGE_AFTER_MIN, "one in a hundred");
         delay = HedgeDelay::default();
-        (0..20).for_each(|_| delay.note_late(400));
+        (0..20).for_each(|_| delay.record_late(400));
         assert_eq!(delay.in_window(window(0)), 4 * HEDGE_AFTER_MIN, "one in twenty");
-        (0..1000).for_each(|_| delay.note_late(0));
+        (0..1000).for_each(|_| delay.record_late(0));
         assert_eq!(delay.in_window(window(0)), HEDGE_AFTER_MAX);
         assert_eq!(delay.in_window(window(1)), HEDGE_AFTER_MAX / 2);
     }

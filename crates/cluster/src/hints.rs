@@ -50,7 +50,7 @@ pub struct HintCounters {
     /// Replaced by a newer write to the same key.
     pub replaced: u64,
     /// Dropped for lack of room.
-    pub dropped_for_room: u64,
+    pub dropped_for_capacity: u64,
     /// Dropped for age, or because their replica is permanently gone.
     pub dropped_for_age: u64,
 }
@@ -120,14 +120,14 @@ impl Hints {
         }
         while self.bytes + hint.bytes() > self.settings.bytes_max {
             let Some((_, oldest)) = queue.hints.pop_first() else {
-                self.counters.dropped_for_room += 1;
+                self.counters.dropped_for_capacity += 1;
                 queue.newest.remove(key);
                 return;
             };
             queue.newest.remove(oldest.key.get());
             assert!(self.bytes >= oldest.bytes());
             self.bytes -= oldest.bytes();
-            self.counters.dropped_for_room += 1;
+            self.counters.dropped_for_capacity += 1;
         }
         self.last_ticket += 1;
         self.bytes += hint.bytes();
@@ -145,7 +145,7 @@ impl Hints {
         &mut self,
         node: NodeKey,
         now: Instant,
-        mut show: impl FnMut(u64, Key<'_>, &Record<'_>),
+        mut visit: impl FnMut(u64, Key<'_>, &Record<'_>),
     ) {
         let Some(queue) = self.queues.get_mut(&node) else { return };
         if queue.resend_at.is_some_and(|at| at <= now) {
@@ -156,7 +156,7 @@ impl Hints {
         let free = self.settings.window - waiting;
         let mut sent = queue.sent;
         for (ticket, hint) in queue.hints.range(queue.sent + 1..).take(free) {
-            show(*ticket, hint.key.get(), &hint.record.get());
+            visit(*ticket, hint.key.get(), &hint.record.get());
             sent = *ticket;
         }
         assert!(sent >= queue.sent, "hints are delivered in their order");
@@ -308,17 +308,17 @@ mod tests {
 
     #[test]
     fn a_full_store_drops_the_oldest_and_counts_it() {
-        let room_for_three = 3 * (OVERHEAD_BYTES + 2 + 10);
-        let mut hints = hints(room_for_three, 10);
+        let capacity_for_three = 3 * (OVERHEAD_BYTES + 2 + 10);
+        let mut hints = hints(capacity_for_three, 10);
         for (version, key) in ["a", "b", "c", "d", "e"].into_iter().enumerate() {
             keep(&mut hints, key, version as u64 + 1, NOW);
         }
         assert_eq!(keys(&due(&mut hints, NOW)), ["c", "d", "e"]);
-        assert_eq!(hints.counters().dropped_for_room, 2);
-        assert!(hints.size().1 <= room_for_three);
+        assert_eq!(hints.counters().dropped_for_capacity, 2);
+        assert!(hints.size().1 <= capacity_for_three);
         let other = Record::live(Version(9), b"0123456789", Deadline::NEVER);
         hints.keep(NodeKey(8), b"x".into(), &other, NOW);
-        assert_eq!(hints.counters().dropped_for_room, 3, "others' hints are left alone");
+        assert_eq!(hints.counters().dropped_for_capacity, 3, "others' hints are left alone");
     }
 
     #[test]

@@ -81,7 +81,7 @@ pub struct HotKeys {
 
 #[derive(Debug)]
 struct Copy {
-    answer: Vec<u8>,
+    reply: Vec<u8>,
     until: Instant,
 }
 
@@ -136,7 +136,7 @@ impl HotKeys {
         let sketch = &self.sketch;
         self.copies.retain(|key, _| sketch.find(key).is_some());
         let before = self.bytes;
-        self.bytes = self.copies.iter().map(|(key, copy)| cost(key, &copy.answer)).sum();
+        self.bytes = self.copies.iter().map(|(key, copy)| cost(key, &copy.reply)).sum();
         assert!(self.bytes <= before, "every copy was counted");
     }
 
@@ -154,21 +154,21 @@ impl HotKeys {
         if let Some(index) = self.sketch.find(key) {
             self.sketch.counter_mut(index).copied += 1;
         }
-        Some(&copy.answer)
+        Some(&copy.reply)
     }
 
     /// Caches the answer to a plain read of a hot key, if there is room.
-    pub fn keep(&mut self, key: Key<'_>, answer: &[u8], now: Instant) {
+    pub fn keep(&mut self, key: Key<'_>, reply: &[u8], now: Instant) {
         self.forget(key);
         let hot = self.is_hot(key);
-        let bytes = cost(key, answer);
+        let bytes = cost(key, reply);
         let Self { settings, copies, .. } = self;
         if !hot || settings.cache_age_max.is_zero() || self.bytes + bytes > settings.cache_bytes_max
         {
             return;
         }
         let until = now.after(settings.cache_age_max);
-        let former = copies.insert(key, Copy { answer: answer.to_vec(), until });
+        let former = copies.insert(key, Copy { reply: reply.to_vec(), until });
         assert!(former.is_none(), "the former copy was forgotten first");
         self.bytes += bytes;
         assert!(self.bytes <= self.settings.cache_bytes_max, "copies have their bound");
@@ -180,14 +180,14 @@ impl HotKeys {
         if !self.copies.is_empty()
             && let Some(copy) = self.copies.remove(key)
         {
-            let bytes = cost(key, &copy.answer);
+            let bytes = cost(key, &copy.reply);
             assert!(self.bytes >= bytes && (self.bytes > bytes || self.copies.is_empty()));
             self.bytes -= bytes;
         }
     }
 
     /// A write to the key has been answered.
-    pub fn note_written(&mut self, key: Key<'_>, now: Instant) {
+    pub fn record_written(&mut self, key: Key<'_>, now: Instant) {
         self.forget(key);
         if let Some(index) = self.sketch.find(key) {
             self.sketch.counter_mut(index).written = now;
@@ -231,8 +231,8 @@ pub fn listed(key: Key<'_>) -> Key<'_> {
     Key { bytes: &key.bytes[..key.len().min(LISTED_KEY_BYTES_MAX)], ..key }
 }
 
-fn cost(key: Key<'_>, answer: &[u8]) -> usize {
-    OVERHEAD_BYTES + key.len() + answer.len()
+fn cost(key: Key<'_>, reply: &[u8]) -> usize {
+    OVERHEAD_BYTES + key.len() + reply.len()
 }
 
 #[cfg(test)]

@@ -8,24 +8,24 @@
 #![deny(missing_docs, unreachable_pub)]
 
 pub mod affiliation;
-pub mod amendment;
 pub mod breaker;
 pub mod coordinator;
+pub mod delta;
+mod delta_log;
 pub mod dialler;
 pub mod flow;
 pub mod flushed;
 pub mod frame;
-pub mod governor;
-pub mod governor_notice;
 pub mod handshake;
 mod hedge_delay;
 pub mod hints;
-mod history;
 pub mod hot_keys;
 pub mod identity;
 mod key_map;
 pub mod keys;
 pub mod link;
+pub mod manager;
+pub mod manager_notice;
 #[cfg(any(test, feature = "map-store"))]
 pub mod map_store;
 pub mod membership;
@@ -33,9 +33,9 @@ pub mod message;
 pub mod node_usage;
 pub mod peers;
 pub mod promises;
-pub mod provenance;
 pub mod quorum;
 pub mod record;
+pub mod recovery_metadata;
 pub mod roster;
 pub mod roster_consensus;
 pub mod store;

@@ -137,7 +137,7 @@ impl ReplicaStore for MapStore {
         response: &mut Vec<u8>,
     ) {
         let there = self.read(request.full_key(), now);
-        let changed = act::perform(request, there.as_ref(), version, now, response);
+        let changed = act::execute(request, there.as_ref(), version, now, response);
         if let Some(changed) = changed {
             assert!(changed.version() == version, "a change has the version it was given");
             self.put(request.full_key(), &changed.get(), now);
@@ -149,7 +149,7 @@ impl ReplicaStore for MapStore {
         cursor: u64,
         count: usize,
         now: Instant,
-        show: &mut dyn FnMut(Scanned<'_>),
+        visit: &mut dyn FnMut(Scanned<'_>),
     ) -> Option<u64> {
         let mut shown = 0;
         for (hash, same_hash) in self.records.range(cursor..) {
@@ -160,7 +160,7 @@ impl ReplicaStore for MapStore {
             for stored in same_hash.iter().filter(is_there) {
                 let Stored { key, record, received } = stored;
                 let key = key.get();
-                show(Scanned { key, record: record.get().at(now), used: *received });
+                visit(Scanned { key, record: record.get().at(now), used: *received });
                 shown += 1;
             }
         }

@@ -48,10 +48,10 @@ mod contacts;
 mod datagrams;
 mod envelope;
 mod event;
+mod fingerprint;
 mod incoming;
 mod suspicion;
 mod swim_timers;
-mod terms;
 #[cfg(test)]
 mod tests;
 mod trailer;
@@ -64,9 +64,9 @@ use envelope::Envelope;
 pub(crate) use event::FORGET_AFTER;
 use event::swim;
 pub use event::{Health, MembershipEffect, MembershipEvent, MembershipSettings};
+pub use fingerprint::{ClusterFingerprint, GossipRefusal};
 use suspicion::Suspicions;
 use swim_timers::SwimTimers;
-pub use terms::{GossipRefusal, Terms};
 use trailer::TRAILER_BYTES;
 
 /// Maximum members, including dead ones, remembered for finding the cluster again.

@@ -199,14 +199,14 @@ impl<'b> Message<'b> {
     /// Appends the answer to a forwarded request; `respond` appends its encoded response, directly
     /// from where the value is.
     #[inline]
-    pub fn write_answer(
+    pub fn write_reply(
         operation: OperationId,
         version: Version,
         out: &mut Vec<u8>,
         respond: impl FnOnce(&mut Vec<u8>),
     ) {
         behind_length(out, |out| {
-            let outcome = ForwardOutcome::Answered;
+            let outcome = ForwardOutcome::Replied;
             Message::ForwardReply { operation, outcome, version, response: b"" }.write_fields(out);
             respond(out);
         });
@@ -311,16 +311,16 @@ impl<'b> Message<'b> {
 
     /// Whether the message `bytes` answers one of the receiver's.
     #[inline]
-    pub fn is_answer(bytes: &[u8]) -> bool {
-        let answers = [tag::WRITE_REPLY, tag::READ_REPLY, tag::MERGED, tag::FORWARD_REPLY];
+    pub fn is_reply(bytes: &[u8]) -> bool {
+        let replies = [tag::WRITE_REPLY, tag::READ_REPLY, tag::MERGED, tag::FORWARD_REPLY];
         let others = [transaction::RECORDS, collection::RECORDS, collection::PIECE, intent::REPORT];
-        bytes.first().is_some_and(|tag| answers.contains(tag) || others.contains(tag))
+        bytes.first().is_some_and(|tag| replies.contains(tag) || others.contains(tag))
     }
 
     /// The operation whose record the receiver will access, if `bytes` is an answer to
     /// [`Message::Read`] or [`Message::Fetch`].
     #[inline]
-    pub(crate) fn answered_read(bytes: &[u8]) -> Option<OperationId> {
+    pub(crate) fn replied_read(bytes: &[u8]) -> Option<OperationId> {
         let mut reader = Reader::new(bytes);
         let tag = reader.u8().ok()?;
         (tag == tag::READ_REPLY).then_some(OperationId(reader.u64().ok()?))

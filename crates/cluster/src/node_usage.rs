@@ -19,7 +19,7 @@ pub struct NodeUsage {
 
 impl NodeUsage {
     /// Each figure with its name.
-    pub fn figures(&self) -> [(&'static str, u64); 5] {
+    pub fn stats(&self) -> [(&'static str, u64); 5] {
         [
             ("items", self.items),
             ("bytes", self.bytes),
@@ -30,7 +30,7 @@ impl NodeUsage {
     }
 
     pub(crate) fn write(&self, out: &mut impl Writer) {
-        self.figures().into_iter().for_each(|(_, value)| out.put_u64(value));
+        self.stats().into_iter().for_each(|(_, value)| out.put_u64(value));
     }
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {

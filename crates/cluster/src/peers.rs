@@ -112,15 +112,15 @@ impl Peers {
     }
 
     /// An answer of `peer`, which was asked at `since`, is late.
-    pub(crate) fn note_late(&mut self, peer: PeerCore, since: Instant, now: Instant) {
+    pub(crate) fn record_late(&mut self, peer: PeerCore, since: Instant, now: Instant) {
         if let Some(node) = self.peers.get_mut(&peer.node) {
-            node.hedge_delay.note_late(node.breaker.window().1);
+            node.hedge_delay.record_late(node.breaker.window().1);
         }
-        self.note_if_silent(peer, since, now);
+        self.record_if_silent(peer, since, now);
     }
 
     /// `peer` counts as stalled if nothing has come from it after `since`.
-    pub(crate) fn note_if_silent(&mut self, peer: PeerCore, since: Instant, now: Instant) {
+    pub(crate) fn record_if_silent(&mut self, peer: PeerCore, since: Instant, now: Instant) {
         if self.is_silent(peer, since) && !self.is_stalled(peer, now) {
             self.signs.entry(peer).or_default().stalled = now;
             self.stalled_until = now.after(STALLED_MAX);

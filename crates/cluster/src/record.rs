@@ -44,7 +44,7 @@ pub enum Form {
     Whole(ValueType),
     /// Nothing: it stands for a large collection, which is too long for a message, or for an intent.
     Large,
-    /// An [`SentAmendment`](crate::amendment::SentAmendment) of a large collection. Stores take such records and show none.
+    /// An [`SentDelta`](crate::delta::SentDelta) of a large collection. Stores take such records and show none.
     Amended,
 }
 

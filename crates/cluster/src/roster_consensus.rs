@@ -493,12 +493,12 @@ impl RosterConsensus {
         assert!(proposal.accepts.len() > proposal.voters.len() / 2, "a majority decides");
         assert!(parent.digest() == proposal.instance.parent, "it decides on the roster in effect");
         self.adopt(roster.clone(), now, effects);
-        let mut told: Vec<NodeKey> =
+        let mut reported: Vec<NodeKey> =
             parent.members().iter().chain(roster.members()).map(|member| member.key).collect();
-        told.sort_unstable();
-        told.dedup();
-        told.retain(|to| *to != self.me);
-        for to in told {
+        reported.sort_unstable();
+        reported.dedup();
+        reported.retain(|to| *to != self.me);
+        for to in reported {
             // New members get the history too, so that every log is as long as possible.
             let known = if parent.member(to).is_some() { parent.digest() } else { 0 };
             self.send_chain(to, known, effects);

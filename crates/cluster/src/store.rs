@@ -10,7 +10,7 @@ use super::version::Version;
 use ringlane_types::MemoryPressure;
 use ringlane_types::call::Call;
 use ringlane_types::key::{Databases, Key};
-use ringlane_types::program::Told;
+use ringlane_types::program::EventOverride;
 use ringlane_types::request::Request;
 use ringlane_types::time::Instant;
 
@@ -111,7 +111,7 @@ pub trait ReplicaStore {
         cursor: u64,
         count: usize,
         now: Instant,
-        show: &mut dyn FnMut(Scanned<'_>),
+        visit: &mut dyn FnMut(Scanned<'_>),
     ) -> Option<u64>;
 
     /// Removes the record of `key` if it has this version: a tombstone that may be forgotten, or a
@@ -147,25 +147,25 @@ pub trait ReplicaStore {
     fn count_reads(&mut self, _is_counted: bool) {}
 
     /// How many changes have been noted for clients that listen.
-    fn changes_noted(&self) -> usize {
+    fn changes_recorded(&self) -> usize {
         0
     }
 
     /// Has them hear of those behind the first `from` as a program wants.
-    fn tell_changes(&mut self, _from: usize, _told: Told) {}
+    fn notify_changes(&mut self, _from: usize, _reported: EventOverride) {}
 
     /// Whether a new record can be stored without evicting another.
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         true
     }
 
     /// Removes everything, as after a restart.
     fn clear(&mut self);
 
-    /// [Adds](crate::amendment::SentAmendment::add_call) to an amendment what `call` has done to its collection. It was
+    /// [Adds](crate::delta::SentDelta::add_call) to an amendment what `call` has done to its collection. It was
     /// the last request, and answered with data. False if that cannot be repeated. This and the methods below are for
     /// stores that have large collections.
-    fn add_effect(&mut self, _call: &Call<'_>, _amendment: &mut Vec<u8>) -> bool {
+    fn add_effect(&mut self, _call: &Call<'_>, _delta: &mut Vec<u8>) -> bool {
         false
     }
 
@@ -191,7 +191,7 @@ pub trait ReplicaStore {
     }
 
     /// Notes where that transaction is. There is one at a time.
-    fn note_slice(&mut self, _slice: SliceMark) {}
+    fn record_slice(&mut self, _slice: SliceMark) {}
 
     /// Repeats a further part of an amendment on the record that its first parts have made.
     fn amend_further(&mut self, _key: Key<'_>, _part: &Record<'_>, _now: Instant) -> Merged {

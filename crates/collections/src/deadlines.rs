@@ -3,28 +3,28 @@
 //! A field that has a deadline carries it before its value, and a large hash lists those fields once more in the order
 //! of their deadlines. So a hash without any pays nothing.
 //!
-//! Commands only *hide* what has expired at their time; [`Function::HSweep`] removes it later. So what a command does
-//! follows from its time alone, and [`Function::HAt`] repeats it whenever and wherever that is needed.
+//! Commands only *hide* what has expired at their time; [`KeyCommand::HSweep`] removes it later. So what a command does
+//! follows from its time alone, and [`KeyCommand::HAt`] repeats it whenever and wherever that is needed.
 
 use ringlane_types::ValueType;
-use ringlane_types::call::{Arguments, Call, Function, integer};
+use ringlane_types::call::{Arguments, Call, KeyCommand, integer};
 use ringlane_types::key_event::KeyEvent;
-use ringlane_types::program::Told;
+use ringlane_types::program::EventOverride;
 use ringlane_types::time::Instant;
 
 use crate::Collection;
+use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX};
 use crate::layout::{DEADLINE_BYTES, deadline, push_ranked, read_deadline, score, text, value};
 use crate::layout::{is_live, member};
 use crate::memory::{Memory, NoMemory};
 use crate::progress::SLICE_ELEMENTS;
 use crate::ranges::Bound;
-use crate::run::{NOT_AN_INTEGER, Outcome, Refusal, Run, SYNTAX};
 
 /// The latest deadline, in milliseconds since 1970.
 const DEADLINE_MAX: i64 = (1 << (8 * DEADLINE_BYTES)) - 1;
 /// What is answered for a field that is missing, and for one without a deadline.
 const MISSING: i64 = -2;
-const LASTING: i64 = -1;
+const PERSISTENT: i64 = -1;
 
 /// The call that `call` stands for if that is made `now`, and the time at which it takes place.
 #[inline]
@@ -32,19 +32,19 @@ pub fn timed_call<'b>(call: &Call<'b>, now: Instant) -> (Call<'b>, Instant) {
     let unwrapped = || {
         let mut arguments = call.arguments;
         let time = Instant::from_millis(integer(arguments.next()?)?.try_into().ok()?);
-        let function = Function::from_code(integer(arguments.next()?)?.try_into().ok()?)?;
+        let function = KeyCommand::from_code(integer(arguments.next()?)?.try_into().ok()?)?;
         (function.value_type() == ValueType::Hash)
             .then_some((Call { function, arguments, ..*call }, time))
     };
     match call.function {
-        Function::HAt => unwrapped().unwrap_or((*call, now)),
+        KeyCommand::HAt => unwrapped().unwrap_or((*call, now)),
         // A part that has expired by now does not end the hash, whose other parts follow.
-        Function::HLoad => (*call, Instant::default()),
+        KeyCommand::HLoad => (*call, Instant::default()),
         _ => (*call, now),
     }
 }
 
-/// Appends the arguments with which [`Function::HAt`] does what `call` does at `time`.
+/// Appends the arguments with which [`KeyCommand::HAt`] does what `call` does at `time`.
 pub fn push_timed_call(call: &Call<'_>, time: Instant, arguments: &mut Vec<u8>) {
     for number in [time.as_millis(), call.function as u64] {
         Arguments::push(arguments, itoa::Buffer::new().format(number).as_bytes());
@@ -106,14 +106,14 @@ impl Collection {
     }
 }
 
-impl<M: Memory> Run<'_, '_, M> {
+impl<M: Memory> CommandContext<'_, '_, M> {
     /// HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT.
-    pub(crate) fn expire_fields(&mut self, function: Function) -> Outcome {
+    pub(crate) fn expire_fields(&mut self, function: KeyCommand) -> Outcome {
         let now = self.now.as_millis();
         let (unit, base, refusal) = match function {
-            Function::HExpire => (1000, now, "ERR invalid expire time in 'hexpire' command"),
-            Function::HPExpire => (1, now, "ERR invalid expire time in 'hpexpire' command"),
-            Function::HExpireAt => (1000, 0, "ERR invalid expire time in 'hexpireat' command"),
+            KeyCommand::HExpire => (1000, now, "ERR invalid expire time in 'hexpire' command"),
+            KeyCommand::HPExpire => (1, now, "ERR invalid expire time in 'hpexpire' command"),
+            KeyCommand::HExpireAt => (1000, 0, "ERR invalid expire time in 'hexpireat' command"),
             _ => (1, 0, "ERR invalid expire time in 'hpexpireat' command"),
         };
         let time = self.integer()?;
@@ -137,7 +137,7 @@ impl<M: Memory> Run<'_, '_, M> {
             false => Ok(0),
             true if new <= now => {
                 run.remove_field(field);
-                run.progress.told = Told::As(KeyEvent::HExpired);
+                run.progress.reported = EventOverride::As(KeyEvent::HExpired);
                 Ok(2)
             }
             true => run.change_deadline(field, Some(new)),
@@ -148,16 +148,18 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn persist_fields(&mut self) -> Outcome {
         self.for_fields(|run, field, old| match old {
             Some(_) => run.change_deadline(field, None),
-            None => Ok(LASTING),
+            None => Ok(PERSISTENT),
         })
     }
 
     /// HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME.
-    pub(crate) fn field_deadlines(&mut self, function: Function) -> Outcome {
-        use Function::*;
+    pub(crate) fn field_deadlines(&mut self, function: KeyCommand) -> Outcome {
+        use KeyCommand::*;
         let unit = if matches!(function, HTtl | HExpireTime) { 1000 } else { 1 };
         let base = if matches!(function, HTtl | HPTtl) { self.now.as_millis() } else { 0 };
-        self.for_fields(|_, _, at| Ok(at.map_or(LASTING, |at| (at - base).div_ceil(unit) as i64)))
+        self.for_fields(
+            |_, _, at| Ok(at.map_or(PERSISTENT, |at| (at - base).div_ceil(unit) as i64)),
+        )
     }
 
     fn change_deadline(&mut self, field: &[u8], new: Option<u64>) -> Result<i64, Refusal> {
@@ -182,7 +184,7 @@ impl<M: Memory> Run<'_, '_, M> {
             let field = run.argument()?;
             let found = run.live_field(field).map(deadline);
             let outcome = found.map_or(Ok(MISSING), |deadline| one(run, field, deadline))?;
-            run.answer.integer(outcome);
+            run.reply.integer(outcome);
             Ok(())
         })
     }
@@ -202,11 +204,11 @@ impl<M: Memory> Run<'_, '_, M> {
             self.collection.swept = self.collection.swept.max(self.now);
         }
         names.iter().for_each(|name| _ = self.remove_field(name));
-        self.answer.integer(names.len() as i64);
+        self.reply.integer(names.len() as i64);
         Ok(())
     }
 
-    /// Stores fields as they are [shown](Collection::show_block): one that is repeated at once has a deadline there.
+    /// Stores fields as they are [shown](Collection::visit_block): one that is repeated at once has a deadline there.
     pub(crate) fn load_fields(&mut self) -> Outcome {
         let added = self.for_arguments(|run| {
             let (field, value) = (run.argument()?, run.argument()?);
@@ -217,7 +219,7 @@ impl<M: Memory> Run<'_, '_, M> {
             }
             run.put_field(field, value, deadline)
         })?;
-        self.answer.integer(added);
+        self.reply.integer(added);
         Ok(())
     }
 }

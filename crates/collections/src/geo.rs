@@ -1,15 +1,15 @@
 //! Commands on places, which are the members of a sorted set.
 
+use crate::command_context::{CommandContext, Outcome, SYNTAX};
 use crate::layout::{member, score};
-use crate::limits::LONG_ANSWER;
+use crate::limits::LONG_REPLY;
 use crate::memory::Memory;
 use crate::progress::PAUSED;
 use crate::ranges::Bound;
-use crate::run::{Outcome, Run, SYNTAX};
 use crate::scores::written;
 use grid::{Area, Point};
 use query::{Centre, Query, point, unit};
-use ringlane_types::call::Function;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::data::DataWriter;
 
 mod grid;
@@ -18,7 +18,7 @@ mod query;
 /// What a match takes while it waits for its place in the answer.
 const MATCH_BYTES: usize = 32;
 
-impl<M: Memory> Run<'_, '_, M> {
+impl<M: Memory> CommandContext<'_, '_, M> {
     /// GEOADD.
     pub(crate) fn add_places(&mut self) -> Outcome {
         let conditions = self.conditions(false);
@@ -37,7 +37,7 @@ impl<M: Memory> Run<'_, '_, M> {
             let (score, name) = (point(&mut run.arguments)?.score(), run.argument()?);
             Ok(conditions.count(run.put_score(name, score, conditions)?))
         })?;
-        self.answer.integer(counted);
+        self.reply.integer(counted);
         Ok(())
     }
 
@@ -49,8 +49,8 @@ impl<M: Memory> Run<'_, '_, M> {
     /// One answer of GEOPOS.
     pub(crate) fn place(&mut self) -> Outcome {
         match self.next_place()? {
-            Some(point) => show_point(&mut self.answer, point),
-            None => self.answer.null(),
+            Some(point) => reply_point(&mut self.reply, point),
+            None => self.reply.null(),
         }
         Ok(())
     }
@@ -58,8 +58,8 @@ impl<M: Memory> Run<'_, '_, M> {
     /// One answer of GEOHASH.
     pub(crate) fn geohash(&mut self) -> Outcome {
         match self.next_place()? {
-            Some(point) => self.answer.bytes(&point.geohash()),
-            None => self.answer.null(),
+            Some(point) => self.reply.bytes(&point.geohash()),
+            None => self.reply.null(),
         }
         Ok(())
     }
@@ -73,14 +73,14 @@ impl<M: Memory> Run<'_, '_, M> {
         }
         let unit = name.map_or(Ok(1.0), unit)?;
         match places {
-            (Some(one), Some(other)) => show_distance(&mut self.answer, one.distance(other) / unit),
-            _ => self.answer.null(),
+            (Some(one), Some(other)) => reply_distance(&mut self.reply, one.distance(other) / unit),
+            _ => self.reply.null(),
         }
         Ok(())
     }
 
     /// GEOSEARCH, GEORADIUS and their like.
-    pub(crate) fn search_places(&mut self, function: Function) -> Outcome {
+    pub(crate) fn search_places(&mut self, function: KeyCommand) -> Outcome {
         let query = Query::read(function, self.arguments)?;
         let centre = match query.centre.expect("it was checked") {
             Centre::Point(point) => point,
@@ -98,14 +98,14 @@ impl<M: Memory> Run<'_, '_, M> {
             (self.progress.tally, self.progress.position) = (self.progress.tally + 1, 0);
             if self.progress.tally == cells.len() {
                 self.expect(self.progress.matches.len())?;
-                self.answer.list(self.progress.matches.len());
+                self.reply.list(self.progress.matches.len());
             }
         }
         while let Some((_, rank)) = self.progress.matches.pop_first()
-            && self.answer_fits()
+            && self.reply_fits()
         {
             let element = self.collection.elements.at_index(rank, self.memory);
-            show_match(&mut self.answer, element, &query, centre);
+            reply_match(&mut self.reply, element, &query, centre);
             if self.spend(1, member(element).len()) {
                 return Err(PAUSED);
             }
@@ -119,7 +119,7 @@ impl<M: Memory> Run<'_, '_, M> {
         (from, to): (f64, f64),
         (query, area, centre): (&Query<'_>, Area, Point),
     ) -> Outcome {
-        let most = self.context.answer_bytes_max * 4 / MATCH_BYTES;
+        let most = self.context.reply_bytes_max * 4 / MATCH_BYTES;
         let wanted = query.count.unwrap_or(usize::MAX);
         let enough = if query.takes_any { wanted.min(most + 1) } else { most + 1 };
         if self.progress.matches.len() >= enough {
@@ -142,39 +142,39 @@ impl<M: Memory> Run<'_, '_, M> {
             }
             matches.len() < enough
         })?;
-        if self.progress.matches.len() > most { Err(LONG_ANSWER) } else { Ok(()) }
+        if self.progress.matches.len() > most { Err(LONG_REPLY) } else { Ok(()) }
     }
 }
 
-fn show_match(answer: &mut DataWriter<'_>, element: &[u8], query: &Query<'_>, centre: Point) {
+fn reply_match(reply: &mut DataWriter<'_>, element: &[u8], query: &Query<'_>, centre: Point) {
     let point = Point::of_score(score(element));
     let distance = || centre.distance(point) / query.unit;
     let details = query.details() + usize::from(query.is_scored);
     if details > 0 {
-        answer.list(1 + details);
+        reply.list(1 + details);
     }
-    answer.bytes(member(element));
+    reply.bytes(member(element));
     if query.is_scored {
-        answer.double(&written(if query.scores_distance { distance() } else { score(element) }));
+        reply.double(&written(if query.scores_distance { distance() } else { score(element) }));
     }
     if query.with_distance {
-        show_distance(answer, distance());
+        reply_distance(reply, distance());
     }
     if query.with_hash {
-        answer.integer(score(element) as i64);
+        reply.integer(score(element) as i64);
     }
     if query.with_point {
-        show_point(answer, point);
+        reply_point(reply, point);
     }
 }
 
-fn show_distance(answer: &mut DataWriter<'_>, distance: f64) {
-    answer.bytes(format!("{distance:.4}").as_bytes());
+fn reply_distance(reply: &mut DataWriter<'_>, distance: f64) {
+    reply.bytes(format!("{distance:.4}").as_bytes());
 }
 
-fn show_point(answer: &mut DataWriter<'_>, point: Point) {
-    answer.list(2);
+fn reply_point(reply: &mut DataWriter<'_>, point: Point) {
+    reply.list(2);
     for degrees in [point.longitude, point.latitude] {
-        answer.double(format!("{degrees:.17}").trim_end_matches('0').trim_end_matches('.'));
+        reply.double(format!("{degrees:.17}").trim_end_matches('0').trim_end_matches('.'));
     }
 }

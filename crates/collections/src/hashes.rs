@@ -1,14 +1,14 @@
 //! Commands on hashes.
 
+use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, Refusal};
 use crate::layout::{deadline, is_live, push_string, push_value, text, value};
-use crate::long_answer::Shown;
+use crate::long_reply::Shown;
 use crate::memory::{Memory, NoMemory};
-use crate::run::{NOT_AN_INTEGER, Outcome, Refusal, Run};
 use ringlane_functions::sum_of_decimals;
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 
-impl<M: Memory> Run<'_, '_, M> {
+impl<M: Memory> CommandContext<'_, '_, M> {
     /// The element of a field, unless that is missing or has expired.
     pub(crate) fn live_field(&self, field: &[u8]) -> Option<&[u8]> {
         let hash = &self.collection.elements;
@@ -94,7 +94,7 @@ impl<M: Memory> Run<'_, '_, M> {
             let is_hidden = run.collection.is_timed() && run.live_field(field).is_none();
             Ok(!is_hidden && run.remove_field(field))
         })?;
-        self.answer.integer(removed);
+        self.reply.integer(removed);
         Ok(())
     }
 
@@ -112,9 +112,9 @@ impl<M: Memory> Run<'_, '_, M> {
             run.put_field(field, value, None)
         })?;
         if says_only_ok {
-            self.answer.word("OK");
+            self.reply.word("OK");
         } else {
-            self.answer.integer(added);
+            self.reply.integer(added);
         }
         Ok(())
     }
@@ -123,7 +123,7 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn set_new_field(&mut self) -> Outcome {
         let (field, value) = (self.argument()?, self.argument()?);
         let is_new = self.live_field(field).is_none() && self.put_field(field, value, None)?;
-        self.answer.integer(is_new.into());
+        self.reply.integer(is_new.into());
         Ok(())
     }
 
@@ -133,8 +133,8 @@ impl<M: Memory> Run<'_, '_, M> {
         let hash = &self.collection.elements;
         let found = hash.find(field, self.context.seed, self.memory);
         match found.map(|found| hash.get(&found, self.memory)) {
-            Some(element) if is_live(element, self.now) => self.answer.bytes(value(element)),
-            _ => self.answer.null(),
+            Some(element) if is_live(element, self.now) => self.reply.bytes(value(element)),
+            _ => self.reply.null(),
         }
         Ok(())
     }
@@ -143,7 +143,7 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn has_field(&mut self) -> Outcome {
         let field = self.argument()?;
         let is_there = self.live_field(field).is_some();
-        self.answer.integer(is_there.into());
+        self.reply.integer(is_there.into());
         Ok(())
     }
 
@@ -151,9 +151,9 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn whole_hash(&mut self, name: bool, value: bool) -> Outcome {
         let count = self.collection.live_count(self.now, self.memory);
         if name && value {
-            self.answer.map(count);
+            self.reply.map(count);
         } else {
-            self.answer.list(count);
+            self.reply.list(count);
         }
         let shown = Shown::Field { name, value, now: self.now };
         self.list_elements(0..self.collection.count(), false, shown)
@@ -163,7 +163,7 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn field_bytes(&mut self) -> Outcome {
         let field = self.argument()?;
         let bytes = self.live_field(field).map_or(0, |element| value(element).len());
-        self.answer.integer(bytes as i64);
+        self.reply.integer(bytes as i64);
         Ok(())
     }
 
@@ -180,7 +180,7 @@ impl<M: Memory> Run<'_, '_, M> {
         let present = integer(present).ok_or("ERR hash value is not an integer")?;
         let sum = present.checked_add(number).ok_or("ERR increment or decrement would overflow")?;
         self.put_field(field, itoa::Buffer::new().format(sum).as_bytes(), deadline)?;
-        self.answer.integer(sum);
+        self.reply.integer(sum);
         Ok(())
     }
 
@@ -193,7 +193,7 @@ impl<M: Memory> Run<'_, '_, M> {
         let sum = sum_of_decimals(present, number).ok_or("ERR hash value is not a float")?;
         let sum = sum.ok_or("ERR increment would produce NaN or Infinity")?;
         self.put_field(field, sum.as_bytes(), deadline)?;
-        self.answer.bytes(sum.as_bytes());
+        self.reply.bytes(sum.as_bytes());
         Ok(())
     }
 }

@@ -11,59 +11,59 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
-use ringlane_types::call::{Call, Function};
+use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::data::DataWriter;
 use ringlane_types::time::Instant;
 use ringlane_types::{PackedForm, ValueType};
 
 mod blocks;
+mod command_context;
 mod copying;
 mod deadlines;
-mod even;
+mod fixed_width;
 mod geo;
 mod hashes;
+mod iter;
 mod labels;
 mod layout;
 mod limits;
 mod lists;
-mod long_answer;
+mod long_reply;
 mod memory;
 mod options;
 mod progress;
 mod ranges;
 mod relocation;
-mod run;
 mod sampling;
 mod scores;
 mod sequence;
 mod sets;
-mod showing;
 mod slices;
 mod sorted_sets;
-mod soundness;
 mod streams;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 mod thresholds;
+mod validate;
 
 pub use blocks::BlockList;
+use command_context::CommandContext;
+pub use command_context::fault_of_count;
 pub use deadlines::{push_timed_call, timed_call};
-use even::Even;
+use fixed_width::Even;
+pub use iter::{adding_function, longest_dumped};
 use layout::Layout;
 pub use layout::score_order;
-pub use long_answer::LongAnswer;
+pub use long_reply::LongReply;
 pub use memory::{BlockId, BlockLabel, Memory};
 pub use options::positions;
 use progress::PAUSED;
 pub use progress::{Pace, SliceProgress};
 pub use relocation::LocatedBlock;
-use run::Run;
-pub use run::fault_of_count;
 pub use scores::{read as read_score, written as written_score};
 use sequence::Sequence;
-pub use showing::{adding_function, longest_dumped};
 pub use thresholds::Thresholds;
 
 /// A collection, on its own or with its blocks.
@@ -93,7 +93,7 @@ pub struct CollectionContext {
     /// Longest element.
     pub element_bytes_max: usize,
     /// Longest answer, more than the longest element. How many elements a command may handle follows from it.
-    pub answer_bytes_max: usize,
+    pub reply_bytes_max: usize,
     /// How much of the command is done now.
     pub pace: Pace,
     /// Commands never get slices, so those that would take long are refused.
@@ -107,8 +107,8 @@ pub struct CollectionContext {
 }
 
 impl CollectionContext {
-    fn fits(&self, answer: &DataWriter<'_>) -> bool {
-        answer.0.len() <= self.answer_bytes_max
+    fn fits(&self, reply: &DataWriter<'_>) -> bool {
+        reply.0.len() <= self.reply_bytes_max
     }
 }
 
@@ -144,8 +144,8 @@ impl Collection {
 
     /// Number of the elements of a packed form.
     pub fn packed_count(packed: &[u8]) -> usize {
-        let told = || PackedForm::of(packed).map_or(0, |(_, count)| count);
-        Even::of(packed).map_or_else(told, |even| even.count(packed))
+        let reported = || PackedForm::of(packed).map_or(0, |(_, count)| count);
+        Even::of(packed).map_or_else(reported, |even| even.count(packed))
     }
 
     /// Whether a command at `time` would find all fields that had not expired then.
@@ -205,45 +205,46 @@ fn layout_of(value_type: ValueType) -> Layout {
 }
 
 /// Runs a function on a collection, which is empty if there was none. The answer, which may be an error, is
-/// put into `answer`. Returns whether the collection has changed: without elements it is to be removed. Elements
+/// put into `reply`. Returns whether the collection has changed: without elements it is to be removed. Elements
 /// are not removed for an answer above the allowance of the call.
 ///
-/// If `progress` is paused afterwards, at the pace [`Pace::Sliced`], call again with the same `progress` and `answer`.
+/// If `progress` is paused afterwards, at the pace [`Pace::Sliced`], call again with the same `progress` and `reply`.
 pub fn run(
     call: &Call<'_>,
     collection: &mut Collection,
     memory: &mut impl Memory,
     context: &CollectionContext,
-    answer: &mut Vec<u8>,
+    reply: &mut Vec<u8>,
     progress: &mut SliceProgress,
 ) -> bool {
-    answer.truncate(progress.paused_at.unwrap_or(0));
-    let mut run = Run::new(call, collection, memory, context, DataWriter(answer), progress);
+    reply.truncate(progress.paused_at.unwrap_or(0));
+    let mut run =
+        CommandContext::new(call, collection, memory, context, DataWriter(reply), progress);
     let outcome = match run.progress.removal.take() {
         Some(removal) => run.remove(removal),
         None if context.pace == Pace::IfShort && call.has_many_arguments() => Err(PAUSED),
-        None => run.perform(call.function),
+        None => run.execute(call.function),
     };
     let has_changed = run.has_changed;
     // A piece of a copy has at least one element, and a field that expires is named twice in it.
-    let is_piece = || call.function == Function::Dump && !call.arguments.0.is_empty();
-    let is_given = has_changed || run.answer_fits() || is_piece();
-    let outcome = if is_given { outcome } else { Err(limits::LONG_ANSWER) };
+    let is_piece = || call.function == KeyCommand::Dump && !call.arguments.0.is_empty();
+    let is_given = has_changed || run.reply_fits() || is_piece();
+    let outcome = if is_given { outcome } else { Err(limits::LONG_REPLY) };
     run.end();
-    progress.paused_at = (outcome == Err(PAUSED)).then_some(answer.len());
+    progress.paused_at = (outcome == Err(PAUSED)).then_some(reply.len());
     if progress.is_paused() {
         assert!(context.pace == Pace::Sliced || !has_changed, "what is put off has not begun");
     } else if let Err(refusal) = outcome {
-        answer.clear();
-        DataWriter(answer).error(refusal);
+        reply.clear();
+        DataWriter(reply).error(refusal);
     }
     has_changed
 }
 
-/// What a function is for; see [`Run::perform`].
-impl<M: Memory> Run<'_, '_, M> {
-    fn perform(&mut self, function: Function) -> run::Outcome {
-        use Function::*;
+/// What a function is for; see [`CommandContext::execute`].
+impl<M: Memory> CommandContext<'_, '_, M> {
+    fn execute(&mut self, function: KeyCommand) -> command_context::Outcome {
+        use KeyCommand::*;
         match function {
             Dump => self.dump(),
             LPush => self.push(true, false),
@@ -295,14 +296,14 @@ impl<M: Memory> Run<'_, '_, M> {
             XDel => self.delete_entries(),
             XLen => self.count_entries(),
             XRange | XRevRange => self.entry_range(function == XRevRange),
-            XLastId => self.show_last_id(),
-            _ if function.is_about_groups() => self.perform_on_groups(function),
-            _ => self.perform_on_hash(function),
+            XLastId => self.reply_last_id(),
+            _ if function.is_about_groups() => self.execute_on_groups(function),
+            _ => self.execute_on_hash(function),
         }
     }
 
-    fn perform_on_hash(&mut self, function: Function) -> run::Outcome {
-        use Function::*;
+    fn execute_on_hash(&mut self, function: KeyCommand) -> command_context::Outcome {
+        use KeyCommand::*;
         match function {
             HSet => self.set_fields(false),
             HMSet => self.set_fields(true),
@@ -324,7 +325,7 @@ impl<M: Memory> Run<'_, '_, M> {
             HSweep => self.sweep(),
             HLoad => self.load_fields(),
             // A sound one has been unwrapped by `timed_call`.
-            HAt => Err(run::SYNTAX),
+            HAt => Err(command_context::SYNTAX),
             _ => unreachable!("{function:?} works on no collection"),
         }
     }

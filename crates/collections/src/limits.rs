@@ -4,18 +4,18 @@
 //! would exceed one is refused before it changes anything.
 
 use crate::CollectionContext;
+use crate::command_context::{CommandContext, Outcome, Refusal};
 use crate::memory::Memory;
 use crate::progress::SINGLED_BYTES;
-use crate::run::{Outcome, Refusal, Run};
 use ringlane_types::limit_errors;
 
-pub(crate) const LONG_ANSWER: Refusal = limit_errors::LONG_REPLY;
+pub(crate) const LONG_REPLY: Refusal = limit_errors::LONG_REPLY;
 const MANY_ELEMENTS: Refusal = limit_errors::MANY_ELEMENTS;
 
 impl CollectionContext {
     /// Bytes that a command may go through.
     fn budget_bytes(&self) -> usize {
-        8 * self.answer_bytes_max.max(1 << 20)
+        8 * self.reply_bytes_max.max(1 << 20)
     }
 
     /// Refuses to remove this many elements, or blocks, without slices.
@@ -34,15 +34,15 @@ impl CollectionContext {
     }
 }
 
-impl<M: Memory> Run<'_, '_, M> {
+impl<M: Memory> CommandContext<'_, '_, M> {
     /// Whether the answer can still be given.
-    pub(crate) fn answer_fits(&self) -> bool {
-        self.context.fits(&self.answer)
+    pub(crate) fn reply_fits(&self) -> bool {
+        self.context.fits(&self.reply)
     }
 
     /// Whether the elements of the answer may be removed: only if the client gets it now.
-    pub(crate) fn may_remove_answered(&self) -> bool {
-        self.answer_fits() && self.answer.0.len() <= self.allowance
+    pub(crate) fn may_remove_replied(&self) -> bool {
+        self.reply_fits() && self.reply.0.len() <= self.reply_limit
     }
 
     /// Refuses a command that would store some elements and then find one too long.

@@ -1,18 +1,20 @@
 //! Commands on lists.
 
+use crate::command_context::{
+    CommandContext, NOT_AN_INTEGER, OUT_OF_RANGE, Outcome, SYNTAX, reply_text,
+};
 use crate::layout::{push_listed, text};
-use crate::long_answer::Shown;
+use crate::long_reply::Shown;
 use crate::memory::Memory;
 use crate::options::{position, positions};
 use crate::progress::{PAUSED, Pace, Removal, SLICE_ELEMENTS};
-use crate::run::{NOT_AN_INTEGER, OUT_OF_RANGE, Outcome, Run, SYNTAX, answer_text};
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 
 /// Elements that LREM passes in the time in which it removes one.
 const PASSED_AT_ONCE: usize = 16;
 
-impl<M: Memory> Run<'_, '_, M> {
+impl<M: Memory> CommandContext<'_, '_, M> {
     fn prepare_listed(&mut self, value: &[u8]) -> Outcome {
         self.check(value)?;
         self.element.clear();
@@ -71,16 +73,16 @@ impl<M: Memory> Run<'_, '_, M> {
         }
         let length = self.collection.count();
         if length == 0 {
-            self.answer.null();
+            self.reply.null();
             return Ok(());
         }
         let count = wanted.unwrap_or(1).min(length);
         if wanted.is_some() {
-            self.answer.list(count);
+            self.reply.list(count);
         }
         let first = if from_front { 0 } else { length - count };
-        self.show_range(first..first + count, !from_front, answer_text)?;
-        if count == 0 || !self.may_remove_answered() {
+        self.reply_range(first..first + count, !from_front, reply_text)?;
+        if count == 0 || !self.may_remove_replied() {
             return Ok(());
         }
         self.collection.elements.remove_range(first, count, self.memory);
@@ -92,12 +94,12 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn element_at(&mut self) -> Outcome {
         let index = if self.is_empty() { 0 } else { self.integer()? };
         let Some(index) = position(index, self.collection.count()) else {
-            self.answer.null();
+            self.reply.null();
             return Ok(());
         };
-        let answer = &mut self.answer;
+        let reply = &mut self.reply;
         self.collection.elements.visit(index, self.memory, |element| {
-            answer_text(answer, element);
+            reply_text(reply, element);
             false
         });
         Ok(())
@@ -107,7 +109,7 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn list_range(&mut self) -> Outcome {
         let (first, last) = (self.integer()?, self.integer()?);
         let range = positions(first, last, self.collection.count());
-        self.answer.list(range.len());
+        self.reply.list(range.len());
         self.list_elements(range, false, Shown::Text)
     }
 
@@ -124,7 +126,7 @@ impl<M: Memory> Run<'_, '_, M> {
         list.insert(list.seek(index, self.memory), &self.element, self.memory)?;
         list.remove_range(index + 1, 1, self.memory);
         self.has_changed = true;
-        self.answer.word("OK");
+        self.reply.word("OK");
         Ok(())
     }
 
@@ -144,7 +146,7 @@ impl<M: Memory> Run<'_, '_, M> {
             found.is_none()
         })?;
         let Some(index) = found else {
-            self.answer.integer(if self.is_empty() { 0 } else { -1 });
+            self.reply.integer(if self.is_empty() { 0 } else { -1 });
             return Ok(());
         };
         self.prepare_listed(value).and_then(|()| self.make_way(1))?;
@@ -168,7 +170,7 @@ impl<M: Memory> Run<'_, '_, M> {
             progress.indexes.len() < most
         })?;
         self.context.check_removed(self.progress.indexes.len())?;
-        self.answer.integer(self.progress.indexes.len() as i64);
+        self.reply.integer(self.progress.indexes.len() as i64);
         if count < 0 {
             self.progress.indexes.reverse();
         }
@@ -200,7 +202,7 @@ impl<M: Memory> Run<'_, '_, M> {
                 return Err(PAUSED);
             }
         }
-        self.answer.integer(self.progress.tally as i64);
+        self.reply.integer(self.progress.tally as i64);
         Ok(())
     }
 
@@ -212,7 +214,7 @@ impl<M: Memory> Run<'_, '_, M> {
         // Blocks are removed as a whole.
         let blocks = (count - range.len()) * self.collection.block_count() / count.max(1);
         self.context.check_removed(blocks).and(self.expect(blocks))?;
-        self.answer.word("OK");
+        self.reply.word("OK");
         self.remove(Removal::Ends { front: range.start, back: count - range.end })
     }
 
@@ -250,7 +252,7 @@ impl<M: Memory> Run<'_, '_, M> {
         let (length, most) = (self.collection.count(), most.min(self.collection.count()));
         let range = if rank > 0 { 0..most } else { length - most..length };
         // More would not fit into an answer.
-        let enough = wanted.unwrap_or(1).min(self.context.answer_bytes_max / 4 + 1);
+        let enough = wanted.unwrap_or(1).min(self.context.reply_bytes_max / 4 + 1);
         self.for_range(range, rank < 0, |index, element, _, progress| {
             if text(element) == value {
                 progress.tally += 1;
@@ -262,11 +264,11 @@ impl<M: Memory> Run<'_, '_, M> {
         })?;
         let found = &self.progress.indexes;
         match (wanted, found.first()) {
-            (None, None) => self.answer.null(),
-            (None, Some(index)) => self.answer.integer(*index as i64),
+            (None, None) => self.reply.null(),
+            (None, Some(index)) => self.reply.integer(*index as i64),
             (Some(_), _) => {
-                self.answer.list(found.len());
-                found.iter().for_each(|index| self.answer.integer(*index as i64));
+                self.reply.list(found.len());
+                found.iter().for_each(|index| self.reply.integer(*index as i64));
             }
         }
         Ok(())

@@ -47,7 +47,7 @@ impl BlockLabel {
     /// Shows blocks that each name the one before, from the first to the last. `None` unless they form one row.
     pub fn follow(
         labelled: &mut [(BlockId, Self)],
-        mut show: impl FnMut((BlockId, Self)),
+        mut visit: impl FnMut((BlockId, Self)),
     ) -> Option<()> {
         labelled.sort_unstable_by_key(|(_, label)| label.place);
         let mut last = None;
@@ -56,7 +56,7 @@ impl BlockLabel {
                 labelled.binary_search_by_key(&Self::behind(last), |(_, label)| label.place);
             let next = labelled[found.ok()?];
             last = Some(next.0);
-            show(next);
+            visit(next);
         }
         Some(())
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use crate::long_answer::LongAnswer;
-use ringlane_types::program::Told;
+use crate::long_reply::LongReply;
+use ringlane_types::program::EventOverride;
 
 /// What an element counts besides its bytes: one that is passed, and one that is looked up or removed.
 pub(crate) const PASSED_BYTES: usize = 32;
@@ -46,9 +46,9 @@ pub struct SliceProgress {
     pub(crate) matches: BTreeSet<(u64, usize)>,
     pub(crate) removal: Option<Removal>,
     /// What keyspace notifications call what it has changed.
-    pub told: Told,
+    pub reported: EventOverride,
     /// What its answer lacks, if that is sent in parts.
-    pub rest: Option<LongAnswer>,
+    pub rest: Option<LongReply>,
 }
 
 /// What is left to be removed.

@@ -3,13 +3,13 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use crate::command_context::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::layout::{SCORE_BYTES, compare, score, score_order, text};
 use crate::memory::Memory;
 use crate::options::positions;
-use crate::run::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::scores;
 use crate::sequence::{Cursor, Sequence};
-use ringlane_types::call::{Arguments, Function, integer};
+use ringlane_types::call::{Arguments, KeyCommand, integer};
 
 /// A point in a sorted set.
 #[derive(Clone, Copy, Debug)]
@@ -152,12 +152,12 @@ fn name_bound(text: &[u8], is_end: bool) -> Result<Bound<'_>, Refusal> {
 impl Selection {
     /// What `function` chooses by its arguments.
     pub(crate) fn read(
-        function: Function,
+        function: KeyCommand,
         mut arguments: Arguments<'_>,
         set: &Sequence,
         memory: &impl Memory,
     ) -> Result<Self, Refusal> {
-        use Function::*;
+        use KeyCommand::*;
         let ends = (arguments.next().ok_or(SYNTAX)?, arguments.next().ok_or(SYNTAX)?);
         let mut by = match function {
             ZRangeByScore | ZRevRangeByScore => By::Score,

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use crate::command_context::{
+    CommandContext, NOT_AN_INTEGER, OUT_OF_RANGE, Outcome, SYNTAX, reply_text,
+};
 use crate::layout::{is_live, member, score, string, value};
 use crate::memory::Memory;
-use crate::run::{NOT_AN_INTEGER, OUT_OF_RANGE, Outcome, Run, SYNTAX, answer_text};
 use crate::scores::written;
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
@@ -18,7 +20,7 @@ const SCANNED_MAX: usize = 2048;
 const HASHES: u64 = 1 << 48;
 const CURSOR_SIGNATURES: u64 = 32;
 
-impl<M: Memory> Run<'_, '_, M> {
+impl<M: Memory> CommandContext<'_, '_, M> {
     /// SRANDMEMBER, HRANDFIELD, ZRANDMEMBER.
     pub(crate) fn sample(&mut self) -> Outcome {
         let members = self.collection.live_count(self.now, self.memory);
@@ -28,12 +30,12 @@ impl<M: Memory> Run<'_, '_, M> {
                 if !self.is_resumed() {
                     self.progress.indexes = vec![self.random(members)];
                 }
-                return self.show_live(false);
+                return self.reply_live(false);
             } else if hides {
-                self.answer.null();
+                self.reply.null();
                 return Ok(());
             }
-            self.show_any();
+            self.reply_any();
             return Ok(());
         };
         let wanted = integer(wanted).ok_or(NOT_AN_INTEGER)?;
@@ -59,26 +61,25 @@ impl<M: Memory> Run<'_, '_, M> {
             self.context.check_count(count).and(self.expect(count))?;
             self.progress.indexes = (0..count).map(|_| self.random(members)).collect();
         }
-        self.answer.list(self.progress.indexes.len());
+        self.reply.list(self.progress.indexes.len());
         if hides {
-            return self.show_live(with_more);
+            return self.reply_live(with_more);
         }
-        self.for_found(|run, index| run.show_at(index, with_more))
+        self.for_found(|run, index| run.reply_at(index, with_more))
     }
 
     /// Answers with the fields that were drawn among those that have not expired, which are found only by passing all.
-    fn show_live(&mut self, with_more: bool) -> Outcome {
+    fn reply_live(&mut self, with_more: bool) -> Outcome {
         let now = self.now;
         if !self.is_resumed() {
             self.progress.indexes.sort_unstable_by(|one, other| other.cmp(one));
         }
-        let most = self.context.answer_bytes_max;
-        self.for_range(0..self.collection.count(), false, |_, element, answer, progress| {
+        let most = self.context.reply_bytes_max;
+        self.for_range(0..self.collection.count(), false, |_, element, reply, progress| {
             if is_live(element, now) {
                 let live = progress.tally;
-                while answer.0.len() <= most && progress.indexes.pop_if(|it| *it == live).is_some()
-                {
-                    show(answer, ValueType::Hash, element, with_more);
+                while reply.0.len() <= most && progress.indexes.pop_if(|it| *it == live).is_some() {
+                    visit(reply, ValueType::Hash, element, with_more);
                 }
                 progress.tally += 1;
             }
@@ -87,11 +88,11 @@ impl<M: Memory> Run<'_, '_, M> {
     }
 
     /// Answers with a random element, if there is one, and returns its index.
-    pub(crate) fn show_any(&mut self) -> Option<usize> {
+    pub(crate) fn reply_any(&mut self) -> Option<usize> {
         let index = (!self.is_empty()).then(|| self.random(self.collection.count()));
         match index {
-            Some(index) => self.show_at(index, false),
-            None => self.answer.null(),
+            Some(index) => self.reply_at(index, false),
+            None => self.reply.null(),
         }
         index
     }
@@ -116,10 +117,10 @@ impl<M: Memory> Run<'_, '_, M> {
     }
 
     /// Answers with an element; `with_more` with its value or score, too.
-    pub(crate) fn show_at(&mut self, index: usize, with_more: bool) {
-        let (answer, value_type) = (&mut self.answer, self.collection.value_type);
+    pub(crate) fn reply_at(&mut self, index: usize, with_more: bool) {
+        let (reply, value_type) = (&mut self.reply, self.collection.value_type);
         self.collection.elements.visit(index, self.memory, |element| {
-            show(answer, value_type, element, with_more);
+            visit(reply, value_type, element, with_more);
             false
         });
     }
@@ -149,25 +150,25 @@ impl<M: Memory> Run<'_, '_, M> {
             }
         }
         let (mut found, mut shown) = (Vec::new(), 0);
-        let mut answer = DataWriter(&mut found);
-        let mut show = |name: &[u8], more: &mut dyn FnMut(&mut DataWriter<'_>)| {
+        let mut reply = DataWriter(&mut found);
+        let mut visit = |name: &[u8], more: &mut dyn FnMut(&mut DataWriter<'_>)| {
             if pattern.as_ref().is_none_or(|pattern| pattern.matches(name)) {
-                answer.bytes(name);
+                reply.bytes(name);
                 shown += 1;
                 if with_more {
-                    more(&mut answer);
+                    more(&mut reply);
                     shown += 1;
                 }
             }
         };
         let Self { collection, memory, context, now, .. } = self;
         // Short elements grow in an answer, and the last block may be a long one.
-        let step = (count.min(SCANNED_MAX), context.answer_bytes_max / 16, context.seed);
+        let step = (count.min(SCANNED_MAX), context.reply_bytes_max / 16, context.seed);
         let is_ranking = value_type == ValueType::SortedSet;
         let next = if is_ranking && collection.elements.is_packed() {
             collection.elements.scan(cursor, step, *memory, |element| {
-                show(member(element), &mut |answer| {
-                    answer.bytes(written(score(element)).as_bytes())
+                visit(member(element), &mut |reply| {
+                    reply.bytes(written(score(element)).as_bytes())
                 });
             })
         } else {
@@ -177,37 +178,37 @@ impl<M: Memory> Run<'_, '_, M> {
                     return;
                 }
                 let (start, end) = string(element);
-                show(&element[start..end], &mut |answer| {
+                visit(&element[start..end], &mut |reply| {
                     if is_ranking {
-                        answer.bytes(written(score(&element[end..])).as_bytes());
+                        reply.bytes(written(score(&element[end..])).as_bytes());
                     } else {
-                        answer.bytes(value(element));
+                        reply.bytes(value(element));
                     }
                 });
             })
         };
         let next = if next == 0 { 0 } else { next + signature };
-        self.answer.list(2);
-        self.answer.bytes(itoa::Buffer::new().format(next).as_bytes());
-        self.answer.list(shown);
-        self.answer.0.extend_from_slice(&found);
+        self.reply.list(2);
+        self.reply.bytes(itoa::Buffer::new().format(next).as_bytes());
+        self.reply.list(shown);
+        self.reply.0.extend_from_slice(&found);
         Ok(())
     }
 }
 
-fn show(answer: &mut DataWriter<'_>, value_type: ValueType, element: &[u8], with_more: bool) {
+fn visit(reply: &mut DataWriter<'_>, value_type: ValueType, element: &[u8], with_more: bool) {
     if with_more {
-        answer.list(2);
+        reply.list(2);
     }
     if value_type == ValueType::SortedSet {
-        answer.bytes(member(element));
+        reply.bytes(member(element));
         if with_more {
-            answer.double(&written(score(element)));
+            reply.double(&written(score(element)));
         }
     } else {
-        answer_text(answer, element);
+        reply_text(reply, element);
         if with_more {
-            answer.bytes(value(element));
+            reply.bytes(value(element));
         }
     }
 }

@@ -42,11 +42,11 @@ pub fn written(score: f64) -> String {
 
 /// Answers with a score. Most are whole numbers, which need no allocation.
 #[inline]
-pub(crate) fn answer_score(answer: &mut DataWriter<'_>, score: f64) {
+pub(crate) fn reply_score(reply: &mut DataWriter<'_>, score: f64) {
     if score != 0.0 && score.abs() < WHOLE_MAX && score == (score as i64) as f64 {
-        answer.double(itoa::Buffer::new().format(score as i64));
+        reply.double(itoa::Buffer::new().format(score as i64));
     } else {
-        answer.double(&written(score));
+        reply.double(&written(score));
     }
 }
 

@@ -10,14 +10,14 @@ use ringlane_types::PackedForm;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blocks::{Block, Blocks, Place};
-use crate::even::Even;
+use crate::fixed_width::Even;
 use crate::layout::{
     COUNT_BYTES, Layout, PACKED_BYTES_MAX, are_equal, deadline, listed_before, text,
 };
 use crate::memory::{Memory, NoMemory};
 
+mod capacity;
 mod integers;
-mod room;
 mod sharing;
 #[cfg(test)]
 mod tests;
@@ -225,26 +225,26 @@ impl Sequence {
         (count, Cursor { place, at })
     }
 
-    /// Shows elements from number `index` on, until `show` has enough.
+    /// Shows elements from number `index` on, until `visit` has enough.
     pub(crate) fn visit(
         &self,
         index: usize,
         memory: &impl Memory,
-        mut show: impl FnMut(&[u8]) -> bool,
+        mut visit: impl FnMut(&[u8]) -> bool,
     ) {
         if index >= self.count() {
             return;
         }
         let Cursor { place, mut at } = self.seek(index, memory);
         if let Layout::Integer(width) = self.layout {
-            return visit_integers(&self.packed[COUNT_BYTES + at..], width.into(), &mut show);
+            return visit_integers(&self.packed[COUNT_BYTES + at..], width.into(), &mut visit);
         }
         let mut place = Some(place);
         while let Some(here) = place {
             let bytes = self.elements(here, memory);
             while at < bytes.len() {
                 let end = at + self.layout.element_bytes(&bytes[at..]);
-                if !show(&bytes[at..end]) {
+                if !visit(&bytes[at..end]) {
                     return;
                 }
                 at = end;
@@ -258,7 +258,7 @@ impl Sequence {
         &self,
         index: usize,
         memory: &impl Memory,
-        mut show: impl FnMut(&[u8]) -> bool,
+        mut visit: impl FnMut(&[u8]) -> bool,
     ) {
         if index >= self.count() {
             return;
@@ -271,7 +271,7 @@ impl Sequence {
             let bytes = self.elements(here, memory);
             let mut at = at;
             loop {
-                if !show(&bytes[at..]) {
+                if !visit(&bytes[at..]) {
                     return;
                 }
                 if at == 0 {
@@ -291,7 +291,7 @@ impl Sequence {
             }
             let mut end = at;
             for start in starts.drain(..).rev() {
-                if !show(&bytes[start..end]) {
+                if !visit(&bytes[start..end]) {
                     return;
                 }
                 end = start;
@@ -309,11 +309,11 @@ impl Sequence {
         from: u64,
         (count, bytes_max, seed): (usize, usize, u64),
         memory: &impl Memory,
-        mut show: impl FnMut(&[u8]),
+        mut visit: impl FnMut(&[u8]),
     ) -> u64 {
         if self.is_packed() {
             self.visit(0, memory, |element| {
-                show(element);
+                visit(element);
                 true
             });
             return 0;
@@ -324,7 +324,7 @@ impl Sequence {
             while at < bytes.len() {
                 let element = &bytes[at..][..self.layout.element_bytes(&bytes[at..])];
                 if hash(text(element), seed) >= from {
-                    show(element);
+                    visit(element);
                     shown += 1;
                 }
                 at += element.len();
@@ -369,8 +369,8 @@ impl Sequence {
         if self.is_packed() {
             self.spread(memory)?;
         }
-        while !self.has_room(cursor.place, element.len(), memory) {
-            cursor = self.make_room(cursor, element.len(), memory)?;
+        while !self.has_capacity(cursor.place, element.len(), memory) {
+            cursor = self.make_space(cursor, element.len(), memory)?;
         }
         self.splice(cursor, 0, element, memory);
         self.blocks.update(cursor.place, |block| block.count += 1);
@@ -395,7 +395,7 @@ impl Sequence {
         }
         let hash = hash(text(element), seed);
         let mut place = self.hashed_place(hash);
-        while !self.has_room(place, element.len(), memory) {
+        while !self.has_capacity(place, element.len(), memory) {
             self.divide(place, (hash, element.len()), seed, memory)?;
             place = self.hashed_place(hash);
         }
@@ -444,7 +444,7 @@ impl Sequence {
             self.spread(memory)?;
         }
         let more = element.len().saturating_sub(bytes);
-        if self.has_room(cursor.place, more, memory) {
+        if self.has_capacity(cursor.place, more, memory) {
             self.splice(cursor, bytes, element, memory);
             self.label(cursor.place, memory);
             return Ok(());
@@ -511,7 +511,7 @@ impl Sequence {
         self.blocks.last_up_to(hash)
     }
 
-    fn has_room(&self, place: Place, bytes: usize, memory: &impl Memory) -> bool {
+    fn has_capacity(&self, place: Place, bytes: usize, memory: &impl Memory) -> bool {
         let block = self.blocks.get(place);
         block.bytes as usize + bytes <= memory.bytes(block.id).len()
     }

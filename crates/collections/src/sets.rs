@@ -1,15 +1,15 @@
 //! Commands on sets.
 
+use crate::command_context::{CommandContext, Outcome, SYNTAX};
 use crate::layout::{Layout, text};
-use crate::long_answer::Shown;
+use crate::long_reply::Shown;
 use crate::memory::{Memory, NoMemory};
 use crate::progress::Removal;
-use crate::run::{Outcome, Run, SYNTAX};
 use crate::sequence::Sequence;
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 
-impl<M: Memory> Run<'_, '_, M> {
+impl<M: Memory> CommandContext<'_, '_, M> {
     /// Adds a member that the set lacks.
     fn add_member(&mut self, member: &[u8]) -> Outcome {
         let (set, thresholds) = (&mut self.collection.elements, &self.context.thresholds);
@@ -61,20 +61,20 @@ impl<M: Memory> Run<'_, '_, M> {
             run.has_changed = true;
             Ok(true)
         })?;
-        self.answer.integer(added);
+        self.reply.integer(added);
         Ok(())
     }
 
     /// SMEMBERS.
     pub(crate) fn members(&mut self) -> Outcome {
-        self.answer.set(self.collection.count());
+        self.reply.set(self.collection.count());
         self.list_elements(0..self.collection.count(), false, Shown::Text)
     }
 
     /// SPOP.
     pub(crate) fn pop_members(&mut self) -> Outcome {
         let Some(count) = self.wanted()? else {
-            if let Some(index) = self.show_any().filter(|_| self.may_remove_answered()) {
+            if let Some(index) = self.reply_any().filter(|_| self.may_remove_replied()) {
                 self.collection.elements.remove_range(index, 1, self.memory);
                 self.has_changed = true;
             }
@@ -84,8 +84,8 @@ impl<M: Memory> Run<'_, '_, M> {
             return Err(SYNTAX);
         }
         self.draw_different(count)?;
-        self.answer.set(self.progress.indexes.len());
-        self.for_found(|run, index| run.show_at(index, false))?;
-        if self.may_remove_answered() { self.remove(Removal::Found) } else { Ok(()) }
+        self.reply.set(self.progress.indexes.len());
+        self.for_found(|run, index| run.reply_at(index, false))?;
+        if self.may_remove_replied() { self.remove(Removal::Found) } else { Ok(()) }
     }
 }

@@ -7,12 +7,12 @@
 
 use std::ops::Range;
 
-use crate::long_answer::{LongAnswer, Shown};
+use crate::command_context::{CommandContext, Outcome, Refusal};
+use crate::long_reply::{LongReply, Shown};
 use crate::memory::Memory;
 use crate::progress::{
     PASSED_BYTES, PAUSED, Pace, Removal, SINGLED_BYTES, SLICE_ELEMENTS, SliceProgress,
 };
-use crate::run::{Outcome, Refusal, Run};
 use ringlane_types::ValueType;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
@@ -27,7 +27,7 @@ const WHOLE_BYTES_MAX: usize = 256 << 10;
 /// What an element takes in an answer besides its bytes, about.
 const FRAME_BYTES: usize = 6;
 
-impl<M: Memory> Run<'_, '_, M> {
+impl<M: Memory> CommandContext<'_, '_, M> {
     /// Whether an earlier slice has checked the arguments, and begun the answer.
     pub(crate) fn is_resumed(&self) -> bool {
         self.progress.is_paused()
@@ -36,7 +36,7 @@ impl<M: Memory> Run<'_, '_, M> {
     /// Drops what the command has answered once more on the way to its loop.
     fn enter_loop(&mut self) {
         if let Some(bytes) = self.progress.paused_at {
-            self.answer.0.truncate(bytes);
+            self.reply.0.truncate(bytes);
         }
     }
 
@@ -65,11 +65,11 @@ impl<M: Memory> Run<'_, '_, M> {
             let all = self.arguments.0;
             self.arguments = Arguments(&all[all.len() - self.progress.position..]);
         }
-        while !self.arguments.0.is_empty() && self.answer_fits() {
-            let (asked, answered) = (self.arguments.0.len(), self.answer.0.len());
+        while !self.arguments.0.is_empty() && self.reply_fits() {
+            let (asked, replied) = (self.arguments.0.len(), self.reply.0.len());
             self.progress.tally += usize::from(take(self)?);
             let left = self.arguments.0.len();
-            let is_spent = self.spend(1, asked - left + self.answer.0.len() - answered);
+            let is_spent = self.spend(1, asked - left + self.reply.0.len() - replied);
             // A packed list needs a new item after each slice. Without memory for one, a push would stay half done.
             let may_pause =
                 || self.collection.value_type() != ValueType::List || !self.collection.is_packed();
@@ -81,16 +81,16 @@ impl<M: Memory> Run<'_, '_, M> {
         Ok(self.progress.tally as i64)
     }
 
-    /// Calls `show` for each of [`SliceProgress::indexes`].
-    pub(crate) fn for_found(&mut self, mut show: impl FnMut(&mut Self, usize)) -> Outcome {
+    /// Calls `visit` for each of [`SliceProgress::indexes`].
+    pub(crate) fn for_found(&mut self, mut visit: impl FnMut(&mut Self, usize)) -> Outcome {
         self.enter_loop();
         while let Some(&index) = self.progress.indexes.get(self.progress.position)
-            && self.answer_fits()
+            && self.reply_fits()
         {
-            let answered = self.answer.0.len();
-            show(self, index);
+            let replied = self.reply.0.len();
+            visit(self, index);
             self.progress.position += 1;
-            if self.spend(1, self.answer.0.len() - answered) {
+            if self.spend(1, self.reply.0.len() - replied) {
                 return Err(PAUSED);
             }
         }
@@ -109,12 +109,12 @@ impl<M: Memory> Run<'_, '_, M> {
             return Ok(());
         }
         let index = |done| if is_reversed { range.end - 1 - done } else { range.start + done };
-        let Self { collection, memory, context, answer, progress, time_left, .. } = self;
+        let Self { collection, memory, context, reply, progress, time_left, .. } = self;
         let (first, mut outcome) = (index(progress.position), Ok(()));
         let each = |element: &[u8]| {
-            let goes_on = look(index(progress.position), element, answer, progress);
+            let goes_on = look(index(progress.position), element, reply, progress);
             progress.position += 1;
-            if !goes_on || progress.position == range.len() || !context.fits(answer) {
+            if !goes_on || progress.position == range.len() || !context.fits(reply) {
                 return false;
             }
             progress.searched += PASSED_BYTES + element.len();
@@ -134,14 +134,14 @@ impl<M: Memory> Run<'_, '_, M> {
     }
 
     /// Answers with the elements of a range.
-    pub(crate) fn show_range(
+    pub(crate) fn reply_range(
         &mut self,
         range: Range<usize>,
         is_reversed: bool,
-        show: impl Fn(&mut DataWriter<'_>, &[u8]),
+        visit: impl Fn(&mut DataWriter<'_>, &[u8]),
     ) -> Outcome {
-        self.for_range(range, is_reversed, |_, element, answer, _| {
-            show(answer, element);
+        self.for_range(range, is_reversed, |_, element, reply, _| {
+            visit(reply, element);
             true
         })
     }
@@ -163,15 +163,15 @@ impl<M: Memory> Run<'_, '_, M> {
             return Err(PAUSED);
         }
         if !is_long || !self.context.sends_parts {
-            self.show_range(range.clone(), is_reversed, |answer, it| shown.write(answer, it))?;
-            if self.answer_fits() || !may_be_long {
+            self.reply_range(range.clone(), is_reversed, |reply, it| shown.write(reply, it))?;
+            if self.reply_fits() || !may_be_long {
                 return Ok(());
             }
         }
         if self.context.sends_parts {
-            let line = self.answer.0.iter().position(|byte| *byte == b'\n');
-            self.answer.0.truncate(line.expect("it begins with their number") + 1);
-            self.progress.rest = Some(LongAnswer::new(range, is_reversed, shown, layout));
+            let line = self.reply.0.iter().position(|byte| *byte == b'\n');
+            self.reply.0.truncate(line.expect("it begins with their number") + 1);
+            self.progress.rest = Some(LongReply::new(range, is_reversed, shown, layout));
         }
         self.expect(usize::MAX)
     }

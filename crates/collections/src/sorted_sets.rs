@@ -5,16 +5,16 @@
 
 use std::ops::Range;
 
+use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
 use crate::layout::{SCORE_BYTES, are_equal, member, push_ranked, push_string, score, string};
-use crate::long_answer::{Shown, show_member};
+use crate::long_reply::{Shown, reply_member};
 use crate::memory::Memory;
 use crate::progress::{Pace, Removal};
 use crate::ranges::{Bound, By, Selection, between};
-use crate::run::{Outcome, Refusal, Run, SYNTAX};
-use crate::scores::{answer_score, read};
+use crate::scores::{read, reply_score};
 use crate::sequence::Found;
 use ringlane_types::ValueType;
-use ringlane_types::call::{Arguments, Function};
+use ringlane_types::call::{Arguments, KeyCommand};
 
 const NO_FLOAT: Refusal = "ERR value is not a valid float";
 const NO_NUMBER: Refusal = "ERR resulting score is not a number (NaN)";
@@ -51,7 +51,7 @@ pub(crate) enum Scored {
     Refused,
 }
 
-impl<M: Memory> Run<'_, '_, M> {
+impl<M: Memory> CommandContext<'_, '_, M> {
     pub(crate) fn score_of(&self, name: &[u8]) -> Option<f64> {
         self.find_member(name).map(|(score, _)| score)
     }
@@ -254,11 +254,11 @@ impl<M: Memory> Run<'_, '_, M> {
             Ok(conditions.count(last))
         })?;
         match last {
-            Scored::Refused if adds => self.answer.null(),
+            Scored::Refused if adds => self.reply.null(),
             Scored::New(score) | Scored::Changed(score) | Scored::Same(score) if adds => {
-                answer_score(&mut self.answer, score);
+                reply_score(&mut self.reply, score);
             }
-            _ => self.answer.integer(counted),
+            _ => self.reply.integer(counted),
         }
         Ok(())
     }
@@ -273,7 +273,7 @@ impl<M: Memory> Run<'_, '_, M> {
         else {
             unreachable!("it has no conditions");
         };
-        answer_score(&mut self.answer, score);
+        reply_score(&mut self.reply, score);
         Ok(())
     }
 
@@ -283,7 +283,7 @@ impl<M: Memory> Run<'_, '_, M> {
             let name = run.argument()?;
             Ok(run.remove_member(name))
         })?;
-        self.answer.integer(removed);
+        self.reply.integer(removed);
         Ok(())
     }
 
@@ -291,8 +291,8 @@ impl<M: Memory> Run<'_, '_, M> {
     pub(crate) fn score(&mut self) -> Outcome {
         let name = self.argument()?;
         match self.score_of(name) {
-            Some(score) => answer_score(&mut self.answer, score),
-            None => self.answer.null(),
+            Some(score) => reply_score(&mut self.reply, score),
+            None => self.reply.null(),
         }
         Ok(())
     }
@@ -312,17 +312,17 @@ impl<M: Memory> Run<'_, '_, M> {
             });
         }
         let Some(score) = self.score_of(name) else {
-            self.answer.null();
+            self.reply.null();
             return Ok(());
         };
         let set = &self.collection.elements;
         let (rank, _) = Bound::Member(score, name).rank(set, self.memory);
         if with_score {
-            self.answer.list(2);
+            self.reply.list(2);
         }
-        self.answer.integer(if from_end { set.count() - 1 - rank } else { rank } as i64);
+        self.reply.integer(if from_end { set.count() - 1 - rank } else { rank } as i64);
         if with_score {
-            answer_score(&mut self.answer, score);
+            reply_score(&mut self.reply, score);
         }
         Ok(())
     }
@@ -332,16 +332,16 @@ impl<M: Memory> Run<'_, '_, M> {
         let ends = (self.argument()?, self.argument()?);
         let by = if by_name { By::Name } else { By::Score };
         let range = between(ends, by, &self.collection.elements, self.memory)?;
-        self.answer.integer(range.len() as i64);
+        self.reply.integer(range.len() as i64);
         Ok(())
     }
 
     /// ZRANGE and its like.
-    pub(crate) fn ranked_range(&mut self, function: Function) -> Outcome {
+    pub(crate) fn ranked_range(&mut self, function: KeyCommand) -> Outcome {
         let set = &self.collection.elements;
         let Selection { range, is_reversed, with_scores } =
             Selection::read(function, self.arguments, set, self.memory)?;
-        self.answer.list(range.len());
+        self.reply.list(range.len());
         self.list_elements(range, is_reversed, Shown::Member { with_score: with_scores })
     }
 
@@ -356,20 +356,20 @@ impl<M: Memory> Run<'_, '_, M> {
         let range = if from_end { members - count..members } else { 0..count };
         // One member by itself is answered without a list around it.
         if wanted.is_some() || count == 0 {
-            self.answer.list(count);
+            self.reply.list(count);
         }
-        self.show_range(range.clone(), from_end, |answer, element| {
-            show_member(answer, element, true)
+        self.reply_range(range.clone(), from_end, |reply, element| {
+            reply_member(reply, element, true)
         })?;
-        if self.may_remove_answered() { self.remove(Removal::Ranks(range)) } else { Ok(()) }
+        if self.may_remove_replied() { self.remove(Removal::Ranks(range)) } else { Ok(()) }
     }
 
     /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX.
-    pub(crate) fn remove_ranked(&mut self, function: Function) -> Outcome {
+    pub(crate) fn remove_ranked(&mut self, function: KeyCommand) -> Outcome {
         let ends = (self.argument()?, self.argument()?);
         let by = match function {
-            Function::ZRemRangeByScore => By::Score,
-            Function::ZRemRangeByLex => By::Name,
+            KeyCommand::ZRemRangeByScore => By::Score,
+            KeyCommand::ZRemRangeByLex => By::Name,
             _ => By::Rank,
         };
         let range = between(ends, by, &self.collection.elements, self.memory)?;
@@ -378,7 +378,7 @@ impl<M: Memory> Run<'_, '_, M> {
             // Their names are copied and hashed, so they count as searched.
             self.for_range(range.clone(), false, |_, _, _, _| true)?;
         }
-        self.answer.integer(range.len() as i64);
+        self.reply.integer(range.len() as i64);
         self.remove(Removal::Ranks(range))
     }
 }

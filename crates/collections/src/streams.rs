@@ -9,10 +9,10 @@
 
 use std::ops::Range;
 
+use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX};
 use crate::layout::{push_listed, text};
 use crate::memory::Memory;
 use crate::progress::Removal;
-use crate::run::{NOT_AN_INTEGER, Outcome, Refusal, Run, SYNTAX};
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::data::DataWriter;
 use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
@@ -55,12 +55,12 @@ fn entry(element: &[u8]) -> (StreamId, Arguments<'_>) {
     (StreamId(u128::from_be_bytes(*id)), Arguments(words))
 }
 
-fn answer_entry(answer: &mut DataWriter<'_>, element: &[u8]) {
+fn reply_entry(reply: &mut DataWriter<'_>, element: &[u8]) {
     let (id, words) = entry(element);
-    answer.list(2);
-    answer.bytes(id.to_string().as_bytes());
-    answer.list(words.count());
-    words.for_each(|word| answer.bytes(word));
+    reply.list(2);
+    reply.bytes(id.to_string().as_bytes());
+    reply.list(words.count());
+    words.for_each(|word| reply.bytes(word));
 }
 
 fn parse_id(word: &[u8], sequence: u64) -> Result<StreamId, Refusal> {
@@ -114,7 +114,7 @@ fn first_not(
     start
 }
 
-impl<M: Memory> Run<'_, '_, M> {
+impl<M: Memory> CommandContext<'_, '_, M> {
     fn id_at(&self, index: usize) -> StreamId {
         entry(self.collection.elements.at_index(index, self.memory)).0
     }
@@ -251,7 +251,7 @@ impl<M: Memory> Run<'_, '_, M> {
         }
         let (id, is_new) = (new_id(word, millis, self.last_id())?, self.is_empty());
         if is_new && trim.only_if_there {
-            self.answer.null();
+            self.reply.null();
             return Ok(());
         }
         let (first, excess) = (self.entries().start, self.excess(&trim, Some(id)));
@@ -267,7 +267,7 @@ impl<M: Memory> Run<'_, '_, M> {
         })?;
         self.has_changed = true;
         self.remove_entries(first..first + excess)?;
-        self.answer.bytes(id.to_string().as_bytes());
+        self.reply.bytes(id.to_string().as_bytes());
         Ok(())
     }
 
@@ -281,7 +281,7 @@ impl<M: Memory> Run<'_, '_, M> {
         let trimmed = first..first + excess;
         self.expect_removal(excess)?;
         self.raise_floor(&trimmed)?;
-        self.answer.integer(excess as i64);
+        self.reply.integer(excess as i64);
         self.remove(Removal::Span(trimmed))
     }
 
@@ -298,20 +298,20 @@ impl<M: Memory> Run<'_, '_, M> {
                 self.remove_entries(index..index + 1)?;
             }
         }
-        self.answer.integer((before - self.collection.count()) as i64);
+        self.reply.integer((before - self.collection.count()) as i64);
         Ok(())
     }
 
     /// XLEN.
     pub(crate) fn count_entries(&mut self) -> Outcome {
-        self.answer.integer(self.entries().len() as i64);
+        self.reply.integer(self.entries().len() as i64);
         Ok(())
     }
 
     /// The greatest id so far, for `$` of XREAD.
-    pub(crate) fn show_last_id(&mut self) -> Outcome {
+    pub(crate) fn reply_last_id(&mut self) -> Outcome {
         let id = self.last_id();
-        self.answer.bytes(id.to_string().as_bytes());
+        self.reply.bytes(id.to_string().as_bytes());
         Ok(())
     }
 
@@ -328,14 +328,14 @@ impl<M: Memory> Run<'_, '_, M> {
             most = self.integer()?.max(0) as usize;
         }
         if most == 0 && !self.is_empty() {
-            self.answer.null();
+            self.reply.null();
             return Ok(());
         }
         let start = self.first_entry_not(|id| id < first);
         let end = self.first_entry_not(|id| id <= last).max(start);
         let count = most.min(end - start);
-        self.answer.list(count);
+        self.reply.list(count);
         let range = if is_reversed { end - count..end } else { start..start + count };
-        self.show_range(range, is_reversed, answer_entry)
+        self.reply_range(range, is_reversed, reply_entry)
     }
 }

@@ -32,19 +32,19 @@ impl Bench {
     }
 
     /// Runs a function and returns its answer, items divided by blanks.
-    fn ask(&mut self, function: Function, arguments: &str) -> String {
+    fn ask(&mut self, function: KeyCommand, arguments: &str) -> String {
         let mut list = Vec::new();
         for argument in arguments.split(' ').filter(|argument| !argument.is_empty()) {
             Arguments::push(&mut list, argument.as_bytes());
         }
-        let (mut answer, call) = (Vec::new(), Call::new(function, Arguments(&list)));
+        let (mut reply, call) = (Vec::new(), Call::new(function, Arguments(&list)));
         self.random += 1;
         let mut context = CollectionContext {
             pace: self.pace,
             seed: 3,
             random: self.random,
             element_bytes_max: 100_000,
-            answer_bytes_max: 1 << 20,
+            reply_bytes_max: 1 << 20,
             is_bounded: self.is_bounded,
             sends_parts: false,
             now: Instant::default(),
@@ -53,14 +53,7 @@ impl Bench {
         let mut progress = SliceProgress::default();
         self.slices = 0;
         loop {
-            run(
-                &call,
-                &mut self.collection,
-                &mut self.memory,
-                &context,
-                &mut answer,
-                &mut progress,
-            );
+            run(&call, &mut self.collection, &mut self.memory, &context, &mut reply, &mut progress);
             if !progress.is_paused() {
                 break;
             }
@@ -69,22 +62,22 @@ impl Bench {
             }
             self.slices += 1;
         }
-        let text = String::from_utf8_lossy(&answer).replace("\r\n", " ");
+        let text = String::from_utf8_lossy(&reply).replace("\r\n", " ");
         let words = text.split(' ').filter(|word| !word.starts_with('$') && !word.is_empty());
         words.collect::<Vec<_>>().join(" ")
     }
 
-    fn answers(&mut self, cases: &[(Function, &str, &str)]) {
-        for (function, arguments, answer) in cases {
-            assert_eq!(self.ask(*function, arguments), *answer, "{function:?} {arguments}");
+    fn replies(&mut self, cases: &[(KeyCommand, &str, &str)]) {
+        for (function, arguments, reply) in cases {
+            assert_eq!(self.ask(*function, arguments), *reply, "{function:?} {arguments}");
         }
     }
 }
 
 #[test]
 fn lists_answer_as_in_redis() {
-    use Function::*;
-    Bench::new(ValueType::List).answers(&[
+    use KeyCommand::*;
+    Bench::new(ValueType::List).replies(&[
         (LPushX, "a", ":0"),
         (LPop, "", "_"),
         (RPush, "a b c", ":3"),
@@ -114,8 +107,8 @@ fn lists_answer_as_in_redis() {
 
 #[test]
 fn hashes_and_sets_answer_as_in_redis() {
-    use Function::*;
-    Bench::new(ValueType::Hash).answers(&[
+    use KeyCommand::*;
+    Bench::new(ValueType::Hash).replies(&[
         (HSet, "a 1 b 2", ":2"),
         (HSet, "a 1 b", "-ERR wrong number of arguments for 'hset' command"),
         (HSet, "a 3 c 4", ":1"),
@@ -136,7 +129,7 @@ fn hashes_and_sets_answer_as_in_redis() {
         (HScan, "0 MATCH n*", "*2 0 *2 new 0.3"),
         (HScan, "0 NOVALUES", "*2 0 *2 a new"),
     ]);
-    Bench::new(ValueType::Set).answers(&[
+    Bench::new(ValueType::Set).replies(&[
         (SRandMember, "", "_"),
         (SAdd, "a b a c", ":3"),
         (SIsMember, "a", ":1"),
@@ -152,8 +145,8 @@ fn hashes_and_sets_answer_as_in_redis() {
 
 #[test]
 fn sorted_sets_answer_as_in_redis() {
-    use Function::*;
-    Bench::new(ValueType::SortedSet).answers(&[
+    use KeyCommand::*;
+    Bench::new(ValueType::SortedSet).replies(&[
         (ZAdd, "1 a 2 b 3 c", ":3"),
         (ZAdd, "5 a 6 d", ":1"),
         (ZAdd, "CH 7 a 8 e", ":2"),
@@ -200,22 +193,22 @@ proptest! {
             match kind % 16 {
                 0 => {
                     let is_there = naive.remove(&name).is_some();
-                    prop_assert_eq!(bench.ask(Function::ZRem, &name), format!(":{}", i64::from(is_there)));
+                    prop_assert_eq!(bench.ask(KeyCommand::ZRem, &name), format!(":{}", i64::from(is_there)));
                 }
                 1 => {
                     let sum = naive.entry(name.clone()).or_default();
                     *sum += score;
-                    let answer = bench.ask(Function::ZIncrBy, &format!("{score} {name}"));
-                    prop_assert_eq!(answer, format!(",{sum}"));
+                    let reply = bench.ask(KeyCommand::ZIncrBy, &format!("{score} {name}"));
+                    prop_assert_eq!(reply, format!(",{sum}"));
                 }
                 2 if score == 7 => {
                     naive.retain(|_, other| *other != score);
-                    bench.ask(Function::ZRemRangeByScore, "7 7");
+                    bench.ask(KeyCommand::ZRemRangeByScore, "7 7");
                 }
                 _ => {
                     let is_new = naive.insert(name.clone(), score).is_none();
-                    let answer = bench.ask(Function::ZAdd, &format!("{score} {name}"));
-                    prop_assert_eq!(answer, format!(":{}", i64::from(is_new)));
+                    let reply = bench.ask(KeyCommand::ZAdd, &format!("{score} {name}"));
+                    prop_assert_eq!(reply, format!(":{}", i64::from(is_new)));
                 }
             }
         }
@@ -223,9 +216,9 @@ proptest! {
         order.sort();
         let names: Vec<&str> = order.iter().map(|(_, name)| name.as_str()).collect();
         let list = [&[format!("*{}", names.len()).as_str()], &names[..]].concat().join(" ");
-        prop_assert_eq!(bench.ask(Function::ZRange, "0 -1"), list);
+        prop_assert_eq!(bench.ask(KeyCommand::ZRange, "0 -1"), list);
         for (rank, (score, name)) in order.iter().enumerate() {
-            prop_assert_eq!(bench.ask(Function::ZRank, &format!("{name} WITHSCORE")), format!("*2 :{rank} ,{score}"));
+            prop_assert_eq!(bench.ask(KeyCommand::ZRank, &format!("{name} WITHSCORE")), format!("*2 :{rank} ,{score}"));
         }
         let set = &bench.collection;
         prop_assert!(set.is_packed() || set.scores.count() == set.elements.count());
@@ -235,12 +228,12 @@ proptest! {
     fn a_scan_shows_all_that_stay(added in 0usize..3000, seed in any::<u64>()) {
         let mut bench = Bench::new(ValueType::Set);
         for number in 0..2000 {
-            bench.ask(Function::SAdd, &format!("stays:{number}"));
+            bench.ask(KeyCommand::SAdd, &format!("stays:{number}"));
         }
         let (mut cursor, mut seen, mut step) = ("0".to_owned(), std::collections::HashSet::new(), 0);
         loop {
-            let answer = bench.ask(Function::SScan, &format!("{cursor} COUNT 50"));
-            let mut words = answer.split(' ').skip(1);
+            let reply = bench.ask(KeyCommand::SScan, &format!("{cursor} COUNT 50"));
+            let mut words = reply.split(' ').skip(1);
             cursor = words.next().expect("a cursor").to_owned();
             seen.extend(words.skip(1).filter(|word| word.starts_with("stays")).map(str::to_owned));
             if cursor == "0" {
@@ -248,7 +241,7 @@ proptest! {
             }
             for number in 0..added / 20 {
                 let name = format!("{}:{number}", seed.wrapping_add(step));
-                let function = if step % 3 == 2 { Function::SRem } else { Function::SAdd };
+                let function = if step % 3 == 2 { KeyCommand::SRem } else { KeyCommand::SAdd };
                 bench.ask(function, &name);
             }
             step += 1;
@@ -259,23 +252,23 @@ proptest! {
 
 #[test]
 fn without_memory_a_sorted_set_stays_whole() {
-    for room in 0..20 {
+    for capacity in 0..20 {
         let mut bench = Bench::new(ValueType::SortedSet);
-        bench.memory.left = room;
+        bench.memory.left = capacity;
         let mut kept = 0;
         for number in 0..3000 {
-            let answer = bench.ask(Function::ZAdd, &format!("{} member:{number}", number % 7));
-            kept += usize::from(answer == ":1");
+            let reply = bench.ask(KeyCommand::ZAdd, &format!("{} member:{number}", number % 7));
+            kept += usize::from(reply == ":1");
         }
         let set = &bench.collection;
-        assert!(set.count() == kept && kept > 50, "{kept} with {room} blocks");
+        assert!(set.count() == kept && kept > 50, "{kept} with {capacity} blocks");
         assert!(set.is_packed() || set.scores.count() == kept);
     }
 }
 
 #[test]
 fn packed_forms_are_short_and_sound() {
-    use Function::*;
+    use KeyCommand::*;
     for (function, arguments, bytes) in [
         (RPush, "abc def ghi", 9),
         (RPush, "abc de", 9),
@@ -297,7 +290,7 @@ fn packed_forms_are_short_and_sound() {
 fn hashed_and_ranked_blocks_are_well_filled() {
     let mut bench = Bench::new(ValueType::SortedSet);
     for number in 1..=12_000_u64 {
-        bench.ask(Function::ZAdd, &format!("{} member:{number:09}", number * number % 100_003));
+        bench.ask(KeyCommand::ZAdd, &format!("{} member:{number:09}", number * number % 100_003));
         let filled = || bench.collection.bytes() as f64 / bench.memory.used() as f64;
         assert!(number % 3000 != 0 || filled() > 0.72, "{} at {number}", filled());
     }
@@ -308,18 +301,18 @@ fn a_copy_is_the_same() {
     for count in [0, 5, 5000] {
         let mut bench = Bench::new(ValueType::SortedSet);
         for number in 0..count {
-            bench.ask(Function::ZAdd, &format!("{} member:{number}", number % 50));
+            bench.ask(KeyCommand::ZAdd, &format!("{} member:{number}", number % 50));
         }
         let mut copy = Vec::new();
         bench.collection.copy_to(&bench.memory, &mut copy);
-        let all = bench.ask(Function::ZRange, "0 -1 WITHSCORES");
+        let all = bench.ask(KeyCommand::ZRange, "0 -1 WITHSCORES");
         let mut memory = Heap::default();
         let collection = Collection::from_copy(&copy, &mut memory).expect("room");
         let mut other = Bench { collection, memory, ..Bench::new(ValueType::SortedSet) };
-        assert_eq!(other.ask(Function::ZRange, "0 -1 WITHSCORES"), all);
+        assert_eq!(other.ask(KeyCommand::ZRange, "0 -1 WITHSCORES"), all);
         assert_eq!(
-            other.ask(Function::ZScore, "member:3"),
-            bench.ask(Function::ZScore, "member:3")
+            other.ask(KeyCommand::ZScore, "member:3"),
+            bench.ask(KeyCommand::ZScore, "member:3")
         );
         let mut little = Heap::default();
         little.left = 3;
@@ -332,12 +325,12 @@ fn a_copy_is_the_same() {
 fn samples_are_elements_as_often_as_asked() {
     let mut bench = Bench::new(ValueType::Hash);
     for number in 0..3000 {
-        bench.ask(Function::HSet, &format!("field:{number} {number}"));
+        bench.ask(KeyCommand::HSet, &format!("field:{number} {number}"));
     }
     for (count, different) in [("2000", 2000), ("5", 5), ("5000", 3000), ("-4000", 1500), ("-3", 1)]
     {
-        let answer = bench.ask(Function::HRandField, &format!("{count} WITHVALUES"));
-        let words: Vec<&str> = answer.split(' ').skip(1).collect();
+        let reply = bench.ask(KeyCommand::HRandField, &format!("{count} WITHVALUES"));
+        let words: Vec<&str> = reply.split(' ').skip(1).collect();
         let names: std::collections::HashSet<_> = words.chunks(3).map(|pair| pair[1]).collect();
         assert!(names.len() >= different, "{count}: {}", names.len());
         assert!(words.chunks(3).all(|pair| pair[1] == format!("field:{}", pair[2])));
@@ -346,7 +339,7 @@ fn samples_are_elements_as_often_as_asked() {
 
 #[test]
 fn what_would_take_long_or_answer_much_is_refused_and_changes_nothing() {
-    use Function::*;
+    use KeyCommand::*;
     let (long, too_long, fields) = ("v".repeat(90_000), "v".repeat(100_001), "1 ".repeat(20));
     let short: String = (0..150_000).map(|number| format!("{number} -{number} ")).collect();
     let long: String = (0..20).map(|number| format!("{number} {number}{long} ")).collect();
@@ -364,8 +357,8 @@ fn what_would_take_long_or_answer_much_is_refused_and_changes_nothing() {
         let mut bench = Bench { is_bounded: true, ..Bench::new(fill.value_type()) };
         let count = bench.ask(fill, elements);
         for (function, arguments) in commands {
-            let answer = bench.ask(*function, arguments);
-            assert!(answer.starts_with("-ERR"), "{function:?} {arguments:.20}: {answer:.20}");
+            let reply = bench.ask(*function, arguments);
+            assert!(reply.starts_with("-ERR"), "{function:?} {arguments:.20}: {reply:.20}");
             assert_eq!(bench.ask(LLen, ""), count, "{function:?}");
         }
         assert!(fill == RPush || bench.ask(SScan, "0 COUNT 999999").starts_with("*2"), "{fill:?}");
@@ -374,13 +367,13 @@ fn what_would_take_long_or_answer_much_is_refused_and_changes_nothing() {
 
 #[test]
 fn a_long_command_does_in_slices_what_it_does_at_once() {
-    use Function::*;
+    use KeyCommand::*;
     let words = |word: fn(u32) -> String| (0..6000).map(word).collect::<Vec<_>>().join(" ");
     let (names, even) = (words(|n| format!("{n}")), words(|n| format!("{}", 2 * n)));
     let (few, pairs) = (words(|n| format!("{}", n % 7)), words(|n| format!("{} {n}", n % 4999)));
     let changed = format!("CH GT {}", words(|n| format!("{n} {}", 2 * n)));
     #[rustfmt::skip]
-    let scripts: [&[(Function, &str)]; 4] = [
+    let scripts: [&[(KeyCommand, &str)]; 4] = [
         &[(RPush, &few), (LPush, &names), (LPos, "3 RANK -2 COUNT 0"), (LPos, "3 RANK 500 MAXLEN 11000"),
           (LInsert, "AFTER 7 new"), (LRem, "-500 2"), (LRem, "0 5"), (RPop, "3000"), (LPop, "2500"), (LRange, "0 -1")],
         &[(SAdd, &names), (SRandMember, "-500"), (SPop, "256"), (SMIsMember, &even), (SRem, &even), (SMembers, ""),
@@ -393,9 +386,9 @@ fn a_long_command_does_in_slices_what_it_does_at_once() {
         let [mut whole, mut sliced] = [(); 2].map(|()| Bench::new(script[0].0.value_type()));
         whole.pace = Pace::Whole;
         for &(function, arguments) in script {
-            let answer = whole.ask(function, arguments);
+            let reply = whole.ask(function, arguments);
             assert!(
-                sliced.ask(function, arguments) == answer && !answer.starts_with('-'),
+                sliced.ask(function, arguments) == reply && !reply.starts_with('-'),
                 "{function:?}"
             );
             assert!(whole.slices == 0 && sliced.slices > 1, "{function:?} {arguments:.20}");

@@ -17,7 +17,7 @@ use ringlane_cluster::hints::HintSettings;
 use ringlane_cluster::hot_keys::HotKeySettings;
 use ringlane_cluster::keys::AuthKey;
 use ringlane_cluster::link::ClientEndpoint;
-use ringlane_cluster::membership::{MembershipSettings, Terms};
+use ringlane_cluster::membership::{ClusterFingerprint, MembershipSettings};
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::record::RetentionTimes;
 use ringlane_ring::{
@@ -325,8 +325,9 @@ impl ClusterConfig {
     }
 
     /// The settings that all nodes of the cluster must share.
-    pub fn terms(&self) -> Terms {
-        Terms::new(&self.name, self.ring(), self.replication).pinning(self.pinned_databases)
+    pub fn terms(&self) -> ClusterFingerprint {
+        ClusterFingerprint::new(&self.name, self.ring(), self.replication)
+            .pinning(self.pinned_databases)
     }
 
     /// Settings of failure detection.

@@ -2,11 +2,11 @@
 
 use arrayvec::ArrayVec;
 
-use crate::perform::CLUSTERED;
-use crate::{Asked, BATCH, Batch, BoundedOutput, Engine, EngineConfig, Outbox, Session};
+use crate::execute::CLUSTERED;
+use crate::{BATCH, Batch, BoundedOutput, Engine, EngineConfig, Outbox, ParsedRequest, Session};
 use ringlane_protocol::command_stats::CommandStats;
 use ringlane_protocol::pipeline::Pipeline;
-use ringlane_protocol::{Context, Reply, Step, probable_key};
+use ringlane_protocol::{Context, ReplyContext, Step, probable_key};
 use ringlane_types::hash::{KeyHash, core_of};
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
@@ -36,7 +36,7 @@ impl Engine {
         self.prefetch(hashes.iter().copied());
     }
 
-    /// Parses at most `room` requests into `batch` until it is full or a step is not a request;
+    /// Parses at most `capacity` requests into `batch` until it is full or a step is not a request;
     /// that step is returned unconsumed. Prefetches the data of the batch.
     #[inline]
     pub(super) fn parse<'b>(
@@ -44,11 +44,11 @@ impl Engine {
         session: &mut Session,
         input: &'b [u8],
         at: &mut usize,
-        room: usize,
+        capacity: usize,
         context: &Context<'b>,
         batch: &mut Batch<'b>,
     ) -> Option<Step<'b>> {
-        debug_assert!((1..=BATCH).contains(&room));
+        debug_assert!((1..=BATCH).contains(&capacity));
         let end = input.len().min(*at + BATCH_BYTES);
         let beyond = loop {
             let rest = &input[*at..];
@@ -56,8 +56,8 @@ impl Engine {
                 rest,
                 context,
                 #[inline(always)]
-                |consumed, request, reply| {
-                    self.add_to_batch(batch, request, reply);
+                |consumed, request, reply_context| {
+                    self.add_to_batch(batch, request, reply_context);
                     consumed
                 },
             );
@@ -65,21 +65,21 @@ impl Engine {
                 *at += consumed;
             } else {
                 match session.decoder.next_other(rest, context) {
-                    Step::Request { consumed, request, reply, skip } => {
+                    Step::Request { consumed, request, reply_context, skip } => {
                         *at += consumed;
                         if skip > 0 {
                             *at += session.drop_body(skip, input.len() - *at);
                         }
-                        self.add_to_batch(batch, request, reply);
+                        self.add_to_batch(batch, request, reply_context);
                     }
                     step => break Some(step),
                 }
                 // Looked at where it is: a copy would cost each request fifty instructions.
-                if batch.last().is_some_and(Asked::may_take_long) {
+                if batch.last().is_some_and(ParsedRequest::may_take_long) {
                     break None;
                 }
             }
-            if batch.len() == room || *at >= end {
+            if batch.len() == capacity || *at >= end {
                 break None;
             }
         };
@@ -91,12 +91,17 @@ impl Engine {
     }
 
     #[inline(always)]
-    fn add_to_batch<'b>(&self, batch: &mut Batch<'b>, request: Request<'b>, reply: Reply<'b>) {
+    fn add_to_batch<'b>(
+        &self,
+        batch: &mut Batch<'b>,
+        request: Request<'b>,
+        reply_context: ReplyContext<'b>,
+    ) {
         let owner = self.usual_owner(&request);
         if owner == self.config.core {
             self.shard.prefetch_bucket(request.hash);
         }
-        batch.push(Asked { request, reply, owner });
+        batch.push(ParsedRequest { request, reply_context, owner });
     }
 
     #[cold]
@@ -109,13 +114,13 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) {
-        self.note_writes(session, batch);
-        self.execute::<CLUSTERED>(batch, &mut session.pipeline, now, out, outbox);
+        self.record_writes(session, batch);
+        self.execute_batch::<CLUSTERED>(batch, &mut session.pipeline, now, out, outbox);
     }
 
     /// Answers the batch's requests in order, or forwards them.
     #[inline]
-    pub(super) fn execute<const IS_CLUSTERED: bool>(
+    pub(super) fn execute_batch<const IS_CLUSTERED: bool>(
         &mut self,
         batch: &mut Batch<'_>,
         pipeline: &mut Pipeline,
@@ -125,10 +130,10 @@ impl Engine {
     ) {
         let points = if IS_CLUSTERED { self.points_of(batch) } else { ArrayVec::new() };
         let mut points = points.iter();
-        let is_finished = self.finishing.is_idle();
+        let is_finished = self.response_hooks.is_idle();
         self.traffic.taken += batch.len() as u64;
         for asked in batch {
-            let Asked { request, reply, owner } = &*asked;
+            let ParsedRequest { request, reply_context, owner } = &*asked;
             let is_own = *owner == self.config.core;
             let point = if IS_CLUSTERED && is_own { points.next() } else { None };
             let is_here = is_own && point.is_none_or(|point| self.is_sole_replica(point));
@@ -136,21 +141,21 @@ impl Engine {
             if is_here
                 && pipeline.is_empty()
                 && self.shard.may_pin()
-                && !reply.form.is_part()
+                && !reply_context.form.is_part()
                 // Long ones are copied only when there is room for them, as those of other cores.
-                && !(request.operation.returns_copy() || reply.form.copies_value())
+                && !(request.operation.returns_copy() || reply_context.form.copies_value())
             {
-                let answer = |response: &Response<'_>, commands: &mut CommandStats| {
+                let reply = |response: &Response<'_>, commands: &mut CommandStats| {
                     if !matches!(response, Response::Hit(_)) {
-                        commands.end_with(&reply.form, response);
+                        commands.end_with(&reply_context.form, response);
                     }
-                    commands.call_and_encode(reply, response, now, out);
+                    commands.call_and_encode(reply_context, response, now, out);
                 };
-                self.perform_here::<IS_CLUSTERED>(request, now, is_finished, answer);
+                self.execute_here::<IS_CLUSTERED>(request, now, is_finished, reply);
                 out.pin_values(&mut self.shard);
                 continue;
             }
-            self.perform_in_order(asked, (is_here, point), pipeline, now, out, outbox);
+            self.execute_in_order(asked, (is_here, point), pipeline, now, out, outbox);
         }
     }
 }

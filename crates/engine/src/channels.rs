@@ -12,10 +12,10 @@ use ringlane_protocol::pipeline::{Allowed, Order};
 use ringlane_protocol::resp::{
     ChannelCommand, RespForm, encode_confirmation, encode_push, encode_receivers,
 };
-use ringlane_protocol::{Decoder, Output, Reply, ReplyForm};
+use ringlane_protocol::{Decoder, Output, ReplyContext, ReplyForm};
 use ringlane_pubsub::{Refused, slot_of};
 use ringlane_types::channel::{ChannelKind, Publication};
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
@@ -37,7 +37,7 @@ impl Engine {
     pub(super) fn try_on_channel(
         &mut self,
         session: &mut Session,
-        (command, reply): (ChannelCommand<'_>, &Reply<'_>),
+        (command, reply_context): (ChannelCommand<'_>, &ReplyContext<'_>),
         now: Instant,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
@@ -48,11 +48,11 @@ impl Engine {
                 waits = coordinator.would_drop(channel, message.len(), turn.effects);
             });
             if let Some(part) = self.cluster_part.as_mut().filter(|_| waits) {
-                part.held_publishers.insert(outbox.asker(0).connection);
+                part.held_publishers.insert(outbox.requester(0).connection);
                 return Some(Stop::HeldBack);
             }
         }
-        if self.perform_on_channel(session, command, reply, now, out, outbox) {
+        if self.execute_on_channel(session, command, reply_context, now, out, outbox) {
             return None;
         }
         // Messages or answers before its own wait for the client to read.
@@ -71,16 +71,18 @@ impl Engine {
     /// Performs a command on channels. False if it has to be called again in a later turn.
     #[cold]
     #[inline(never)]
-    pub(super) fn perform_on_channel(
+    pub(super) fn execute_on_channel(
         &mut self,
         session: &mut Session,
         command: ChannelCommand<'_>,
-        reply: &Reply<'_>,
+        reply_context: &ReplyContext<'_>,
         now: Instant,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> bool {
-        let ReplyForm::Resp(form) = reply.form else { unreachable!("only Redis has channels") };
+        let ReplyForm::Resp(form) = reply_context.form else {
+            unreachable!("only Redis has channels")
+        };
         // What was published before comes before the end of the subscription.
         self.deliver(session, out);
         let is_publish = matches!(command, ChannelCommand::Publish { .. });
@@ -103,12 +105,12 @@ impl Engine {
                 return true;
             }
             ChannelCommand::Subscribe(kind, name) => {
-                let connection = outbox.asker(0).connection;
+                let connection = outbox.requester(0).connection;
                 let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(connection));
                 match self.pubsub.subscribe(id, kind, name) {
                     Ok(()) => self.confirm(session, form, kind, Some(name), out),
                     Err(refused) => {
-                        self.answer(&mut session.pipeline, out, |out| refuse(refused, out));
+                        self.reply(&mut session.pipeline, out, |out| refuse(refused, out));
                     }
                 }
             }
@@ -124,9 +126,9 @@ impl Engine {
                 }
             }
             ChannelCommand::Track(tracking) => {
-                let answer = self.choose_tracking(session, &tracking, outbox.asker(0));
-                if form.is_answered() {
-                    self.answer(&mut session.pipeline, out, |out| out.bytes(answer));
+                let reply = self.choose_tracking(session, &tracking, outbox.requester(0));
+                if form.has_reply() {
+                    self.reply(&mut session.pipeline, out, |out| out.bytes(reply));
                 }
             }
             ChannelCommand::Forget => {
@@ -134,14 +136,14 @@ impl Engine {
                 if let Decoder::Resp(decoder) = &mut session.decoder {
                     decoder.reset();
                 }
-                self.answer(&mut session.pipeline, out, |out| out.bytes(b"+RESET\r\n"));
+                self.reply(&mut session.pipeline, out, |out| out.bytes(b"+RESET\r\n"));
             }
         }
         if let Decoder::Resp(decoder) = &mut session.decoder {
             let pubsub = &self.pubsub;
             let has = |id| ChannelKind::ALL.iter().any(|kind| pubsub.count(id, *kind) > 0);
             let has_subscribed = session.subscriber.is_some_and(has);
-            decoder.note_subscriptions(has_subscribed);
+            decoder.record_subscriptions(has_subscribed);
             if !has_subscribed && !session.has_messages && !self.is_tracking(session) {
                 self.forget_subscriber(session);
             }
@@ -181,7 +183,7 @@ impl Engine {
             self.pubsub.leave(id);
         }
         session.has_messages = false;
-        self.note_adjustments();
+        self.record_adjustments();
     }
 
     fn confirm(
@@ -197,7 +199,7 @@ impl Engine {
             ChannelKind::Shard => count(kind),
             _ => count(ChannelKind::Channel) + count(ChannelKind::Pattern),
         };
-        self.answer(&mut session.pipeline, out, |out| encode_confirmation(form, name, count, out));
+        self.reply(&mut session.pipeline, out, |out| encode_confirmation(form, name, count, out));
     }
 
     fn publish(
@@ -218,21 +220,22 @@ impl Engine {
             .filter(|core| *core != self.config.core && outbox.may_subscribe(*core, slot))
             .collect();
         if others.is_empty() {
-            if form.is_answered() {
-                self.answer(&mut session.pipeline, out, |out| encode_receivers(here, out));
+            if form.has_reply() {
+                self.reply(&mut session.pipeline, out, |out| encode_receivers(here, out));
             }
             return;
         }
         let part = |number| ReplyForm::Resp(form.part_of(number, others.len() + 1));
         let mut receivers = Vec::new();
         DataWriter(&mut receivers).integer(here.into());
-        session.pipeline.push_part(part(0), &Response::Data(Data(&receivers)), out);
+        session.pipeline.push_part(part(0), &Response::Data(EncodedResp(&receivers)), out);
         let publication = Publication::new(kind, channel, message);
         // Its bytes are shared until the last core has answered.
         let allowed = Allowed { bytes: message.len() as u32, reserved: 0, alone: false };
         for (&core, number) in others.iter().zip(1..) {
-            let reply = Reply { form: part(number), key: &[], tail: &[] };
-            let sequence = session.pipeline.reserve_allowed(&reply, allowed, Order::default());
+            let reply_context = ReplyContext { form: part(number), key: &[], tail: &[] };
+            let sequence =
+                session.pipeline.reserve_allowed(&reply_context, allowed, Order::default());
             outbox.publish(core, sequence, &publication);
         }
     }
@@ -264,7 +267,7 @@ impl Engine {
         // Such a command begins when all others are answered.
         match is_blocked && session.pipeline.len() == 1 {
             true => write(out),
-            false => self.answer(&mut session.pipeline, out, write),
+            false => self.reply(&mut session.pipeline, out, write),
         }
     }
 

@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use arrayvec::ArrayVec;
 
-use super::finishing::count_prefix;
+use super::response_hooks::count_prefix;
 use super::store::{ShardStore, enable_tombstones};
-use super::{BATCH, Engine, Finishing};
+use super::{BATCH, Engine, ResponseHooks};
 use crate::prefixes::PrefixCounters;
 use crate::tracking::Invalidated;
-use ringlane_cluster::coordinator::{Census, ClientRef, Coordinator, Effects, Turn};
+use ringlane_cluster::coordinator::{AckCount, ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::link::{Peer, PeerBuffer};
 use ringlane_cluster::message::Messages;
@@ -33,16 +33,16 @@ use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
 
 /// Capacity that the collected answers may retain between uses.
-const ANSWER_BYTES_KEPT: usize = 256 << 10;
+const REPLY_BYTES_KEPT: usize = 256 << 10;
 
 /// In place of a core, in the [`ClientRef`] under which a coordinator answers a transaction.
 pub(super) const FOR_TRANSACTION: u32 = u32::MAX;
 /// The same for a census.
-const FOR_CENSUS: u32 = u32::MAX - 1;
+const FOR_ACK_COUNT: u32 = u32::MAX - 1;
 
 /// Who waits for a census.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CensusAsker {
+pub struct AckCountRequester {
     /// The core that has the client.
     pub core: u16,
     /// Its number for the wait.
@@ -51,10 +51,10 @@ pub struct CensusAsker {
     pub key: u32,
 }
 
-impl CensusAsker {
+impl AckCountRequester {
     pub(crate) fn client(self) -> ClientRef {
         let Self { core, wait, key } = self;
-        ClientRef { core: FOR_CENSUS, connection: wait, generation: core.into(), sequence: key }
+        ClientRef { core: FOR_ACK_COUNT, connection: wait, generation: core.into(), sequence: key }
     }
 
     fn of(client: ClientRef) -> Self {
@@ -78,7 +78,7 @@ pub trait PeerOutbox {
     }
 
     /// Whether a long answer to `to` can be built now.
-    fn takes_long_answer(&mut self, _to: Peer) -> bool {
+    fn takes_long_reply(&mut self, _to: Peer) -> bool {
         true
     }
 
@@ -100,7 +100,7 @@ impl PeerOutbox for NoPeers {
 /// The additional state of an engine in cluster mode.
 pub(super) struct ClusterPart {
     coordinator: Coordinator,
-    answers: Answers,
+    replies: Replies,
     pub(crate) scripts: CoreScripts,
     /// When a cluster-wide flush of each database is due, and its version.
     flush_at: BTreeMap<Database, (Instant, Version)>,
@@ -118,7 +118,7 @@ type CoreScripts = Option<(std::sync::Arc<crate::ScriptHost>, u32)>;
 
 /// Outgoing answers, as encoded by the codec.
 #[derive(Default)]
-struct Answers {
+struct Replies {
     bytes: Vec<u8>,
     list: Vec<(ClientRef, usize)>,
     settled: Option<u64>,
@@ -126,13 +126,13 @@ struct Answers {
     publications: Vec<Publication>,
     invalidated: Invalidated,
     wait_notes: Vec<WaitNote>,
-    censuses: Vec<(CensusAsker, Census)>,
+    ack_counts: Vec<(AckCountRequester, AckCount)>,
 }
 
 /// The environment of one core's coordinator during one call.
 pub struct TurnEffects<'h, L: ?Sized> {
     links: &'h mut L,
-    answers: &'h mut Answers,
+    replies: &'h mut Replies,
     scripts: &'h CoreScripts,
 }
 
@@ -153,8 +153,8 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
     }
 
     #[inline]
-    fn takes_long_answer(&mut self, to: Peer) -> bool {
-        self.links.takes_long_answer(to)
+    fn takes_long_reply(&mut self, to: Peer) -> bool {
+        self.links.takes_long_reply(to)
     }
 
     #[inline]
@@ -166,36 +166,36 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
         self.scripts.as_ref().and_then(|(host, core)| host.program_of(*core, step, database))
     }
 
-    fn answer(&mut self, asker: ClientRef, response: &Response<'_>) {
-        let bytes = codec::append_response(response, &mut self.answers.bytes);
-        self.answers.list.push((asker, bytes));
+    fn reply(&mut self, requester: ClientRef, response: &Response<'_>) {
+        let bytes = codec::append_response(response, &mut self.replies.bytes);
+        self.replies.list.push((requester, bytes));
     }
 
     #[inline]
-    fn pass_on(&mut self, asker: ClientRef, response: &[u8]) {
-        self.answers.bytes.extend_from_slice(response);
-        self.answers.list.push((asker, response.len()));
+    fn pass_on(&mut self, requester: ClientRef, response: &[u8]) {
+        self.replies.bytes.extend_from_slice(response);
+        self.replies.list.push((requester, response.len()));
     }
 
     fn publish(&mut self, kind: ChannelKind, channel: &[u8], message: &[u8]) {
-        self.answers.publications.push(Publication::new(kind, channel, message));
+        self.replies.publications.push(Publication::new(kind, channel, message));
     }
 
     fn invalidate(&mut self, key: Option<Key<'_>>) {
-        self.answers.invalidated.add(key);
+        self.replies.invalidated.add(key);
     }
 
-    fn note_wait(&mut self, note: WaitNote) {
-        self.answers.wait_notes.push(note);
+    fn record_wait(&mut self, note: WaitNote) {
+        self.replies.wait_notes.push(note);
     }
 
     fn ranges_complete(&mut self, epoch: u64) {
-        self.answers.settled = Some(epoch);
+        self.replies.settled = Some(epoch);
     }
 }
 
 /// The parameters of a request to replicas.
-pub(super) struct Demand<'r, 'b> {
+pub(super) struct ReplicaRequest<'r, 'b> {
     pub request: &'r Request<'b>,
     /// The consistency.
     pub consistency: Consistency,
@@ -246,7 +246,7 @@ impl Engine {
         enable_tombstones(&mut self.shard, retention, tombstone_bytes);
         self.cluster_part = Some(Box::new(ClusterPart {
             coordinator,
-            answers: Answers::default(),
+            replies: Replies::default(),
             scripts: None,
             flush_at: BTreeMap::new(),
             unannounced: None,
@@ -279,28 +279,28 @@ impl Engine {
     }
 
     /// Starts a request to the replicas of a key, possibly including this node. The answer will be
-    /// among [`Engine::take_answers`].
+    /// among [`Engine::take_replies`].
     #[inline(never)]
     pub(super) fn ask_replicas(
         &mut self,
-        asker: ClientRef,
-        Demand { request, consistency, point }: Demand<'_, '_>,
+        requester: ClientRef,
+        ReplicaRequest { request, consistency, point }: ReplicaRequest<'_, '_>,
         now: Instant,
         links: &mut (impl PeerOutbox + ?Sized),
     ) {
         let cluster_part = self.cluster_part.as_mut().expect("there is a ring");
-        let ClusterPart { coordinator, answers, scripts, unannounced, .. } = &mut **cluster_part;
-        if let Some(prefixes) = &mut self.finishing.prefixes {
+        let ClusterPart { coordinator, replies, scripts, unannounced, .. } = &mut **cluster_part;
+        if let Some(prefixes) = &mut self.response_hooks.prefixes {
             // A hit is counted once it is known to be one.
             count_prefix(prefixes, request, &Response::Miss);
         }
         let mut store = ShardStore::new(&mut self.shard);
-        let mut effects = TurnEffects { links, answers, scripts };
+        let mut effects = TurnEffects { links, replies, scripts };
         let mut turn = Turn { now, store: &mut store, effects: &mut effects };
         if let Some(flushed) = unannounced.take() {
             coordinator.announce_flush(*flushed, &mut turn);
         }
-        coordinator.request(asker, consistency, point, request, &mut turn);
+        coordinator.request(requester, consistency, point, request, &mut turn);
     }
 
     /// Whether no further requests should be started, because too many are in flight.
@@ -310,8 +310,8 @@ impl Engine {
     }
 
     /// Bytes of requests that other nodes may forward now, for this core to coordinate.
-    pub fn forward_room(&self) -> usize {
-        self.coordinator().map_or(0, Coordinator::forward_room)
+    pub fn forward_capacity(&self) -> usize {
+        self.coordinator().map_or(0, Coordinator::forward_capacity)
     }
 
     /// Flushes `databases` on all nodes at `at`; here at once if that is not in the future. A later
@@ -345,8 +345,8 @@ impl Engine {
             }
             *at > now
         });
-        for told in [&mut cluster_part.unannounced, &mut cluster_part.unreported] {
-            told.get_or_insert_default().add(&flushed);
+        for reported in [&mut cluster_part.unannounced, &mut cluster_part.unreported] {
+            reported.get_or_insert_default().add(&flushed);
         }
         self.coordinate(now, &mut NoPeers, |coordinator, turn| coordinator.flush(&flushed, turn));
     }
@@ -419,27 +419,29 @@ impl Engine {
         call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardStore<'_>, TurnEffects<'_, L>>),
     ) {
         let Some(cluster_part) = &mut self.cluster_part else { return };
-        let ClusterPart { coordinator, answers, scripts, .. } = &mut **cluster_part;
+        let ClusterPart { coordinator, replies, scripts, .. } = &mut **cluster_part;
         let mut store = ShardStore::new(&mut self.shard);
-        let mut effects = TurnEffects { links, answers, scripts };
+        let mut effects = TurnEffects { links, replies, scripts };
         call(coordinator, &mut Turn { now, store: &mut store, effects: &mut effects });
     }
 
     /// Takes the collected answers, and the epoch up to which all data has arrived, if that has
     /// changed.
-    pub fn take_answers(&mut self, mut give: impl FnMut(ClientRef, &Response<'_>)) -> Option<u64> {
-        let Finishing { hides_cas, prefixes, .. } = &mut self.finishing;
-        let answers = &mut self.cluster_part.as_mut()?.answers;
-        let mut rest = &answers.bytes[..];
-        for (asker, bytes) in answers.list.drain(..) {
+    pub fn take_replies(&mut self, mut give: impl FnMut(ClientRef, &Response<'_>)) -> Option<u64> {
+        let ResponseHooks { hides_cas, prefixes, .. } = &mut self.response_hooks;
+        let replies = &mut self.cluster_part.as_mut()?.replies;
+        let mut rest = &replies.bytes[..];
+        for (requester, bytes) in replies.list.drain(..) {
             let (response, after) = rest.split_at(bytes);
             rest = after;
             match &mut codec::decode_response(response) {
-                Ok(response) if asker.core == FOR_TRANSACTION => {
-                    self.transactions.replicating.answered(asker, response);
+                Ok(response) if requester.core == FOR_TRANSACTION => {
+                    self.transactions.replicating.replied(requester, response);
                 }
-                Ok(response) if asker.core == FOR_CENSUS => {
-                    answers.censuses.push((CensusAsker::of(asker), Census::answered_by(response)));
+                Ok(response) if requester.core == FOR_ACK_COUNT => {
+                    replies
+                        .ack_counts
+                        .push((AckCountRequester::of(requester), AckCount::replied_by(response)));
                 }
                 Ok(response) => {
                     if *hides_cas {
@@ -448,44 +450,44 @@ impl Engine {
                     if let Some(prefixes) = prefixes {
                         count_late(prefixes, response);
                     }
-                    if asker.core != self.config.core {
-                        self.traffic.served += u64::from(response.is_performed());
+                    if requester.core != self.config.core {
+                        self.traffic.served += u64::from(response.is_executed());
                     }
-                    give(asker, response);
+                    give(requester, response);
                 }
                 Err(error) => panic!("written by this core, but {error:?}"),
             }
         }
-        answers.bytes.clear();
-        answers.bytes.shrink_to(ANSWER_BYTES_KEPT);
-        answers.settled.take()
+        replies.bytes.clear();
+        replies.bytes.shrink_to(REPLY_BYTES_KEPT);
+        replies.settled.take()
     }
 
     /// Takes the outcomes of censuses that were among the answers.
     #[inline]
-    pub fn take_censuses(&mut self) -> Vec<(CensusAsker, Census)> {
+    pub fn take_ack_counts(&mut self) -> Vec<(AckCountRequester, AckCount)> {
         let cluster_part = self.cluster_part.as_mut();
-        cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.answers.censuses))
+        cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.ack_counts))
     }
 
     /// Takes the messages that clients of other nodes have published, for the subscribers of all cores.
     #[inline]
     pub fn take_publications(&mut self) -> Vec<Publication> {
         let cluster_part = self.cluster_part.as_mut();
-        cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.answers.publications))
+        cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.publications))
     }
 
     /// Takes what other nodes have told of clients that wait for elements.
     #[inline]
     pub fn take_wait_notes(&mut self) -> Vec<WaitNote> {
         let cluster_part = self.cluster_part.as_mut();
-        cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.answers.wait_notes))
+        cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.wait_notes))
     }
 
     /// Takes the keys that have changed on other nodes, for the clients of all cores that keep values.
     #[inline]
     pub fn take_invalidated(&mut self) -> Option<Invalidated> {
-        let invalidated = &mut self.cluster_part.as_mut()?.answers.invalidated;
+        let invalidated = &mut self.cluster_part.as_mut()?.replies.invalidated;
         (!invalidated.is_empty()).then(|| std::mem::take(invalidated))
     }
 
@@ -504,7 +506,7 @@ impl Engine {
         &mut self,
         now: Instant,
         mut links: Option<&mut impl PeerOutbox>,
-        mut show: impl FnMut(ShardChange<'_>),
+        mut visit: impl FnMut(ShardChange<'_>),
     ) {
         self.shard.take_changes(now, |change| {
             if let Some((part, links)) = self.cluster_part.as_mut().zip(links.as_deref_mut()) {
@@ -513,18 +515,18 @@ impl Engine {
                     ShardChange::Flush { .. } | ShardChange::Unknown => None,
                 };
                 let effects =
-                    &mut TurnEffects { links, answers: &mut part.answers, scripts: &None };
-                part.coordinator.tell_change(key, now, effects);
+                    &mut TurnEffects { links, replies: &mut part.replies, scripts: &None };
+                part.coordinator.notify_change(key, now, effects);
             }
-            show(change);
+            visit(change);
         });
     }
 
     /// Whether there are collected answers.
     #[inline]
-    pub fn has_answers(&self) -> bool {
+    pub fn has_replies(&self) -> bool {
         self.cluster_part.as_ref().is_some_and(|cluster_part| {
-            !cluster_part.answers.list.is_empty() || cluster_part.answers.settled.is_some()
+            !cluster_part.replies.list.is_empty() || cluster_part.replies.settled.is_some()
         })
     }
 }
@@ -534,7 +536,7 @@ impl Engine {
 fn count_late(prefixes: &mut PrefixCounters, response: &Response<'_>) {
     match response {
         Response::Hit(hit) => prefixes.hit(hit.key),
-        Response::OverAllowance { request, .. } => {
+        Response::ReplyTooLarge { request, .. } => {
             if let Ok((key, _)) = codec::decode_key(request) {
                 prefixes.put_off(key);
             }

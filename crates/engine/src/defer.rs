@@ -1,16 +1,16 @@
 //! Deferred requests of a connection: reads whose value exceeds the current allowance, and requests
 //! that must not overtake them.
 
-use super::cluster::Demand;
-use super::{Asked, BoundedOutput, Engine, Outbox, Session};
+use super::cluster::ReplicaRequest;
+use super::{BoundedOutput, Engine, Outbox, ParsedRequest, Session};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::{
-    ALLOWANCE_BYTES_MIN, Allowed, Claim, Completion, Deferred, Order, Pipeline,
+    Allowed, Claim, Completion, Deferred, Order, Pipeline, REPLY_LIMIT_BYTES_MIN,
 };
-use ringlane_protocol::{Output, Reply, encode};
+use ringlane_protocol::{Output, ReplyContext, encode};
 use ringlane_ring::Point;
 use ringlane_types::codec;
-use ringlane_types::request::{Allowance, ItemRef, NEEDS_SLICES, Request, Response, Value};
+use ringlane_types::request::{ItemRef, NEEDS_SLICES, ReplyLimit, Request, Response, Value};
 use ringlane_types::time::Instant;
 
 /// Longest value that is copied to wait behind unanswered requests. A longer one of this core is
@@ -32,7 +32,7 @@ pub enum Awaited {
     /// No reason, or answers and sends of the connection itself.
     Connection,
     /// Lack of connection memory.
-    Room,
+    Capacity,
     /// Other cores, which are busy, or the turn of other connections.
     Others,
 }
@@ -45,52 +45,61 @@ impl Engine {
         &self,
         request: &mut Request<'_>,
         order: Order,
-        reply: &Reply<'_>,
+        reply_context: &ReplyContext<'_>,
         pipeline: &mut Pipeline,
         outbox: &mut impl Outbox,
     ) -> u32 {
         let mut allowed = Allowed::default();
         let mut is_loose = self.may_be_overtaken();
         let may_be_long = request.operation.is_on_collection();
-        if let Some(allowance) = request.operation.allowance() {
+        if let Some(reply_limit) = request.operation.reply_limit() {
             let bytes_max = self.pipeline_bytes_max(outbox);
-            allowed = pipeline.allowance(bytes_max, |bytes, claim| outbox.reserve(bytes, claim));
+            allowed = pipeline.reply_limit(bytes_max, |bytes, claim| outbox.reserve(bytes, claim));
             if allowed.bytes < self.config.shard.item_bytes_max || may_be_long {
-                *allowance = Allowance(allowed.bytes);
+                *reply_limit = ReplyLimit(allowed.bytes);
                 is_loose = true;
             }
         }
-        pipeline.reserve_allowed(reply, allowed, if is_loose { order } else { Order::default() })
+        pipeline.reserve_allowed(
+            reply_context,
+            allowed,
+            if is_loose { order } else { Order::default() },
+        )
     }
 
     /// Performs a request that may have to wait for others of its connection, or passes it on. It `is_here`
     /// if no other core or node takes part; `point` is the position of a key of this core on the ring.
     #[inline(always)]
-    pub(super) fn perform_in_order(
+    pub(super) fn execute_in_order(
         &mut self,
-        Asked { request, reply, owner }: &mut Asked<'_>,
+        ParsedRequest { request, reply_context, owner }: &mut ParsedRequest<'_>,
         (is_here, point): (bool, Option<&Point>),
         pipeline: &mut Pipeline,
         now: Instant,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) {
-        self.commands.call(&reply.form);
+        self.commands.call(&reply_context.form);
         let order = Order::of(request);
         if pipeline.conflicts(order) {
-            return defer(request, reply, None, pipeline);
+            return defer(request, reply_context, None, pipeline);
         }
         if is_here {
-            return self.perform_limited(request, reply, pipeline, now, out);
+            return self.execute_limited(request, reply_context, pipeline, now, out);
         }
-        let sequence = self.wait(request, order, reply, pipeline, outbox);
-        self.note_awaited(sequence, request);
-        let consistency = reply.form.consistency(pipeline.consistency);
+        let sequence = self.wait(request, order, reply_context, pipeline, outbox);
+        self.record_awaited(sequence, request);
+        let consistency = reply_context.form.consistency(pipeline.consistency);
         match point {
             None => outbox.send(*owner, sequence, consistency, request),
             Some(&point) => {
-                let asker = outbox.asker(sequence);
-                self.ask_replicas(asker, Demand { request, consistency, point }, now, outbox);
+                let requester = outbox.requester(sequence);
+                self.ask_replicas(
+                    requester,
+                    ReplicaRequest { request, consistency, point },
+                    now,
+                    outbox,
+                );
             }
         }
     }
@@ -98,25 +107,25 @@ impl Engine {
     /// Executes a request for a key with this node as the sole replica, whose answer cannot be
     /// written at once, or not directly from the item.
     #[inline(never)]
-    pub(super) fn perform_limited(
+    pub(super) fn execute_limited(
         &mut self,
         request: &mut Request<'_>,
-        reply: &Reply<'_>,
+        reply_context: &ReplyContext<'_>,
         pipeline: &mut Pipeline,
         now: Instant,
         out: &mut impl BoundedOutput,
     ) {
-        if let Some(allowance) = request.operation.allowance() {
-            *allowance = Allowance(COPIED_BYTES_MAX);
+        if let Some(reply_limit) = request.operation.reply_limit() {
+            *reply_limit = ReplyLimit(COPIED_BYTES_MAX);
         }
         let mut failure = Failure::default();
-        self.perform_alone(request, now, |response| match response {
-            Response::OverAllowance { value_bytes, .. } => {
-                defer(request, reply, Some(*value_bytes), pipeline);
+        self.execute_standalone(request, now, |response| match response {
+            Response::ReplyTooLarge { value_bytes, .. } => {
+                defer(request, reply_context, Some(*value_bytes), pipeline);
             }
             response => {
-                failure = Failure::of(&reply.form, response);
-                write_answer(reply, response, pipeline, now, out);
+                failure = Failure::of(&reply_context.form, response);
+                write_reply(reply_context, response, pipeline, now, out);
             }
         });
         self.commands.end(failure);
@@ -134,13 +143,16 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> Awaited {
         if !self.resume_transaction(session, now, outbox) {
-            return Awaited::Room;
+            return Awaited::Capacity;
         }
         let awaited = self.issue_deferred(&mut session.pipeline, now, out, outbox);
         let pipeline = &session.pipeline;
         let is_due = pipeline.next_deferred(0) == Some(0) && !out.is_full();
-        if is_due && needs_slices(pipeline.deferred(0)) && !self.send_off_lone(session, outbox) {
-            return Awaited::Room;
+        if is_due
+            && needs_slices(pipeline.deferred(0))
+            && !self.send_off_continuation(session, outbox)
+        {
+            return Awaited::Capacity;
         }
         awaited
     }
@@ -172,7 +184,7 @@ impl Engine {
                 left -= 1;
                 point = self.point(request.full_key()).filter(|at| !self.is_sole_replica(at));
             }
-            let is_read = request.operation.allowance().is_some();
+            let is_read = request.operation.reply_limit().is_some();
             let is_due = position == 0 || deferred.form().may_overtake();
             let in_place = owner == self.config.core && point.is_none();
             if in_place && !is_due {
@@ -184,12 +196,12 @@ impl Engine {
                 if has_done_much || self.transactions.locks.hold(request.hash) {
                     return Awaited::Others;
                 }
-                let Some(allowance) = self.allow_here(&mut request, deferred, outbox) else {
-                    return Awaited::Room;
+                let Some(reply_limit) = self.allow_here(&mut request, deferred, outbox) else {
+                    return Awaited::Capacity;
                 };
-                let limited = allowance.is_limited();
+                let limited = reply_limit.is_limited();
                 let (sequence, deferred) = pipeline.undefer(position, Allowed::default(), limited);
-                self.perform_deferred(sequence, (&deferred, allowance), pipeline, now, out);
+                self.execute_deferred(sequence, (&deferred, reply_limit), pipeline, now, out);
                 from = 0;
                 continue;
             }
@@ -208,17 +220,17 @@ impl Engine {
             let request = codec::decode_request(&deferred.request).expect("decoded above");
             // One whose length is known has been on its way before.
             if deferred.value_bytes.is_none() {
-                self.note_awaited(sequence, &request);
+                self.record_awaited(sequence, &request);
             }
-            let allowance = if limited { Allowance(allowed.bytes) } else { Allowance::FULL };
-            let request = &request.with_allowance(allowance);
+            let reply_limit = if limited { ReplyLimit(allowed.bytes) } else { ReplyLimit::FULL };
+            let request = &request.with_reply_limit(reply_limit);
             let consistency = deferred.form().consistency(pipeline.consistency);
             from = position + 1;
             match point {
                 None => outbox.send(owner, sequence, consistency, request),
                 Some(point) => {
-                    let demand = Demand { request, consistency, point };
-                    self.ask_replicas(outbox.asker(sequence), demand, now, outbox);
+                    let demand = ReplicaRequest { request, consistency, point };
+                    self.ask_replicas(outbox.requester(sequence), demand, now, outbox);
                 }
             }
         }
@@ -235,16 +247,16 @@ impl Engine {
     ) -> Result<Allowed, Awaited> {
         let bytes_max = self.pipeline_bytes_max(outbox);
         let known = pipeline.deferred(position).value_bytes.map(|bytes| bytes as usize);
-        let bytes = known.unwrap_or_else(|| pipeline.usual_allowance(bytes_max));
+        let bytes = known.unwrap_or_else(|| pipeline.usual_reply_limit(bytes_max));
         if !pipeline.may_have(position, bytes, bytes_max) {
             return Err(Awaited::Connection);
         }
-        let is_long = bytes > ALLOWANCE_BYTES_MIN;
+        let is_long = bytes > REPLY_LIMIT_BYTES_MIN;
         if is_long && !outbox.reserve(bytes, Claim::Known) {
-            return Err(Awaited::Room);
+            return Err(Awaited::Capacity);
         }
         Ok(Allowed {
-            bytes: bytes.max(ALLOWANCE_BYTES_MIN) as u32,
+            bytes: bytes.max(REPLY_LIMIT_BYTES_MIN) as u32,
             reserved: if is_long { bytes as u32 } else { 0 },
             alone: position == 0,
         })
@@ -257,39 +269,39 @@ impl Engine {
         request: &mut Request<'_>,
         deferred: &Deferred,
         outbox: &mut impl Outbox,
-    ) -> Option<Allowance> {
+    ) -> Option<ReplyLimit> {
         let value_bytes = deferred.value_bytes;
-        let is_read = request.operation.allowance().is_some();
+        let is_read = request.operation.reply_limit().is_some();
         let is_modest = value_bytes.is_some_and(|bytes| bytes <= COPIED_UNPINNED_BYTES_MAX);
         if is_read && !is_modest && !self.shard.may_pin() {
             return None;
         }
         if !request.operation.returns_copy() && !deferred.form().copies_value() {
-            return Some(Allowance::FULL);
+            return Some(ReplyLimit::FULL);
         }
         let bytes = value_bytes.unwrap_or_default().max(COPIED_BYTES_MAX);
         let fits = bytes == COPIED_BYTES_MAX || outbox.reserve(bytes as usize, Claim::Known);
-        fits.then_some(Allowance(bytes))
+        fits.then_some(ReplyLimit(bytes))
     }
 
     /// Executes a deferred request for a key with this node as the sole replica, whose answer is
     /// due. It is deferred again if its value has become longer than its allowance.
-    fn perform_deferred(
+    fn execute_deferred(
         &mut self,
         sequence: u32,
-        (deferred, allowance): (&Deferred, Allowance),
+        (deferred, reply_limit): (&Deferred, ReplyLimit),
         pipeline: &mut Pipeline,
         now: Instant,
         out: &mut impl BoundedOutput,
     ) {
         let request = codec::decode_request(&deferred.request).expect("encoded by this core");
-        let request = &request.with_allowance(allowance);
+        let request = &request.with_reply_limit(reply_limit);
         let may_pin = self.shard.may_pin();
         let mut failure = Failure::default();
-        self.perform_alone(request, now, |response| {
+        self.execute_standalone(request, now, |response| {
             let completion = Completion::Response(match response {
-                &Response::OverAllowance { value_bytes, .. } => {
-                    &Response::OverAllowance { value_bytes, request: &deferred.request }
+                &Response::ReplyTooLarge { value_bytes, .. } => {
+                    &Response::ReplyTooLarge { value_bytes, request: &deferred.request }
                 }
                 response => response,
             });
@@ -325,11 +337,11 @@ impl<O: Output> Output for Copied<'_, O> {
 #[cold]
 pub(super) fn defer(
     request: &Request<'_>,
-    reply: &Reply<'_>,
+    reply_context: &ReplyContext<'_>,
     value_bytes: Option<u32>,
     pipeline: &mut Pipeline,
 ) {
-    pipeline.defer(reply, Order::of(request), value_bytes, encoded(request));
+    pipeline.defer(reply_context, Order::of(request), value_bytes, encoded(request));
 }
 
 /// A request that outlives its input, as encoded by the codec.
@@ -341,18 +353,18 @@ pub(super) fn encoded(request: &Request<'_>) -> Vec<u8> {
 
 /// Writes an answer to `out`, or after all that are still due.
 #[inline]
-pub(super) fn write_answer(
-    reply: &Reply<'_>,
+pub(super) fn write_reply(
+    reply_context: &ReplyContext<'_>,
     response: &Response<'_>,
     pipeline: &mut Pipeline,
     now: Instant,
     out: &mut impl BoundedOutput,
 ) {
-    if reply.form.is_part() {
-        pipeline.push_part(reply.form, response, out);
-    } else if pipeline.is_empty() || reply.form.may_overtake() {
-        encode(reply, response, now, out);
+    if reply_context.form.is_part() {
+        pipeline.push_part(reply_context.form, response, out);
+    } else if pipeline.is_empty() || reply_context.form.may_overtake() {
+        encode(reply_context, response, now, out);
     } else {
-        pipeline.push_ready(|bytes| encode(reply, response, now, bytes));
+        pipeline.push_ready(|bytes| encode(reply_context, response, now, bytes));
     }
 }

@@ -1,10 +1,10 @@
 //! Functions that a core runs for itself, not because a request has just arrived.
 
 use super::Engine;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
-use ringlane_types::request::{Allowance, Operation, Request, Response};
+use ringlane_types::request::{Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
 impl Engine {
@@ -13,23 +13,25 @@ impl Engine {
     pub fn run_function(
         &mut self,
         key: Key<'_>,
-        function: Function,
-        allowance: Allowance,
+        function: KeyCommand,
+        reply_limit: ReplyLimit,
         now: Instant,
-        answer: impl FnOnce(&Response<'_>),
+        reply: impl FnOnce(&Response<'_>),
     ) -> Option<()> {
         let hash = self.stored_hash(key);
-        let operation = Operation::Call(Call { allowance, ..Call::new(function, Arguments(b"")) });
+        let operation =
+            Operation::Call(Call { reply_limit, ..Call::new(function, Arguments(b"")) });
         let is_free = !self.transactions.locks.hold(hash);
-        is_free
-            .then(|| self.perform_alone(&Request { key: key.bytes, hash, operation }, now, answer))
+        is_free.then(|| {
+            self.execute_standalone(&Request { key: key.bytes, hash, operation }, now, reply)
+        })
     }
 
     /// Removes a slice of the fields of hashes that have expired. True if there are more.
     #[inline]
     pub fn sweep_fields(&mut self, now: Instant) -> bool {
         // What is loaded in parts must stay as it is until the last one.
-        self.service == crate::Service::Full
+        self.service == crate::LoadingState::Full
             && !self.shard.is_mid_transaction()
             && self.shard.sweep_fields(now, |hash| self.transactions.locks.hold(hash))
     }

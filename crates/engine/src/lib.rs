@@ -24,7 +24,9 @@ use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::hot_keys::HotKeySettings;
 use ringlane_protocol::command_stats::{CommandId, CommandStats};
 use ringlane_protocol::pipeline::{Claim, Order, Pipeline};
-use ringlane_protocol::{AdminCommand, Answer, Context, Decoder, Output, Reply, Step};
+use ringlane_protocol::{
+    AdminCommand, Context, Decoder, ImmediateReply, Output, ReplyContext, Step,
+};
 use ringlane_pubsub::{PubSub, SubscriberId};
 use ringlane_shard::Shard;
 use ringlane_types::channel::Publication;
@@ -37,65 +39,65 @@ use ringlane_types::users::User;
 /// prefetched lines are still in the first-level cache when they are used.
 const BATCH: usize = 24;
 
-mod adjusting;
-mod asked_keys;
-mod authorizing;
+mod ack_count;
+mod acl;
 mod batch;
-mod census;
+mod big_keys;
+mod blocked_clients;
 mod channels;
 pub mod cluster;
 mod config;
 mod defer;
-mod finishing;
+mod execute;
 mod function;
+mod hot_key_sampler;
 mod loading;
 mod login;
 mod monitor;
 mod output;
-mod perform;
 mod pinning;
 mod prefixes;
+mod preprocess;
 mod progress;
-mod provenance;
 mod quantum;
+mod recovery_metadata;
+mod response_hooks;
 mod serve;
 pub mod store;
 mod streaming;
-mod survey;
 mod timing;
 mod tracking;
 mod traffic;
 mod transaction;
-mod waiting_lists;
 
-pub use asked_keys::AskedKeys;
-pub use authorizing::{Denials, Denied};
+pub use acl::{Denials, Denied};
+pub use big_keys::{BIG_KEYS_PER_TYPE, BigKey, BigKeysReport, BigKeysScan};
+pub use blocked_clients::{BlockedClients, PLACE_BYTES, RENEW_EVERY, Stock};
 pub use channels::MESSAGES_PER_REQUEST;
-pub use cluster::CensusAsker;
+pub use cluster::AckCountRequester;
 pub use config::EngineConfig;
 pub use defer::Awaited;
-pub use finishing::Finishing;
-pub use loading::Service;
+pub use execute::Outcome;
+use execute::STANDALONE;
+pub use hot_key_sampler::HotKeySampler;
+pub use loading::LoadingState;
 pub use monitor::{Monitor, Tap, WATCHERS_MAX, WatchedClient};
 pub use output::BoundedOutput;
-pub use perform::Outcome;
-use perform::STANDALONE;
 pub use prefixes::{
     PREFIX_DELIMITER, PREFIX_WINDOWS, PREFIXES_MAX, PrefixCounters, PrefixCounts, PrefixReads,
 };
 pub use progress::{Progress, Stop};
 pub use quantum::WORK_WEIGHT;
+pub use response_hooks::ResponseHooks;
 pub use serve::CoreRequest;
 use streaming::StreamingBody;
-pub use survey::{BIG_KEYS_PER_TYPE, BigKey, Survey, Surveyor};
 pub use timing::TimedCalls;
 pub use tracking::Invalidated;
 pub use traffic::Traffic;
 use transaction::Transactions;
 use transaction::execution::Execution;
 pub use transaction::execution::ScriptHost;
-pub use transaction::{LoneAnswer, Transaction, WaitAttempt};
-pub use waiting_lists::{PLACE_BYTES, RENEW_EVERY, Stock, WaitingLists};
+pub use transaction::{PartialReply, Transaction, WaitAttempt};
 
 /// Accepts requests for other cores.
 pub trait Outbox: PeerOutbox {
@@ -105,7 +107,7 @@ pub trait Outbox: PeerOutbox {
     fn send(&mut self, core: u32, sequence: u32, consistency: Consistency, request: &Request<'_>);
 
     /// Identifies the client of the request with `sequence`, for answers from other nodes.
-    fn asker(&self, sequence: u32) -> ClientRef {
+    fn requester(&self, sequence: u32) -> ClientRef {
         ClientRef { sequence, ..ClientRef::default() }
     }
 
@@ -153,7 +155,7 @@ pub trait Outbox: PeerOutbox {
 
     /// Memory pressure of all connections: the share of each is halved this many times.
     #[inline]
-    fn restraint(&self) -> u32 {
+    fn pressure_level(&self) -> u32 {
         0
     }
 
@@ -178,13 +180,13 @@ pub struct Session {
     /// Who has logged in last.
     user: Option<Arc<User>>,
     /// What the next bytes belong to.
-    upcoming: Upcoming,
+    upcoming: InputState,
     /// Its subscriptions, once it had any.
     subscriber: Option<SubscriberId>,
     /// Messages wait for it that could not be written yet, see [`Engine::deliver`].
     pub has_messages: bool,
     /// Its oldest request travels as a transaction. The caller clears this when that comes home.
-    pub is_lone_away: bool,
+    pub is_continuation_away: bool,
     /// Requests that the connection may still issue before others get their turn. The caller resets
     /// it for each turn. Below zero if the last one took more than was left.
     pub quantum: i32,
@@ -192,7 +194,7 @@ pub struct Session {
 
 /// What the next bytes of a connection belong to.
 #[derive(Debug, Default)]
-enum Upcoming {
+enum InputState {
     /// A request.
     #[default]
     Request,
@@ -216,7 +218,7 @@ impl Session {
     /// Stops before a step that has to wait.
     #[cold]
     fn stop_before<'b>(&mut self, consumed: usize, stop: Stop<'b>) -> Progress<'b> {
-        self.decoder.take_back();
+        self.decoder.undo_step();
         Progress { consumed, stop }
     }
 }
@@ -228,10 +230,10 @@ impl Default for Session {
             decoder: Decoder::default(),
             pipeline: Pipeline::default(),
             user: None,
-            upcoming: Upcoming::default(),
+            upcoming: InputState::default(),
             subscriber: None,
             has_messages: false,
-            is_lone_away: false,
+            is_continuation_away: false,
             quantum: i32::MAX,
         }
     }
@@ -248,22 +250,22 @@ pub struct Engine {
     /// Counts of commands.
     pub commands: CommandStats,
     /// The keys that this core's connections ask for most.
-    pub asked_keys: AskedKeys,
+    pub asked_keys: HotKeySampler,
     /// The final stage of every answer.
-    pub finishing: Finishing,
+    pub response_hooks: ResponseHooks,
     /// Subscribers are told of changed keys, if there are any.
-    pub tells_events: bool,
+    pub reports_events: bool,
     /// In a cluster a transaction on keys of several hash tags is performed tag by tag, and not refused.
     pub splits_transactions: bool,
     /// Items that may still be evicted or moved to make room for long values. Unlimited at first;
     /// the caller sets it for each turn.
-    pub room_budget: u32,
+    pub eviction_budget: u32,
     /// Requests that users had no right to, for the caller to take.
     pub denials: Denials,
     checks_rights: bool,
-    is_starved: bool,
+    is_oom: bool,
     pinned: Databases,
-    service: Service,
+    service: LoadingState,
     config: EngineConfig,
     transactions: Transactions,
     /// Requests are not performed as they are.
@@ -283,16 +285,16 @@ impl Engine {
             pubsub: PubSub::default(),
             traffic: Traffic::default(),
             commands: CommandStats::default(),
-            asked_keys: AskedKeys::new(HotKeySettings::default().window, &config.hash_secret),
-            finishing: Finishing::default(),
-            tells_events: false,
+            asked_keys: HotKeySampler::new(HotKeySettings::default().window, &config.hash_secret),
+            response_hooks: ResponseHooks::default(),
+            reports_events: false,
             splits_transactions: false,
-            room_budget: u32::MAX,
+            eviction_budget: u32::MAX,
             denials: Denials::default(),
             checks_rights: false,
-            is_starved: false,
+            is_oom: false,
             pinned: Databases::NONE,
-            service: Service::Full,
+            service: LoadingState::Full,
             transactions: Transactions::new(&config.hash_secret),
             has_adjustments: config.default_ttl.is_some(),
             config,
@@ -319,7 +321,7 @@ impl Engine {
     ) -> Progress<'b> {
         let mut at = 0;
         loop {
-            if !matches!(session.upcoming, Upcoming::Request)
+            if !matches!(session.upcoming, InputState::Request)
                 && let Some(stop) =
                     self.take_upcoming(session, input, &mut at, context, out, outbox)
             {
@@ -330,16 +332,16 @@ impl Engine {
                 return Progress { consumed: at, stop };
             }
             let quantum = session.quantum.max(0) as usize;
-            let room = self.pipeline_room(&session.pipeline, outbox).min(quantum);
-            if room == 0 || out.is_full() || outbox.is_full() {
+            let capacity = self.pipeline_capacity(&session.pipeline, outbox).min(quantum);
+            if capacity == 0 || out.is_full() || outbox.is_full() {
                 let stop = if quantum == 0 { Stop::QuantumUsed } else { Stop::HeldBack };
                 return Progress { consumed: at, stop };
             }
             let begun = at;
             let mut batch = Batch::new();
-            let mut beyond = self.parse(session, input, &mut at, room, context, &mut batch);
+            let mut beyond = self.parse(session, input, &mut at, capacity, context, &mut batch);
             if self.has_adjustments {
-                self.show_batch(&batch, &input[begun..]);
+                self.monitor_batch(&batch, &input[begun..]);
                 self.adjust(session, &mut batch, &mut beyond, context.now);
                 self.authorize(session, (&mut batch, &mut beyond), context.now, out, outbox);
             }
@@ -350,90 +352,110 @@ impl Engine {
                 self.execute_among_locks(&mut batch, session, context.now, out, outbox);
             } else if self.cluster_part.is_none() {
                 let pipeline = &mut session.pipeline;
-                self.execute::<STANDALONE>(&mut batch, pipeline, context.now, out, outbox);
+                self.execute_batch::<STANDALONE>(&mut batch, pipeline, context.now, out, outbox);
             } else {
                 self.execute_clustered(&mut batch, session, context.now, out, outbox);
             }
             taken += WORK_WEIGHT * self.shard.work().wrapping_sub(before);
             session.spend(taken);
-            self.asked_keys.note(self.traffic.taken, &batch, context.now);
+            self.asked_keys.record(self.traffic.taken, &batch, context.now);
             if let Some(timed) = timed {
-                self.tell_batch(timed, &batch, &session.pipeline, outbox);
+                self.report_batch(timed, &batch, &session.pipeline, outbox);
             }
             match beyond {
                 None => {}
                 Some(Step::Request { .. }) => unreachable!("requests go into the batch"),
                 Some(Step::Incomplete) => return Progress { consumed: at, stop: Stop::NeedInput },
                 Some(Step::Close) => return Progress { consumed: at, stop: Stop::Close },
-                Some(Step::Answer { consumed, answer, skip }) => {
-                    self.show_answered(&session.decoder, &input[at..], answer);
+                Some(Step::Reply { consumed, reply, skip }) => {
+                    self.monitor_replied(&session.decoder, &input[at..], reply);
                     at += consumed;
-                    if let Answer::Bytes(bytes) = answer {
-                        session.spend(quantum::of_answer(consumed, bytes.len()));
+                    if let ImmediateReply::Bytes(bytes) = reply {
+                        session.spend(quantum::of_reply(consumed, bytes.len()));
                         let command = &input[at - consumed..at];
-                        let called = self.commands.answered(&session.decoder, command, bytes);
-                        self.answer(&mut session.pipeline, out, |out| out.bytes(bytes));
+                        let called = self.commands.replied(&session.decoder, command, bytes);
+                        self.reply(&mut session.pipeline, out, |out| out.bytes(bytes));
                         if let Some(command) = called {
-                            timing::tell_call(command, b"", &session.pipeline, outbox);
+                            timing::report_call(command, b"", &session.pipeline, outbox);
                         }
                     }
                     if skip > 0 {
                         at += session.drop_body(skip, input.len() - at);
                     }
                 }
-                Some(Step::Channel { consumed, command, reply }) => {
-                    let asked = (command, &reply);
+                Some(Step::Channel { consumed, command, reply_context }) => {
+                    let asked = (command, &reply_context);
                     if let Some(stop) =
                         self.try_on_channel(session, asked, context.now, out, outbox)
                     {
                         return session.stop_before(at, stop);
                     }
-                    self.show_step(&session.decoder, &input[at..], &reply.form, b"");
+                    self.monitor_step(&session.decoder, &input[at..], &reply_context.form, b"");
                     at += consumed;
-                    self.commands.call(&reply.form);
-                    timing::tell_call(CommandId::of(&reply.form), b"", &session.pipeline, outbox);
+                    self.commands.call(&reply_context.form);
+                    timing::report_call(
+                        CommandId::of(&reply_context.form),
+                        b"",
+                        &session.pipeline,
+                        outbox,
+                    );
                 }
-                Some(Step::Transaction { consumed, command, reply }) => {
+                Some(Step::Transaction { consumed, command, reply_context }) => {
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
                     }
-                    self.show_step(&session.decoder, &input[at..], &reply.form, b"");
+                    self.monitor_step(&session.decoder, &input[at..], &reply_context.form, b"");
                     at += consumed;
                     session.spend(quantum::of_input(consumed));
-                    self.commands.call(&reply.form);
-                    timing::tell_lone_call(None, &reply, &session.pipeline, outbox);
-                    self.begin_transaction(session, command, &reply, context, out, outbox);
+                    self.commands.call(&reply_context.form);
+                    timing::report_single_call(None, &reply_context, &session.pipeline, outbox);
+                    self.begin_transaction(session, command, &reply_context, context, out, outbox);
                 }
-                Some(Step::Admin { consumed, command, reply }) => {
+                Some(Step::Admin { consumed, command, reply_context }) => {
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
                     }
-                    self.show_admin(&session.decoder, &input[at..], &reply.form, &command);
+                    self.monitor_admin(
+                        &session.decoder,
+                        &input[at..],
+                        &reply_context.form,
+                        &command,
+                    );
                     at += consumed;
-                    self.commands.call(&reply.form);
-                    timing::tell_lone_call(Some(&command), &reply, &session.pipeline, outbox);
+                    self.commands.call(&reply_context.form);
+                    timing::report_single_call(
+                        Some(&command),
+                        &reply_context,
+                        &session.pipeline,
+                        outbox,
+                    );
                     if let AdminCommand::SetConsistency(consistency) = command {
                         session.pipeline.consistency = consistency;
                     }
-                    return Progress { consumed: at, stop: Stop::Admin { command, reply } };
+                    return Progress { consumed: at, stop: Stop::Admin { command, reply_context } };
                 }
                 Some(Step::StoreHeader {
                     consumed,
                     request,
-                    reply,
+                    reply_context,
                     value_bytes,
                     trailer_bytes,
                 }) => {
                     if session.pipeline.conflicts(Order::of(&request)) {
                         return session.stop_before(at, Stop::HeldBack);
                     }
-                    self.show_step(&session.decoder, &input[at..], &reply.form, request.key);
+                    self.monitor_step(
+                        &session.decoder,
+                        &input[at..],
+                        &reply_context.form,
+                        request.key,
+                    );
                     at += consumed;
-                    self.commands.call(&reply.form);
+                    self.commands.call(&reply_context.form);
                     let lengths = (value_bytes, trailer_bytes);
-                    self.begin_value(session, &request, &reply, lengths, context.now);
-                    let command = CommandId::of(&reply.form);
-                    timing::tell_call(command, request.key, &session.pipeline, outbox);
+                    self.begin_value(session, &request, &reply_context, lengths, context.now);
+                    let command = CommandId::of(&reply_context.form);
+                    timing::report_call(command, request.key, &session.pipeline, outbox);
                 }
             }
         }
@@ -448,7 +470,7 @@ impl Engine {
     }
 
     /// Writes an answer that needs no shard after all that are still due.
-    pub fn answer<O: Output>(
+    pub fn reply<O: Output>(
         &self,
         pipeline: &mut Pipeline,
         out: &mut O,
@@ -458,28 +480,28 @@ impl Engine {
     }
 
     /// How many requests the pipeline can accept.
-    fn pipeline_room(&self, pipeline: &Pipeline, outbox: &impl Outbox) -> usize {
+    fn pipeline_capacity(&self, pipeline: &Pipeline, outbox: &impl Outbox) -> usize {
         if self.is_saturated() {
             return 0;
         }
         let bytes_max = self.pipeline_bytes_max(outbox);
         // A batch can exceed the limits, so batches are small where that is not allowed.
-        let restrained = BATCH >> (2 * outbox.restraint()).min(4);
-        pipeline.room(self.config.pipeline_requests_max, bytes_max).min(restrained)
+        let restrained = BATCH >> (2 * outbox.pressure_level()).min(4);
+        pipeline.capacity(self.config.pipeline_requests_max, bytes_max).min(restrained)
     }
 
     #[inline]
     fn pipeline_bytes_max(&self, outbox: &impl Outbox) -> usize {
-        self.config.pipeline_bytes_max >> outbox.restraint()
+        self.config.pipeline_bytes_max >> outbox.pressure_level()
     }
 }
 
-type Batch<'b> = ArrayVec<Asked<'b>, BATCH>;
+type Batch<'b> = ArrayVec<ParsedRequest<'b>, BATCH>;
 
 /// A parsed request.
-struct Asked<'b> {
+struct ParsedRequest<'b> {
     request: Request<'b>,
-    reply: Reply<'b>,
+    reply_context: ReplyContext<'b>,
     /// The core that owns the key: its hash is computed only once.
     owner: u32,
 }

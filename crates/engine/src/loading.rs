@@ -5,7 +5,7 @@
 
 use crate::{Batch, BoundedOutput, Engine, Session};
 use ringlane_protocol::resp::RespQuery;
-use ringlane_protocol::{AdminAnswer, AdminCommand, Answer, Step, encode_admin};
+use ringlane_protocol::{AdminCommand, AdminReply, ImmediateReply, Step, encode_admin};
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
@@ -14,7 +14,7 @@ pub(crate) const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in mem
 
 /// What a core does with requests for items.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Service {
+pub enum LoadingState {
     /// It performs them.
     #[default]
     Full,
@@ -27,14 +27,14 @@ pub enum Service {
 
 impl Engine {
     /// What it does with requests for items.
-    pub fn service(&self) -> Service {
+    pub fn service(&self) -> LoadingState {
         self.service
     }
 
     /// Changes that.
-    pub fn set_service(&mut self, service: Service) {
+    pub fn set_service(&mut self, service: LoadingState) {
         self.service = service;
-        self.note_adjustments();
+        self.record_adjustments();
     }
 
     /// Answers what cannot be performed while the node loads, and leaves the rest in `batch` and `beyond`.
@@ -46,43 +46,47 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl crate::Outbox,
     ) {
-        let refuses_all = self.service == Service::Refusals;
+        let refuses_all = self.service == LoadingState::Refusals;
         if refuses_all {
             session.spend(batch.len() as u32);
             for asked in batch.drain(..) {
-                self.refuse_request(session, (&asked.reply, Response::Loading), now, out);
+                self.refuse_request(session, (&asked.reply_context, Response::Loading), now, out);
             }
         }
-        let (consumed, answer, skip) = match *beyond {
-            Some(Step::StoreHeader { consumed, reply, value_bytes, trailer_bytes, .. })
-                if refuses_all =>
-            {
-                self.refuse_request(session, (&reply, Response::Loading), now, out);
-                (consumed, Answer::Silence, u64::from(value_bytes) + u64::from(trailer_bytes))
+        let (consumed, reply, skip) = match *beyond {
+            Some(Step::StoreHeader {
+                consumed, reply_context, value_bytes, trailer_bytes, ..
+            }) if refuses_all => {
+                self.refuse_request(session, (&reply_context, Response::Loading), now, out);
+                (
+                    consumed,
+                    ImmediateReply::Silence,
+                    u64::from(value_bytes) + u64::from(trailer_bytes),
+                )
             }
             // Scripts wait for the end of loading by PING.
-            Some(Step::Answer { consumed, answer: Answer::Bytes(b"+PONG\r\n"), skip })
+            Some(Step::Reply { consumed, reply: ImmediateReply::Bytes(b"+PONG\r\n"), skip })
                 if refuses_all =>
             {
-                (consumed, Answer::Bytes(LOADING), skip)
+                (consumed, ImmediateReply::Bytes(LOADING), skip)
             }
-            Some(Step::Admin { consumed, command, reply })
+            Some(Step::Admin { consumed, command, reply_context })
                 if lists_keys(&command) || refuses_all && changes_items(&command) =>
             {
                 // The requests before it are answered first.
                 self.authorize_rights(session, (batch, &mut None), now, out, outbox);
                 self.execute_among_locks(batch, session, now, out, outbox);
                 batch.clear();
-                if reply.form.is_answered() {
-                    self.answer(&mut session.pipeline, out, |mut out| {
-                        encode_admin(&reply, AdminAnswer::Loading, &mut out);
+                if reply_context.form.has_reply() {
+                    self.reply(&mut session.pipeline, out, |mut out| {
+                        encode_admin(&reply_context, AdminReply::Loading, &mut out);
                     });
                 }
-                (consumed, Answer::Silence, 0)
+                (consumed, ImmediateReply::Silence, 0)
             }
             _ => return,
         };
-        *beyond = Some(Step::Answer { consumed, answer, skip });
+        *beyond = Some(Step::Reply { consumed, reply, skip });
     }
 }
 

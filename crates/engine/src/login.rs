@@ -33,6 +33,6 @@ impl Session {
     /// As whom it has logged in.
     pub fn user(&self) -> Option<&User> {
         // One of Redis' protocol can log out.
-        self.user.as_deref().filter(|_| !self.decoder.is_stranger())
+        self.user.as_deref().filter(|_| !self.decoder.is_unauthenticated())
     }
 }

@@ -17,7 +17,7 @@ mod commands;
 mod events;
 mod line;
 
-use events::AwaitedAnswers;
+use events::AwaitedReplies;
 use line::Line;
 
 /// Watchers of one node; a further one is refused.
@@ -33,16 +33,16 @@ type Chosen = u16;
 pub struct Tap {
     filter: Arc<WatchFilter>,
     lines: Vec<u8>,
-    has_room: bool,
+    has_capacity: bool,
     /// Lines that it has missed, and not been told of.
-    untold: u64,
+    unreported: u64,
     /// Lines that it has missed since [`Tap::take`].
     skipped: u64,
 }
 
 impl Tap {
     fn skip(&mut self, lines: u64) {
-        self.untold += lines;
+        self.unreported += lines;
         self.skipped += lines;
     }
 
@@ -88,7 +88,7 @@ pub struct Monitor {
     clients: Vec<Option<Box<WatchedClient>>>,
     /// The slot of the connection whose requests are being performed, if any.
     pub(crate) current: Option<u32>,
-    awaited: AwaitedAnswers,
+    awaited: AwaitedReplies,
     databases: DatabaseMap,
     /// When the turn began, in Unix microseconds.
     micros: u64,
@@ -96,13 +96,13 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Begins a turn at this Unix time. `has_room` says for each watcher whether it takes further lines.
-    pub fn begin_turn(&mut self, micros: u64, has_room: impl Iterator<Item = bool>) {
+    /// Begins a turn at this Unix time. `has_capacity` says for each watcher whether it takes further lines.
+    pub fn begin_turn(&mut self, micros: u64, has_capacity: impl Iterator<Item = bool>) {
         self.micros = micros;
-        for (tap, has_room) in self.taps.iter_mut().zip(has_room) {
-            tap.has_room = has_room;
-            if has_room && tap.untold > 0 {
-                let (line, count) = (&mut self.line, mem::take(&mut tap.untold));
+        for (tap, has_capacity) in self.taps.iter_mut().zip(has_capacity) {
+            tap.has_capacity = has_capacity;
+            if has_capacity && tap.unreported > 0 {
+                let (line, count) = (&mut self.line, mem::take(&mut tap.unreported));
                 match tap.filter.has(Stream::Commands) {
                     true => line.skipped_commands(micros, count),
                     false => line.skipped_events(count),
@@ -152,18 +152,18 @@ impl Monitor {
         let mut chosen = 0;
         for (number, tap) in self.taps.iter_mut().enumerate() {
             if tap.wants(stream, client) && pass(&tap.filter) {
-                chosen |= Chosen::from(tap.has_room) << number;
-                tap.skip(u64::from(!tap.has_room));
+                chosen |= Chosen::from(tap.has_capacity) << number;
+                tap.skip(u64::from(!tap.has_capacity));
             }
         }
         chosen
     }
 
     /// Hands the line that was just written to these taps.
-    fn tell(&mut self, chosen: Chosen) {
+    fn report(&mut self, chosen: Chosen) {
         for (_, tap) in self.taps.iter_mut().enumerate().filter(|(at, _)| chosen >> at & 1 == 1) {
             tap.lines.extend_from_slice(self.line.bytes());
-            tap.has_room = tap.lines.len() < TURN_BYTES_MAX;
+            tap.has_capacity = tap.lines.len() < TURN_BYTES_MAX;
         }
     }
 }
@@ -184,22 +184,28 @@ impl Engine {
     /// If they are more than [`WATCHERS_MAX`].
     pub fn set_watchers(&mut self, filters: &[Arc<WatchFilter>]) {
         assert!(filters.len() <= WATCHERS_MAX, "{} watchers", filters.len());
-        let mut monitor = self.finishing.monitor.take().unwrap_or_default();
+        let mut monitor = self.response_hooks.monitor.take().unwrap_or_default();
         let before = mem::take(&mut monitor.taps);
         monitor.taps.extend(filters.iter().map(|filter| {
             let same = before.iter().find(|tap| Arc::ptr_eq(&tap.filter, filter));
-            let untold = same.map_or(0, |tap| tap.untold);
-            Tap { filter: filter.clone(), lines: Vec::new(), has_room: false, untold, skipped: 0 }
+            let unreported = same.map_or(0, |tap| tap.unreported);
+            Tap {
+                filter: filter.clone(),
+                lines: Vec::new(),
+                has_capacity: false,
+                unreported,
+                skipped: 0,
+            }
         }));
-        self.finishing.monitor = (!filters.is_empty()).then_some(monitor);
-        self.shard.follow_evictions(filters.iter().any(|filter| filter.has(Stream::Evictions)));
-        self.note_adjustments();
+        self.response_hooks.monitor = (!filters.is_empty()).then_some(monitor);
+        self.shard.track_evictions(filters.iter().any(|filter| filter.has(Stream::Evictions)));
+        self.record_adjustments();
     }
 
     /// What this core does for watchers, if there are any.
     #[inline]
     pub fn monitor(&mut self) -> Option<&mut Monitor> {
-        self.finishing.monitor.as_deref_mut()
+        self.response_hooks.monitor.as_deref_mut()
     }
 
     /// What is performed from now on is for the connection in `slot`, which the monitor has

@@ -15,7 +15,7 @@ impl Engine {
     /// Keeps each of these databases whole on one core. The same on all cores, before any of them has an item.
     pub fn pin_databases(&mut self, databases: Databases) {
         self.pinned = databases;
-        self.note_adjustments();
+        self.record_adjustments();
     }
 
     /// The databases that are kept whole on one core.

@@ -1,6 +1,6 @@
 //! How far the engine got with a connection's input, and why it stopped.
 
-use ringlane_protocol::{AdminCommand, Reply};
+use ringlane_protocol::{AdminCommand, ReplyContext};
 
 /// Why [`Engine::feed`](crate::Engine::feed) returned.
 #[derive(Debug)]
@@ -12,9 +12,9 @@ pub enum Stop<'b> {
     HeldBack,
     /// [`Session::quantum`](crate::Session::quantum) is used up. Feed the rest again after others had their turn.
     QuantumUsed,
-    /// [`Engine::room_budget`](crate::Engine::room_budget) is used up before there is room for a long value. Feed the rest
+    /// [`Engine::eviction_budget`](crate::Engine::eviction_budget) is used up before there is room for a long value. Feed the rest
     /// again in a later turn.
-    MakingRoom,
+    MakingSpace,
     /// [`Outbox::admits_value`](crate::Outbox::admits_value) has refused memory for a value of this many bytes. Release some and feed the rest
     /// again, or call [`Engine::refuse_value`](crate::Engine::refuse_value).
     LacksMemory(usize),
@@ -23,7 +23,7 @@ pub enum Stop<'b> {
         /// The command.
         command: AdminCommand<'b>,
         /// How to write its answer.
-        reply: Reply<'b>,
+        reply_context: ReplyContext<'b>,
     },
     /// Close once all answers are sent.
     Close,

@@ -1,6 +1,6 @@
 //! What work counts in requests, by which turns are measured.
 
-use crate::{Asked, Session};
+use crate::{ParsedRequest, Session};
 use ringlane_types::request::Operation;
 
 /// How many requests an item evicted or moved by a store counts as.
@@ -9,7 +9,7 @@ pub const WORK_WEIGHT: u32 = 2;
 /// hashed and copied.
 const INPUT_BYTES: usize = 512;
 /// The same for answers that need no key, such as COMMAND's: they are composed and copied.
-const ANSWER_BYTES: usize = 16;
+const REPLY_BYTES: usize = 16;
 
 /// What this many bytes of requests count besides the requests themselves.
 pub(crate) fn of_input(bytes: usize) -> u32 {
@@ -23,8 +23,8 @@ pub(crate) fn of_words(bytes: usize) -> u32 {
 }
 
 /// What a command without a key counts, besides the request, by its length and that of its answer.
-pub(crate) fn of_answer(command_bytes: usize, answer_bytes: usize) -> u32 {
-    1 + of_input(command_bytes) + (answer_bytes / ANSWER_BYTES) as u32
+pub(crate) fn of_reply(command_bytes: usize, reply_bytes: usize) -> u32 {
+    1 + of_input(command_bytes) + (reply_bytes / REPLY_BYTES) as u32
 }
 
 impl Session {
@@ -34,7 +34,7 @@ impl Session {
     }
 }
 
-impl Asked<'_> {
+impl ParsedRequest<'_> {
     /// Whether no other request is performed at once with it.
     #[inline]
     pub(crate) fn may_take_long(&self) -> bool {

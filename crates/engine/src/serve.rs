@@ -17,7 +17,7 @@ use ringlane_types::time::Instant;
 #[derive(Clone, Copy, Debug)]
 pub struct CoreRequest<'b> {
     /// The receiver of the answer.
-    pub asker: ClientRef,
+    pub requester: ClientRef,
     /// The consistency.
     pub consistency: Consistency,
     /// The request as encoded by the codec.
@@ -25,8 +25,8 @@ pub struct CoreRequest<'b> {
 }
 
 impl Engine {
-    /// Executes the first of `requests`, as many as make a batch. Calls `answer` for each, in order,
-    /// with its response, or without if that will be among [`Engine::take_answers`]; it returns
+    /// Executes the first of `requests`, as many as make a batch. Calls `reply` for each, in order,
+    /// with its response, or without if that will be among [`Engine::take_replies`]; it returns
     /// whether to continue with the next. A response over the allowance includes the request. Returns
     /// whether it stopped before one whose key belongs to a transaction.
     pub fn serve<'b>(
@@ -34,14 +34,14 @@ impl Engine {
         requests: impl Iterator<Item = CoreRequest<'b>>,
         now: Instant,
         links: &mut (impl PeerOutbox + ?Sized),
-        mut answer: impl FnMut(&CoreRequest<'b>, Option<&Response<'_>>) -> bool,
+        mut reply: impl FnMut(&CoreRequest<'b>, Option<&Response<'_>>) -> bool,
     ) -> bool {
         let (has_locks, is_followed) = (self.has_locks(), self.shard.is_followed());
         let mut batch = ArrayVec::<(CoreRequest<'b>, Request<'b>), BATCH>::new();
         for asked in requests.take(BATCH) {
             // By far the most common one is assembled where it stays.
-            if let Some((key, hash, allowance)) = codec::decode_plain_get(asked.message) {
-                let operation = Operation::Get(Get { allowance, ..Get::default() });
+            if let Some((key, hash, reply_limit)) = codec::decode_plain_get(asked.message) {
+                let operation = Operation::Get(Get { reply_limit, ..Get::default() });
                 batch.push((asked, Request { key, hash, operation }));
             } else {
                 let request = codec::decode_request(asked.message);
@@ -68,28 +68,29 @@ impl Engine {
             if has_locks && self.transactions.locks.hold(request.hash) {
                 return true;
             }
-            let (mut is_performed, mut goes_on) = (false, true);
-            let noted = if is_followed { self.shard.changes_noted() } else { 0 };
+            let (mut is_executed, mut goes_on) = (false, true);
+            let recorded = if is_followed { self.shard.changes_recorded() } else { 0 };
             let placed = (points.next(), request);
-            let asker = || asked.asker;
-            let outcome = self.perform(asker, asked.consistency, placed, now, links, |response| {
-                is_performed = response.is_performed();
-                goes_on = match *response {
-                    Response::OverAllowance { value_bytes, .. } => {
-                        let request = asked.message;
-                        answer(asked, Some(&Response::OverAllowance { value_bytes, request }))
-                    }
-                    _ => answer(asked, Some(response)),
-                };
-            });
+            let requester = || asked.requester;
+            let outcome =
+                self.execute(requester, asked.consistency, placed, now, links, |response| {
+                    is_executed = response.is_executed();
+                    goes_on = match *response {
+                        Response::ReplyTooLarge { value_bytes, .. } => {
+                            let request = asked.message;
+                            reply(asked, Some(&Response::ReplyTooLarge { value_bytes, request }))
+                        }
+                        _ => reply(asked, Some(response)),
+                    };
+                });
             if outcome == Outcome::Pending {
-                goes_on = answer(asked, None);
+                goes_on = reply(asked, None);
             }
             if is_followed {
-                self.shard.sign_changes(noted, asked.asker.number());
+                self.shard.set_change_origin(recorded, asked.requester.number());
             }
             // Requests answered by other nodes are counted with their answers.
-            self.traffic.served += u64::from(is_performed);
+            self.traffic.served += u64::from(is_executed);
             if !goes_on {
                 break;
             }

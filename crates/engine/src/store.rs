@@ -1,6 +1,6 @@
 //! The shard as the cluster's store: adapts one vocabulary to the other.
 
-use ringlane_cluster::amendment::SentAmendment;
+use ringlane_cluster::delta::SentDelta;
 use ringlane_cluster::record::{Content, Form, Live, Record, RetentionTimes};
 use ringlane_cluster::store::{Merged, ReplicaStore, Scanned, SliceMark};
 use ringlane_cluster::version::Version;
@@ -12,7 +12,7 @@ use ringlane_types::call::Call;
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key};
-use ringlane_types::program::Told;
+use ringlane_types::program::EventOverride;
 use ringlane_types::request::{Request, Response, Value};
 use ringlane_types::time::Instant;
 use ringlane_types::{MemoryPressure, ValueType};
@@ -97,10 +97,10 @@ impl<'s> ShardStore<'s> {
             return merged(self.shard.put_packed(place, (version, value_type), &kept, now));
         }
         let held = self.read(key, now);
-        let Some(amendment) = SentAmendment::of(record).filter(|it| it.fits(held.as_ref())) else {
+        let Some(delta) = SentDelta::of(record).filter(|it| it.fits(held.as_ref())) else {
             return Merged::Behind;
         };
-        let (made, calls) = ((version, amendment.is_fresh), amendment.calls());
+        let (made, calls) = ((version, delta.is_fresh), delta.calls());
         match self.shard.amend_record(place, made, calls, &kept, now) {
             Ok(()) => Merged::Stored,
             Err(AmendError::Refused) => Merged::Behind,
@@ -179,8 +179,8 @@ impl ReplicaStore for ShardStore<'_> {
             self.hash(request.full_key()),
             "another node has another seed"
         );
-        let answer = self.shard.execute_as(request, version.0, now);
-        codec::append_response(&answer, response);
+        let reply = self.shard.execute_as(request, version.0, now);
+        codec::append_response(&reply, response);
     }
 
     fn scan(
@@ -188,10 +188,10 @@ impl ReplicaStore for ShardStore<'_> {
         cursor: u64,
         count: usize,
         now: Instant,
-        show: &mut dyn FnMut(Scanned<'_>),
+        visit: &mut dyn FnMut(Scanned<'_>),
     ) -> Option<u64> {
         self.shard.scan_records(cursor, count, now, |key, kept| {
-            show(Scanned { key, record: record_of(&kept), used: kept.used });
+            visit(Scanned { key, record: record_of(&kept), used: kept.used });
         })
     }
 
@@ -230,19 +230,19 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.count_reads(is_counted);
     }
 
-    fn changes_noted(&self) -> usize {
-        self.shard.changes_noted()
+    fn changes_recorded(&self) -> usize {
+        self.shard.changes_recorded()
     }
 
-    fn tell_changes(&mut self, from: usize, told: Told) {
-        self.shard.tell_changes(from, told);
+    fn notify_changes(&mut self, from: usize, reported: EventOverride) {
+        self.shard.notify_changes(from, reported);
     }
 
     fn work(&self) -> u32 {
         self.shard.work()
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.shard.has_free_pages()
     }
 
@@ -250,10 +250,10 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.clear_records();
     }
 
-    fn add_effect(&mut self, call: &Call<'_>, amendment: &mut Vec<u8>) -> bool {
+    fn add_effect(&mut self, call: &Call<'_>, delta: &mut Vec<u8>) -> bool {
         match self.shard.effect_of(call) {
             CollectionEffect::Unchanged => {}
-            CollectionEffect::Repeatable(call) => SentAmendment::add_call(&call, amendment),
+            CollectionEffect::Repeatable(call) => SentDelta::add_call(&call, delta),
             CollectionEffect::Unrepeatable => return false,
         }
         true
@@ -276,7 +276,7 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.admits_transactions()
     }
 
-    fn note_slice(&mut self, slice: SliceMark) {
+    fn record_slice(&mut self, slice: SliceMark) {
         match slice {
             SliceMark::Begins => self.shard.hold_change(true),
             SliceMark::Pauses | SliceMark::Ends => self.shard.end_slice(slice == SliceMark::Pauses),

@@ -16,10 +16,10 @@ use arrayvec::ArrayVec;
 
 use crate::defer::encoded;
 use crate::transaction::locks::Locks;
-use crate::{BoundedOutput, Engine, Outbox, Session, Stop, Upcoming};
+use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::{Allowed, Completion, Order};
-use ringlane_protocol::{Context, Reply, ReplyForm};
+use ringlane_protocol::{Context, ReplyContext, ReplyForm};
 use ringlane_shard::{Shard, StageRefusal, Staging};
 use ringlane_types::codec;
 use ringlane_types::request::{Body, Consistency, Operation, Request, Span, Staged};
@@ -72,7 +72,7 @@ impl Session {
     /// Whether a long value is being received.
     #[inline]
     pub fn is_receiving_value(&self) -> bool {
-        matches!(self.upcoming, Upcoming::Value(_))
+        matches!(self.upcoming, InputState::Value(_))
     }
 
     /// Whether bytes of it are missing, and not only options behind it.
@@ -119,9 +119,9 @@ impl Session {
             skip -= if is_inside { 0 } else { span.bytes as usize };
             is_inside
         })?;
-        let room = (span.bytes as usize - skip).min(*bytes.end());
-        (room >= *bytes.start())
-            .then(|| Span { offset: span.offset + skip as u64, bytes: room as u32 })
+        let capacity = (span.bytes as usize - skip).min(*bytes.end());
+        (capacity >= *bytes.start())
+            .then(|| Span { offset: span.offset + skip as u64, bytes: capacity as u32 })
     }
 
     /// Ends the loan of [`Engine::lend_target`], into which `bytes` bytes were received. Feed the
@@ -130,7 +130,7 @@ impl Session {
     /// # Panics
     /// If nothing was lent.
     pub fn received(&mut self, bytes: usize) {
-        let Upcoming::Value(value) = &mut self.upcoming else { panic!("no value is arriving") };
+        let InputState::Value(value) = &mut self.upcoming else { panic!("no value is arriving") };
         assert!(mem::take(&mut value.is_lent), "nothing was lent");
         value.arrived += bytes;
         assert!(value.arrived <= value.value_bytes, "more arrived than there was room for");
@@ -138,7 +138,7 @@ impl Session {
 
     fn value(&self) -> Option<&StreamingBody> {
         match &self.upcoming {
-            Upcoming::Value(value) => Some(value),
+            InputState::Value(value) => Some(value),
             _ => None,
         }
     }
@@ -149,7 +149,7 @@ impl Session {
     pub(crate) fn drop_body(&mut self, bytes: u64, there: usize) -> usize {
         let dropped = bytes.min(there as u64);
         if bytes > dropped {
-            self.upcoming = Upcoming::Refused(bytes - dropped);
+            self.upcoming = InputState::Refused(bytes - dropped);
         }
         dropped as usize
     }
@@ -162,14 +162,14 @@ impl Engine {
         &self,
         session: &mut Session,
         request: &Request<'_>,
-        reply: &Reply<'_>,
+        reply_context: &ReplyContext<'_>,
         (value_bytes, trailer_bytes): (u32, u8),
         now: Instant,
     ) {
         let Operation::Store(store) = &request.operation else {
             unreachable!("only stores have a value");
         };
-        self.note_written(session, [request.full_key()]);
+        self.record_written(session, [request.full_key()]);
         let has_options = session.decoder.with_options_of_value().is_some();
         // In a cluster a value may belong elsewhere, so it is not received into the shard.
         let is_here = self.owner(request) == self.config.core && self.cluster_part.is_none();
@@ -185,16 +185,18 @@ impl Engine {
             }
             false => Target::Buffer(Vec::new()),
         };
-        session.upcoming = Upcoming::Value(Box::new(StreamingBody {
+        session.upcoming = InputState::Value(Box::new(StreamingBody {
             request: encoded(request),
             sequence: match has_options || self.may_be_overtaken() {
-                true => {
-                    session.pipeline.reserve_allowed(reply, Allowed::default(), Order::of(request))
-                }
-                false => session.pipeline.reserve(reply),
+                true => session.pipeline.reserve_allowed(
+                    reply_context,
+                    Allowed::default(),
+                    Order::of(request),
+                ),
+                false => session.pipeline.reserve(reply_context),
             },
-            consistency: reply.form.consistency(session.pipeline.consistency),
-            ttl_since: matches!(reply.form, ReplyForm::Resp(_)).then_some(now),
+            consistency: reply_context.form.consistency(session.pipeline.consistency),
+            ttl_since: matches!(reply_context.form, ReplyForm::Resp(_)).then_some(now),
             target,
             is_lent: false,
             arrived: 0,
@@ -217,7 +219,9 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> Option<Stop<'b>> {
         match session.upcoming {
-            Upcoming::Transaction(_) => self.go_on_with_transaction(session, context, out, outbox),
+            InputState::Transaction(_) => {
+                self.go_on_with_transaction(session, context, out, outbox)
+            }
             _ => self.take_body(session, input, at, context, out, outbox),
         }
     }
@@ -238,25 +242,25 @@ impl Engine {
         loop {
             let rest = &input[*at..];
             let value = match &mut session.upcoming {
-                Upcoming::Request => return None,
-                Upcoming::Refused(bytes) => {
+                InputState::Request => return None,
+                InputState::Refused(bytes) => {
                     let bytes = *bytes;
-                    session.upcoming = Upcoming::Request;
+                    session.upcoming = InputState::Request;
                     *at += session.drop_body(bytes, rest.len());
-                    if matches!(session.upcoming, Upcoming::Refused(_)) {
+                    if matches!(session.upcoming, InputState::Refused(_)) {
                         return Some(Stop::NeedInput);
                     }
                     continue;
                 }
-                Upcoming::Value(value) => value,
-                Upcoming::Transaction(_) | Upcoming::InTransaction => {
+                InputState::Value(value) => value,
+                InputState::Transaction(_) | InputState::InTransaction => {
                     unreachable!("no part of the input")
                 }
             };
             assert!(!value.is_lent, "the value's memory is being received into");
             if let Target::Awaited(staging) = &mut value.target {
-                match self.make_room(staging, now) {
-                    Ok(None) => return Some(Stop::MakingRoom),
+                match self.make_space(staging, now) {
+                    Ok(None) => return Some(Stop::MakingSpace),
                     Ok(Some(staged)) => {
                         let spans = self.shard.staged_spans(&staged).collect();
                         value.target = Target::Item(staged, spans);
@@ -301,18 +305,18 @@ impl Engine {
 
     /// Allocates memory for an item in this core's shard, within the turn's budget. `None` if that
     /// was not enough.
-    fn make_room(
+    fn make_space(
         &mut self,
         staging: &mut Staging,
         now: Instant,
     ) -> Result<Option<Staged>, StageRefusal> {
-        if self.room_budget == 0 {
+        if self.eviction_budget == 0 {
             return Ok(None);
         }
         let before = self.shard.work();
-        let made = self.shard.make_room(staging, self.room_budget, now);
+        let made = self.shard.make_space(staging, self.eviction_budget, now);
         let work = self.shard.work().wrapping_sub(before);
-        self.room_budget = self.room_budget.saturating_sub(1 + work);
+        self.eviction_budget = self.eviction_budget.saturating_sub(1 + work);
         made
     }
 
@@ -325,11 +329,11 @@ impl Engine {
         out: &mut impl BoundedOutput,
     ) {
         let refused = session.take_value();
-        session.upcoming = Upcoming::Refused(refused.missing_bytes() as u64);
+        session.upcoming = InputState::Refused(refused.missing_bytes() as u64);
         let request = codec::decode_request(&refused.request).expect(OWN);
         self.traffic.taken += 1;
         let mut response = self.shard.refuse_stage(&request, refusal, now);
-        self.finishing.finish(&request, &mut response);
+        self.response_hooks.finish(&request, &mut response);
         let completion = Completion::Response(&response);
         let failure = session.pipeline.complete(refused.sequence, completion, now, out);
         self.commands.end(failure);
@@ -349,7 +353,7 @@ impl Engine {
     ) {
         let refused = session.take_value();
         assert!(matches!(refused.target, Target::Buffer(_)), "items need no connection memory");
-        session.upcoming = Upcoming::Refused(refused.missing_bytes() as u64);
+        session.upcoming = InputState::Refused(refused.missing_bytes() as u64);
         // Without its length, which may be too much for memcached though it was not for its protocol.
         self.hand_over(session, &refused, Body::Refused(0), now, out, outbox);
     }
@@ -399,14 +403,14 @@ impl Engine {
         self.traffic.taken += 1;
         if owner != self.config.core {
             self.traffic.forwarded += 1;
-            self.note_awaited(sequence, &request);
+            self.record_awaited(sequence, &request);
             return outbox.send(owner, sequence, consistency, &request);
         }
-        let asker = outbox.asker(sequence);
+        let requester = outbox.requester(sequence);
         let placed = (self.point(request.full_key()), &request);
         let mut failure = Failure::default();
-        let outcome = self.perform(
-            || asker,
+        let outcome = self.execute(
+            || requester,
             consistency,
             placed,
             now,
@@ -417,7 +421,7 @@ impl Engine {
             },
         );
         if outcome == crate::Outcome::Pending {
-            self.note_awaited(sequence, &request);
+            self.record_awaited(sequence, &request);
         }
         self.commands.end(failure);
     }
@@ -432,7 +436,9 @@ impl Engine {
         bytes: RangeInclusive<usize>,
     ) -> Option<&mut [u8]> {
         let Span { offset, bytes } = session.receive_target(bytes)?;
-        let Upcoming::Value(value) = &mut session.upcoming else { unreachable!("it has a target") };
+        let InputState::Value(value) = &mut session.upcoming else {
+            unreachable!("it has a target")
+        };
         assert!(!mem::replace(&mut value.is_lent, true), "one receive at a time");
         let start = offset as usize;
         Some(&mut self.shard.memory_mut()[start..start + bytes as usize])
@@ -453,7 +459,7 @@ impl Engine {
 impl Session {
     /// Takes the value that is being received.
     fn take_value(&mut self) -> Box<StreamingBody> {
-        let Upcoming::Value(value) = mem::take(&mut self.upcoming) else {
+        let InputState::Value(value) = mem::take(&mut self.upcoming) else {
             panic!("no value is arriving");
         };
         assert!(!value.is_lent, "the value's memory is being received into");

@@ -6,9 +6,9 @@
 
 use arrayvec::ArrayVec;
 
-use crate::{Asked, BATCH, Batch, Engine, Outbox};
+use crate::{BATCH, Batch, Engine, Outbox, ParsedRequest};
 use ringlane_protocol::AdminCommand;
-use ringlane_protocol::Reply;
+use ringlane_protocol::ReplyContext;
 use ringlane_protocol::command_stats::{CommandId, is_call};
 use ringlane_protocol::pipeline::Pipeline;
 use ringlane_protocol::resp::RespQuery;
@@ -22,12 +22,12 @@ pub struct TimedCalls<'k> {
     pub count: u32,
     /// The first key of the first one; empty if it has none.
     pub key: &'k [u8],
-    /// They are answered when [`Pipeline::answered`] has reached this.
+    /// They are answered when [`Pipeline::replied`] has reached this.
     pub end: u32,
     /// Whether their answers are not written yet.
     pub are_pending: bool,
     /// The connection makes no other call until this one is answered, whatever its pipeline says.
-    pub is_lone: bool,
+    pub is_continuation: bool,
 }
 
 impl<'k> TimedCalls<'k> {
@@ -40,14 +40,14 @@ impl<'k> TimedCalls<'k> {
             key,
             end: pipeline.end(),
             are_pending: !pipeline.is_empty(),
-            is_lone: false,
+            is_continuation: false,
         }
     }
 }
 
 /// Tells of one call that is answered with all that is in `pipeline`.
 #[inline]
-pub(super) fn tell_call(
+pub(super) fn report_call(
     command: CommandId,
     key: &[u8],
     pipeline: &Pipeline,
@@ -59,9 +59,9 @@ pub(super) fn tell_call(
 /// Tells of a transaction, or of a `command` for the node, that is about to begin. A blocking command is
 /// meant to wait, so its time says nothing about the node.
 #[inline]
-pub(super) fn tell_lone_call(
+pub(super) fn report_single_call(
     command: Option<&AdminCommand<'_>>,
-    reply: &Reply<'_>,
+    reply_context: &ReplyContext<'_>,
     pipeline: &Pipeline,
     outbox: &mut impl Outbox,
 ) {
@@ -69,8 +69,8 @@ pub(super) fn tell_lone_call(
         command,
         Some(AdminCommand::Resp(RespQuery::Pop(_) | RespQuery::Await(_)))
     ));
-    let calls = TimedCalls::new(CommandId::of(&reply.form), count, b"", pipeline);
-    outbox.time(&TimedCalls { are_pending: true, is_lone: true, ..calls });
+    let calls = TimedCalls::new(CommandId::of(&reply_context.form), count, b"", pipeline);
+    outbox.time(&TimedCalls { are_pending: true, is_continuation: true, ..calls });
 }
 
 impl Engine {
@@ -82,13 +82,13 @@ impl Engine {
         outbox: &impl Outbox,
     ) -> Option<(CommandId, u64)> {
         let first = batch.first().filter(|_| outbox.has_clock())?;
-        let command = CommandId::of(&first.reply.form);
+        let command = CommandId::of(&first.reply_context.form);
         Some((command, self.commands.calls(command)))
     }
 
     /// Tells of the calls of a batch that has been executed since [`Engine::before_batch`].
     #[inline]
-    pub(super) fn tell_batch(
+    pub(super) fn report_batch(
         &self,
         (command, calls_before): (CommandId, u64),
         batch: &Batch<'_>,
@@ -99,14 +99,14 @@ impl Engine {
         let count = (self.commands.calls(command) - calls_before) as usize;
         outbox.time(&TimedCalls::new(command, count as u32, first.request.key, pipeline));
         if count < batch.len() {
-            tell_others(command, batch.len() - count, batch, pipeline, outbox);
+            report_others(command, batch.len() - count, batch, pipeline, outbox);
         }
     }
 }
 
 /// Tells of the commands of a batch other than `first`, which have `left` requests at most.
 #[inline(never)]
-fn tell_others(
+fn report_others(
     first: CommandId,
     mut left: usize,
     batch: &Batch<'_>,
@@ -114,12 +114,12 @@ fn tell_others(
     outbox: &mut impl Outbox,
 ) {
     let mut others = ArrayVec::<TimedCalls<'_>, BATCH>::new();
-    for Asked { request, reply, .. } in &batch[1..] {
-        let command = CommandId::of(&reply.form);
+    for ParsedRequest { request, reply_context, .. } in &batch[1..] {
+        let command = CommandId::of(&reply_context.form);
         if command == first {
             continue;
         }
-        let count = u32::from(is_call(&reply.form));
+        let count = u32::from(is_call(&reply_context.form));
         match others.iter_mut().find(|calls| calls.command == command) {
             Some(calls) => calls.count += count,
             None => others.push(TimedCalls::new(command, count, request.key, pipeline)),

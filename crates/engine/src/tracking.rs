@@ -3,10 +3,10 @@
 //! A key is noted before it is read, and what has changed is told behind the answers that are due. So a
 //! client never keeps a value that has changed, though it may have to drop one that has not.
 
-use super::{Asked, Engine, Session};
+use super::{Engine, ParsedRequest, Session};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::resp::{Tracking, TrackingMode};
-use ringlane_protocol::{Decoder, Reply, ReplyForm};
+use ringlane_protocol::{Decoder, ReplyContext, ReplyForm};
 use ringlane_types::key::{Key, KeyBuf};
 
 /// Bytes of keys that other nodes may report in one turn. With more, all are taken to have changed.
@@ -68,13 +68,13 @@ impl Engine {
             self.pubsub.start_tracking(id, if tracking.no_loop { client.number() } else { 0 });
             self.pubsub.set_redirect(id, tracking.redirect);
             // Its next request may come before this core looks around.
-            self.shard.follow_changes(true);
+            self.shard.track_changes(true);
         } else if let Some(id) = session.subscriber {
             self.pubsub.end_tracking(id);
         }
-        self.note_adjustments();
+        self.record_adjustments();
         if let Decoder::Resp(decoder) = &mut session.decoder {
-            decoder.note_tracking(tracking);
+            decoder.record_tracking(tracking);
         }
         b"+OK\r\n"
     }
@@ -88,22 +88,22 @@ impl Engine {
     /// Notes that a connection has made the changes behind the first `from`, if it might not want to hear of
     /// its own.
     #[inline]
-    pub fn sign_changes(
+    pub fn set_change_origin(
         &mut self,
         session: &Session,
         from: usize,
         client: impl FnOnce() -> ClientRef,
     ) {
         if self.is_tracking(session) {
-            self.shard.sign_changes(from, client().number());
+            self.shard.set_change_origin(from, client().number());
         }
     }
 
     /// Notes what a connection is about to read, if it wants to hear when that changes.
-    pub(super) fn note_reads(&mut self, session: &Session, batch: &[Asked<'_>]) {
-        for Asked { request, reply, .. } in batch {
-            if is_tracked(reply) {
-                self.note_read(session, request.key);
+    pub(super) fn record_reads(&mut self, session: &Session, batch: &[ParsedRequest<'_>]) {
+        for ParsedRequest { request, reply_context, .. } in batch {
+            if is_tracked(reply_context) {
+                self.record_read(session, request.key);
             }
         }
     }
@@ -116,13 +116,13 @@ impl Engine {
     }
 
     /// Notes one key that a connection is about to read.
-    pub(super) fn note_read(&mut self, session: &Session, key: &[u8]) {
+    pub(super) fn record_read(&mut self, session: &Session, key: &[u8]) {
         if let Some(id) = session.subscriber {
             self.pubsub.track(id, key);
         }
     }
 }
 
-fn is_tracked(reply: &Reply<'_>) -> bool {
-    matches!(reply.form, ReplyForm::Resp(form) if form.is_tracked())
+fn is_tracked(reply_context: &ReplyContext<'_>) -> bool {
+    matches!(reply_context.form, ReplyForm::Resp(form) if form.is_tracked())
 }

@@ -22,7 +22,7 @@
 //! short one on keys of one core needs no locks: it is one slice.
 //!
 //! RENAME and its like depend on values: `transfer` tells how they travel. `flush` is about FLUSHALL and SWAPDB,
-//! `script` about any of these among other commands, `clustered` about clusters, `lone` about single commands that
+//! `script` about any of these among other commands, `clustered` about clusters, `continuation` about single commands that
 //! take long, `program` about commands on several collections.
 //!
 //! Refused: always locking whole cores, which is simpler but lets two transactions never run side by side;
@@ -33,39 +33,39 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::defer::defer;
 use crate::{Batch, BoundedOutput, Engine, Outbox, Session, quantum};
 use ringlane_cluster::coordinator::ClientRef;
-use ringlane_shard::{LongCall, UndoLog};
+use ringlane_shard::{Continuation, UndoLog};
 use ringlane_types::DatabaseMap;
 use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Database;
 use ringlane_types::request::{Consistency, Operation, Request, Response};
 use ringlane_types::time::Instant;
-use ringlane_types::transaction::{Expected, SHORT_ANSWER_BYTES, Seen};
+use ringlane_types::transaction::{ReplySizeEstimate, SHORT_REPLY_BYTES, WatchedState};
 
 mod attempt;
+mod cluster_continuation;
 mod clustered;
+mod continuation;
+mod executing;
 pub(crate) mod execution;
 mod fan_out;
 mod flush;
 mod journaling;
-mod lasting;
 mod locking;
 pub(crate) mod locks;
-mod lone;
-mod lone_in_cluster;
 mod messages;
-mod performing;
 mod program;
 mod rollback;
-mod saving;
 mod script;
+mod snapshot;
 mod transfer;
+mod warm_restart;
 
 pub use attempt::WaitAttempt;
 use clustered::{Asking, Replicating};
+pub use continuation::PartialReply;
 use flush::OnAllKeys;
 use locks::Locks;
-pub use lone::LoneAnswer;
 use messages::Messages;
 use script::{Script, Scripted};
 use transfer::Transfer;
@@ -92,8 +92,8 @@ pub struct Transaction {
     /// Its requests are answered as they are in the shard, for WATCH.
     is_inspection: bool,
     /// It is a single request of a pipeline.
-    is_lone: bool,
-    in_cluster: lone_in_cluster::LoneInCluster,
+    is_continuation: bool,
+    in_cluster: cluster_continuation::ClusterContinuation,
     /// If it is too large to replicate as a unit, its keys are written one by one.
     may_split_by_key: bool,
     /// That of its reads, if it fans out.
@@ -105,7 +105,7 @@ pub struct Transaction {
     /// The journal has a part of its changes.
     is_open: bool,
     /// The request that is due, if a part of it has been performed.
-    unfinished: Option<LongCall>,
+    unfinished: Option<Continuation>,
     /// What is done with their values, if anything.
     transfer: Option<Box<Transfer>>,
     /// It has no requests, but does this to all keys.
@@ -114,20 +114,20 @@ pub struct Transaction {
     script: Option<Box<Script>>,
     verdict: Verdict,
     /// Bytes that its answers may have, and what they are expected to have at most.
-    room: usize,
+    capacity: usize,
     expected_bytes: usize,
     /// Bytes that further replies may have if they exceed their estimate.
-    reply_room: usize,
+    reply_capacity: usize,
     /// The highest part that has executed but is still locked, since it may have to roll back.
     held_until: Option<usize>,
     /// The room that it was started with.
     granted: usize,
     /// The most that it can be given.
-    room_max: usize,
+    capacity_max: usize,
     /// The response that tells why a cluster has not performed it, or may not have; encoded.
     failure: Vec<u8>,
     /// What its requests so far mean for the answers of later ones.
-    expected: Expected,
+    expected: ReplySizeEstimate,
 }
 
 /// One core's part of a transaction.
@@ -135,13 +135,13 @@ pub struct Transaction {
 struct Part {
     core: u32,
     /// What the first requests must find; those are not performed.
-    watched: Vec<Seen>,
+    watched: Vec<WatchedState>,
     requests: Messages,
     /// Some of them may go through a large collection.
     may_take_long: bool,
     /// How far its keys are locked, as a position in the requests.
     locked: usize,
-    answers: Messages,
+    replies: Messages,
     /// What a transfer changes here.
     changes: Messages,
     scripted: Scripted,
@@ -161,7 +161,7 @@ enum Phase {
     /// At the top: goes where its script leads.
     Following,
     /// On its way down: performs the part that is due.
-    Performing,
+    Executing,
     /// On its way down: unlocks the keys of that part.
     Unlocking,
     /// On its way home.
@@ -171,11 +171,11 @@ enum Phase {
 /// What has become of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    Performed,
+    Executed,
     /// Nothing was done: a watched key has changed.
     Changed,
     /// Nothing was done: its answers may need this many bytes.
-    NeedsRoom(usize),
+    NeedsCapacity(usize),
     /// It was refused or rolled back, or its outcome in a cluster is unknown: see `failure`.
     Failed,
 }
@@ -197,11 +197,11 @@ pub(crate) struct Transactions {
     /// On their way up. The first one takes locks.
     locking: VecDeque<Box<Transaction>>,
     /// On their way down.
-    performing: VecDeque<Box<Transaction>>,
+    executing: VecDeque<Box<Transaction>>,
     /// One that has all keys has passed on its way up: until it comes back nobody takes locks.
     is_closed: bool,
     /// When flushes of databases are due. Only the first core has any.
-    noted_flushes: BTreeMap<Database, Instant>,
+    recorded_flushes: BTreeMap<Database, Instant>,
     /// In a cluster, up to when the records were current when the snapshot under way was begun.
     saved_until: Option<Instant>,
     /// Databases that have changed places.
@@ -223,9 +223,9 @@ impl Transactions {
             locks: Locks::new(secret),
             replicating: Replicating::default(),
             locking: VecDeque::new(),
-            performing: VecDeque::new(),
+            executing: VecDeque::new(),
             is_closed: false,
-            noted_flushes: BTreeMap::new(),
+            recorded_flushes: BTreeMap::new(),
             saved_until: None,
             databases: DatabaseMap::default(),
             forbids_flushes: false,
@@ -238,13 +238,13 @@ impl Transactions {
 
     /// None is here, or has locked anything here.
     fn are_none(&self) -> bool {
-        let are_here = !self.locking.is_empty() || !self.performing.is_empty();
+        let are_here = !self.locking.is_empty() || !self.executing.is_empty();
         !are_here && !self.is_closed && self.locks.are_none()
     }
 
     /// When the next flush is due.
     pub(crate) fn next_flush(&self) -> Option<Instant> {
-        self.noted_flushes.values().min().copied()
+        self.recorded_flushes.values().min().copied()
     }
 }
 
@@ -259,7 +259,7 @@ impl Transaction {
             position: 0,
             number: 0,
             is_inspection,
-            is_lone: false,
+            is_continuation: false,
             may_split_by_key: false,
             in_cluster: Default::default(),
             consistency: Consistency::Configured,
@@ -270,15 +270,15 @@ impl Transaction {
             transfer: None,
             on_all_keys: None,
             script: None,
-            verdict: Verdict::Performed,
-            room: 0,
+            verdict: Verdict::Executed,
+            capacity: 0,
             expected_bytes: 0,
-            reply_room: 0,
+            reply_capacity: 0,
             held_until: None,
             granted: 0,
-            room_max: 0,
+            capacity_max: 0,
             failure: Vec::new(),
-            expected: Expected::default(),
+            expected: ReplySizeEstimate::default(),
         }
     }
 
@@ -289,7 +289,7 @@ impl Transaction {
 
     /// Adds a condition: what core `core` must find under the key of this request, an inspection.
     /// Conditions come before all requests.
-    fn expect(&mut self, core: u32, request: &Request<'_>, seen: Seen) {
+    fn expect(&mut self, core: u32, request: &Request<'_>, seen: WatchedState) {
         let part = self.part(core);
         assert_eq!(part.watched.len(), part.requests.count(), "conditions come first");
         part.watched.push(seen);
@@ -327,27 +327,28 @@ impl Transaction {
     }
 
     /// The next answer of core `core`.
-    fn next_answer(&mut self, core: u32) -> Response<'_> {
+    fn next_reply(&mut self, core: u32) -> Response<'_> {
         let part = self.part(core);
-        let (message, next) = part.answers.at(part.read).expect("one for each request");
+        let (message, next) = part.replies.at(part.read).expect("one for each request");
         part.read = next;
         codec::decode_response(message).expect(OWN)
     }
 
     /// The answers of all parts.
     fn responses(&self) -> impl Iterator<Item = Response<'_>> {
-        let answers = self.parts.iter().flat_map(|part| part.answers.iter());
-        answers.map(|message| codec::decode_response(message).expect(OWN))
+        let replies = self.parts.iter().flat_map(|part| part.replies.iter());
+        replies.map(|message| codec::decode_response(message).expect(OWN))
     }
 
     /// Makes it ready to travel, with room for this many bytes of answers.
-    fn start(&mut self, room: usize) {
+    fn start(&mut self, capacity: usize) {
         (self.due, self.phase, self.position, self.number) = (0, Phase::Locking, 0, 0);
-        (self.verdict, self.room, self.expected_bytes) = (Verdict::Performed, room, 0);
-        (self.granted, self.reply_room, self.held_until) = (room, room.max(self.room_max), None);
-        self.expected = Expected::default();
+        (self.verdict, self.capacity, self.expected_bytes) = (Verdict::Executed, capacity, 0);
+        (self.granted, self.reply_capacity, self.held_until) =
+            (capacity, capacity.max(self.capacity_max), None);
+        self.expected = ReplySizeEstimate::default();
         for part in &mut self.parts {
-            part.answers = Messages::default();
+            part.replies = Messages::default();
             (part.locked, part.read) = (0, 0);
         }
         self.rewind();
@@ -365,7 +366,7 @@ impl Transaction {
 
     /// Whether it can be performed, as far as is known, and there is room for its answers.
     fn fits(&self) -> bool {
-        self.verdict == Verdict::Performed && self.expected_bytes <= self.granted
+        self.verdict == Verdict::Executed && self.expected_bytes <= self.granted
     }
 
     /// Leaves the next step to another turn if this one has no time left.
@@ -375,20 +376,20 @@ impl Transaction {
 
     /// Ends what there is to do for a part on the way up. Returns the core that is due next; the way down
     /// begins where the last part is.
-    fn climb(&mut self) -> u32 {
+    fn next_lock_core(&mut self) -> u32 {
         let is_last = self.due + 1 == self.parts.len();
-        if self.verdict == Verdict::Performed && !is_last {
+        if self.verdict == Verdict::Executed && !is_last {
             self.due += 1;
             self.enter(Phase::Locking);
         } else {
-            if self.verdict == Verdict::Performed && !self.fits() {
-                self.verdict = Verdict::NeedsRoom(self.expected_bytes);
+            if self.verdict == Verdict::Executed && !self.fits() {
+                self.verdict = Verdict::NeedsCapacity(self.expected_bytes);
             }
-            if self.verdict == Verdict::Performed {
+            if self.verdict == Verdict::Executed {
                 self.resolve_transfer();
             }
-            let follows = self.verdict == Verdict::Performed && self.script.is_some();
-            self.enter(if follows { Phase::Following } else { Phase::Performing });
+            let follows = self.verdict == Verdict::Executed && self.script.is_some();
+            self.enter(if follows { Phase::Following } else { Phase::Executing });
         }
         self.parts[self.due].core
     }
@@ -406,8 +407,8 @@ impl Transaction {
 
     /// Bytes that it holds.
     fn bytes(&self) -> usize {
-        let held = |Part { requests, answers, asking, scripted, .. }: &Part| {
-            requests.bytes() + answers.bytes() + asking.bytes() + scripted.bytes()
+        let held = |Part { requests, replies, asking, scripted, .. }: &Part| {
+            requests.bytes() + replies.bytes() + asking.bytes() + scripted.bytes()
         };
         let script = self.script.as_ref().map_or(0, |script| script.bytes());
         script + self.parts.iter().map(held).sum::<usize>()
@@ -427,8 +428,8 @@ impl Engine {
                 self.transactions.replicating.accept(transaction, self.pinned);
             }
             Phase::Locking => self.transactions.locking.push_back(transaction),
-            Phase::Following | Phase::Performing | Phase::Unlocking => {
-                self.transactions.performing.push_back(transaction);
+            Phase::Following | Phase::Executing | Phase::Unlocking => {
+                self.transactions.executing.push_back(transaction);
             }
             phase => unreachable!("{phase:?} begins where the phase before it ends"),
         }
@@ -453,15 +454,15 @@ impl Engine {
                 pass_on(core, transaction);
             }
         };
-        if !self.transactions.noted_flushes.is_empty() {
-            self.begin_noted_flushes(now);
+        if !self.transactions.recorded_flushes.is_empty() {
+            self.begin_recorded_flushes(now);
         }
         // These have locks that others wait for.
-        while let Some(mut transaction) = self.transactions.performing.pop_front() {
+        while let Some(mut transaction) = self.transactions.executing.pop_front() {
             match self.advance_as_change(&mut transaction, now, budget) {
                 Ok(core) => pass_on(core, transaction),
                 Err(_) => {
-                    self.transactions.performing.push_front(transaction);
+                    self.transactions.executing.push_front(transaction);
                     return true;
                 }
             }
@@ -487,7 +488,7 @@ impl Engine {
                 Err(pause) => {
                     let queue = match transaction.phase {
                         Phase::Locking => &mut self.transactions.locking,
-                        _ => &mut self.transactions.performing,
+                        _ => &mut self.transactions.executing,
                     };
                     queue.push_front(transaction);
                     return pause == Pause::Turn;
@@ -514,10 +515,10 @@ impl Engine {
             self.traffic.taken += 1;
             self.traffic.forwarded += u64::from(!is_here);
             if is_here && self.transactions.locks.hold(asked.request.hash) {
-                self.commands.call(&asked.reply.form);
-                defer(&asked.request, &asked.reply, None, pipeline);
+                self.commands.call(&asked.reply_context.form);
+                defer(&asked.request, &asked.reply_context, None, pipeline);
             } else {
-                self.perform_in_order(asked, (is_here, None), pipeline, now, out, outbox);
+                self.execute_in_order(asked, (is_here, None), pipeline, now, out, outbox);
             }
         }
     }
@@ -538,12 +539,12 @@ impl Engine {
         }
         if transaction.phase == Phase::Reading {
             if transaction.transfer.is_some() && transaction.fits() {
-                self.perform_part(transaction, now, budget)?;
+                self.execute_part(transaction, now, budget)?;
                 transaction.pause_if_long(budget)?;
             }
             transaction.combine(budget)?;
             transaction.estimate(self.config.shard.item_bytes_max as usize, budget)?;
-            let core = transaction.climb();
+            let core = transaction.next_lock_core();
             let changes = transaction.parts.iter().map(|part| part.changes.bytes());
             let copied = quantum::of_input(changes.sum());
             let work = transaction.transfer.as_ref().map_or(0, |transfer| transfer.work);
@@ -553,7 +554,7 @@ impl Engine {
             }
         }
         if transaction.phase == Phase::Following {
-            let core = self.follow_script(transaction, now, budget)?;
+            let core = self.advance_script(transaction, now, budget)?;
             if core != self.config.core {
                 return Ok(core);
             }

@@ -167,7 +167,7 @@ pub(super) fn bit_field(
     item: Option<&Item<'_>>,
     (context, may_change): (&CallContext, bool),
     new: &mut Vec<u8>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let first =
         Steps { words: *arguments, bits_max: bits::bits_max(context), overflow: Overflow::Wrap };
@@ -200,7 +200,7 @@ pub(super) fn bit_field(
         there.flatten().copied().chain(rest).take(end.saturating_sub(start))
     };
     let mut part: Vec<u8> = stored(changing.clone()).collect();
-    answer.list(count);
+    reply.list(count);
     steps = first;
     while let Some(Step { field, action, overflow }) = steps.next()? {
         let bytes = field.bytes();
@@ -212,7 +212,7 @@ pub(super) fn bit_field(
         );
         let (number, is_old) = match action {
             Action::Get => {
-                answer.integer(old as i64);
+                reply.integer(old as i64);
                 continue;
             }
             // A negative number is a large one to a field without sign.
@@ -221,10 +221,10 @@ pub(super) fn bit_field(
             Action::Add(number) => (old + i128::from(number), false),
         };
         match field.fitted(number, overflow) {
-            None => answer.null(),
+            None => reply.null(),
             Some(fitted) => {
                 field.write(fitted, &mut part[at(bytes.start)..at(bytes.end)]);
-                answer.integer(if is_old { old } else { fitted } as i64);
+                reply.integer(if is_old { old } else { fitted } as i64);
             }
         }
     }

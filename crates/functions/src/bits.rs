@@ -5,7 +5,7 @@ use super::{
     CallContext, Change, Item, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX, TOO_LONG, next_integer,
     slice,
 };
-use ringlane_types::call::{Arguments, BitOperation, Call, Function};
+use ringlane_types::call::{Arguments, BitOperation, Call, KeyCommand};
 use ringlane_types::data::DataWriter;
 use ringlane_types::request::Value;
 
@@ -35,10 +35,10 @@ pub(super) fn get_bit(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
     context: &CallContext,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let (at, mask) = next_bit(arguments, context)?;
-    answer.integer((byte(item, at) & mask != 0).into());
+    reply.integer((byte(item, at) & mask != 0).into());
     Ok(Change::Nothing)
 }
 
@@ -48,7 +48,7 @@ pub(super) fn set_bit(
     item: Option<&Item<'_>>,
     context: &CallContext,
     new: &mut Vec<u8>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let (at, mask) = next_bit(arguments, context)?;
     let on = match arguments.next() {
@@ -60,7 +60,7 @@ pub(super) fn set_bit(
         return Err(TOO_LONG);
     }
     let old = byte(item, at);
-    answer.integer((old & mask != 0).into());
+    reply.integer((old & mask != 0).into());
     let byte = if on { old | mask } else { old & !mask };
     Ok(overwritten_if_other(item, context, (at, &[byte]), new))
 }
@@ -147,10 +147,10 @@ impl Bounds {
 
 /// What is wrong with the arguments of a call that counts or finds bits. That is told before the type of its key.
 pub fn fault_of_bounds(call: &Call<'_>) -> Option<&'static str> {
-    let (arguments, answer) = (&mut { call.arguments }, &mut DataWriter(&mut Vec::new()));
+    let (arguments, reply) = (&mut { call.arguments }, &mut DataWriter(&mut Vec::new()));
     match call.function {
-        Function::BitCount => bit_count(arguments, None, answer).err(),
-        Function::BitPos => bit_pos(arguments, None, answer).err(),
+        KeyCommand::BitCount => bit_count(arguments, None, reply).err(),
+        KeyCommand::BitPos => bit_pos(arguments, None, reply).err(),
         _ => None,
     }
 }
@@ -173,11 +173,11 @@ fn masked<'s>(
 pub(super) fn bit_count(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let value = item.map_or(Value::Whole(b""), |item| item.value);
     let bits = next_bounds(arguments)?.bits(range, value.len());
-    answer.integer(ones(&value, bits));
+    reply.integer(ones(&value, bits));
     Ok(Change::Nothing)
 }
 
@@ -219,7 +219,7 @@ fn unusual(value: &Value<'_>, from: usize, to: usize, usual: u8) -> Option<usize
 pub(super) fn bit_pos(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let wants_one = match next_integer(arguments)? {
         0 => false,
@@ -228,7 +228,7 @@ pub(super) fn bit_pos(
     };
     let bounds = next_bounds(arguments)?;
     let Some(item) = item else {
-        answer.integer(if wants_one { -1 } else { 0 });
+        reply.integer(if wants_one { -1 } else { 0 });
         return Ok(Change::Nothing);
     };
     let bits = bounds.bits(clamped_range, item.value.len());
@@ -244,7 +244,7 @@ pub(super) fn bit_pos(
         let wanted = if wants_one { byte & mask } else { !byte & mask };
         (wanted != 0).then(|| 8 * at as i64 + i64::from(wanted.leading_zeros()))
     });
-    answer.integer(match found {
+    reply.integer(match found {
         Some(position) => position,
         None if !wants_one && bounds.end.is_none() && !is_empty => behind,
         None => -1,

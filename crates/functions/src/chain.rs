@@ -2,16 +2,16 @@
 //! or the coordinator of a cluster.
 
 use super::combine_bits;
-use ringlane_types::call::{Arguments, BitOperation, Call, Function};
+use ringlane_types::call::{Arguments, BitOperation, Call, KeyCommand};
 use ringlane_types::data::DataItem;
 use ringlane_types::request::{Body, Delete, Get, Operation, Request, Response, Store};
 use ringlane_types::time::Deadline;
 use ringlane_types::transaction::{Link, LinkKind};
 
 /// Performs a request, and shows its response.
-pub trait Perform: FnMut(&Request<'_>, &mut dyn FnMut(&Response<'_>)) {}
+pub trait Execute: FnMut(&Request<'_>, &mut dyn FnMut(&Response<'_>)) {}
 
-impl<F: FnMut(&Request<'_>, &mut dyn FnMut(&Response<'_>))> Perform for F {}
+impl<F: FnMut(&Request<'_>, &mut dyn FnMut(&Response<'_>))> Execute for F {}
 
 /// What the links of a chain have found so far.
 #[derive(Clone, Debug, Default)]
@@ -41,43 +41,43 @@ impl Chain {
         self.carried.as_ref().map_or(0, Vec::len)
     }
 
-    /// Does what the next link is there for, and calls `answer` once.
+    /// Does what the next link is there for, and calls `reply` once.
     pub fn follow(
         &mut self,
         (link, request): (Link, &Request<'_>),
-        mut perform: impl Perform,
-        mut answer: impl FnMut(&Response<'_>),
+        mut execute: impl Execute,
+        mut reply: impl FnMut(&Response<'_>),
     ) {
         if link.is_first {
             *self = Self::default();
         }
         if self.has_ended {
-            return answer(&Response::Miss);
+            return reply(&Response::Miss);
         }
         let mut decision = None;
         let mut decide = |response: &Response<'_>| {
             // Only the removal of the source may follow a store.
             decision = Some(!matches!(response, Response::Stored { .. }));
-            answer(response);
+            reply(response);
         };
         match link.kind {
-            LinkKind::Take => self.take(request, perform, &mut decide),
-            LinkKind::Bits(operation) => self.combine(operation, request, perform, &mut decide),
-            LinkKind::Put => self.put(request, perform, &mut decide),
+            LinkKind::Take => self.take(request, execute, &mut decide),
+            LinkKind::Bits(operation) => self.combine(operation, request, execute, &mut decide),
+            LinkKind::Put => self.put(request, execute, &mut decide),
             LinkKind::Vacant => {
                 let look = Request { operation: Operation::Get(Get::INSPECT), ..*request };
-                perform(&look, &mut |response| {
+                execute(&look, &mut |response| {
                     if !matches!(response, Response::Miss) {
                         decide(&Response::NotStored);
                     }
                 });
             }
-            LinkKind::Then => perform(request, &mut |response| {
+            LinkKind::Then => execute(request, &mut |response| {
                 if !is_done(response) {
                     decide(response);
                 }
             }),
-            LinkKind::Pop => perform(request, &mut |response| match *response {
+            LinkKind::Pop => execute(request, &mut |response| match *response {
                 Response::Miss | Response::NotFound => {}
                 Response::Data(mut data) => {
                     if !matches!(data.next(), Some(DataItem::Null | DataItem::List(0))) {
@@ -89,18 +89,18 @@ impl Chain {
         }
         match decision {
             Some(ends) => self.has_ended = ends,
-            None => answer(&Response::Miss),
+            None => reply(&Response::Miss),
         }
     }
 
     fn take(
         &mut self,
         request: &Request<'_>,
-        mut perform: impl Perform,
+        mut execute: impl Execute,
         decide: &mut impl FnMut(&Response<'_>),
     ) {
         let mut is_collection = false;
-        perform(&Request { operation: READ, ..*request }, &mut |response| match response {
+        execute(&Request { operation: READ, ..*request }, &mut |response| match response {
             Response::Hit(hit) => {
                 self.carried = Some(hit.value.to_vec());
                 self.origin = Origin::String(hit.flags, hit.deadline);
@@ -111,8 +111,8 @@ impl Chain {
         if !is_collection {
             return;
         }
-        let operation = Operation::Call(Call::new(Function::CopyOut, Arguments(b"")));
-        perform(&Request { operation, ..*request }, &mut |response| {
+        let operation = Operation::Call(Call::new(KeyCommand::CopyOut, Arguments(b"")));
+        execute(&Request { operation, ..*request }, &mut |response| {
             if let Response::Data(mut data) = *response
                 && let Some(DataItem::Bytes(copy)) = data.next()
             {
@@ -129,14 +129,14 @@ impl Chain {
         &mut self,
         operation: BitOperation,
         request: &Request<'_>,
-        mut perform: impl Perform,
+        mut execute: impl Execute,
         decide: &mut impl FnMut(&Response<'_>),
     ) {
         // Another node may send any links.
         if operation == BitOperation::Not || !matches!(self.origin, Origin::Bits) {
             *self = Self::default();
         }
-        perform(&Request { operation: READ, ..*request }, &mut |response| match response {
+        execute(&Request { operation: READ, ..*request }, &mut |response| match response {
             Response::Hit(hit) => combine_bits(operation, &mut self.carried, &hit.value.to_vec()),
             Response::Miss => combine_bits(operation, &mut self.carried, b""),
             _ => decide(response),
@@ -146,7 +146,7 @@ impl Chain {
     fn put(
         &mut self,
         request: &Request<'_>,
-        mut perform: impl Perform,
+        mut execute: impl Execute,
         decide: &mut impl FnMut(&Response<'_>),
     ) {
         let (Operation::Store(store), Some(carried)) = (request.operation, self.carried.take())
@@ -160,10 +160,12 @@ impl Chain {
             Origin::String(flags, deadline) => {
                 Operation::Store(Store { value, flags, deadline, ..store })
             }
-            Origin::Collection => Operation::Call(Call::new(Function::CopyIn, Arguments(&carried))),
+            Origin::Collection => {
+                Operation::Call(Call::new(KeyCommand::CopyIn, Arguments(&carried)))
+            }
         };
         let stored = Response::Stored { cas: 0, value_bytes: carried.len() as u32 };
-        perform(&Request { operation, ..*request }, &mut |response| {
+        execute(&Request { operation, ..*request }, &mut |response| {
             decide(if is_done(response) { &stored } else { response });
         });
     }

@@ -12,12 +12,12 @@ pub(super) fn expire(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
     context: &CallContext,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let millis = next_integer(arguments)?;
     let deadline = Deadline::from_millis(u64::try_from(millis).unwrap_or(0));
     let Some(item) = item else {
-        answer.integer(0);
+        reply.integer(0);
         return Ok(Change::Nothing);
     };
     let has_one = !item.deadline.is_never();
@@ -28,7 +28,7 @@ pub(super) fn expire(
         b"LT" => !has_one || deadline < item.deadline,
         _ => false,
     });
-    answer.integer(allowed.into());
+    reply.integer(allowed.into());
     Ok(match allowed {
         false => Change::Nothing,
         true if deadline.is_past(context.now) => Change::Remove,
@@ -37,8 +37,8 @@ pub(super) fn expire(
 }
 
 /// Removes the deadline.
-pub(super) fn persist(item: Option<&Item<'_>>, answer: &mut DataWriter<'_>) -> Outcome {
+pub(super) fn persist(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outcome {
     let had_one = item.is_some_and(|item| !item.deadline.is_never());
-    answer.integer(had_one.into());
+    reply.integer(had_one.into());
     Ok(if had_one { Change::Expire(Deadline::NEVER) } else { Change::Nothing })
 }

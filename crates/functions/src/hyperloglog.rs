@@ -80,12 +80,12 @@ pub(super) fn add(
     item: Option<&Item<'_>>,
     context: &CallContext,
     new: &mut Vec<u8>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let value = item.map(whole).transpose()?;
     let mut set = Vec::new();
     match &value {
-        Some(value) if is_dense(value)? => return Ok(add_to_dense(elements, value, new, answer)),
+        Some(value) if is_dense(value)? => return Ok(add_to_dense(elements, value, new, reply)),
         Some(value) => visit(value, |register| set.push(register))?,
         None => {}
     }
@@ -98,7 +98,7 @@ pub(super) fn add(
         }
         has_changed = true;
     }
-    answer.integer(has_changed.into());
+    reply.integer(has_changed.into());
     if !has_changed {
         return Ok(Change::Nothing);
     }
@@ -113,7 +113,7 @@ fn add_to_dense(
     elements: Arguments<'_>,
     value: &[u8],
     new: &mut Vec<u8>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Change {
     let raising = elements.map(register_of).filter(|&(index, rank)| rank > dense(value, index));
     let (mut from, mut to) = (usize::MAX, 0);
@@ -125,7 +125,7 @@ fn add_to_dense(
         let at = HEADER_BYTES + index * 6 / 8;
         (from, to) = (from.min(at), to.max(at + 2));
     }
-    answer.integer((to > 0).into());
+    reply.integer((to > 0).into());
     if to == 0 {
         return Change::Nothing;
     }
@@ -139,13 +139,13 @@ fn add_to_dense(
 }
 
 /// PFCOUNT of one key.
-pub(super) fn count(item: Option<&Item<'_>>, answer: &mut DataWriter<'_>) -> Outcome {
+pub(super) fn count(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outcome {
     let mut histogram = [0; 64];
     if let Some(item) = item {
         visit(&whole(item)?, |(_, rank)| histogram[rank as usize] += 1)?;
     }
     histogram[0] = REGISTERS as u32 - histogram.iter().sum::<u32>();
-    answer.integer(estimate(histogram));
+    reply.integer(estimate(histogram));
     Ok(Change::Nothing)
 }
 
@@ -167,10 +167,10 @@ fn is_dense(value: &[u8]) -> Result<bool, Refusal> {
 }
 
 /// Shows the registers that are not zero, in order.
-fn visit(value: &[u8], mut show: impl FnMut(Register)) -> Result<(), Refusal> {
+fn visit(value: &[u8], mut visit: impl FnMut(Register)) -> Result<(), Refusal> {
     if is_dense(value)? {
         let all = (0..REGISTERS).map(|index| (index, dense(value, index)));
-        all.filter(|register| register.1 > 0).for_each(show);
+        all.filter(|register| register.1 > 0).for_each(visit);
         return Ok(());
     }
     let (mut codes, mut index) = (value[HEADER_BYTES..].iter().copied(), 0);
@@ -184,7 +184,7 @@ fn visit(value: &[u8], mut show: impl FnMut(Register)) -> Result<(), Refusal> {
             return Err(CORRUPT);
         }
         if rank > 0 {
-            (index..=index + last).for_each(|index| show((index, rank)));
+            (index..=index + last).for_each(|index| visit((index, rank)));
         }
         index += last + 1;
     }

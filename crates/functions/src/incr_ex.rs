@@ -112,7 +112,7 @@ pub(super) fn incr_ex(
     item: Option<&Item<'_>>,
     context: &CallContext,
     new: &mut Vec<u8>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let options = Options::read(arguments)?;
     let old = item.map_or(Some(&b"0"[..]), text);
@@ -122,18 +122,18 @@ pub(super) fn incr_ex(
         let is_done = sum.is_some();
         let unchanged = || decimal::sum(old, b"0").flatten().unwrap_or_default();
         let (sum, difference) = sum.unwrap_or_else(|| (unchanged(), "0".to_owned()));
-        answer.list(2);
-        answer.double(&sum);
-        answer.double(&difference);
+        reply.list(2);
+        reply.double(&sum);
+        reply.double(&difference);
         new.extend_from_slice(sum.as_bytes());
         is_done
     } else {
         let old = old.and_then(integer).ok_or(NOT_AN_INTEGER)?;
         let sum = options.whole_sum(old)?;
         let (number, difference) = sum.unwrap_or((old, 0));
-        answer.list(2);
-        answer.integer(number);
-        answer.integer(difference);
+        reply.list(2);
+        reply.integer(number);
+        reply.integer(difference);
         new.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
         sum.is_some()
     };

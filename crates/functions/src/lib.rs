@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use ringlane_types::ValueType;
-use ringlane_types::call::{Call, Function, integer};
+use ringlane_types::call::{Call, KeyCommand, integer};
 use ringlane_types::data::DataWriter;
 use ringlane_types::limit_errors;
 use ringlane_types::request::Value;
@@ -31,10 +31,10 @@ mod strings;
 mod subsequence;
 
 pub use bits::{combine_bits, fault_of_bounds};
-pub use chain::{Chain, Perform};
+pub use chain::{Chain, Execute};
 pub use decimal::sum as sum_of_decimals;
 pub use hyperloglog::HyperLogLog;
-pub use strings::range_answer_bytes;
+pub use strings::range_reply_bytes;
 pub use subsequence::{COMMON_STEPS_MAX, COMMON_TOO_LONG, common_steps, common_subsequence};
 
 /// The item that a function works on.
@@ -78,8 +78,8 @@ pub enum Change {
 /// What functions write; reused from call to call.
 #[derive(Debug, Default)]
 pub struct Scratch {
-    /// The answer, as [`Data`](ringlane_types::data::Data) is written.
-    pub answer: Vec<u8>,
+    /// The answer, as [`EncodedResp`](ringlane_types::data::EncodedResp) is written.
+    pub reply: Vec<u8>,
     /// The new value, or a part of it.
     pub value: Vec<u8>,
     /// The time that it has spent on the old value, as the bytes that could have been scanned meanwhile.
@@ -90,7 +90,7 @@ pub struct Scratch {
 #[inline]
 pub fn new_value<'v>(call: &Call<'v>, scratch: &'v Scratch) -> &'v [u8] {
     match call.function {
-        Function::Set => { call.arguments }.next().unwrap_or_default(),
+        KeyCommand::Set => { call.arguments }.next().unwrap_or_default(),
         _ => &scratch.value,
     }
 }
@@ -124,7 +124,7 @@ const TOO_LONG: Refusal = limit_errors::LONG_VALUE;
 /// Runs a function. The answer, which may be an error, is in `scratch` afterwards.
 ///
 /// # Panics
-/// For [`Function::GetDel`]: its answer is the item itself, which a shard sends from where it is.
+/// For [`KeyCommand::GetDel`]: its answer is the item itself, which a shard sends from where it is.
 #[inline(always)]
 pub fn run(
     call: &Call<'_>,
@@ -132,63 +132,65 @@ pub fn run(
     context: &CallContext,
     scratch: &mut Scratch,
 ) -> Change {
-    scratch.answer.clear();
+    scratch.reply.clear();
     scratch.value.clear();
     scratch.read_bytes = item.map_or(0, |item| item.value.len()) * passes(call.function);
-    let Scratch { answer, value, .. } = scratch;
-    let mut answer = DataWriter(answer);
+    let Scratch { reply, value, .. } = scratch;
+    let mut reply = DataWriter(reply);
     let mut arguments = call.arguments;
     let outcome = match call.function {
-        Function::GetDel => unreachable!("the item itself is the answer"),
-        Function::Set => strings::set(&mut arguments, item, context, &mut answer),
-        Function::GetRange => strings::get_range(&mut arguments, item, &mut answer),
-        Function::SetRange => strings::set_range(&mut arguments, item, context, value, &mut answer),
-        Function::IncrBy => strings::incr_by(&mut arguments, item, context, value, &mut answer),
-        Function::IncrByFloat => {
-            strings::incr_by_float(&mut arguments, item, context, value, &mut answer)
+        KeyCommand::GetDel => unreachable!("the item itself is the answer"),
+        KeyCommand::Set => strings::set(&mut arguments, item, context, &mut reply),
+        KeyCommand::GetRange => strings::get_range(&mut arguments, item, &mut reply),
+        KeyCommand::SetRange => {
+            strings::set_range(&mut arguments, item, context, value, &mut reply)
         }
-        Function::IncrEx => incr_ex::incr_ex(&mut arguments, item, context, value, &mut answer),
-        Function::DelIfEq => strings::del_if_eq(&mut arguments, item, &mut answer),
-        Function::Expire => expiry::expire(&mut arguments, item, context, &mut answer),
-        Function::Persist => expiry::persist(item, &mut answer),
-        Function::GetBit => bits::get_bit(&mut arguments, item, context, &mut answer),
-        Function::SetBit => bits::set_bit(&mut arguments, item, context, value, &mut answer),
-        Function::BitCount => bits::bit_count(&mut arguments, item, &mut answer),
-        Function::BitPos => bits::bit_pos(&mut arguments, item, &mut answer),
-        Function::BitField => {
-            bitfield::bit_field(&arguments, item, (context, true), value, &mut answer)
+        KeyCommand::IncrBy => strings::incr_by(&mut arguments, item, context, value, &mut reply),
+        KeyCommand::IncrByFloat => {
+            strings::incr_by_float(&mut arguments, item, context, value, &mut reply)
         }
-        Function::BitFieldRead => {
-            bitfield::bit_field(&arguments, item, (context, false), value, &mut answer)
+        KeyCommand::IncrEx => incr_ex::incr_ex(&mut arguments, item, context, value, &mut reply),
+        KeyCommand::DelIfEq => strings::del_if_eq(&mut arguments, item, &mut reply),
+        KeyCommand::Expire => expiry::expire(&mut arguments, item, context, &mut reply),
+        KeyCommand::Persist => expiry::persist(item, &mut reply),
+        KeyCommand::GetBit => bits::get_bit(&mut arguments, item, context, &mut reply),
+        KeyCommand::SetBit => bits::set_bit(&mut arguments, item, context, value, &mut reply),
+        KeyCommand::BitCount => bits::bit_count(&mut arguments, item, &mut reply),
+        KeyCommand::BitPos => bits::bit_pos(&mut arguments, item, &mut reply),
+        KeyCommand::BitField => {
+            bitfield::bit_field(&arguments, item, (context, true), value, &mut reply)
         }
-        Function::Object => strings::object(&mut arguments, item, &mut answer),
-        Function::Digest => strings::digest(item, &mut answer),
-        Function::StrLen => strings::length(item, &mut answer),
-        Function::Dump => strings::dump(item, &mut answer),
-        Function::ReadOn => Err("ERR only a shard has long answers"),
-        Function::ElementBytesMax => Err("ERR only a shard has collections"),
-        Function::PfAdd => hyperloglog::add(arguments, item, context, value, &mut answer),
-        Function::PfCount => hyperloglog::count(item, &mut answer),
-        Function::CopyOut | Function::CopyIn => unreachable!("only a shard has collections"),
-        Function::Census => Err("ERR only a coordinator counts replicas"),
-        Function::Transaction | Function::Program | Function::Script => {
+        KeyCommand::BitFieldRead => {
+            bitfield::bit_field(&arguments, item, (context, false), value, &mut reply)
+        }
+        KeyCommand::Object => strings::object(&mut arguments, item, &mut reply),
+        KeyCommand::Digest => strings::digest(item, &mut reply),
+        KeyCommand::StrLen => strings::length(item, &mut reply),
+        KeyCommand::Dump => strings::dump(item, &mut reply),
+        KeyCommand::ContinueReply => Err("ERR only a shard has long answers"),
+        KeyCommand::ElementBytesMax => Err("ERR only a shard has collections"),
+        KeyCommand::PfAdd => hyperloglog::add(arguments, item, context, value, &mut reply),
+        KeyCommand::PfCount => hyperloglog::count(item, &mut reply),
+        KeyCommand::CopyOut | KeyCommand::CopyIn => unreachable!("only a shard has collections"),
+        KeyCommand::AckCount => Err("ERR only a coordinator counts replicas"),
+        KeyCommand::Transaction | KeyCommand::Program | KeyCommand::Script => {
             Err("ERR only a coordinator performs transactions")
         }
         collection => unreachable!("{collection:?} works on no string"),
     };
     outcome.unwrap_or_else(|refusal| {
-        scratch.answer.clear();
-        DataWriter(&mut scratch.answer).error(refusal);
+        scratch.reply.clear();
+        DataWriter(&mut scratch.reply).error(refusal);
         Change::Nothing
     })
 }
 
 /// How many scans of its value a function takes as long as.
 #[inline]
-fn passes(function: Function) -> usize {
+fn passes(function: KeyCommand) -> usize {
     match function {
-        Function::BitCount | Function::BitPos | Function::Digest | Function::DelIfEq => 1,
-        Function::PfCount => hyperloglog::COUNTING_PASSES,
+        KeyCommand::BitCount | KeyCommand::BitPos | KeyCommand::Digest | KeyCommand::DelIfEq => 1,
+        KeyCommand::PfCount => hyperloglog::COUNTING_PASSES,
         _ => 0,
     }
 }

@@ -20,7 +20,7 @@ pub(super) fn set(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
     context: &CallContext,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let value = arguments.next().ok_or(SYNTAX)?;
     let (mut allowed, mut returns_old) = (true, false);
@@ -49,10 +49,10 @@ pub(super) fn set(
         return Err(TOO_LONG);
     }
     match item {
-        Some(item) if returns_old => answer.bytes_of(item.value.len(), item.value.parts()),
-        None if returns_old => answer.null(),
-        _ if allowed => answer.word("OK"),
-        _ => answer.null(),
+        Some(item) if returns_old => reply.bytes_of(item.value.len(), item.value.parts()),
+        None if returns_old => reply.null(),
+        _ if allowed => reply.word("OK"),
+        _ => reply.null(),
     }
     if !allowed {
         return Ok(Change::Nothing);
@@ -74,11 +74,11 @@ fn equals(value: &Value<'_>, wanted: &[u8]) -> bool {
 pub(super) fn del_if_eq(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let wanted = arguments.next().ok_or(SYNTAX)?;
     let removes = item.is_some_and(|item| equals(&item.value, wanted));
-    answer.integer(removes.into());
+    reply.integer(removes.into());
     Ok(if removes { Change::Remove } else { Change::Nothing })
 }
 
@@ -86,17 +86,17 @@ pub(super) fn del_if_eq(
 pub(super) fn get_range(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let (start, end) = (next_integer(arguments)?, next_integer(arguments)?);
     let value = item.map_or(Value::Whole(b""), |item| item.value);
     let range = range(start, end, value.len());
-    answer.bytes_of(range.len(), slice(&value, range.start, range.end));
+    reply.bytes_of(range.len(), slice(&value, range.start, range.end));
     Ok(Change::Nothing)
 }
 
 /// Most bytes of the answer to GETRANGE with these arguments, for a value of this length.
-pub fn range_answer_bytes(mut arguments: Arguments<'_>, length: usize) -> usize {
+pub fn range_reply_bytes(mut arguments: Arguments<'_>, length: usize) -> usize {
     /// Its length, and its end.
     const AROUND_BYTES: usize = 16;
     let bounds = (next_integer(&mut arguments), next_integer(&mut arguments));
@@ -126,21 +126,21 @@ pub(super) fn set_range(
     item: Option<&Item<'_>>,
     context: &CallContext,
     new: &mut Vec<u8>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let offset = next_integer(arguments)?;
     let bytes = arguments.next().ok_or(SYNTAX)?;
     let at = usize::try_from(offset).map_err(|_| "ERR offset is out of range")?;
     let length = item.map_or(0, |item| item.value.len());
     if bytes.is_empty() {
-        answer.integer(length as i64);
+        reply.integer(length as i64);
         return Ok(Change::Nothing);
     }
     let end = at.saturating_add(bytes.len());
     if end > context.value_bytes_max {
         return Err(TOO_LONG);
     }
-    answer.integer(length.max(end) as i64);
+    reply.integer(length.max(end) as i64);
     Ok(overwritten(item, context, (at, bytes), new))
 }
 
@@ -189,7 +189,7 @@ pub(super) fn incr_by(
     item: Option<&Item<'_>>,
     context: &CallContext,
     new: &mut Vec<u8>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let delta = next_integer(arguments)?;
     let number = match item {
@@ -197,7 +197,7 @@ pub(super) fn incr_by(
         Some(item) => text(item).and_then(integer).ok_or(NOT_AN_INTEGER)?,
     };
     let number = number.checked_add(delta).ok_or("ERR increment or decrement would overflow")?;
-    answer.integer(number);
+    reply.integer(number);
     new.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
     // A counter seldom gets another digit.
     let has_same_length = item.is_some_and(|item| item.value.len() == new.len());
@@ -210,7 +210,7 @@ pub(super) fn incr_by_float(
     item: Option<&Item<'_>>,
     context: &CallContext,
     new: &mut Vec<u8>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     let delta = arguments.next().ok_or(SYNTAX)?;
     let number = match item {
@@ -219,7 +219,7 @@ pub(super) fn incr_by_float(
     };
     match decimal::sum(number, delta).ok_or(NO_FLOAT)? {
         Some(sum) => {
-            answer.bytes(sum.as_bytes());
+            reply.bytes(sum.as_bytes());
             new.extend_from_slice(sum.as_bytes());
             Ok(kept(item, context))
         }
@@ -228,19 +228,19 @@ pub(super) fn incr_by_float(
 }
 
 /// The length of a value.
-pub(super) fn length(item: Option<&Item<'_>>, answer: &mut DataWriter<'_>) -> Outcome {
-    answer.integer(item.map_or(0, |item| item.value.len()) as i64);
+pub(super) fn length(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outcome {
+    reply.integer(item.map_or(0, |item| item.value.len()) as i64);
     Ok(Change::Nothing)
 }
 
 /// A string for RESTORE.
-pub(super) fn dump(item: Option<&Item<'_>>, answer: &mut DataWriter<'_>) -> Outcome {
+pub(super) fn dump(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outcome {
     match item {
-        None => answer.null(),
+        None => reply.null(),
         Some(item) if item.value.len() > DUMPED_BYTES_MAX => {
             return Err(limit_errors::LONG_STRING_DUMP);
         }
-        Some(item) => dump::write(item.value.parts(), Dumped::String(item.flags), answer),
+        Some(item) => dump::write(item.value.parts(), Dumped::String(item.flags), reply),
     }
     Ok(Change::Nothing)
 }
@@ -264,29 +264,29 @@ fn collection_encoding(item: &Item<'_>) -> &'static [u8] {
 pub(super) fn object(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Outcome {
     /// Longest value that Redis keeps beside its length.
     const EMBEDDED_BYTES_MAX: usize = 44;
     let asked = arguments.next().ok_or(SYNTAX)?;
     match item {
         _ if asked.eq_ignore_ascii_case(b"TYPE") => {
-            answer.word(item.map_or("none", |item| item.value_type.name()));
+            reply.word(item.map_or("none", |item| item.value_type.name()));
         }
-        None => answer.null(),
-        Some(_) if asked.eq_ignore_ascii_case(b"REFCOUNT") => answer.integer(1),
+        None => reply.null(),
+        Some(_) if asked.eq_ignore_ascii_case(b"REFCOUNT") => reply.integer(1),
         Some(item) if asked.eq_ignore_ascii_case(b"FREQ") => {
             let frequency = item.frequency.ok_or(
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. \
                         Please note that when switching between policies at runtime LRU and LFU data \
                         will take some time to adjust.",
             )?;
-            answer.integer(frequency.into());
+            reply.integer(frequency.into());
         }
         Some(item) if item.value_type != ValueType::String => {
-            answer.bytes(collection_encoding(item));
+            reply.bytes(collection_encoding(item));
         }
-        Some(item) => answer.bytes(match text(item).and_then(integer) {
+        Some(item) => reply.bytes(match text(item).and_then(integer) {
             Some(_) => b"int",
             None if item.value.len() <= EMBEDDED_BYTES_MAX => b"embstr",
             None => b"raw",
@@ -296,13 +296,13 @@ pub(super) fn object(
 }
 
 /// The XXH3 hash of a value, by which clients tell whether they have it.
-pub(super) fn digest(item: Option<&Item<'_>>, answer: &mut DataWriter<'_>) -> Outcome {
+pub(super) fn digest(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outcome {
     match item {
-        None => answer.null(),
+        None => reply.null(),
         Some(item) => {
             let mut hash = Xxh3Default::new();
             item.value.parts().for_each(|part| hash.update(part));
-            answer.bytes(format!("{:016x}", hash.digest()).as_bytes());
+            reply.bytes(format!("{:016x}", hash.digest()).as_bytes());
         }
     }
     Ok(Change::Nothing)

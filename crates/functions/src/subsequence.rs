@@ -39,20 +39,20 @@ struct Match {
 pub fn common_subsequence(
     form: CommonForm,
     [first, second]: [&[u8]; 2],
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) {
     assert!(common_steps(first.len(), second.len()) <= COMMON_STEPS_MAX, "too long to be compared");
     let rows = Rows::new(first, second);
     let length = rows.length();
     let CommonForm::Matches { bytes_min, with_lengths } = form else {
         if form == CommonForm::Length {
-            return answer.integer(length as i64);
+            return reply.integer(length as i64);
         }
         let mut parts: Vec<&[u8]> = Vec::new();
         walk_back(&rows, [first, second], |Match { starts: [start, _], bytes }| {
             parts.push(&first[start..start + bytes]);
         });
-        return answer.bytes_of(length, parts.into_iter().rev());
+        return reply.bytes_of(length, parts.into_iter().rev());
     };
     let mut matches = Vec::new();
     walk_back(&rows, [first, second], |found| {
@@ -60,22 +60,22 @@ pub fn common_subsequence(
             matches.push(found);
         }
     });
-    answer.map(2);
-    answer.bytes(b"matches");
-    answer.list(matches.len());
+    reply.map(2);
+    reply.bytes(b"matches");
+    reply.list(matches.len());
     for Match { starts, bytes } in matches {
-        answer.list(2 + usize::from(with_lengths));
+        reply.list(2 + usize::from(with_lengths));
         for start in starts {
-            answer.list(2);
-            answer.integer(start as i64);
-            answer.integer((start + bytes - 1) as i64);
+            reply.list(2);
+            reply.integer(start as i64);
+            reply.integer((start + bytes - 1) as i64);
         }
         if with_lengths {
-            answer.integer(bytes as i64);
+            reply.integer(bytes as i64);
         }
     }
-    answer.bytes(b"len");
-    answer.integer(length as i64);
+    reply.bytes(b"len");
+    reply.integer(length as i64);
 }
 
 /// For each byte of the first value a row: bit `j - 1` says whether `L(i, j)` is greater than `L(i, j - 1)`.
@@ -157,7 +157,7 @@ fn walk_back(rows: &Rows, [first, second]: [&[u8]; 2], mut find: impl FnMut(Matc
 mod tests {
     use super::*;
     use ringlane_seeded::prelude::*;
-    use ringlane_types::data::{Data, DataItem};
+    use ringlane_types::data::{DataItem, EncodedResp};
 
     /// The answer of LCS as Redis computes it: a table of numbers, then the way back.
     fn naive(first: &[u8], second: &[u8]) -> Vec<u8> {
@@ -185,10 +185,10 @@ mod tests {
         found
     }
 
-    fn answer(form: CommonForm, values: [&[u8]; 2]) -> Vec<u8> {
-        let mut answer = Vec::new();
-        common_subsequence(form, values, &mut DataWriter(&mut answer));
-        answer
+    fn reply(form: CommonForm, values: [&[u8]; 2]) -> Vec<u8> {
+        let mut reply = Vec::new();
+        common_subsequence(form, values, &mut DataWriter(&mut reply));
+        reply
     }
 
     proptest! {
@@ -198,13 +198,13 @@ mod tests {
             second in prop::collection::vec(b'a'..b'e', 0..200),
         ) {
             let expected = naive(&first, &second);
-            let bytes = answer(CommonForm::Bytes, [&first, &second]);
-            prop_assert_eq!(Data(&bytes).next(), Some(DataItem::Bytes(&expected)));
-            let length = answer(CommonForm::Length, [&first, &second]);
-            prop_assert_eq!(Data(&length).next(), Some(DataItem::Integer(expected.len() as i64)));
+            let bytes = reply(CommonForm::Bytes, [&first, &second]);
+            prop_assert_eq!(EncodedResp(&bytes).next(), Some(DataItem::Bytes(&expected)));
+            let length = reply(CommonForm::Length, [&first, &second]);
+            prop_assert_eq!(EncodedResp(&length).next(), Some(DataItem::Integer(expected.len() as i64)));
             let form = CommonForm::Matches { bytes_min: 0, with_lengths: true };
-            let matches = answer(form, [&first, &second]);
-            let last = Data(&matches).last();
+            let matches = reply(form, [&first, &second]);
+            let last = EncodedResp(&matches).last();
             prop_assert_eq!(last, Some(DataItem::Integer(expected.len() as i64)));
         }
     }
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn values_can_be_compared_that_have_a_few_thousand_bytes() {
         let (first, second) = (vec![b'a'; 2000], vec![b'b'; 2000]);
-        assert_eq!(answer(CommonForm::Length, [&first, &second]), b":0\r\n");
+        assert_eq!(reply(CommonForm::Length, [&first, &second]), b":0\r\n");
         assert!(common_steps(2100, 2100) > COMMON_STEPS_MAX);
         assert!(common_steps(1, 1 << 20) > COMMON_STEPS_MAX, "each byte is looked at");
         assert!(common_steps(usize::MAX, usize::MAX) > COMMON_STEPS_MAX);

@@ -9,7 +9,7 @@ const CONTEXT: CallContext = CallContext { now: NOW, value_bytes_max: 1000, defa
 
 /// What a function answers, and the value and deadline that it leaves.
 fn ran(
-    function: Function,
+    function: KeyCommand,
     arguments: &str,
     old: Option<(&str, Deadline)>,
 ) -> (String, Option<(String, Deadline)>) {
@@ -37,27 +37,27 @@ fn ran(
             (value, deadline)
         }),
     };
-    let answer = String::from_utf8(scratch.answer).expect("text").replace("\r\n", " ");
-    (answer.trim_end().to_owned(), left)
+    let reply = String::from_utf8(scratch.reply).expect("text").replace("\r\n", " ");
+    (reply.trim_end().to_owned(), left)
 }
 
 const NEVER: Deadline = Deadline::NEVER;
 const SOON: Deadline = Deadline::from_millis(NOW.as_millis() + 1000);
 
-fn answers(function: Function, old: Option<&str>, cases: &[(&str, &str)]) {
+fn replies(function: KeyCommand, old: Option<&str>, cases: &[(&str, &str)]) {
     for (arguments, expected) in cases {
-        let answer = ran(function, arguments, old.map(|old| (old, NEVER))).0;
-        assert_eq!(answer, *expected, "{function:?} {arguments} on {old:?}");
+        let reply = ran(function, arguments, old.map(|old| (old, NEVER))).0;
+        assert_eq!(reply, *expected, "{function:?} {arguments} on {old:?}");
     }
 }
 
 #[test]
 fn bits_beyond_512_mib_have_offsets_where_values_may_be_that_long() {
-    let call = Call::new(Function::GetBit, Arguments(b"$10\r\n4294967296\r\n"));
+    let call = Call::new(KeyCommand::GetBit, Arguments(b"$10\r\n4294967296\r\n"));
     for (value_bytes_max, first) in [(512 << 20, b'-'), ((512 << 20) + 1, b':')] {
         let mut scratch = Scratch::default();
         run(&call, None, &CallContext { value_bytes_max, ..CONTEXT }, &mut scratch);
-        assert_eq!(scratch.answer[0], first);
+        assert_eq!(scratch.reply[0], first);
     }
 }
 
@@ -65,22 +65,22 @@ fn bits_beyond_512_mib_have_offsets_where_values_may_be_that_long() {
 fn set_keeps_its_conditions_and_returns_what_was_there() {
     let old = Some(("old", SOON));
     let kept = Some(("old".to_owned(), SOON));
-    assert_eq!(ran(Function::Set, "new", old), ("+OK".into(), Some(("new".into(), NEVER))));
-    assert_eq!(ran(Function::Set, "new KEEPTTL", old).1, Some(("new".into(), SOON)));
-    assert_eq!(ran(Function::Set, "new NX GET", old), ("$3 old".into(), kept.clone()));
-    assert_eq!(ran(Function::Set, "new XX GET", None), ("_".into(), None));
-    assert_eq!(ran(Function::Set, "new IFEQ other", old), ("_".into(), kept));
+    assert_eq!(ran(KeyCommand::Set, "new", old), ("+OK".into(), Some(("new".into(), NEVER))));
+    assert_eq!(ran(KeyCommand::Set, "new KEEPTTL", old).1, Some(("new".into(), SOON)));
+    assert_eq!(ran(KeyCommand::Set, "new NX GET", old), ("$3 old".into(), kept.clone()));
+    assert_eq!(ran(KeyCommand::Set, "new XX GET", None), ("_".into(), None));
+    assert_eq!(ran(KeyCommand::Set, "new IFEQ other", old), ("_".into(), kept));
     assert_eq!(
-        ran(Function::Set, "new IFEQ old PXAT 7", old).1,
+        ran(KeyCommand::Set, "new IFEQ old PXAT 7", old).1,
         Some(("new".into(), Deadline::from_millis(7)))
     );
-    assert_eq!(ran(Function::Set, "new SOON", old).0, format!("-{SYNTAX}"));
+    assert_eq!(ran(KeyCommand::Set, "new SOON", old).0, format!("-{SYNTAX}"));
 }
 
 #[test]
 fn ranges_have_inclusive_ends_that_may_count_from_behind() {
-    answers(
-        Function::GetRange,
+    replies(
+        KeyCommand::GetRange,
         Some("This is a string"),
         &[
             ("0 3", "$4 This"),
@@ -93,22 +93,25 @@ fn ranges_have_inclusive_ends_that_may_count_from_behind() {
             ("a 1", "-ERR value is not an integer or out of range"),
         ],
     );
-    answers(Function::GetRange, None, &[("0 -1", "$0")]);
+    replies(KeyCommand::GetRange, None, &[("0 -1", "$0")]);
 }
 
 #[test]
 fn set_range_pads_with_zeros_and_overwrites_in_place() {
     assert_eq!(
-        ran(Function::SetRange, "6 Redis", Some(("Hello World", SOON))),
+        ran(KeyCommand::SetRange, "6 Redis", Some(("Hello World", SOON))),
         (":11".into(), Some(("Hello Redis".into(), SOON)))
     );
-    assert_eq!(ran(Function::SetRange, "2 x", None), (":3".into(), Some(("\0\0x".into(), NEVER))));
     assert_eq!(
-        ran(Function::SetRange, "3 xyz", Some(("Hello", SOON))).1,
+        ran(KeyCommand::SetRange, "2 x", None),
+        (":3".into(), Some(("\0\0x".into(), NEVER)))
+    );
+    assert_eq!(
+        ran(KeyCommand::SetRange, "3 xyz", Some(("Hello", SOON))).1,
         Some(("Helxyz".into(), SOON))
     );
-    answers(
-        Function::SetRange,
+    replies(
+        KeyCommand::SetRange,
         Some("a"),
         &[
             ("-1 x", "-ERR offset is out of range"),
@@ -119,31 +122,31 @@ fn set_range_pads_with_zeros_and_overwrites_in_place() {
 
 #[test]
 fn numbers_are_signed_and_never_wrap() {
-    answers(
-        Function::IncrBy,
+    replies(
+        KeyCommand::IncrBy,
         Some("10"),
         &[("5", ":15"), ("-11", ":-1"), ("1x", "-ERR value is not an integer or out of range")],
     );
-    answers(Function::IncrBy, None, &[("5", ":5")]);
-    answers(
-        Function::IncrBy,
+    replies(KeyCommand::IncrBy, None, &[("5", ":5")]);
+    replies(
+        KeyCommand::IncrBy,
         Some("9  "),
         &[("1", "-ERR value is not an integer or out of range")],
     );
-    answers(
-        Function::IncrBy,
+    replies(
+        KeyCommand::IncrBy,
         Some("9223372036854775807"),
         &[("1", "-ERR increment or decrement would overflow")],
     );
     for bad in ["", " 1", "+1", "01", "1.0", "-0", "99999999999999999999"] {
-        answers(
-            Function::IncrBy,
+        replies(
+            KeyCommand::IncrBy,
             Some(bad),
             &[("1", "-ERR value is not an integer or out of range")],
         );
     }
     assert_eq!(
-        ran(Function::IncrByFloat, "0.1", Some(("10.50", SOON))),
+        ran(KeyCommand::IncrByFloat, "0.1", Some(("10.50", SOON))),
         ("$4 10.6".into(), Some(("10.6".into(), SOON)))
     );
 }
@@ -151,9 +154,9 @@ fn numbers_are_signed_and_never_wrap() {
 #[test]
 fn a_number_grows_within_its_bounds() {
     // From the page of INCREX at redis.io.
-    answers(Function::IncrEx, None, &[("", "*2 :1 :1"), ("BYINT 5 UBOUND 4", "*2 :0 :0")]);
-    answers(
-        Function::IncrEx,
+    replies(KeyCommand::IncrEx, None, &[("", "*2 :1 :1"), ("BYINT 5 UBOUND 4", "*2 :0 :0")]);
+    replies(
+        KeyCommand::IncrEx,
         Some("99"),
         &[
             ("BYINT -10", "*2 :89 :-10"),
@@ -174,15 +177,19 @@ fn a_number_grows_within_its_bounds() {
     );
     let least = Some("-9223372036854775808");
     let overflow = "-ERR increment or decrement would overflow";
-    answers(Function::IncrEx, least, &[("LBOUND 5 SATURATE", overflow)]);
-    answers(Function::IncrEx, Some("1.5"), &[("", "-ERR value is not an integer or out of range")]);
+    replies(KeyCommand::IncrEx, least, &[("LBOUND 5 SATURATE", overflow)]);
+    replies(
+        KeyCommand::IncrEx,
+        Some("1.5"),
+        &[("", "-ERR value is not an integer or out of range")],
+    );
 }
 
 #[test]
 fn the_time_of_a_number_is_set_with_it() {
     let soon = SOON.as_millis();
     let later = format!("PXAT {}", soon + 1);
-    let left = |arguments: &str, old| ran(Function::IncrEx, arguments, old).1;
+    let left = |arguments: &str, old| ran(KeyCommand::IncrEx, arguments, old).1;
     let number = |number: &str, deadline| Some((number.to_owned(), deadline));
     let at = Deadline::from_millis(soon + 1);
     assert_eq!(left(&later, None), number("1", at));
@@ -213,38 +220,38 @@ fn deadlines_change_on_conditions_and_a_past_one_removes() {
         (SOON, "LT", false),
         (SOON, "XX LT", false),
     ] {
-        let (answer, left) = ran(Function::Expire, &millis(later, condition), Some(("v", old)));
-        assert_eq!(answer, format!(":{}", u8::from(allowed)), "{old:?} {condition}");
+        let (reply, left) = ran(KeyCommand::Expire, &millis(later, condition), Some(("v", old)));
+        assert_eq!(reply, format!(":{}", u8::from(allowed)), "{old:?} {condition}");
         assert_eq!(left, Some(("v".into(), if allowed { later } else { old })));
     }
-    assert_eq!(ran(Function::Expire, "5", Some(("v", NEVER))), (":1".into(), None));
-    assert_eq!(ran(Function::Expire, "5", None).0, ":0");
+    assert_eq!(ran(KeyCommand::Expire, "5", Some(("v", NEVER))), (":1".into(), None));
+    assert_eq!(ran(KeyCommand::Expire, "5", None).0, ":0");
     assert_eq!(
-        ran(Function::Persist, "", Some(("v", SOON))),
+        ran(KeyCommand::Persist, "", Some(("v", SOON))),
         (":1".into(), Some(("v".into(), NEVER)))
     );
-    assert_eq!(ran(Function::Persist, "", Some(("v", NEVER))).0, ":0");
+    assert_eq!(ran(KeyCommand::Persist, "", Some(("v", NEVER))).0, ":0");
 }
 
 #[test]
 fn only_the_expected_value_is_removed() {
-    assert_eq!(ran(Function::DelIfEq, "v", Some(("v", NEVER))), (":1".into(), None));
-    assert_eq!(ran(Function::DelIfEq, "w", Some(("v", NEVER))).1, Some(("v".into(), NEVER)));
-    assert_eq!(ran(Function::DelIfEq, "w", None).0, ":0");
+    assert_eq!(ran(KeyCommand::DelIfEq, "v", Some(("v", NEVER))), (":1".into(), None));
+    assert_eq!(ran(KeyCommand::DelIfEq, "w", Some(("v", NEVER))).1, Some(("v".into(), NEVER)));
+    assert_eq!(ran(KeyCommand::DelIfEq, "w", None).0, ":0");
 }
 
 #[test]
 fn a_digest_is_that_of_redis() {
     // From the page of DIGEST at redis.io.
-    answers(Function::Digest, Some("Hello world"), &[("", "$16 b6acb9d84a38ff74")]);
-    answers(Function::Digest, None, &[("", "_")]);
+    replies(KeyCommand::Digest, Some("Hello world"), &[("", "$16 b6acb9d84a38ff74")]);
+    replies(KeyCommand::Digest, None, &[("", "_")]);
 }
 
 #[test]
 fn bits_are_counted_and_found_as_redis_does() {
     // "foobar" is 0x66 0x6f 0x6f 0x62 0x61 0x72.
-    answers(
-        Function::BitCount,
+    replies(
+        KeyCommand::BitCount,
         Some("foobar"),
         &[
             ("", ":26"),
@@ -256,8 +263,8 @@ fn bits_are_counted_and_found_as_redis_does() {
             ("0", ":26"),
         ],
     );
-    answers(
-        Function::GetBit,
+    replies(
+        KeyCommand::GetBit,
         Some("f"),
         &[
             ("0", ":0"),
@@ -268,12 +275,12 @@ fn bits_are_counted_and_found_as_redis_does() {
         ],
     );
     assert_eq!(
-        ran(Function::SetBit, "7 1", Some(("f", NEVER))),
+        ran(KeyCommand::SetBit, "7 1", Some(("f", NEVER))),
         (":0".into(), Some(("g".into(), NEVER)))
     );
-    assert_eq!(ran(Function::SetBit, "17 1", Some(("f", NEVER))).1, Some(("f\0@".into(), NEVER)));
-    answers(
-        Function::BitPos,
+    assert_eq!(ran(KeyCommand::SetBit, "17 1", Some(("f", NEVER))).1, Some(("f\0@".into(), NEVER)));
+    replies(
+        KeyCommand::BitPos,
         Some("\0a"),
         &[
             ("1", ":9"),
@@ -285,7 +292,7 @@ fn bits_are_counted_and_found_as_redis_does() {
             ("2", "-ERR The bit argument must be 1 or 0."),
         ],
     );
-    answers(Function::BitPos, None, &[("1", ":-1"), ("0", ":0")]);
+    replies(KeyCommand::BitPos, None, &[("1", ":-1"), ("0", ":0")]);
 }
 
 #[test]
@@ -297,8 +304,8 @@ fn the_first_zero_of_a_value_full_of_ones_is_behind_it_unless_an_end_is_given() 
         let mut list = Vec::new();
         arguments.split(' ').for_each(|word| Arguments::push(&mut list, word.as_bytes()));
         let mut scratch = Scratch::default();
-        run(&Call::new(Function::BitPos, Arguments(&list)), Some(&item), &CONTEXT, &mut scratch);
-        assert_eq!(scratch.answer, expected.as_bytes(), "{arguments}");
+        run(&Call::new(KeyCommand::BitPos, Arguments(&list)), Some(&item), &CONTEXT, &mut scratch);
+        assert_eq!(scratch.reply, expected.as_bytes(), "{arguments}");
     }
 }
 
@@ -327,11 +334,11 @@ fn what_is_created_without_a_ttl_gets_the_default_one_and_what_is_there_keeps_it
         frequency: None,
     };
     for (function, arguments) in [
-        (Function::IncrBy, &["100"][..]),
-        (Function::IncrByFloat, &["1"]),
-        (Function::SetRange, &["3", "x"]),
-        (Function::SetBit, &["9", "1"]),
-        (Function::Set, &["v", "KEEPTTL"]),
+        (KeyCommand::IncrBy, &["100"][..]),
+        (KeyCommand::IncrByFloat, &["1"]),
+        (KeyCommand::SetRange, &["3", "x"]),
+        (KeyCommand::SetBit, &["9", "1"]),
+        (KeyCommand::Set, &["v", "KEEPTTL"]),
     ] {
         let mut list = Vec::new();
         arguments.iter().for_each(|word| Arguments::push(&mut list, word.as_bytes()));
@@ -349,8 +356,8 @@ fn what_is_created_without_a_ttl_gets_the_default_one_and_what_is_there_keeps_it
 #[test]
 fn fields_of_any_width_are_read_and_written_as_redis_does() {
     let written = |old, arguments, expected, left: &str| {
-        let (answer, new) = ran(Function::BitField, arguments, old);
-        assert_eq!(answer, expected, "{arguments}");
+        let (reply, new) = ran(KeyCommand::BitField, arguments, old);
+        assert_eq!(reply, expected, "{arguments}");
         assert_eq!(new.map_or(String::new(), |(value, _)| value), left, "{arguments}");
     };
     written(None, "SET u8 0 65 GET u8 0 INCRBY u8 #1 66", "*3 :0 :65 :66", "AB");
@@ -373,12 +380,16 @@ fn fields_of_any_width_are_read_and_written_as_redis_does() {
         ("SET u8 0 1 OVERFLOW WHAT", "-ERR Invalid OVERFLOW type specified"),
         ("SET u8 8000 1", "-ERR string exceeds maximum allowed size"),
     ] {
-        let (answer, new) = ran(Function::BitField, arguments, Some(("A", NEVER)));
-        assert!(answer.starts_with(refusal), "{arguments}: {answer}");
+        let (reply, new) = ran(KeyCommand::BitField, arguments, Some(("A", NEVER)));
+        assert!(reply.starts_with(refusal), "{arguments}: {reply}");
         assert_eq!(new, Some(("A".to_owned(), NEVER)), "nothing has changed");
     }
     let refused = "-ERR BITFIELD_RO only supports the GET subcommand";
-    answers(Function::BitFieldRead, Some("A"), &[("GET u8 0", "*1 :65"), ("SET u8 0 1", refused)]);
+    replies(
+        KeyCommand::BitFieldRead,
+        Some("A"),
+        &[("GET u8 0", "*1 :65"), ("SET u8 0 1", refused)],
+    );
 }
 
 #[test]

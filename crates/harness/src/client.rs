@@ -84,8 +84,8 @@ impl Client {
     /// Stores a value and demands STORED.
     #[track_caller]
     pub fn store(&mut self, key: &str, value: &[u8]) {
-        let answer = self.try_store(key, value);
-        assert_eq!(answer, "STORED", "{key}, {} bytes", value.len());
+        let reply = self.try_store(key, value);
+        assert_eq!(reply, "STORED", "{key}, {} bytes", value.len());
     }
 
     /// Stores a value; what the server says.

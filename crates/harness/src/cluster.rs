@@ -150,7 +150,7 @@ impl Node {
     }
 
     /// One figure of what it says of the cluster.
-    pub fn figure(&self, name: &str) -> u64 {
+    pub fn stat(&self, name: &str) -> u64 {
         let view = self.view();
         let text = view.get(name).unwrap_or_else(|| panic!("no {name} in {view:?}"));
         text.parse().unwrap_or_else(|_| panic!("{name} is {text}"))

@@ -6,7 +6,7 @@ use crate::Client;
 
 /// A response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     /// The status code.
     pub status: u16,
     fields: Vec<String>,
@@ -14,7 +14,7 @@ pub struct Answer {
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     /// The value of a field.
     pub fn field(&self, name: &str) -> Option<&str> {
         self.fields.iter().find_map(|field| field.strip_prefix(name)?.strip_prefix(": "))
@@ -38,15 +38,15 @@ impl Answer {
 }
 
 /// Sends `METHOD TARGET` with a further field, unless that is empty.
-pub fn ask(client: &mut Client, line: &str, field: &str, body: &[u8]) -> Answer {
+pub fn ask(client: &mut Client, line: &str, field: &str, body: &[u8]) -> HttpResponse {
     let field = if field.is_empty() { "Host: localhost" } else { field };
     let head = format!("{line} HTTP/1.1\r\n{field}\r\nContent-Length: {}\r\n\r\n", body.len());
     client.send(&[head.as_bytes(), body].concat());
-    read_answer(client, !line.starts_with("HEAD"))
+    read_reply(client, !line.starts_with("HEAD"))
 }
 
 /// Sends `METHOD TARGET` with a body of JSON.
-pub fn ask_json(client: &mut Client, line: &str, body: &Value) -> Answer {
+pub fn ask_json(client: &mut Client, line: &str, body: &Value) -> HttpResponse {
     ask(client, line, "Content-Type: application/json", body.to_string().as_bytes())
 }
 
@@ -59,19 +59,19 @@ pub fn batch(client: &mut Client, operations: &[Value]) -> Vec<Value> {
 }
 
 /// The next response, which has no body unless it `may_have_body`.
-pub fn read_answer(client: &mut Client, may_have_body: bool) -> Answer {
+pub fn read_reply(client: &mut Client, may_have_body: bool) -> HttpResponse {
     let line = client.line();
     let status = line.strip_prefix("HTTP/1.1 ").and_then(|rest| rest[..3].parse().ok());
     let fields = std::iter::repeat_with(|| client.line()).take_while(|it| !it.is_empty()).collect();
-    let mut answer = Answer { status: status.expect(&line), fields, body: Vec::new() };
-    if may_have_body && answer.field("Transfer-Encoding") == Some("chunked") {
+    let mut reply = HttpResponse { status: status.expect(&line), fields, body: Vec::new() };
+    if may_have_body && reply.field("Transfer-Encoding") == Some("chunked") {
         while let bytes @ 1.. = usize::from_str_radix(&client.line(), 16).expect("a size") {
-            answer.body.extend(client.take(bytes));
+            reply.body.extend(client.take(bytes));
             assert_eq!(client.line(), "");
         }
         assert_eq!(client.line(), "");
     } else if may_have_body {
-        answer.body = client.take(answer.number("Content-Length").unwrap_or(0));
+        reply.body = client.take(reply.number("Content-Length").unwrap_or(0));
     }
-    answer
+    reply
 }

@@ -29,7 +29,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 /// How long an answer may take before it counts as missing.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Who is being talked to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -295,7 +295,11 @@ impl Player<'_> {
             Step::ExpectLine(pieces) => {
                 let line = self.connection()?.line()?;
                 if !self.matches(pieces, &line) {
-                    return Err(format!("expected {}, got {}", self.told(pieces), shown(&line)));
+                    return Err(format!(
+                        "expected {}, got {}",
+                        self.reported(pieces),
+                        shown(&line)
+                    ));
                 }
             }
             Step::SkipToLine(pieces) => loop {
@@ -304,7 +308,7 @@ impl Player<'_> {
                     break;
                 }
                 if line == b"END" || line == b"ERROR" {
-                    return Err(format!("{} does not come", self.told(pieces)));
+                    return Err(format!("{} does not come", self.reported(pieces)));
                 }
             },
             Step::ExpectBytes(pieces) => {
@@ -334,7 +338,7 @@ impl Player<'_> {
     fn connection(&mut self) -> Result<&mut Connection, String> {
         if !self.connections.contains_key(&self.current) {
             let stream = TcpStream::connect(self.address).map_err(|error| error.to_string())?;
-            stream.set_read_timeout(Some(ANSWER_TIMEOUT)).map_err(|error| error.to_string())?;
+            stream.set_read_timeout(Some(REPLY_TIMEOUT)).map_err(|error| error.to_string())?;
             stream.set_nodelay(true).map_err(|error| error.to_string())?;
             let connection = Connection { stream, received: Vec::new(), checked_at_end: true };
             self.connections.insert(self.current.clone(), connection);
@@ -400,7 +404,7 @@ impl Player<'_> {
         rest.is_empty()
     }
 
-    fn told(&self, pieces: &[Piece]) -> String {
+    fn reported(&self, pieces: &[Piece]) -> String {
         let mut bytes = Vec::new();
         for piece in pieces {
             bytes.extend_from_slice(match piece {

@@ -32,7 +32,7 @@ mod writer;
 
 pub use fault::JournalFault;
 pub use queue::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
-pub use record::{Amendment, JournalItem, JournalLayout, JournalRecord, JournalRecords, KeyState};
+pub use record::{Delta, JournalItem, JournalLayout, JournalRecord, JournalRecords, KeyState};
 pub use recovery::{JournalBase, JournalRecovery};
 pub use replay::JournalReplay;
 pub use segment::OPENING_BYTES;

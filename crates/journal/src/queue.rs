@@ -95,7 +95,7 @@ impl JournalQueue {
         opening.resize(TICKET_BYTES, 0);
         JournalRecord::Turn { core, next_version }.put(opening);
         layout.into_iter().for_each(|layout| JournalRecord::Layout(*layout).put(opening));
-        let ring = self.room(ring, opening.len() + records.len());
+        let ring = self.capacity(ring, opening.len() + records.len());
         let bytes = (opening.len() - TICKET_BYTES + records.len()) as u64;
         let start = self.handed.fetch_add(bytes, AcqRel);
         let has_layout = core == 0 && layout.is_some();
@@ -120,7 +120,11 @@ impl JournalQueue {
     }
 
     /// A ring with room for `bytes`. One that was made for a long turn is not used again.
-    fn room<'r>(&self, ring: &'r mut Option<Producer<u8>>, bytes: usize) -> &'r mut Producer<u8> {
+    fn capacity<'r>(
+        &self,
+        ring: &'r mut Option<Producer<u8>>,
+        bytes: usize,
+    ) -> &'r mut Producer<u8> {
         ring.take_if(|it| it.slots() < bytes || it.buffer().capacity() > self.ring_bytes);
         ring.get_or_insert_with(|| {
             let (producer, consumer) = RingBuffer::new(self.ring_bytes.max(bytes));
@@ -144,7 +148,7 @@ impl JournalIntake {
     }
 
     /// Shows the turns that begin before `end` in their order, each in two parts, up to one that has not arrived.
-    pub(crate) fn take(&mut self, end: u64, mut show: impl FnMut(Ticket, [&[u8]; 2])) {
+    pub(crate) fn take(&mut self, end: u64, mut visit: impl FnMut(Ticket, [&[u8]; 2])) {
         self.renew_rings();
         let rank = |(at, ring): (usize, &mut Ring)| Some(Reverse((ring.arrived()?.start, at)));
         let mut ranks: BinaryHeap<_> = self.rings.iter_mut().enumerate().filter_map(rank).collect();
@@ -155,7 +159,7 @@ impl JournalIntake {
             let ring = &mut self.rings[at];
             let ticket = ring.next.take().expect("it has arrived");
             let chunk = ring.bytes.read_chunk(ticket.bytes as usize).expect("it has arrived");
-            show(ticket, chunk.as_slices().into());
+            visit(ticket, chunk.as_slices().into());
             chunk.commit_all();
             self.position += ticket.bytes;
             ranks.extend(rank((at, ring)));
@@ -247,7 +251,7 @@ mod tests {
         assert_eq!(take(&mut intake, u64::MAX), [1]);
         for part in [&ticket[..], &[2], &[2]] {
             assert!(!intake.has_next() && take(&mut intake, u64::MAX).is_empty());
-            queue.room(&mut slow, part.len()).push_entire_slice(part).unwrap();
+            queue.capacity(&mut slow, part.len()).push_entire_slice(part).unwrap();
         }
         assert!(intake.has_next());
         assert_eq!(take(&mut intake, start + 2), [2]);

@@ -15,7 +15,7 @@
 //! an item is as in a snapshot.
 
 use ringlane_types::ValueType;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::time::Deadline;
 use ringlane_types::wire::{CodecError, Reader, Writer};
@@ -25,8 +25,8 @@ const LAYOUT: u8 = 2;
 const MARK: u8 = 3;
 const FLUSH: u8 = 4;
 const GONE: u8 = 5;
-const AMENDMENT: u8 = 6;
-const LATER_AMENDMENT: u8 = AMENDMENT | IS_LATER_PART;
+const DELTA: u8 = 6;
+const LATER_DELTA: u8 = DELTA | IS_LATER_PART;
 const ITEM: u8 = 7;
 const CLEAR: u8 = 8;
 const KIND: u8 = 0x0f;
@@ -65,7 +65,7 @@ pub enum KeyState<'b> {
     /// It has this item, with this content or part of it.
     Item(JournalItem, &'b [u8]),
     /// Its collection has changed.
-    Amended(Amendment<'b>),
+    Amended(Delta<'b>),
 }
 
 /// An item without key and value.
@@ -89,7 +89,7 @@ pub struct JournalItem {
 
 /// A change of a collection, which is valid for one version of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Amendment<'b> {
+pub struct Delta<'b> {
     /// The version that it applies to; `None` if it creates the collection.
     pub before: Option<u64>,
     /// The version that results.
@@ -195,11 +195,8 @@ impl<'b> JournalRecord<'b> {
             Self::Key(key, KeyState::Item(item, content)) => {
                 item.put(key, out, |out| out.put(content));
             }
-            Self::Key(
-                key,
-                KeyState::Amended(Amendment { before, after, deadline, marks, call }),
-            ) => {
-                put_key(before.map_or(AMENDMENT, |_| LATER_AMENDMENT), key, out);
+            Self::Key(key, KeyState::Amended(Delta { before, after, deadline, marks, call })) => {
+                put_key(before.map_or(DELTA, |_| LATER_DELTA), key, out);
                 before.into_iter().for_each(|before| out.put_u64(before));
                 out.put_u64(after);
                 out.put_u64(deadline.as_millis());
@@ -219,8 +216,8 @@ impl<'b> JournalRecord<'b> {
             FLUSH => Self::Flush(Databases::from_bits(reader.u16()?), version(reader)?),
             CLEAR => Self::Clear,
             GONE => Self::Key(key(reader)?, KeyState::Gone(version(reader)?)),
-            kind @ (AMENDMENT | LATER_AMENDMENT) => {
-                Self::Key(key(reader)?, KeyState::Amended(amendment(kind, reader)?))
+            kind @ (DELTA | LATER_DELTA) => {
+                Self::Key(key(reader)?, KeyState::Amended(delta(kind, reader)?))
             }
             kind if kind & KIND == ITEM => Self::Key(
                 key(reader)?,
@@ -260,18 +257,18 @@ fn layout(reader: &mut Reader<'_>) -> Result<JournalLayout, CodecError> {
     Ok(layout)
 }
 
-fn amendment<'b>(kind: u8, reader: &mut Reader<'b>) -> Result<Amendment<'b>, CodecError> {
-    let before = (kind == LATER_AMENDMENT).then(|| reader.u64()).transpose()?;
+fn delta<'b>(kind: u8, reader: &mut Reader<'b>) -> Result<Delta<'b>, CodecError> {
+    let before = (kind == LATER_DELTA).then(|| reader.u64()).transpose()?;
     let (after, deadline, marks) = (reader.u64()?, deadline(reader)?, reader.u8()?);
     let call = match (reader.u16()?, reader.long()?) {
         (0, _) => None,
         (code, arguments) => {
-            let function = Function::from_code(code);
+            let function = KeyCommand::from_code(code);
             let function = function.filter(|it| it.value_type() != ValueType::String);
             Some(Call::new(function.ok_or(CodecError::Unknown)?, Arguments(arguments)))
         }
     };
-    Ok(Amendment { before, after, deadline, marks, call })
+    Ok(Delta { before, after, deadline, marks, call })
 }
 
 /// The records in some bytes. Nothing follows an error.

@@ -56,7 +56,7 @@ impl JournalRecovery {
         disk: &impl JournalDisk,
         (base, marks): (JournalLayout, BTreeMap<u16, Vec<u8>>),
         mut goes_on: impl FnMut(u64) -> bool,
-        mut show: impl FnMut(&JournalRecord<'_>),
+        mut visit: impl FnMut(&JournalRecord<'_>),
     ) -> io::Result<JournalReplay> {
         let layout = JournalLayout { flush_due: base.flush_due, ..JournalLayout::default() };
         let mut replaying = Replaying {
@@ -82,7 +82,7 @@ impl JournalRecovery {
                 for record in JournalRecords::new(records) {
                     if let Some(change) = replaying.take(record.map_err(|_| changed())?) {
                         replaying.outcome.changes += 1;
-                        show(&change);
+                        visit(&change);
                     }
                 }
                 if !goes_on(batches.offset - before) {

@@ -7,14 +7,14 @@
 use crate::options::is;
 use ringlane_collections::{adding_function, longest_dumped};
 use ringlane_types::ValueType;
-use ringlane_types::call::{Arguments, Call, Function, integer};
+use ringlane_types::call::{Arguments, Call, KeyCommand, integer};
 use ringlane_types::codec;
-use ringlane_types::data::{Data, DataItem};
+use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::dump::{self, Dumped};
 use ringlane_types::key::{Database, Key, KeyBuf};
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::limit_errors;
-use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, Told};
+use ringlane_types::program::{Ask, EventOverride, Program, ProgramContext, ProgramStep};
 use ringlane_types::request::{Body, Delete, Get, Operation, Response, Store};
 use ringlane_types::time::Deadline;
 
@@ -74,7 +74,7 @@ pub struct Copying {
     count: usize,
     arguments: Vec<u8>,
     /// The response of the command, as the codec writes it.
-    answer: Vec<u8>,
+    reply: Vec<u8>,
 }
 
 impl Copying {
@@ -125,18 +125,18 @@ impl Copying {
             next: None,
             count: 0,
             arguments: Vec::new(),
-            answer: Vec::new(),
+            reply: Vec::new(),
         }
     }
 
     fn respond(&mut self, response: &Response<'_>, stage: Stage) -> Stage {
-        self.answer.resize(codec::encoded_response_bytes(response), 0);
-        codec::encode_response(response, &mut self.answer);
+        self.reply.resize(codec::encoded_response_bytes(response), 0);
+        codec::encode_response(response, &mut self.reply);
         stage
     }
 
-    fn end(&mut self, answer: &[u8]) -> Stage {
-        self.respond(&Response::Data(Data(answer)), Stage::Done)
+    fn end(&mut self, reply: &[u8]) -> Stage {
+        self.respond(&Response::Data(EncodedResp(reply)), Stage::Done)
     }
 
     /// The target is whole.
@@ -177,7 +177,7 @@ impl Copying {
     }
 
     /// Takes a piece of the source, and the index of the next one. `None` if the source has gone.
-    fn take_piece(&mut self, mut data: Data<'_>) -> Option<Stage> {
+    fn take_piece(&mut self, mut data: EncodedResp<'_>) -> Option<Stage> {
         let all = data.0;
         let mut strings = Arguments(all);
         strings.by_ref().for_each(drop);
@@ -204,7 +204,7 @@ impl Copying {
     }
 
     /// What follows the answer of a function.
-    fn after_data(&mut self, mut data: Data<'_>) -> Stage {
+    fn after_data(&mut self, mut data: EncodedResp<'_>) -> Stage {
         let evicted = |this: &mut Self| this.respond(&Response::OutOfMemory, Stage::Abandon);
         match (self.stage, { data }.next()) {
             (Stage::Type, Some(DataItem::Word(name))) => {
@@ -229,7 +229,7 @@ impl Copying {
             }
             (Stage::Count, _) => evicted(self),
             (Stage::Deadline, Some(DataItem::Integer(_))) => self.stored(),
-            _ => self.respond(&Response::Data(Data(BAD_DUMP)), Stage::Abandon),
+            _ => self.respond(&Response::Data(EncodedResp(BAD_DUMP)), Stage::Abandon),
         }
     }
 }
@@ -253,8 +253,8 @@ impl Program for Copying {
         let operation = match stage {
             Stage::Source | Stage::Target => Operation::Get(Get::INSPECT),
             Stage::Check(longest) => return ProgramStep::Worked(self.check(longest)),
-            Stage::Measure(_) => call(Function::ElementBytesMax, b""),
-            Stage::Type => call(Function::Object, &self.arguments),
+            Stage::Measure(_) => call(KeyCommand::ElementBytesMax, b""),
+            Stage::Type => call(KeyCommand::Object, &self.arguments),
             Stage::ReadString => Operation::Get(Get::default()),
             Stage::StoreString(flags) => {
                 let value = Body::Bytes(&self.strings);
@@ -269,21 +269,21 @@ impl Program for Copying {
             Stage::Clear | Stage::RemoveSource | Stage::Abandon => {
                 Operation::Delete(Delete::default())
             }
-            Stage::Read | Stage::Count => call(Function::Dump, &self.arguments),
+            Stage::Read | Stage::Count => call(KeyCommand::Dump, &self.arguments),
             Stage::Add => call(adding_function(self.value_type), self.piece().0),
-            Stage::Deadline if deadline.is_never() => call(Function::Persist, b""),
-            Stage::Deadline => call(Function::Expire, &self.arguments),
+            Stage::Deadline if deadline.is_never() => call(KeyCommand::Persist, b""),
+            Stage::Deadline => call(KeyCommand::Expire, &self.arguments),
             Stage::Done => {
                 return ProgramStep::Done(
-                    codec::decode_response(&self.answer).expect("it was encoded"),
+                    codec::decode_response(&self.reply).expect("it was encoded"),
                 );
             }
         };
-        let told = match stage {
-            Stage::Add if self.count == 0 => Told::As(self.event),
-            Stage::StoreString(_) | Stage::RemoveSource => Told::As(self.event),
-            Stage::Abandon => Told::AsUsual,
-            _ => Told::Not,
+        let reported = match stage {
+            Stage::Add if self.count == 0 => EventOverride::As(self.event),
+            Stage::StoreString(_) | Stage::RemoveSource => EventOverride::As(self.event),
+            Stage::Abandon => EventOverride::AsUsual,
+            _ => EventOverride::Not,
         };
         let is_source = matches!(
             stage,
@@ -293,10 +293,10 @@ impl Program for Copying {
             Some(Key { database, bytes }) => (bytes, Some(database)),
             None => (&self.target.0[..], self.target.1),
         };
-        ProgramStep::Ask(Ask { key, database, operation, told })
+        ProgramStep::Ask(Ask { key, database, operation, reported })
     }
 
-    fn answered(&mut self, response: &Response<'_>) {
+    fn replied(&mut self, response: &Response<'_>) {
         self.stage = match (self.stage, *response) {
             (Stage::Source, Response::Hit(hit)) => {
                 self.deadline = hit.deadline;

@@ -1,13 +1,13 @@
 //! XREADGROUP: what several streams have for a consumer of a group.
 
-use crate::asker::{Asker, MALFORMED, Reply, Step, Stop, Work};
-use ringlane_types::call::Function;
-use ringlane_types::data::{Data, DataItem, DataWriter};
-use ringlane_types::program::{ProgramCall, StreamReading, Told};
-use ringlane_types::request::Allowance;
+use crate::requester::{MALFORMED, Reply, Requester, Step, Stop, Work};
+use ringlane_types::call::KeyCommand;
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
+use ringlane_types::program::{EventOverride, ProgramCall, StreamReading};
+use ringlane_types::request::ReplyLimit;
 
 /// Bytes of an answer from which on further streams are left for the next command.
-const ANSWER_BYTES: usize = 128 << 10;
+const REPLY_BYTES: usize = 128 << 10;
 
 /// XREADGROUP at work.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub(crate) struct GroupRead {
     read: usize,
     /// How many are in the answer, and their keys with their entries.
     found: usize,
-    answer: Vec<u8>,
+    reply: Vec<u8>,
 }
 
 impl GroupRead {
@@ -46,12 +46,15 @@ impl GroupRead {
         })
     }
 
-    fn ask(&self, asker: &mut Asker, stream: usize, count: usize) -> Step<Vec<u8>> {
-        let ((key, id), millis) = (&self.streams[stream], asker.context.now.as_millis());
+    fn ask(&self, requester: &mut Requester, stream: usize, count: usize) -> Step<Vec<u8>> {
+        let ((key, id), millis) = (&self.streams[stream], requester.context.now.as_millis());
         // Once entries are delivered it cannot begin anew with more room.
-        let allowance = if self.found == 0 { asker.allowance() } else { Allowance::FULL };
-        let reply =
-            asker.call_within(key, (Function::XReadGroup, allowance), Told::AsUsual, |words| {
+        let reply_limit = if self.found == 0 { requester.reply_limit() } else { ReplyLimit::FULL };
+        let reply = requester.call_within(
+            key,
+            (KeyCommand::XReadGroup, reply_limit),
+            EventOverride::AsUsual,
+            |words| {
                 words
                     .number(millis as usize)
                     .push(&self.group)
@@ -61,29 +64,30 @@ impl GroupRead {
                 if self.skips_acks {
                     words.push("NOACK");
                 }
-            });
+            },
+        );
         reply.and_then(Reply::data)
     }
 }
 
 impl Work for GroupRead {
-    fn step(&mut self, asker: &mut Asker) -> Step {
+    fn step(&mut self, requester: &mut Requester) -> Step {
         if self.checked < self.streams.len() {
-            self.ask(asker, self.checked, 0)?;
+            self.ask(requester, self.checked, 0)?;
             self.checked += 1;
             return Ok(());
         }
-        if self.read == self.streams.len() || self.answer.len() >= ANSWER_BYTES {
-            return Err(Stop::answer(|answer| {
+        if self.read == self.streams.len() || self.reply.len() >= REPLY_BYTES {
+            return Err(Stop::reply(|reply| {
                 if self.found == 0 {
-                    answer.null()
+                    reply.null()
                 } else {
-                    answer.map(self.found)
+                    reply.map(self.found)
                 }
-                answer.0.extend_from_slice(&self.answer);
+                reply.0.extend_from_slice(&self.reply);
             }));
         }
-        let entries = match self.ask(asker, self.read, self.count) {
+        let entries = match self.ask(requester, self.read, self.count) {
             // What earlier streams have delivered must reach the client.
             Err(Stop::Failed(_)) if self.found > 0 => {
                 self.read = self.streams.len();
@@ -93,10 +97,10 @@ impl Work for GroupRead {
         };
         let (key, id) = &self.streams[self.read];
         self.read += 1;
-        if Data(&entries).next().ok_or(MALFORMED)? != DataItem::List(0) || id != b">" {
-            (self.found, asker.has_changed) = (self.found + 1, true);
-            DataWriter(&mut self.answer).bytes(key);
-            self.answer.extend_from_slice(&entries);
+        if EncodedResp(&entries).next().ok_or(MALFORMED)? != DataItem::List(0) || id != b">" {
+            (self.found, requester.has_changed) = (self.found + 1, true);
+            DataWriter(&mut self.reply).bytes(key);
+            self.reply.extend_from_slice(&entries);
         }
         Ok(())
     }

@@ -12,26 +12,26 @@
 
 use ringlane_types::program::{Program, ProgramCall, ProgramKind, ProgramNeeds};
 
-mod algebra;
-mod asker;
 mod copying;
-mod counting;
+mod geo_store;
 mod group_read;
 mod lookups;
 mod members;
 mod moving;
 mod options;
-mod places;
+mod pfmerge;
 mod ranges;
 mod reader;
+mod requester;
 mod running;
 mod selection;
+mod set_ops;
 mod sort;
 mod stream_read;
 mod target;
 
-use asker::{Step, Work};
 pub use copying::Copying;
+use requester::{Step, Work};
 
 /// Most room for work that a program asks for among other commands. It is enough for any that stores, and for any
 /// answer of a usual length.
@@ -54,15 +54,15 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
     use ProgramKind::*;
     /// An element of one byte in a table, and in an answer with its score.
     const HELD_TIMES: usize = 128;
-    const ANSWERED_TIMES: usize = 16;
+    const REPLIED_TIMES: usize = 16;
     let has_patterns = call.patterns().next().is_some();
-    let answer_times = match call.kind {
+    let reply_times = match call.kind {
         LMove | RPopLPush => 1,
         XRead | XAwait | XReadGroup => 4,
         SInterCard | ZInterCard | PfCount => 0,
         _ if call.target().is_some() => 0,
         Sort | SortRo if { call.arguments }.any(|word| options::is(word, "GET")) => usize::MAX,
-        _ => ANSWERED_TIMES,
+        _ => REPLIED_TIMES,
     };
     // What gets a score grows by that; what patterns bring is not known.
     let gain = match call.kind {
@@ -75,8 +75,8 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
         reach: call.reach(),
         writes: call.writes(),
         own_bytes: call.arguments.0.len(),
-        room_min: 0,
-        answer_times,
+        capacity_min: 0,
+        reply_times,
         work_times: if call.kind.takes() || call.kind == XRead { 0 } else { HELD_TIMES },
         work_bytes_max: WORK_BYTES_MAX,
         target: call.target().and_then(place).map(|at| (at, gain)),
@@ -93,8 +93,10 @@ fn begin(call: ProgramCall<'_>) -> Step<Box<dyn Work>> {
         XReadGroup => Box::new(group_read::GroupRead::new(call)?),
         ZRangeStore => Box::new(ranges::RangeStore::new(call)?),
         Sort | SortRo => Box::new(sort::Sort::new(call)?),
-        PfCount | PfMerge => Box::new(counting::Merge::new(call)),
-        GeoSearchStore | GeoRadius | GeoRadiusByMember => Box::new(places::SearchStore::new(call)?),
-        _ => Box::new(algebra::Algebra::new(call)?),
+        PfCount | PfMerge => Box::new(pfmerge::Merge::new(call)),
+        GeoSearchStore | GeoRadius | GeoRadiusByMember => {
+            Box::new(geo_store::SearchStore::new(call)?)
+        }
+        _ => Box::new(set_ops::Algebra::new(call)?),
     })
 }

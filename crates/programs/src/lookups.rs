@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use crate::asker::{Asker, BATCH, BATCH_BYTES, Reply, Step};
-use ringlane_types::call::Function;
-use ringlane_types::data::{Data, DataItem};
+use crate::requester::{BATCH, BATCH_BYTES, Reply, Requester, Step};
+use ringlane_types::call::KeyCommand;
+use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::hash::core_of;
 use ringlane_types::key::KEY_BYTES_MAX;
 
@@ -69,14 +69,14 @@ impl Lookups {
     }
 
     /// Adds what a pattern stands for with this element.
-    pub(crate) fn push(&mut self, asker: &Asker, pattern: &Pattern, element: &[u8]) {
+    pub(crate) fn push(&mut self, requester: &Requester, pattern: &Pattern, element: &[u8]) {
         let cell = match pattern {
             Pattern::Itself => Cell::Known(Some(element.to_vec())),
             Pattern::Key { before, behind, field }
                 if (1..=KEY_BYTES_MAX).contains(&(before.len() + element.len() + behind.len())) =>
             {
                 let key = [before, element, behind].concat();
-                let core = core_of(&key, asker.context.hash_seed, asker.context.core_count);
+                let core = core_of(&key, requester.context.hash_seed, requester.context.core_count);
                 Cell::Wanted { core, key, field: field.clone() }
             }
             _ => Cell::Known(None),
@@ -86,24 +86,24 @@ impl Lookups {
     }
 
     /// Takes the first values: all, unless they are long. What is missing or of another type is `None`.
-    pub(crate) fn take(&mut self, asker: &mut Asker) -> Step<Vec<Option<Vec<u8>>>> {
+    pub(crate) fn take(&mut self, requester: &mut Requester) -> Step<Vec<Option<Vec<u8>>>> {
         while let Some(at) = self.next_wanted() {
             let Cell::Wanted { key, field, .. } = &self.cells[at] else { unreachable!("it is") };
             let reply = match field {
-                Some(field) => asker.call(key, Function::HGet, &[field])?,
-                None => asker.get(key)?,
+                Some(field) => requester.call(key, KeyCommand::HGet, &[field])?,
+                None => requester.get(key)?,
             };
             let known = Cell::Known(match reply {
                 Reply::Missing | Reply::WrongType => None,
                 reply if field.is_none() => Some(reply.data()?),
-                reply => match Data(&reply.data()?).next() {
+                reply => match EncodedResp(&reply.data()?).next() {
                     Some(DataItem::Bytes(value)) => Some(value.to_vec()),
                     _ => None,
                 },
             });
             self.bytes = self.bytes + known.bytes() - self.cells[at].bytes();
             self.cells[at] = known;
-            asker.work += 1;
+            requester.work += 1;
         }
         let mut values = Vec::new();
         while let Some(cell @ Cell::Known(_)) = self.cells.front_mut() {

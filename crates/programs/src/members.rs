@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::mem;
 
-use crate::asker::{Asker, BATCH, BATCH_BYTES, Step, Stop};
 use crate::reader::Element;
+use crate::requester::{BATCH, BATCH_BYTES, Requester, Step, Stop};
 use ringlane_collections::{score_order, written_score};
 use ringlane_types::data::DataWriter;
 
 /// What a member takes in a tree beside its bytes.
 const MEMBER_BYTES: usize = 80;
 /// The least that it takes in an answer.
-const ANSWERED_BYTES: usize = 6;
+const REPLIED_BYTES: usize = 6;
 
 /// How the scores of one member in several sets become one.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +56,7 @@ pub(crate) struct Members {
     by_score: BTreeMap<(u64, Vec<u8>), f64>,
     /// Bytes of their names.
     name_bytes: usize,
-    answer: Vec<u8>,
+    reply: Vec<u8>,
 }
 
 impl Members {
@@ -74,9 +74,9 @@ impl Members {
     }
 
     /// Stops if they cannot become an answer.
-    pub(crate) fn check_room(&self, asker: &Asker) -> Step {
-        let answered = self.name_bytes + ANSWERED_BYTES * self.count();
-        asker.hold_answer(answered, self.bytes() - self.name_bytes)
+    pub(crate) fn check_capacity(&self, requester: &Requester) -> Step {
+        let replied = self.name_bytes + REPLIED_BYTES * self.count();
+        requester.hold_reply(replied, self.bytes() - self.name_bytes)
     }
 
     pub(crate) fn add(&mut self, Element { name, score }: Element, aggregate: Aggregate) {
@@ -106,31 +106,31 @@ impl Members {
     }
 
     /// Does a step towards the answer, with which it stops.
-    pub(crate) fn answer(&mut self, asker: &mut Asker, shown: Shown) -> Step {
-        if self.answer.is_empty() {
+    pub(crate) fn reply(&mut self, requester: &mut Requester, shown: Shown) -> Step {
+        if self.reply.is_empty() {
             let count = self.count();
             match shown {
-                Shown::Set => DataWriter(&mut self.answer).set(count),
-                _ => DataWriter(&mut self.answer).list(count),
+                Shown::Set => DataWriter(&mut self.reply).set(count),
+                _ => DataWriter(&mut self.reply).list(count),
             }
         }
         let are_ranked = shown != Shown::Set && !self.by_name.is_empty();
         let batch = self.take();
-        asker.work += batch.len();
-        let mut answer = DataWriter(&mut self.answer);
+        requester.work += batch.len();
+        let mut reply = DataWriter(&mut self.reply);
         for Element { name, score } in batch {
             if are_ranked {
                 self.name_bytes += name.len();
                 self.by_score.insert((score_order(score), name), score);
             } else if shown == Shown::RankedWithScores {
-                answer.list(2);
-                answer.bytes(&name);
-                answer.double(&written_score(score));
+                reply.list(2);
+                reply.bytes(&name);
+                reply.double(&written_score(score));
             } else {
-                answer.bytes(&name);
+                reply.bytes(&name);
             }
         }
-        asker.hold_answer(self.answer.len(), self.bytes())?;
-        if self.is_empty() { Err(Stop::Answer(mem::take(&mut self.answer))) } else { Ok(()) }
+        requester.hold_reply(self.reply.len(), self.bytes())?;
+        if self.is_empty() { Err(Stop::Reply(mem::take(&mut self.reply))) } else { Ok(()) }
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! What is moved is added before it is removed. So a target of another type, or one without memory, loses nothing.
 
-use crate::asker::{Asker, MALFORMED, Step, Stop, Work};
 use crate::options::{NO_KEYS, SYNTAX, at_least, choice, is, keys, word};
-use ringlane_types::call::Function;
-use ringlane_types::data::{Data, DataItem};
+use crate::requester::{MALFORMED, Requester, Step, Stop, Work};
+use ringlane_types::call::KeyCommand;
+use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::program::{ProgramCall, ProgramKind};
 
 /// LMOVE, RPOPLPUSH.
@@ -32,25 +32,25 @@ impl ListMove {
 }
 
 impl Work for ListMove {
-    fn step(&mut self, asker: &mut Asker) -> Step {
+    fn step(&mut self, requester: &mut Requester) -> Step {
         let Some(element) = &self.element else {
             let index: &[u8] = if self.from_left { b"0" } else { b"-1" };
-            let found = asker.call(&self.source, Function::LIndex, &[index])?.data()?;
-            let Some(DataItem::Bytes(element)) = Data(&found).next() else {
-                return Err(Stop::Answer(found));
+            let found = requester.call(&self.source, KeyCommand::LIndex, &[index])?.data()?;
+            let Some(DataItem::Bytes(element)) = EncodedResp(&found).next() else {
+                return Err(Stop::Reply(found));
             };
             self.element = Some(element.to_vec());
             return Ok(());
         };
-        asker.has_changed = true;
+        requester.has_changed = true;
         if !self.is_added {
-            let push = if self.to_left { Function::LPush } else { Function::RPush };
-            asker.call(&self.target, push, &[element])?.count()?;
-            (self.is_added, asker.completes_change) = (true, true);
+            let push = if self.to_left { KeyCommand::LPush } else { KeyCommand::RPush };
+            requester.call(&self.target, push, &[element])?.count()?;
+            (self.is_added, requester.completes_change) = (true, true);
         }
-        let pop = if self.from_left { Function::LPop } else { Function::RPop };
-        asker.call(&self.source, pop, &[])?;
-        Err(Stop::answer(|answer| answer.bytes(element)))
+        let pop = if self.from_left { KeyCommand::LPop } else { KeyCommand::RPop };
+        requester.call(&self.source, pop, &[])?;
+        Err(Stop::reply(|reply| reply.bytes(element)))
     }
 }
 
@@ -81,26 +81,28 @@ impl SetMove {
 }
 
 impl Work for SetMove {
-    fn step(&mut self, asker: &mut Asker) -> Step {
-        use {Function::*, SetMoveStep::*};
+    fn step(&mut self, requester: &mut Requester) -> Step {
+        use {KeyCommand::*, SetMoveStep::*};
         let Self { source, target, member, due } = self;
         *due = match due {
-            Look => match asker.call(source, SIsMember, &[member])?.count()? {
+            Look => match requester.call(source, SIsMember, &[member])?.count()? {
                 count if source == target => return Err(Stop::count(count)),
                 0 => CountSource,
                 _ => Add,
             },
-            CountSource => match asker.call(source, SCard, &[])?.count()? {
+            CountSource => match requester.call(source, SCard, &[])?.count()? {
                 0 => return Err(Stop::count(0)),
                 _ => CountTarget,
             },
-            CountTarget => return asker.call(target, SCard, &[])?.count().and(Err(Stop::count(0))),
+            CountTarget => {
+                return requester.call(target, SCard, &[])?.count().and(Err(Stop::count(0)));
+            }
             Add => {
-                asker.has_changed = true;
-                asker.call(target, SAdd, &[member])?.count()?;
+                requester.has_changed = true;
+                requester.call(target, SAdd, &[member])?.count()?;
                 Remove
             }
-            Remove => return asker.call(source, SRem, &[member]).and(Err(Stop::count(1))),
+            Remove => return requester.call(source, SRem, &[member]).and(Err(Stop::count(1))),
         };
         Ok(())
     }
@@ -111,7 +113,7 @@ impl Work for SetMove {
 pub(crate) struct FirstPop {
     /// Those that are still to be tried, the next one last.
     keys: Vec<Vec<u8>>,
-    pop: Function,
+    pop: KeyCommand,
     count: usize,
 }
 
@@ -121,8 +123,8 @@ impl FirstPop {
         let mut keys = keys(&mut arguments, key_count).ok_or(SYNTAX)?;
         keys.reverse();
         let ends = match kind {
-            ProgramKind::LMPop => [("LEFT", Function::LPop), ("RIGHT", Function::RPop)],
-            _ => [("MIN", Function::ZPopMin), ("MAX", Function::ZPopMax)],
+            ProgramKind::LMPop => [("LEFT", KeyCommand::LPop), ("RIGHT", KeyCommand::RPop)],
+            _ => [("MIN", KeyCommand::ZPopMin), ("MAX", KeyCommand::ZPopMax)],
         };
         let pop = choice(&mut arguments, &ends)?;
         let count = match arguments.next() {
@@ -137,14 +139,15 @@ impl FirstPop {
 }
 
 impl Work for FirstPop {
-    fn step(&mut self, asker: &mut Asker) -> Step {
-        let key = self.keys.last().ok_or_else(|| Stop::answer(|answer| answer.null()))?;
-        let taken = asker.call_with(key, self.pop, |words| _ = words.number(self.count))?.data()?;
-        match Data(&taken).next().ok_or(MALFORMED)? {
-            DataItem::List(1..) => Err(Stop::answer(|answer| {
-                answer.list(2);
-                answer.bytes(key);
-                answer.0.extend_from_slice(&taken);
+    fn step(&mut self, requester: &mut Requester) -> Step {
+        let key = self.keys.last().ok_or_else(|| Stop::reply(|reply| reply.null()))?;
+        let taken =
+            requester.call_with(key, self.pop, |words| _ = words.number(self.count))?.data()?;
+        match EncodedResp(&taken).next().ok_or(MALFORMED)? {
+            DataItem::List(1..) => Err(Stop::reply(|reply| {
+                reply.list(2);
+                reply.bytes(key);
+                reply.0.extend_from_slice(&taken);
             })),
             _ => {
                 self.keys.pop();

@@ -1,6 +1,6 @@
 //! Arguments that several commands have. The errors are Redis' words.
 
-use crate::asker::{Step, Stop};
+use crate::requester::{Step, Stop};
 use ringlane_types::call::{Arguments, integer};
 
 pub(crate) const SYNTAX: Stop = Stop::refused("ERR syntax error");

@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
-use crate::asker::{Asker, Step, Stop, Work};
 use crate::options::{NOT_AN_INTEGER, SYNTAX, is, number, word};
 use crate::reader::{Reader, elements};
+use crate::requester::{Requester, Step, Stop, Work};
 use crate::target::{Copying, Target};
 use ringlane_collections::positions;
 use ringlane_types::ValueType::SortedSet;
-use ringlane_types::call::{Function, integer};
-use ringlane_types::data::{Data, DataItem};
+use ringlane_types::call::{KeyCommand, integer};
+use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::ProgramCall;
 
@@ -24,7 +24,7 @@ pub(crate) struct RangeStore {
     /// Scores and names with the lower one first; ranks as they were given.
     ends: [Vec<u8>; 2],
     /// The functions that count and return members between scores or names.
-    by: Option<(Function, Function)>,
+    by: Option<(KeyCommand, KeyCommand)>,
     is_reversed: bool,
     limit: (i64, i64),
     due: Due,
@@ -54,9 +54,9 @@ impl RangeStore {
             } else if is(option, "REV") && !is_reversed {
                 is_reversed = true;
             } else if is(option, "BYSCORE") && by.is_none() {
-                by = Some((Function::ZCount, Function::ZRangeByScore));
+                by = Some((KeyCommand::ZCount, KeyCommand::ZRangeByScore));
             } else if is(option, "BYLEX") && by.is_none() {
-                by = Some((Function::ZLexCount, Function::ZRangeByLex));
+                by = Some((KeyCommand::ZLexCount, KeyCommand::ZRangeByLex));
             } else {
                 return Err(SYNTAX);
             }
@@ -83,34 +83,34 @@ impl RangeStore {
 }
 
 impl Work for RangeStore {
-    fn step(&mut self, asker: &mut Asker) -> Step {
+    fn step(&mut self, requester: &mut Requester) -> Step {
         let [from, to] = &self.ends;
         match (&self.due, self.by) {
             (Due::Copy, _) => {
-                if !self.copying.copy(asker)? {
-                    self.copying.target.finish(asker)?;
+                if !self.copying.copy(requester)? {
+                    self.copying.target.finish(requester)?;
                 }
             }
             (_, None) => {
                 let (from, to) = integer(from).zip(integer(to)).ok_or(NOT_AN_INTEGER)?;
-                let count = asker.call(&self.source, Function::ZCard, &[])?.count()?;
+                let count = requester.call(&self.source, KeyCommand::ZCard, &[])?.count()?;
                 self.choose(0..count, positions(from, to, count));
             }
             (Due::Count, Some((count, _))) => {
-                self.due = match asker.call(&self.source, count, &[from, to])?.count()? {
+                self.due = match requester.call(&self.source, count, &[from, to])?.count()? {
                     0 => Due::Copy,
                     count => Due::First(count),
                 };
             }
             (&Due::First(count), Some((_, range))) => {
                 let words: [&[u8]; 5] = [from, to, b"LIMIT", b"0", b"1"];
-                let data = asker.call(&self.source, range, &words)?.data()?;
-                let first = elements(&mut Data(&data), 1)?.pop().ok_or(Stop::Anew)?;
+                let data = requester.call(&self.source, range, &words)?.data()?;
+                let first = elements(&mut EncodedResp(&data), 1)?.pop().ok_or(Stop::Anew)?;
                 self.due = Due::Rank(count, first.name);
             }
             (&Due::Rank(count, ref name), _) => {
-                let data = asker.call(&self.source, Function::ZRank, &[name])?.data()?;
-                let Some(DataItem::Integer(rank @ 0..)) = Data(&data).next() else {
+                let data = requester.call(&self.source, KeyCommand::ZRank, &[name])?.data()?;
+                let Some(DataItem::Integer(rank @ 0..)) = EncodedResp(&data).next() else {
                     return Err(Stop::Anew);
                 };
                 let unlimited = |number| usize::try_from(number).unwrap_or(usize::MAX);

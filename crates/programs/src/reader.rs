@@ -2,13 +2,13 @@
 
 use std::ops::Range;
 
-use crate::asker::{Asker, BATCH, BATCH_BYTES, MALFORMED, Reply, Step, Stop};
+use crate::requester::{BATCH, BATCH_BYTES, MALFORMED, Reply, Requester, Step, Stop};
 use ringlane_collections::read_score;
 use ringlane_types::ValueType;
-use ringlane_types::call::Function;
-use ringlane_types::data::{Data, DataItem};
-use ringlane_types::program::Told;
-use ringlane_types::request::Allowance;
+use ringlane_types::call::KeyCommand;
+use ringlane_types::data::{DataItem, EncodedResp};
+use ringlane_types::program::EventOverride;
+use ringlane_types::request::ReplyLimit;
 
 /// An element of a list, or a member of a set, whose score is 1, or of a sorted set.
 #[derive(Clone, Debug)]
@@ -18,11 +18,11 @@ pub(crate) struct Element {
 }
 
 /// The function that counts the elements of a collection.
-pub(crate) fn counter(value_type: ValueType) -> Function {
+pub(crate) fn counter(value_type: ValueType) -> KeyCommand {
     match value_type {
-        ValueType::List => Function::LLen,
-        ValueType::Set => Function::SCard,
-        _ => Function::ZCard,
+        ValueType::List => KeyCommand::LLen,
+        ValueType::Set => KeyCommand::SCard,
+        _ => KeyCommand::ZCard,
     }
 }
 
@@ -36,13 +36,13 @@ impl Measuring {
     /// A missing key has the first of the `types`. Afterwards it is ready for another key.
     pub(crate) fn measure(
         &mut self,
-        asker: &mut Asker,
+        requester: &mut Requester,
         key: &[u8],
         types: &[ValueType],
     ) -> Step<(ValueType, usize)> {
         loop {
             let value_type = types[self.tried];
-            match asker.call(key, counter(value_type), &[])? {
+            match requester.call(key, counter(value_type), &[])? {
                 Reply::WrongType if self.tried + 1 < types.len() => self.tried += 1,
                 reply => {
                     self.tried = 0;
@@ -96,36 +96,41 @@ impl Reader {
     }
 
     /// The next elements, which may be none although more follow.
-    pub(crate) fn read(&mut self, asker: &mut Asker) -> Step<Vec<Element>> {
+    pub(crate) fn read(&mut self, requester: &mut Requester) -> Step<Vec<Element>> {
         let (function, range) = match &mut self.left {
             Left::Nothing => return Ok(Vec::new()),
-            Left::Cursor(_) => return self.scan(asker),
-            Left::Indexes(range) => (Function::LRange, range),
-            Left::Ranks(range) => (Function::ZRange, range),
+            Left::Cursor(_) => return self.scan(requester),
+            Left::Indexes(range) => (KeyCommand::LRange, range),
+            Left::Ranks(range) => (KeyCommand::ZRange, range),
         };
         let count = self.width.min(range.len());
         let first = if self.is_reversed { range.end - count } else { range.start };
-        let allowance = match count {
-            1 => asker.allowance(),
-            _ => Allowance::of(BATCH_BYTES.min(asker.context.room / 2)),
+        let reply_limit = match count {
+            1 => requester.reply_limit(),
+            _ => ReplyLimit::of(BATCH_BYTES.min(requester.context.capacity / 2)),
         };
-        let reply = asker.call_within(&self.key, (function, allowance), Told::AsUsual, |words| {
-            words.number(first).number(first + count - 1);
-            if function == Function::ZRange {
-                words.push("WITHSCORES");
-            }
-        });
+        let reply = requester.call_within(
+            &self.key,
+            (function, reply_limit),
+            EventOverride::AsUsual,
+            |words| {
+                words.number(first).number(first + count - 1);
+                if function == KeyCommand::ZRange {
+                    words.push("WITHSCORES");
+                }
+            },
+        );
         // An answer above the longest item is an error. Any other failure comes again for one element.
-        if count > 1 && matches!(reply, Ok(Reply::OverAllowance) | Err(Stop::Failed(_))) {
+        if count > 1 && matches!(reply, Ok(Reply::TooLarge) | Err(Stop::Failed(_))) {
             self.width = count.div_ceil(4);
             return Ok(Vec::new());
         }
         let data = reply?.data()?;
-        let mut batch = elements(&mut Data(&data), usize::MAX)?;
+        let mut batch = elements(&mut EncodedResp(&data), usize::MAX)?;
         if batch.len() != count {
             return Err(Stop::Anew);
         }
-        if data.len() < BATCH_BYTES.min(asker.context.room / 2) / 4 {
+        if data.len() < BATCH_BYTES.min(requester.context.capacity / 2) / 4 {
             self.width = BATCH.min(2 * self.width);
         }
         if self.is_reversed {
@@ -137,30 +142,30 @@ impl Reader {
         if range.start == range.end {
             self.left = Left::Nothing;
         }
-        asker.work += count / 2;
+        requester.work += count / 2;
         Ok(batch)
     }
 
-    fn scan(&mut self, asker: &mut Asker) -> Step<Vec<Element>> {
+    fn scan(&mut self, requester: &mut Requester) -> Step<Vec<Element>> {
         let Left::Cursor(cursor) = &self.left else { unreachable!("it reads a set") };
-        let reply = asker.call_with(&self.key, Function::SScan, |words| {
+        let reply = requester.call_with(&self.key, KeyCommand::SScan, |words| {
             words.push(cursor).push("COUNT").number(BATCH / 2);
         });
         let data = reply?.data()?;
-        let mut items = Data(&data);
+        let mut items = EncodedResp(&data);
         self.left = match items.nth(1) {
             Some(DataItem::Bytes(b"0")) => Left::Nothing,
             Some(DataItem::Bytes(cursor)) => Left::Cursor(cursor.to_vec()),
             _ => return Err(MALFORMED),
         };
         let batch = elements(&mut items, usize::MAX)?;
-        asker.work += batch.len() / 2;
+        requester.work += batch.len() / 2;
         Ok(batch)
     }
 }
 
 /// The next elements of an answer, each perhaps with its score: at most `count`.
-pub(crate) fn elements(items: &mut Data<'_>, count: usize) -> Step<Vec<Element>> {
+pub(crate) fn elements(items: &mut EncodedResp<'_>, count: usize) -> Step<Vec<Element>> {
     let mut elements: Vec<Element> = Vec::new();
     while let Some(item) = { *items }.next() {
         match item {
@@ -178,13 +183,13 @@ pub(crate) fn elements(items: &mut Data<'_>, count: usize) -> Step<Vec<Element>>
 
 /// The scores that a set or a sorted set has for these elements.
 pub(crate) fn scores(
-    asker: &mut Asker,
+    requester: &mut Requester,
     (key, value_type): (&[u8], ValueType),
     batch: &[Element],
 ) -> Step<Vec<Option<f64>>> {
     let function =
-        if value_type == ValueType::Set { Function::SMIsMember } else { Function::ZMScore };
-    let reply = asker.call_with(key, function, |words| {
+        if value_type == ValueType::Set { KeyCommand::SMIsMember } else { KeyCommand::ZMScore };
+    let reply = requester.call_with(key, function, |words| {
         batch.iter().for_each(|element| _ = words.push(&element.name));
     });
     let score = |item| match item {
@@ -192,6 +197,6 @@ pub(crate) fn scores(
         DataItem::Double(text) => read_score(text),
         _ => None,
     };
-    let scores: Vec<_> = Data(&reply?.data()?).skip(1).map(score).collect();
+    let scores: Vec<_> = EncodedResp(&reply?.data()?).skip(1).map(score).collect();
     if scores.len() == batch.len() { Ok(scores) } else { Err(MALFORMED) }
 }

@@ -2,19 +2,19 @@
 
 use std::mem;
 
-use crate::asker::{Asker, BATCH, Step, Stop, Work};
+use crate::requester::{BATCH, Requester, Step, Stop, Work};
 use ringlane_types::call::Arguments;
 use ringlane_types::codec;
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::program::{
-    Program, ProgramCall, ProgramContext, ProgramKind, ProgramStep, Told,
+    EventOverride, Program, ProgramCall, ProgramContext, ProgramKind, ProgramStep,
 };
 use ringlane_types::request::Response;
 
 /// How many times as much room it asks for when it has too little.
 const GROWTH: usize = 16;
 /// Work, in requests, from which on the driver hears of it.
-const TOLD_WORK: usize = 32;
+const REPORTED_WORK: usize = 32;
 /// How often it begins anew before it gives up on keys that keep vanishing.
 const BEGINNINGS_MAX: u32 = 16;
 const VANISHING: Stop = Stop::refused("TRYAGAIN keys have vanished whenever they were read");
@@ -30,7 +30,7 @@ pub(crate) struct Running {
     begin: Begin,
     beginnings: u32,
     work: Option<Box<dyn Work>>,
-    asker: Option<Asker>,
+    requester: Option<Requester>,
     /// Why its work has stopped.
     end: Option<Stop>,
 }
@@ -38,40 +38,40 @@ pub(crate) struct Running {
 impl Running {
     pub(crate) fn new(call: ProgramCall<'_>, begin: Begin) -> Self {
         let (kind, arguments) = (call.kind, call.arguments.0.to_vec());
-        Self { kind, arguments, begin, beginnings: 0, work: None, asker: None, end: None }
+        Self { kind, arguments, begin, beginnings: 0, work: None, requester: None, end: None }
     }
 
     /// Does a step of its work, or of what is left to do behind that. False once there is none.
     fn step(&mut self) -> Step<bool> {
-        let asker = self.asker.as_mut().expect("it has been given a context");
-        asker.work += 1;
+        let requester = self.requester.as_mut().expect("it has been given a context");
+        requester.work += 1;
         let outcome = match (&self.end, &mut self.work) {
-            (None, Some(work)) => work.step(asker),
+            (None, Some(work)) => work.step(requester),
             (None, None) => {
                 let call = ProgramCall { kind: self.kind, arguments: Arguments(&self.arguments) };
-                asker.work += call.arguments.count() / 4;
+                requester.work += call.arguments.count() / 4;
                 (self.begin)(call).map(|work| self.work = Some(work))
             }
             (Some(_), Some(work)) => {
                 match work.shed() {
-                    true => asker.work += BATCH / 4,
+                    true => requester.work += BATCH / 4,
                     false => self.work = None,
                 }
                 Ok(())
             }
             (Some(_), None) => {
-                let Some(key) = asker.unfinished.last().cloned() else { return Ok(false) };
-                if let Err(Stop::Asked) = asker.delete(&key, Told::Not) {
+                let Some(key) = requester.unfinished.last().cloned() else { return Ok(false) };
+                if let Err(Stop::Asked) = requester.delete(&key, EventOverride::Not) {
                     return Err(Stop::Asked);
                 }
-                asker.unfinished.pop();
+                requester.unfinished.pop();
                 Ok(())
             }
         };
         match outcome {
             Err(Stop::Asked) => return Err(Stop::Asked),
-            Err(Stop::NeedsRoom) if !asker.may_grow() => {
-                self.end = asker.hold(usize::MAX).err();
+            Err(Stop::NeedsCapacity) if !requester.may_grow() => {
+                self.end = requester.hold(usize::MAX).err();
             }
             Err(Stop::Anew) if self.beginnings == BEGINNINGS_MAX => self.end = Some(VANISHING),
             Err(stop) => self.end = Some(stop),
@@ -80,36 +80,35 @@ impl Running {
         Ok(true)
     }
 
-    fn asker(&mut self) -> &mut Asker {
-        self.asker.as_mut().expect("it has been given a context")
+    fn requester(&mut self) -> &mut Requester {
+        self.requester.as_mut().expect("it has been given a context")
     }
 }
 
 impl Program for Running {
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
-        self.asker.get_or_insert_with(|| Asker::new(*context)).context = *context;
+        self.requester.get_or_insert_with(|| Requester::new(*context)).context = *context;
         loop {
-            if self.asker().work >= TOLD_WORK {
-                return ProgramStep::Worked(mem::take(&mut self.asker().work) as u32);
+            if self.requester().work >= REPORTED_WORK {
+                return ProgramStep::Worked(mem::take(&mut self.requester().work) as u32);
             }
             match self.step() {
-                Err(_) => return ProgramStep::Ask(self.asker().request()),
+                Err(_) => return ProgramStep::Ask(self.requester().request()),
                 Ok(true) => continue,
                 Ok(false) => {}
             }
             match self.end.take().expect("its work has stopped") {
                 Stop::Anew => self.beginnings += 1,
-                Stop::NeedsRoom => {
-                    let room = context.room.max(1).saturating_mul(GROWTH);
-                    return ProgramStep::NeedsRoom(room.min(context.room_max));
+                Stop::NeedsCapacity => {
+                    let capacity = context.capacity.max(1).saturating_mul(GROWTH);
+                    return ProgramStep::NeedsCapacity(capacity.min(context.capacity_max));
                 }
                 Stop::Refused(error) => {
-                    self.end =
-                        Some(Stop::answer(|answer: &mut DataWriter<'_>| answer.error(&error)));
+                    self.end = Some(Stop::reply(|reply: &mut DataWriter<'_>| reply.error(&error)));
                 }
                 end => {
                     return ProgramStep::Done(match self.end.insert(end) {
-                        Stop::Answer(answer) => Response::Data(Data(answer)),
+                        Stop::Reply(reply) => Response::Data(EncodedResp(reply)),
                         Stop::Failed(it) => codec::decode_response(it).expect("it was encoded"),
                         other => unreachable!("{other:?} is no end"),
                     });
@@ -118,11 +117,11 @@ impl Program for Running {
         }
     }
 
-    fn answered(&mut self, response: &Response<'_>) {
-        self.asker().take(response);
+    fn replied(&mut self, response: &Response<'_>) {
+        self.requester().take(response);
     }
 
     fn completes_change(&self) -> bool {
-        self.asker.as_ref().is_some_and(|asker| asker.completes_change)
+        self.requester.as_ref().is_some_and(|requester| requester.completes_change)
     }
 }

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::asker::{Asker, Step};
+use crate::requester::{Requester, Step};
 
 /// What an entry takes in the tree beside its bytes.
 const ENTRY_BYTES: usize = 128;
@@ -72,7 +72,12 @@ impl Selection {
     }
 
     /// Looks at the next element of a pass.
-    pub(crate) fn offer(&mut self, asker: &mut Asker, weight: Weight, element: Vec<u8>) -> Step {
+    pub(crate) fn offer(
+        &mut self,
+        requester: &mut Requester,
+        weight: Weight,
+        element: Vec<u8>,
+    ) -> Step {
         let entry = match self.is_descending {
             true => Entry::Descending(Reverse((weight, element, self.offered))),
             false => Entry::Ascending((weight, element, self.offered)),
@@ -83,11 +88,11 @@ impl Selection {
         {
             return Ok(());
         }
-        asker.work += 2;
+        requester.work += 2;
         self.bytes += entry.bytes();
         self.entries.insert(entry);
         // The other half is for the answer.
-        while self.count() > self.wanted || self.count() > 1 && !asker.fits(2 * self.bytes)? {
+        while self.count() > self.wanted || self.count() > 1 && !requester.fits(2 * self.bytes)? {
             self.left = self.entries.pop_last();
             self.bytes -= self.left.as_ref().map_or(0, Entry::bytes);
         }

@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use std::mem;
 use std::ops::Range;
 
-use crate::asker::{Asker, BATCH, Step, Stop, Work};
 use crate::lookups::{Lookups, Pattern};
 use crate::options::{SYNTAX, is, number, word};
 use crate::reader::{Element, Measuring, Reader};
+use crate::requester::{BATCH, Requester, Step, Stop, Work};
 use crate::selection::{Selection, Weight};
 use crate::target::Target;
 use ringlane_collections::{read_score, score_order};
@@ -21,7 +21,7 @@ use ringlane_types::program::{ProgramCall, ProgramKind};
 
 const NO_NUMBER: Stop = Stop::refused("ERR One or more scores can't be converted into double");
 /// The least that a value takes in an answer.
-const ANSWERED_BYTES: usize = 3;
+const REPLIED_BYTES: usize = 3;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Due {
@@ -62,7 +62,7 @@ pub(crate) struct Sort {
     /// The element whose values are being looked up, and how many of them are.
     row: Option<(Vec<u8>, usize)>,
     values: Vec<Element>,
-    answer: Vec<u8>,
+    reply: Vec<u8>,
 }
 
 impl Sort {
@@ -95,9 +95,9 @@ impl Sort {
         Ok(sort)
     }
 
-    fn measure(&mut self, asker: &mut Asker) -> Step<Due> {
+    fn measure(&mut self, requester: &mut Requester) -> Step<Due> {
         let (value_type, count) =
-            self.measuring.measure(asker, &self.key, &[List, Set, SortedSet])?;
+            self.measuring.measure(requester, &self.key, &[List, Set, SortedSet])?;
         self.measure = Some((value_type, count));
         let (offset, most) = self.limit.unwrap_or((0, -1));
         let start = (offset.max(0) as usize).min(count);
@@ -105,8 +105,8 @@ impl Sort {
         self.places = start..start + wanted;
         if self.target.is_none() {
             let values = wanted.saturating_mul(self.gets.len());
-            asker.hold_answer(values.saturating_mul(ANSWERED_BYTES), 0)?;
-            DataWriter(&mut self.answer).list(values);
+            requester.hold_reply(values.saturating_mul(REPLIED_BYTES), 0)?;
+            DataWriter(&mut self.reply).list(values);
         }
         if self.keeps_order && value_type == Set {
             // It has no order, and what is stored must not depend on the seed of a hash.
@@ -130,15 +130,15 @@ impl Sort {
         Due::Weigh
     }
 
-    fn read_on(&mut self, asker: &mut Asker) -> Step {
-        self.read = self.reader.read(asker)?.into_iter().map(|element| element.name).collect();
+    fn read_on(&mut self, requester: &mut Requester) -> Step {
+        self.read = self.reader.read(requester)?.into_iter().map(|element| element.name).collect();
         Ok(())
     }
 
-    fn weigh(&mut self, asker: &mut Asker) -> Step<Due> {
+    fn weigh(&mut self, requester: &mut Requester) -> Step<Due> {
         if self.read.is_empty() {
             if !self.reader.is_done() {
-                return self.read_on(asker).map(|()| Due::Weigh);
+                return self.read_on(requester).map(|()| Due::Weigh);
             }
             let is_whole = self.measure.is_some_and(|(_, count)| count == self.selection.offered);
             return if is_whole { Ok(Due::Fetch) } else { Err(Stop::Anew) };
@@ -148,27 +148,27 @@ impl Sort {
                 if self.lookups.is_full() {
                     break;
                 }
-                self.lookups.push(asker, self.by.as_ref().unwrap_or(&Pattern::Itself), element);
+                self.lookups.push(requester, self.by.as_ref().unwrap_or(&Pattern::Itself), element);
             }
         }
-        for value in self.lookups.take(asker)? {
+        for value in self.lookups.take(requester)? {
             let weight = match value {
                 _ if self.is_alphabetic && self.by.is_none() => Weight::None,
                 value if self.is_alphabetic => value.map_or(Weight::None, Weight::Text),
                 value => Weight::Number(score_order(value.map_or(Ok(0.0), |it| numeric(&it))?)),
             };
             let element = self.read.pop_front().expect("one for each value");
-            self.selection.offer(asker, weight, element)?;
+            self.selection.offer(requester, weight, element)?;
         }
         Ok(Due::Weigh)
     }
 
     /// Adds to the lookups what is wanted of the next elements that are at hand.
-    fn want_values(&mut self, asker: &mut Asker) {
+    fn want_values(&mut self, requester: &mut Requester) {
         let mut skipped = 0;
         while !self.lookups.is_full() && skipped < BATCH {
             if let Some((element, done)) = &mut self.row {
-                self.lookups.push(asker, &self.gets[*done], element);
+                self.lookups.push(requester, &self.gets[*done], element);
                 *done += 1;
                 self.row.take_if(|(_, done)| *done == self.gets.len());
                 continue;
@@ -181,18 +181,18 @@ impl Sort {
                 false => skipped += 1,
             }
             self.place += 1;
-            asker.work += 1;
+            requester.work += 1;
         }
     }
 
-    fn fetch(&mut self, asker: &mut Asker) -> Step<Due> {
+    fn fetch(&mut self, requester: &mut Requester) -> Step<Due> {
         if self.lookups.is_empty() {
             if self.row.is_some() || !self.read.is_empty() || self.selection.count() > 0 {
-                self.want_values(asker);
+                self.want_values(requester);
             } else if self.place >= self.places.end {
                 return Ok(Due::Finish);
             } else if self.keeps_order {
-                self.read_on(asker)?;
+                self.read_on(requester)?;
             } else if self.selection.has_left_any() {
                 return Ok(self.begin_pass());
             } else {
@@ -200,28 +200,28 @@ impl Sort {
             }
             return Ok(Due::Fetch);
         }
-        let values = self.lookups.take(asker)?.into_iter();
+        let values = self.lookups.take(requester)?.into_iter();
         if self.target.is_some() {
             self.values =
                 values.map(|it| Element { name: it.unwrap_or_default(), score: 0.0 }).collect();
             return Ok(Due::Deliver);
         }
-        let mut answer = DataWriter(&mut self.answer);
+        let mut reply = DataWriter(&mut self.reply);
         for value in values {
             match value {
-                Some(value) => answer.bytes(&value),
-                None => answer.null(),
+                Some(value) => reply.bytes(&value),
+                None => reply.null(),
             }
         }
-        asker.hold_answer(self.answer.len(), self.selection.bytes()).map(|()| Due::Fetch)
+        requester.hold_reply(self.reply.len(), self.selection.bytes()).map(|()| Due::Fetch)
     }
 
-    fn deliver(&mut self, asker: &mut Asker) -> Step<Due> {
+    fn deliver(&mut self, requester: &mut Requester) -> Step<Due> {
         let at_hand = self.place + self.read.len() + self.selection.count();
         let is_wanted = !self.lookups.is_empty() || self.row.is_some() || self.place < at_hand;
         let looks_up = is_wanted && self.gets.iter().any(|it| matches!(it, Pattern::Key { .. }));
         let target = self.target.as_mut().expect("only these are delivered");
-        target.add(asker, &self.values, at_hand >= self.places.end && !looks_up)?;
+        target.add(requester, &self.values, at_hand >= self.places.end && !looks_up)?;
         self.values.clear();
         Ok(Due::Fetch)
     }
@@ -233,14 +233,14 @@ fn numeric(text: &[u8]) -> Step<f64> {
 }
 
 impl Work for Sort {
-    fn step(&mut self, asker: &mut Asker) -> Step {
+    fn step(&mut self, requester: &mut Requester) -> Step {
         self.due = match (self.due, &mut self.target) {
-            (Due::Measure, _) => self.measure(asker)?,
-            (Due::Weigh, _) => self.weigh(asker)?,
-            (Due::Fetch, _) => self.fetch(asker)?,
-            (Due::Deliver, _) => self.deliver(asker)?,
-            (Due::Finish, Some(target)) => target.finish(asker).map(|()| Due::Finish)?,
-            (Due::Finish, None) => return Err(Stop::Answer(mem::take(&mut self.answer))),
+            (Due::Measure, _) => self.measure(requester)?,
+            (Due::Weigh, _) => self.weigh(requester)?,
+            (Due::Fetch, _) => self.fetch(requester)?,
+            (Due::Deliver, _) => self.deliver(requester)?,
+            (Due::Finish, Some(target)) => target.finish(requester).map(|()| Due::Finish)?,
+            (Due::Finish, None) => return Err(Stop::Reply(mem::take(&mut self.reply))),
         };
         Ok(())
     }

@@ -3,12 +3,14 @@
 //! As [`XAwait`](ringlane_types::program::ProgramKind::XAwait) it is the attempt of a client that waits. If it finds nothing,
 //! its answer is then a string: the arguments for the next attempt, with the id that each `$` has stood for.
 
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
-use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::limit_errors;
-use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, StreamReading, Told};
-use ringlane_types::request::{Allowance, Operation, Response};
+use ringlane_types::program::{
+    Ask, EventOverride, Program, ProgramContext, ProgramStep, StreamReading,
+};
+use ringlane_types::request::{Operation, ReplyLimit, Response};
 use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
 
 /// Entries of each stream that a client gets at once who waits and names no count.
@@ -28,7 +30,7 @@ pub(crate) struct StreamRead {
     request: Vec<u8>,
     /// How many streams have had entries, and their keys with these.
     found: usize,
-    answer: Vec<u8>,
+    reply: Vec<u8>,
     /// The response that has ended it, encoded.
     failure: Vec<u8>,
 }
@@ -57,18 +59,18 @@ impl StreamRead {
     }
 
     fn refuse(&mut self, error: &str) {
-        let mut answer = Vec::new();
-        DataWriter(&mut answer).error(error);
-        codec::append_response(&Response::Data(Data(&answer)), &mut self.failure);
+        let mut reply = Vec::new();
+        DataWriter(&mut reply).error(error);
+        codec::append_response(&Response::Data(EncodedResp(&reply)), &mut self.failure);
     }
 
     /// Makes the whole answer of what was found.
     fn finish(&mut self) {
-        let entries = std::mem::take(&mut self.answer);
-        let mut answer = DataWriter(&mut self.answer);
+        let entries = std::mem::take(&mut self.reply);
+        let mut reply = DataWriter(&mut self.reply);
         if self.found > 0 {
-            answer.map(self.found);
-            self.answer.extend_from_slice(&entries);
+            reply.map(self.found);
+            self.reply.extend_from_slice(&entries);
         } else if self.waits {
             let mut next = Vec::new();
             let mut push = |word: &[u8]| Arguments::push(&mut next, word);
@@ -81,18 +83,20 @@ impl StreamRead {
                 .iter()
                 .flat_map(|(_, id)| id)
                 .for_each(|id| push(id.to_string().as_bytes()));
-            answer.bytes(&next);
+            reply.bytes(&next);
         } else {
-            answer.null();
+            reply.null();
         }
     }
 }
 
 impl Program for StreamRead {
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
-        if self.failure.is_empty() && self.answer.len() > context.room {
-            if self.answer.len() <= context.room_max {
-                return ProgramStep::NeedsRoom((2 * self.answer.len()).min(context.room_max));
+        if self.failure.is_empty() && self.reply.len() > context.capacity {
+            if self.reply.len() <= context.capacity_max {
+                return ProgramStep::NeedsCapacity(
+                    (2 * self.reply.len()).min(context.capacity_max),
+                );
             }
             self.refuse(TOO_LONG);
         }
@@ -101,7 +105,7 @@ impl Program for StreamRead {
         }
         if self.due == self.streams.len() {
             self.finish();
-            return ProgramStep::Done(Response::Data(Data(&self.answer)));
+            return ProgramStep::Done(Response::Data(EncodedResp(&self.reply)));
         }
         let (key, behind) = &self.streams[self.due];
         self.request.clear();
@@ -110,18 +114,18 @@ impl Program for StreamRead {
                 for word in [&first.to_string(), "+", "COUNT", &self.count.to_string()] {
                     Arguments::push(&mut self.request, word.as_bytes());
                 }
-                Function::XRange
+                KeyCommand::XRange
             }
-            None => Function::XLastId,
+            None => KeyCommand::XLastId,
         };
         let call =
-            Call { function, arguments: Arguments(&self.request), allowance: Allowance::FULL };
+            Call { function, arguments: Arguments(&self.request), reply_limit: ReplyLimit::FULL };
         let operation = Operation::Call(call);
-        ProgramStep::Ask(Ask { key, database: None, operation, told: Told::AsUsual })
+        ProgramStep::Ask(Ask { key, database: None, operation, reported: EventOverride::AsUsual })
     }
 
-    fn answered(&mut self, response: &Response<'_>) {
-        let data = if let Response::Data(data) = response { *data } else { Data(b"") };
+    fn replied(&mut self, response: &Response<'_>) {
+        let data = if let Response::Data(data) = response { *data } else { EncodedResp(b"") };
         // Too long an answer. Who waits reads on from the last entry that it gets, and must not be stuck for good.
         if self.waits && data.is_error() && self.count > 1 {
             self.count = (self.count / 8).clamp(1, AWAITED_MAX);
@@ -134,8 +138,8 @@ impl Program for StreamRead {
             Some(DataItem::List(0)) => {}
             Some(DataItem::List(_)) => {
                 self.found += 1;
-                DataWriter(&mut self.answer).bytes(key);
-                self.answer.extend_from_slice(data.0);
+                DataWriter(&mut self.reply).bytes(key);
+                self.reply.extend_from_slice(data.0);
             }
             _ => _ = codec::append_response(response, &mut self.failure),
         }

@@ -6,14 +6,14 @@
 
 use std::mem;
 
-use crate::asker::{Asker, Step, Stop};
 use crate::reader::{self, Element, Reader, counter};
+use crate::requester::{Requester, Step, Stop};
 use ringlane_collections::written_score;
 use ringlane_types::ValueType;
-use ringlane_types::call::Function;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::key_event::KeyEvent;
-use ringlane_types::program::{ProgramCall, Told};
-use ringlane_types::request::{Allowance, Response};
+use ringlane_types::program::{EventOverride, ProgramCall};
+use ringlane_types::request::{ReplyLimit, Response};
 
 const STAGING_TAKEN: Stop =
     Stop::refused("ERR the key in which the result would wait has a value: nothing was stored");
@@ -50,73 +50,82 @@ impl Target {
     }
 
     /// The scores that it has for these members; `None` before the first batch.
-    pub(crate) fn scores(&self, asker: &mut Asker, batch: &[Element]) -> Step<Vec<Option<f64>>> {
+    pub(crate) fn scores(
+        &self,
+        requester: &mut Requester,
+        batch: &[Element],
+    ) -> Step<Vec<Option<f64>>> {
         match &self.open {
-            Some(key) => reader::scores(asker, (key, self.value_type), batch),
+            Some(key) => reader::scores(requester, (key, self.value_type), batch),
             None => Ok(vec![None; batch.len()]),
         }
     }
 
     /// Adds elements. `all_is_read`: nothing more is read of any key.
-    pub(crate) fn add(&mut self, asker: &mut Asker, batch: &[Element], all_is_read: bool) -> Step {
+    pub(crate) fn add(
+        &mut self,
+        requester: &mut Requester,
+        batch: &[Element],
+        all_is_read: bool,
+    ) -> Step {
         if batch.is_empty() {
             return Ok(());
         }
         if self.open.is_none() {
             let key = match self.staging.as_ref().filter(|_| !all_is_read) {
-                Some(staging) if asker.exists(staging)? => return Err(STAGING_TAKEN),
+                Some(staging) if requester.exists(staging)? => return Err(STAGING_TAKEN),
                 Some(staging) => staging,
-                None => asker.delete(&self.key, Told::Not).map(|()| &self.key)?,
+                None => requester.delete(&self.key, EventOverride::Not).map(|()| &self.key)?,
             };
-            asker.has_changed = true;
-            asker.unfinished.push(key.clone());
+            requester.has_changed = true;
+            requester.unfinished.push(key.clone());
             self.open = Some(key.clone());
         }
         let key = self.open.as_ref().expect("it was just opened");
         let function = match self.value_type {
-            ValueType::List => Function::RPush,
-            ValueType::Set => Function::SAdd,
-            _ => Function::ZAdd,
+            ValueType::List => KeyCommand::RPush,
+            ValueType::Set => KeyCommand::SAdd,
+            _ => KeyCommand::ZAdd,
         };
         let is_first = self.batches == 0 && *key == self.key;
-        let told = if is_first { Told::As(self.event) } else { Told::Not };
-        let reply = asker.call_within(key, (function, Allowance::FULL), told, |words| {
+        let reported = if is_first { EventOverride::As(self.event) } else { EventOverride::Not };
+        let reply = requester.call_within(key, (function, ReplyLimit::FULL), reported, |words| {
             for Element { name, score } in batch {
-                if function == Function::ZAdd {
+                if function == KeyCommand::ZAdd {
                     words.push(written_score(*score));
                 }
                 words.push(name);
             }
         });
         let added = reply?.count()?;
-        self.count += if function == Function::RPush { batch.len() } else { added };
+        self.count += if function == KeyCommand::RPush { batch.len() } else { added };
         self.batches += 1;
         Ok(())
     }
 
     /// Does a step towards the end, where it stops with the number of elements as the answer.
-    pub(crate) fn finish(&mut self, asker: &mut Asker) -> Step {
+    pub(crate) fn finish(&mut self, requester: &mut Requester) -> Step {
         let evicted = || Stop::failed(&Response::OutOfMemory);
         if let Some(copying) = &mut self.copying {
             // The old value may be gone, so it cannot begin anew.
-            return match copying.copy(asker) {
+            return match copying.copy(requester) {
                 Err(Stop::Anew) => Err(evicted()),
                 Ok(false) if copying.target.count != self.count => Err(evicted()),
-                Ok(false) => copying.target.finish(asker),
+                Ok(false) => copying.target.finish(requester),
                 other => other.map(drop),
             };
         }
         let Some(open) = &self.open else {
-            asker.delete(&self.key, Told::AsUsual)?;
+            requester.delete(&self.key, EventOverride::AsUsual)?;
             return Err(Stop::count(0));
         };
         if self.batches > 1
-            && asker.call(open, counter(self.value_type), &[])?.count()? != self.count
+            && requester.call(open, counter(self.value_type), &[])?.count()? != self.count
         {
             return Err(evicted());
         }
         if *open == self.key {
-            asker.unfinished.retain(|key| key != open);
+            requester.unfinished.retain(|key| key != open);
             return Err(Stop::count(self.count));
         }
         let reader = Reader::new(open, self.value_type, 0..self.count);
@@ -140,14 +149,14 @@ impl Copying {
     }
 
     /// Reads a batch, or stores it. False if there was nothing left to do.
-    pub(crate) fn copy(&mut self, asker: &mut Asker) -> Step<bool> {
+    pub(crate) fn copy(&mut self, requester: &mut Requester) -> Step<bool> {
         if !self.batch.is_empty() {
-            self.target.add(asker, &self.batch, self.reader.is_done())?;
-            asker.work += mem::take(&mut self.batch).len() / 4;
+            self.target.add(requester, &self.batch, self.reader.is_done())?;
+            requester.work += mem::take(&mut self.batch).len() / 4;
         } else if self.reader.is_done() {
             return Ok(false);
         } else {
-            self.batch = self.reader.read(asker)?;
+            self.batch = self.reader.read(requester)?;
         }
         Ok(true)
     }

@@ -71,7 +71,7 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
                 | TransactionCommand::DeleteAll(_)
                 | TransactionCommand::Transfer(_) => (consumed, Access::Write),
             },
-            Step::Admin { consumed, command, reply } => {
+            Step::Admin { consumed, command, reply_context } => {
                 let needed = match command {
                     AdminCommand::FlushAll { .. } => FLUSH,
                     AdminCommand::Hello | AdminCommand::LogIn { .. } => Categories::default(),
@@ -80,7 +80,7 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
                     _ => ADMIN,
                 };
                 assert_eq!(
-                    reply.form.command(),
+                    reply_context.form.command(),
                     spec,
                     "permissions go by the command of the answer"
                 );
@@ -89,7 +89,7 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
                     matches!(command, AdminCommand::Resp(RespQuery::Pop(_) | RespQuery::Await(_)));
                 (consumed, if takes { Access::Write } else { Access::None })
             }
-            Step::Answer { consumed, .. } | Step::Channel { consumed, .. } => {
+            Step::Reply { consumed, .. } | Step::Channel { consumed, .. } => {
                 (consumed, Access::None)
             }
             Step::Close => return most,

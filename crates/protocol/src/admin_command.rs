@@ -37,15 +37,15 @@ pub enum AdminCommand<'b> {
         mebibytes: u64,
     },
     /// Stop the server, if the configuration lets clients do so;
-    /// [`AdminAnswer::ShutdownNotEnabled`] otherwise. A successful shutdown is not answered: the
+    /// [`AdminReply::ShutdownNotEnabled`] otherwise. A successful shutdown is not answered: the
     /// connection closes.
     Shutdown {
         /// Whether the mode is valid; if not, and if clients may shut down at all, the answer is
-        /// [`AdminAnswer::ShutdownModeUnknown`].
+        /// [`AdminReply::ShutdownModeUnknown`].
         mode_is_known: bool,
     },
     /// List all items' keys. Only as the first unanswered request of a connection, otherwise
-    /// [`AdminAnswer::DumpPipelined`].
+    /// [`AdminReply::DumpPipelined`].
     Dump {
         /// `lru_crawler mgdump` rather than `metadump`.
         keys_only: bool,
@@ -80,12 +80,12 @@ pub enum AdminCommand<'b> {
     SetKnob(MemcachedKnob),
     /// `refresh_certs`: read the TLS files again.
     ReloadCertificates,
-    /// Any command of Redis' protocol that its user may not give: [`AdminAnswer::Forbidden`].
+    /// Any command of Redis' protocol that its user may not give: [`AdminReply::Forbidden`].
     Denied(Denial),
     /// The binary HELLO: answer with the topology.
     Hello,
     /// Let the client in: [`Decoder::admit`](crate::Decoder::admit) if a user has these credentials,
-    /// [`AdminAnswer::LoginRefused`] otherwise. HELLO is answered as usual.
+    /// [`AdminReply::LoginRefused`] otherwise. HELLO is answered as usual.
     LogIn {
         /// Who it claims to be.
         credentials: Credentials<'b>,
@@ -186,9 +186,9 @@ impl Default for MemcachedKnobs {
 
 impl MemcachedKnobs {
     /// Sets a knob.
-    pub fn apply(&mut self, knob: MemcachedKnob) -> AdminAnswer {
+    pub fn apply(&mut self, knob: MemcachedKnob) -> AdminReply {
         match knob {
-            MemcachedKnob::Crawler(true) if self.crawler => return AdminAnswer::CrawlerNotStarted,
+            MemcachedKnob::Crawler(true) if self.crawler => return AdminReply::CrawlerNotStarted,
             MemcachedKnob::Crawler(on) => self.crawler = on,
             MemcachedKnob::CrawlerSleep(micros) => self.crawler_sleep_micros = micros,
             MemcachedKnob::CrawlerItems(items) => self.crawler_items = items,
@@ -210,20 +210,20 @@ impl MemcachedKnobs {
             MemcachedKnob::AutomoveRatio(ratio) => self.automove_ratio_hundredths = ratio,
             MemcachedKnob::AutomoveFreeRatio(ratio) => self.automove_free_ratio_myriadths = ratio,
         }
-        AdminAnswer::Done
+        AdminReply::Done
     }
 
     /// The answer to [`AdminCommand::Crawl`]. The TTL wheel has already reclaimed expired items, so
     /// there is never anything to find; only the request is validated.
-    pub fn crawl(&self, classes: &[u8], item_count: u64) -> AdminAnswer {
+    pub fn crawl(&self, classes: &[u8], item_count: u64) -> AdminReply {
         if !self.crawler {
-            AdminAnswer::CrawlerDisabled
+            AdminReply::CrawlerDisabled
         } else if Classes::parse(classes).is_none_or(|classes| classes == Classes::Hash) {
-            AdminAnswer::BadClass
+            AdminReply::BadClass
         } else if item_count == 0 {
-            AdminAnswer::CrawlerNothingToDo
+            AdminReply::CrawlerNothingToDo
         } else {
-            AdminAnswer::Done
+            AdminReply::Done
         }
     }
 }
@@ -282,7 +282,7 @@ impl Classes {
 
 /// The outcome of a [`AdminCommand`] that is not answered with data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AdminAnswer {
+pub enum AdminReply {
     /// Done.
     Done,
     /// `stats reset`: counters are zero again.

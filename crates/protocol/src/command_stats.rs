@@ -10,10 +10,10 @@ use std::ops::Range;
 use super::resp::{self, RESP_COMMANDS};
 use super::text::meta;
 use super::{
-    Decoder, MEMCACHED_COMMANDS, MemcachedCommand, Output, Reply, ReplyForm, compact, http,
+    Decoder, MEMCACHED_COMMANDS, MemcachedCommand, Output, ReplyContext, ReplyForm, compact, http,
     memcached_binary, text,
 };
-use ringlane_types::data::{Data, DataItem};
+use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
@@ -191,36 +191,36 @@ impl CommandStats {
     #[inline]
     pub fn call_and_encode(
         &mut self,
-        reply: &Reply<'_>,
+        reply_context: &ReplyContext<'_>,
         response: &Response<'_>,
         now: Instant,
         out: &mut impl Output,
     ) {
         let calls = &mut self.calls;
-        match reply.form {
+        match reply_context.form {
             ReplyForm::Text(form) => {
                 calls[IDS[TEXT].start + form.command as usize] += 1;
                 text::encode(form, response, out);
             }
             ReplyForm::Meta(form) => {
                 calls[IDS[TEXT].start + form.command() as usize] += 1;
-                meta::encode(form, reply, response, now, out);
+                meta::encode(form, reply_context, response, now, out);
             }
             ReplyForm::Compact(form) => {
                 self.count(CommandId::at(COMPACT, form.opcode as usize), form.is_further_key());
-                compact::encode(form, reply, response, now, out);
+                compact::encode(form, reply_context, response, now, out);
             }
             ReplyForm::MemcachedBinary(form) => {
                 calls[IDS[BINARY].start + form.opcode() as usize] += 1;
-                memcached_binary::encode(form, reply, response, out);
+                memcached_binary::encode(form, reply_context, response, out);
             }
             ReplyForm::Resp(form) => {
                 self.count(CommandId::at(REDIS, form.command as usize), form.is_further_key());
-                resp::encode(form, reply, response, now, out);
+                resp::encode(form, reply_context, response, now, out);
             }
             ReplyForm::Http(form) => {
                 calls[IDS[HTTP].start + form.command as usize] += 1;
-                http::encode(form, reply, response, now, out);
+                http::encode(form, reply_context, response, now, out);
             }
         }
     }
@@ -262,7 +262,7 @@ impl CommandStats {
     pub fn withdraw(&mut self, malformed: Failure) {
         let (command, error) = malformed.0.expect("a failure");
         self.calls[command.index()] -= 1;
-        if error != UNTOLD {
+        if error != UNREPORTED {
             self.rare[command.index()].rejected += 1;
             self.errors[error as usize] += 1;
         }
@@ -271,34 +271,34 @@ impl CommandStats {
     /// Counts what a `decoder` has answered itself to the `command` that begins its input: a call, or a
     /// command that it refuses. Returns the command if it was a call.
     #[cold]
-    pub fn answered(
+    pub fn replied(
         &mut self,
         decoder: &Decoder,
         command: &[u8],
-        answer: &[u8],
+        reply: &[u8],
     ) -> Option<CommandId> {
         const MALFORMED: &[u8] = b"CLIENT_ERROR";
         let (place, error) = match decoder {
             Decoder::Resp(decoder) => (
                 decoder.last_command().map(|command| (REDIS, command as usize)),
-                answer.strip_prefix(b"-"),
+                reply.strip_prefix(b"-"),
             ),
             Decoder::MemcachedBinary(_) => {
-                (Some((BINARY, answer[1].into())), (answer[6..8] != [0, 0]).then_some(MALFORMED))
+                (Some((BINARY, reply[1].into())), (reply[6..8] != [0, 0]).then_some(MALFORMED))
             }
             Decoder::Compact(_) => {
-                (Some((COMPACT, answer[0].into())), (answer[2] != 0).then_some(MALFORMED))
+                (Some((COMPACT, reply[0].into())), (reply[2] != 0).then_some(MALFORMED))
             }
             // `HTTP/1.1 4..` or `5..`: a request that stands for no command.
-            Decoder::Http(_) => (None, (answer[9] >= b'4').then_some(MALFORMED)),
+            Decoder::Http(_) => (None, (reply[9] >= b'4').then_some(MALFORMED)),
             // What strangers say is no command.
-            Decoder::Login(_) => (None, answer.starts_with(MALFORMED).then_some(answer)),
+            Decoder::Login(_) => (None, reply.starts_with(MALFORMED).then_some(reply)),
             Decoder::Text(_) | Decoder::Undecided | Decoder::Known(_) => {
                 let mut words = command.split(|byte| byte.is_ascii_whitespace());
                 let name = words.find(|word| !word.is_empty()).unwrap_or_default();
-                let is_error = ERROR_CODES[11..14].contains(&ERROR_CODES[error_code(answer)]);
+                let is_error = ERROR_CODES[11..14].contains(&ERROR_CODES[error_code(reply)]);
                 let command = MemcachedCommand::named(name).map(|command| (TEXT, command as usize));
-                (command, is_error.then_some(answer))
+                (command, is_error.then_some(reply))
             }
         };
         let command = place.map(|(protocol, code)| CommandId::at(protocol, code));
@@ -310,7 +310,7 @@ impl CommandStats {
         }
         if let Some(error) = error {
             self.errors[error_code(error)] += 1;
-            self.note_code(error);
+            self.record_code(error);
         }
         command.filter(|_| error.is_none())
     }
@@ -438,7 +438,7 @@ impl Failure {
     #[cold]
     pub(crate) fn malformed(form: &ReplyForm) -> Self {
         let is_silent = matches!(form, ReplyForm::Text(form) if form.noreply);
-        let error = if is_silent { UNTOLD } else { error_code(b"CLIENT_ERROR") as u8 };
+        let error = if is_silent { UNREPORTED } else { error_code(b"CLIENT_ERROR") as u8 };
         Self(Some((CommandId::of(form), error)))
     }
 
@@ -446,7 +446,7 @@ impl Failure {
     fn known(form: &ReplyForm, response: &Response<'_>) -> Self {
         let command = CommandId::of(form);
         let error = match (command.protocol_index(), response) {
-            (_, Response::Data(data)) => match Data(data.0).next() {
+            (_, Response::Data(data)) => match EncodedResp(data.0).next() {
                 Some(DataItem::Error(error)) => error,
                 _ => return Self::default(),
             },
@@ -468,7 +468,7 @@ impl Failure {
 }
 
 /// In the place of an error's code: the client is not told.
-const UNTOLD: u8 = u8::MAX;
+const UNREPORTED: u8 = u8::MAX;
 /// In the same place: there was no item, which is no error.
 const MISSED: u8 = u8::MAX - 1;
 
@@ -514,12 +514,12 @@ mod tests {
         for response in [
             Response::Miss,
             Response::OutOfMemory,
-            Response::Data(Data(b"-WRONGTYPE no\r\n")),
-            Response::Data(Data(b":1\r\n")),
+            Response::Data(EncodedResp(b"-WRONGTYPE no\r\n")),
+            Response::Data(EncodedResp(b":1\r\n")),
         ] {
             stats.end(Failure::of(&get(), &response));
         }
-        stats.answered(&Decoder::Resp(Default::default()), b"WHAT\r\n", b"-WHAT ever\r\n");
+        stats.replied(&Decoder::Resp(Default::default()), b"WHAT\r\n", b"-WHAT ever\r\n");
         let mut both = stats.clone();
         both.add(&stats);
         let totals = both.commands();

@@ -55,11 +55,11 @@ impl Decoder {
                     input,
                     context,
                     #[inline(always)]
-                    |consumed, request: Request<'b>, reply| {
+                    |consumed, request: Request<'b>, reply_context| {
                         take(
                             consumed,
                             Request { hash: request.hash.in_database(database), ..request },
-                            reply,
+                            reply_context,
                         )
                     },
                 )
@@ -120,10 +120,10 @@ impl Decoder {
 
     /// Undoes the last step, of which nothing was consumed: the next one is the same.
     #[inline]
-    pub fn take_back(&mut self) {
+    pub fn undo_step(&mut self) {
         match self {
-            Decoder::Resp(decoder) => decoder.take_back(),
-            Decoder::Http(decoder) => decoder.take_back(),
+            Decoder::Resp(decoder) => decoder.undo_step(),
+            Decoder::Http(decoder) => decoder.undo_step(),
             _ => {}
         }
     }

@@ -50,7 +50,7 @@ pub(crate) fn outcome(response: &Response<'_>) -> Outcome {
         Response::Loading => Failure::Loading,
         Response::Unlogged => Failure::Unlogged,
         Response::Forbidden => Failure::Forbidden,
-        Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
+        Response::ReplyTooLarge { .. } => unreachable!("the pipeline asks again"),
         Response::Data(mut data) => match data.next() {
             // What another core has counted.
             Some(DataItem::Integer(count)) => return Ok(u32::try_from(count).unwrap_or(0)),

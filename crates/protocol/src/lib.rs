@@ -2,7 +2,7 @@
 //!
 //! A decoder reads a connection's received bytes one [`Step`] at a time; the caller advances its
 //! input by `consumed` and calls it again. Decoders never wait, never copy what they can borrow and
-//! accept any bytes. The form of the answer travels beside the request as a [`Reply`], which is
+//! accept any bytes. The form of the answer travels beside the request as a [`ReplyContext`], which is
 //! small, can be stored while another core works, and is all an encoder needs besides the
 //! [`Response`].
 //!
@@ -30,9 +30,9 @@ pub mod command_stats;
 pub mod compact;
 mod decoding;
 mod gather;
-mod guessing;
 pub mod hosts;
 pub mod http;
+mod key_peek;
 mod limits;
 mod line_buffer;
 mod login;
@@ -55,9 +55,9 @@ use gather::Gathered;
 use resp::{ChannelCommand, TransactionCommand};
 use text::meta;
 
-pub use admin_command::{AdminAnswer, AdminCommand};
+pub use admin_command::{AdminCommand, AdminReply};
 pub use command_names::is_command;
-pub use guessing::probable_key;
+pub use key_peek::probable_key;
 pub use limits::Limits;
 pub use login::LoginDecoder;
 pub use memcached_command::{MEMCACHED_COMMANDS, MemcachedCommand};
@@ -103,7 +103,7 @@ pub enum Step<'b> {
         /// The operation.
         request: Request<'b>,
         /// How to write its answer.
-        reply: Reply<'b>,
+        reply_context: ReplyContext<'b>,
         /// Bytes of the connection, received or not, to drop after `consumed`: the data block of a
         /// store that is refused for its length ([`Body::Refused`](ringlane_types::request::Body)).
         /// The request is still executed, so that the shard counts it and removes the old value.
@@ -119,7 +119,7 @@ pub enum Step<'b> {
         /// The store, with an empty value.
         request: Request<'b>,
         /// How to write its answer.
-        reply: Reply<'b>,
+        reply_context: ReplyContext<'b>,
         /// Length of the data block in bytes.
         value_bytes: u32,
         /// Bytes that follow the block: 2 for text (`\r\n`), 0 for binary.
@@ -127,11 +127,11 @@ pub enum Step<'b> {
     },
     /// An answer that needs no shard, including errors. The following `skip` bytes of the
     /// connection, received or not, are dropped.
-    Answer {
+    Reply {
         /// Bytes used up.
         consumed: usize,
         /// The bytes to send; may be empty.
-        answer: Answer<'b>,
+        reply: ImmediateReply<'b>,
         /// Bytes to drop after `consumed`.
         skip: u64,
     },
@@ -142,7 +142,7 @@ pub enum Step<'b> {
         /// The command.
         command: ChannelCommand<'b>,
         /// How to write its answer.
-        reply: Reply<'b>,
+        reply_context: ReplyContext<'b>,
     },
     /// Several operations that are to take place as one.
     Transaction {
@@ -151,7 +151,7 @@ pub enum Step<'b> {
         /// What to do.
         command: TransactionCommand<'b>,
         /// How to write its answer.
-        reply: Reply<'b>,
+        reply_context: ReplyContext<'b>,
     },
     /// A command for the node rather than for a key.
     Admin {
@@ -160,36 +160,40 @@ pub enum Step<'b> {
         /// The command.
         command: AdminCommand<'b>,
         /// How to write its answer.
-        reply: Reply<'b>,
+        reply_context: ReplyContext<'b>,
     },
     /// Send queued answers, then close; the rest of the input is not read.
     Close,
 }
 
 /// Gets a request, with the bytes that it has consumed and how to answer it.
-pub trait TakeRequest<'b, T>: FnOnce(usize, Request<'b>, Reply<'b>) -> T {}
+pub trait TakeRequest<'b, T>: FnOnce(usize, Request<'b>, ReplyContext<'b>) -> T {}
 
-impl<'b, T, F: FnOnce(usize, Request<'b>, Reply<'b>) -> T> TakeRequest<'b, T> for F {}
+impl<'b, T, F: FnOnce(usize, Request<'b>, ReplyContext<'b>) -> T> TakeRequest<'b, T> for F {}
 
 impl<'b> Step<'b> {
     /// A request of which nothing is to be skipped.
     #[inline(always)]
-    pub(crate) fn request(consumed: usize, request: Request<'b>, reply: Reply<'b>) -> Self {
-        Step::Request { consumed, request, reply, skip: 0 }
+    pub(crate) fn request(
+        consumed: usize,
+        request: Request<'b>,
+        reply_context: ReplyContext<'b>,
+    ) -> Self {
+        Step::Request { consumed, request, reply_context, skip: 0 }
     }
 
     /// The same step of a client that wants no answer.
     #[must_use]
-    pub fn unanswered(mut self) -> Self {
+    pub fn awaiting_reply(mut self) -> Self {
         match &mut self {
-            Step::Answer { answer, .. } => *answer = Answer::Silence,
-            Step::Request { reply, .. }
-            | Step::StoreHeader { reply, .. }
-            | Step::Admin { reply, .. }
-            | Step::Transaction { reply, .. }
-            | Step::Channel { reply, .. } => {
-                if let ReplyForm::Resp(form) = &mut reply.form {
-                    *form = form.unanswered();
+            Step::Reply { reply, .. } => *reply = ImmediateReply::Silence,
+            Step::Request { reply_context, .. }
+            | Step::StoreHeader { reply_context, .. }
+            | Step::Admin { reply_context, .. }
+            | Step::Transaction { reply_context, .. }
+            | Step::Channel { reply_context, .. } => {
+                if let ReplyForm::Resp(form) = &mut reply_context.form {
+                    *form = form.awaiting_reply();
                 }
             }
             Step::Incomplete | Step::Close => {}
@@ -199,10 +203,10 @@ impl<'b> Step<'b> {
 
     /// Notes that the client wants to hear when a key that this reads changes.
     pub(crate) fn mark_tracked(&mut self) {
-        if let Step::Request { reply, .. }
-        | Step::Transaction { reply, .. }
-        | Step::Admin { reply, .. } = self
-            && let ReplyForm::Resp(form) = &mut reply.form
+        if let Step::Request { reply_context, .. }
+        | Step::Transaction { reply_context, .. }
+        | Step::Admin { reply_context, .. } = self
+            && let ReplyForm::Resp(form) = &mut reply_context.form
         {
             *form = form.tracked();
         }
@@ -220,7 +224,7 @@ impl<'b> Step<'b> {
 
 /// Bytes that answer a request at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer<'b> {
+pub enum ImmediateReply<'b> {
     /// Nothing: a suppressed error.
     Silence,
     /// These bytes.
@@ -230,7 +234,7 @@ pub enum Answer<'b> {
 /// How to write the answer to one request: the protocol's form, and the parts of the request to
 /// repeat. The borrowed parts are copied if the answer comes from another core.
 #[derive(Clone, Copy, Debug)]
-pub struct Reply<'b> {
+pub struct ReplyContext<'b> {
     /// The protocol and its fixed fields.
     pub form: ReplyForm,
     /// The key of the request (decoded if it came as base64), if an answer without an item may
@@ -240,7 +244,7 @@ pub struct Reply<'b> {
     pub tail: &'b [u8],
 }
 
-impl Reply<'_> {
+impl ReplyContext<'_> {
     /// An answer that repeats nothing of the request.
     #[inline]
     pub fn plain(form: ReplyForm) -> Self {
@@ -248,7 +252,7 @@ impl Reply<'_> {
     }
 }
 
-/// The fixed part of a [`Reply`]. Each protocol module defines and reads its own variant.
+/// The fixed part of a [`ReplyContext`]. Each protocol module defines and reads its own variant.
 ///
 /// Its tag is a byte of its own: one hidden in a field of a variant takes five instructions to read, several
 /// times a request.
@@ -280,8 +284,8 @@ impl ReplyForm {
     }
 
     /// Whether the client wants an answer. Protocols that can leave some out do so as they write them.
-    pub fn is_answered(self) -> bool {
-        !matches!(self, ReplyForm::Resp(form) if !form.is_answered())
+    pub fn has_reply(self) -> bool {
+        !matches!(self, ReplyForm::Resp(form) if !form.has_reply())
     }
 
     /// Whether the answer is one for several keys, and this request is for one of them.
@@ -419,14 +423,21 @@ pub enum Protocols {
 
 /// Writes the answer to one request.
 #[inline]
-pub fn encode(reply: &Reply<'_>, response: &Response<'_>, now: Instant, out: &mut impl Output) {
-    match reply.form {
+pub fn encode(
+    reply_context: &ReplyContext<'_>,
+    response: &Response<'_>,
+    now: Instant,
+    out: &mut impl Output,
+) {
+    match reply_context.form {
         ReplyForm::Text(form) => text::encode(form, response, out),
-        ReplyForm::Meta(form) => meta::encode(form, reply, response, now, out),
-        ReplyForm::Compact(form) => compact::encode(form, reply, response, now, out),
-        ReplyForm::MemcachedBinary(form) => memcached_binary::encode(form, reply, response, out),
-        ReplyForm::Resp(form) => resp::encode(form, reply, response, now, out),
-        ReplyForm::Http(form) => http::encode(form, reply, response, now, out),
+        ReplyForm::Meta(form) => meta::encode(form, reply_context, response, now, out),
+        ReplyForm::Compact(form) => compact::encode(form, reply_context, response, now, out),
+        ReplyForm::MemcachedBinary(form) => {
+            memcached_binary::encode(form, reply_context, response, out)
+        }
+        ReplyForm::Resp(form) => resp::encode(form, reply_context, response, now, out),
+        ReplyForm::Http(form) => http::encode(form, reply_context, response, now, out),
     }
 }
 
@@ -440,19 +451,24 @@ pub(crate) fn encode_gathered(form: ReplyForm, gathered: &Gathered, out: &mut im
 }
 
 /// Writes the outcome of a [`AdminCommand`] that is not answered with data.
-pub fn encode_admin(reply: &Reply<'_>, answer: AdminAnswer, out: &mut impl Output) {
-    match reply.form {
-        ReplyForm::Compact(form) => compact::encode_admin(form, answer, out),
-        ReplyForm::MemcachedBinary(form) => memcached_binary::encode_admin(form, answer, out),
-        ReplyForm::Resp(_) => resp::encode_admin(answer, out),
-        ReplyForm::Http(form) => http::encode_admin(form, answer, out),
-        ReplyForm::Text(_) | ReplyForm::Meta(_) => text::encode_admin(reply, answer, out),
+pub fn encode_admin(reply_context: &ReplyContext<'_>, reply: AdminReply, out: &mut impl Output) {
+    match reply_context.form {
+        ReplyForm::Compact(form) => compact::encode_admin(form, reply, out),
+        ReplyForm::MemcachedBinary(form) => memcached_binary::encode_admin(form, reply, out),
+        ReplyForm::Resp(_) => resp::encode_admin(reply, out),
+        ReplyForm::Http(form) => http::encode_admin(form, reply, out),
+        ReplyForm::Text(_) | ReplyForm::Meta(_) => text::encode_admin(reply_context, reply, out),
     }
 }
 
 /// Writes one statistic. After the last comes [`encode_stats_end`].
-pub fn encode_stat(reply: &Reply<'_>, name: &[u8], value: &[u8], out: &mut impl Output) {
-    match reply.form {
+pub fn encode_stat(
+    reply_context: &ReplyContext<'_>,
+    name: &[u8],
+    value: &[u8],
+    out: &mut impl Output,
+) {
+    match reply_context.form {
         ReplyForm::Compact(form) => compact::encode_stat(form, name, value, out),
         ReplyForm::MemcachedBinary(form) => memcached_binary::encode_stat(form, name, value, out),
         ReplyForm::Resp(_) | ReplyForm::Http(_) => unreachable!("{NO_STATS}"),
@@ -465,8 +481,8 @@ pub fn encode_stat(reply: &Reply<'_>, name: &[u8], value: &[u8], out: &mut impl 
 }
 
 /// Writes the end of the statistics, even if there are none.
-pub fn encode_stats_end(reply: &Reply<'_>, out: &mut impl Output) {
-    match reply.form {
+pub fn encode_stats_end(reply_context: &ReplyContext<'_>, out: &mut impl Output) {
+    match reply_context.form {
         ReplyForm::Compact(form) => compact::encode_stats_end(form, out),
         ReplyForm::MemcachedBinary(form) => memcached_binary::encode_stats_end(form, out),
         ReplyForm::Resp(_) | ReplyForm::Http(_) => unreachable!("{NO_STATS}"),
@@ -476,11 +492,11 @@ pub fn encode_stats_end(reply: &Reply<'_>, out: &mut impl Output) {
 
 /// Writes an answer to `stats` that does not consist of names and values, such as `stats detail
 /// dump`. In a binary protocol it is the value of one statistic, called "detailed" by memcached.
-pub fn encode_stats_text(reply: &Reply<'_>, text: &[u8], out: &mut impl Output) {
-    match reply.form {
+pub fn encode_stats_text(reply_context: &ReplyContext<'_>, text: &[u8], out: &mut impl Output) {
+    match reply_context.form {
         ReplyForm::Compact(_) | ReplyForm::MemcachedBinary(_) => {
-            encode_stat(reply, b"detailed", text, out);
-            encode_stats_end(reply, out);
+            encode_stat(reply_context, b"detailed", text, out);
+            encode_stats_end(reply_context, out);
         }
         ReplyForm::Text(_) | ReplyForm::Meta(_) => out.bytes(text),
         ReplyForm::Resp(_) | ReplyForm::Http(_) => unreachable!("{NO_STATS}"),

@@ -23,13 +23,13 @@ use ringlane_types::users::User;
 /// The decoder of a connection that has yet to log in.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LoginDecoder {
-    protocol: StrangersProtocol,
+    protocol: LoginProtocol,
     /// The last answer has been given.
     closing: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-enum StrangersProtocol {
+enum LoginProtocol {
     /// No byte has arrived yet.
     #[default]
     Undecided,
@@ -45,25 +45,25 @@ impl LoginDecoder {
             return Step::Close;
         }
         let step = match self.protocol {
-            StrangersProtocol::Undecided => {
+            LoginProtocol::Undecided => {
                 let Some(&first) = input.first() else { return Step::Incomplete };
                 self.protocol = match first {
-                    memcached_binary::REQUEST_MAGIC => StrangersProtocol::MemcachedBinary,
-                    0x82.. => StrangersProtocol::Compact,
-                    _ => StrangersProtocol::Text,
+                    memcached_binary::REQUEST_MAGIC => LoginProtocol::MemcachedBinary,
+                    0x82.. => LoginProtocol::Compact,
+                    _ => LoginProtocol::Text,
                 };
                 return self.next(input, context);
             }
-            StrangersProtocol::Text => text::log_in(input),
-            StrangersProtocol::MemcachedBinary => memcached_binary::log_in(input, context),
-            StrangersProtocol::Compact => compact::log_in(input, context),
+            LoginProtocol::Text => text::log_in(input),
+            LoginProtocol::MemcachedBinary => memcached_binary::log_in(input, context),
+            LoginProtocol::Compact => compact::log_in(input, context),
         };
         match step {
             LoginStep::Step(step) => step,
-            LoginStep::Last(answer) => {
+            LoginStep::Last(reply) => {
                 self.closing = true;
                 // What follows stays, so that the caller calls again and gets the close.
-                Step::Answer { consumed: 1, answer: crate::Answer::Bytes(answer), skip: 0 }
+                Step::Reply { consumed: 1, reply: crate::ImmediateReply::Bytes(reply), skip: 0 }
             }
         }
     }
@@ -71,16 +71,16 @@ impl LoginDecoder {
     /// The decoder that takes its place.
     pub(crate) fn successor(self) -> Decoder {
         match self.protocol {
-            StrangersProtocol::Undecided => Decoder::Undecided,
-            StrangersProtocol::Text => Decoder::Text(Default::default()),
-            StrangersProtocol::MemcachedBinary => Decoder::MemcachedBinary(Default::default()),
-            StrangersProtocol::Compact => Decoder::Compact(Default::default()),
+            LoginProtocol::Undecided => Decoder::Undecided,
+            LoginProtocol::Text => Decoder::Text(Default::default()),
+            LoginProtocol::MemcachedBinary => Decoder::MemcachedBinary(Default::default()),
+            LoginProtocol::Compact => Decoder::Compact(Default::default()),
         }
     }
 
     /// Whether nothing has arrived that would belong to a protocol.
     pub(crate) fn is_undecided(self) -> bool {
-        matches!(self.protocol, StrangersProtocol::Undecided)
+        matches!(self.protocol, LoginProtocol::Undecided)
     }
 }
 
@@ -98,11 +98,11 @@ impl Decoder {
     }
 
     /// Whether the client has to log in before it may do anything else.
-    pub fn is_stranger(&self) -> bool {
+    pub fn is_unauthenticated(&self) -> bool {
         match self {
             Decoder::Login(_) => true,
-            Decoder::Resp(decoder) => decoder.is_stranger(),
-            Decoder::Http(decoder) => decoder.is_stranger(),
+            Decoder::Resp(decoder) => decoder.is_unauthenticated(),
+            Decoder::Http(decoder) => decoder.is_unauthenticated(),
             _ => false,
         }
     }

@@ -1,7 +1,7 @@
 //! What clients of Redis' protocol ask of the whole node and get data for.
 
 use ringlane_types::ValueType;
-use ringlane_types::call::{Arguments, Function};
+use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::Database;
 use ringlane_types::program::ProgramCall;
@@ -186,7 +186,7 @@ pub enum ClientAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PopQuery<'b> {
     /// What takes it.
-    pub function: Function,
+    pub function: KeyCommand,
     /// Where the keys are.
     pub database: Database,
     /// The keys.

@@ -4,7 +4,7 @@
 use bumpalo::Bump;
 
 use super::resp::ValueOptions;
-use super::{Answer, Context, Decoder, Limits, Step};
+use super::{Context, Decoder, ImmediateReply, Limits, Step};
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Body, Operation, Request, Store, Value};
@@ -27,34 +27,33 @@ pub(crate) fn asked(
         Context { limits, now: NOW, hash_secret: &HashSecret::of_seed(1), scratch: &scratch };
     let (mut seen, mut start, mut end) = (Vec::new(), 0, 0);
     loop {
-        if start >= end {
-            if end == input.len() {
-                return seen;
-            }
-            end = (end + piece).min(input.len());
-            continue;
-        }
         let before = start;
-        match decoder.next(&input[start..end], &context) {
+        let arrived = input.get(start..end).filter(|it| !it.is_empty());
+        match arrived.map_or(Step::Incomplete, |it| decoder.next(it, &context)) {
             Step::Incomplete if end == input.len() => return seen,
             Step::Incomplete => {
                 end = (end + piece).min(input.len());
                 continue;
             }
             Step::Close => return [seen, vec!["close".to_string()]].concat(),
-            Step::Request { consumed, request, reply, skip } => {
-                seen.push(format!("{} {reply:?}", described(&request)));
+            Step::Request { consumed, request, reply_context, skip } => {
+                seen.push(format!("{} {reply_context:?}", described(&request)));
                 start += consumed + usize::try_from(skip).expect("64 bits");
             }
-            Step::StoreHeader { consumed, mut request, reply, value_bytes, trailer_bytes } => {
+            Step::StoreHeader {
+                consumed,
+                mut request,
+                reply_context,
+                value_bytes,
+                trailer_bytes,
+            } => {
                 start += consumed;
                 let block =
                     input.get(start..start + value_bytes as usize + usize::from(trailer_bytes));
                 let Some(block) = block else { return seen };
                 let (value, trailer) = block.split_at(value_bytes as usize);
                 if !decoder.trailer_is_valid(trailer) {
-                    seen.push("a bad trailer".to_string());
-                    return seen;
+                    return [seen, vec!["a bad trailer".to_string()]].concat();
                 }
                 start += block.len();
                 if let Some(decoder) = decoder.with_options_of_value() {
@@ -65,27 +64,27 @@ pub(crate) fn asked(
                     match options.operation {
                         Ok(operation) => request.operation = operation,
                         Err(line) => {
-                            seen.push(format!("{:?}", Answer::Bytes(line)));
+                            seen.push(format!("{:?}", ImmediateReply::Bytes(line)));
                             continue;
                         }
                     }
                 }
-                seen.push(format!("{} {reply:?}", described_with(request, value)));
+                seen.push(format!("{} {reply_context:?}", described_with(request, value)));
             }
-            Step::Transaction { consumed, command, reply } => {
-                seen.push(format!("{command:?} {reply:?}"));
+            Step::Transaction { consumed, command, reply_context } => {
+                seen.push(format!("{command:?} {reply_context:?}"));
                 start += consumed;
             }
-            Step::Answer { consumed, answer, skip } => {
-                seen.push(format!("{answer:?}"));
+            Step::Reply { consumed, reply, skip } => {
+                seen.push(format!("{reply:?}"));
                 start += consumed + usize::try_from(skip).expect("64 bits");
             }
-            Step::Channel { consumed, command, reply } => {
-                seen.push(format!("{command:?} {reply:?}"));
+            Step::Channel { consumed, command, reply_context } => {
+                seen.push(format!("{command:?} {reply_context:?}"));
                 start += consumed;
             }
-            Step::Admin { consumed, command, reply } => {
-                seen.push(format!("{command:?} {reply:?}"));
+            Step::Admin { consumed, command, reply_context } => {
+                seen.push(format!("{command:?} {reply_context:?}"));
                 start += consumed;
             }
         }

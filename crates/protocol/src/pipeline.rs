@@ -22,7 +22,7 @@ use std::collections::VecDeque;
 
 use super::command_stats::Failure;
 use super::gather::{self, Gathered, Outcome};
-use super::{Output, Reply, ReplyForm, encode_gathered};
+use super::{Output, ReplyContext, ReplyForm, encode_gathered};
 use ringlane_types::request::{Consistency, NEEDS_SLICES, Response};
 use ringlane_types::time::Instant;
 
@@ -32,7 +32,7 @@ mod sums;
 #[cfg(test)]
 mod tests;
 
-pub use completion::{AnswerPart, Completion};
+pub use completion::{Completion, ReplyPart};
 use order::Loose;
 pub use order::Order;
 use sums::Sums;
@@ -44,7 +44,7 @@ pub struct Pipeline {
     /// Sequence number of the oldest slot; wraps.
     first: u32,
     /// Length of the answers to come, judged by those that came.
-    answer_bytes: u32,
+    reply_bytes: u32,
     /// What the slots carry: a waiting slot its key and tail, a ready one its answer.
     bytes: Vec<u8>,
     /// Where the oldest slot's bytes begin in `bytes`.
@@ -80,11 +80,11 @@ impl Spare {
 
 /// Length of an answer while none has come: few enough requests are let go that even long answers
 /// to all of them can be borne.
-const ANSWER_BYTES_UNKNOWN: u32 = 10 << 10;
+const REPLY_BYTES_UNKNOWN: u32 = 10 << 10;
 /// An answer that is not as long as expected lowers the expectation by this part.
-const ANSWER_BYTES_DECAY: u32 = 64;
+const REPLY_BYTES_DECAY: u32 = 64;
 /// An answer this long is never too long. Nothing is set aside for it.
-pub const ALLOWANCE_BYTES_MIN: usize = 1 << 10;
+pub const REPLY_LIMIT_BYTES_MIN: usize = 1 << 10;
 
 /// Room kept for an empty pipeline; what a burst needed beyond it is given back.
 const BYTES_KEPT: usize = 16 << 10;
@@ -166,7 +166,7 @@ impl Default for Pipeline {
         Self {
             slots: VecDeque::new(),
             first: 0,
-            answer_bytes: ANSWER_BYTES_UNKNOWN,
+            reply_bytes: REPLY_BYTES_UNKNOWN,
             bytes: Vec::new(),
             start: 0,
             dropped: 0,
@@ -185,12 +185,12 @@ impl Slot {
     /// # Panics
     /// When it is not waiting.
     #[inline]
-    fn reply<'b>(&self, bytes: &'b [u8]) -> Reply<'b> {
+    fn reply_context<'b>(&self, bytes: &'b [u8]) -> ReplyContext<'b> {
         let State::Waiting { form, key_bytes } = self.state else {
             panic!("completed a request twice");
         };
         let (key, tail) = bytes[..self.bytes].split_at(key_bytes as usize);
-        Reply { form, key, tail }
+        ReplyContext { form, key, tail }
     }
 }
 
@@ -198,22 +198,22 @@ impl Pipeline {
     /// How many further requests may be waited for, if at most `requests_max` may be in all and
     /// what is held for them and may come should not pass `bytes_max`. One is always let go, but
     /// none while one is held back for the sake of another.
-    pub fn room(&self, requests_max: usize, bytes_max: usize) -> usize {
+    pub fn capacity(&self, requests_max: usize, bytes_max: usize) -> usize {
         if self.is_empty() {
-            return requests_max.min(1 + bytes_max / self.usual_allowance(bytes_max));
+            return requests_max.min(1 + bytes_max / self.usual_reply_limit(bytes_max));
         }
         let taken = self.bytes_held() + self.sums.allowed_bytes;
         if taken >= bytes_max || self.sums.parked > 0 {
             return 0;
         }
-        let bearable = (bytes_max - taken) / self.usual_allowance(bytes_max);
+        let bearable = (bytes_max - taken) / self.usual_reply_limit(bytes_max);
         bearable.min(requests_max.saturating_sub(self.len()))
     }
 
     /// What a read may bring back that goes to another core now, if all reads of the connection may
     /// bring `bytes_max`. `reserve` sets bytes aside, of what all connections may hold, or says no.
     #[inline]
-    pub fn allowance(
+    pub fn reply_limit(
         &self,
         bytes_max: usize,
         mut reserve: impl FnMut(usize, Claim) -> bool,
@@ -222,25 +222,25 @@ impl Pipeline {
         if alone && reserve(bytes_max, Claim::Generous) {
             return Allowed { bytes: bytes_max as u32, reserved: bytes_max as u32, alone };
         }
-        let usual = self.usual_allowance(bytes_max);
+        let usual = self.usual_reply_limit(bytes_max);
         // Many may have been let go when answers were short.
         let fits = || self.sums.allowed_bytes + usual <= bytes_max;
-        if usual > ALLOWANCE_BYTES_MIN && fits() && reserve(usual, Claim::Usual) {
+        if usual > REPLY_LIMIT_BYTES_MIN && fits() && reserve(usual, Claim::Usual) {
             return Allowed { bytes: usual as u32, reserved: usual as u32, alone };
         }
-        Allowed { bytes: ALLOWANCE_BYTES_MIN as u32, reserved: 0, alone }
+        Allowed { bytes: REPLY_LIMIT_BYTES_MIN as u32, reserved: 0, alone }
     }
 
     /// Enough for about every answer, as things look.
     #[inline]
-    pub fn usual_allowance(&self, bytes_max: usize) -> usize {
-        (2 * self.answer_bytes as usize).min(bytes_max).max(ALLOWANCE_BYTES_MIN)
+    pub fn usual_reply_limit(&self, bytes_max: usize) -> usize {
+        (2 * self.reply_bytes as usize).min(bytes_max).max(REPLY_LIMIT_BYTES_MIN)
     }
 
     #[inline]
-    fn note_answer(&mut self, bytes: usize) {
-        let lowered = self.answer_bytes - self.answer_bytes.div_ceil(ANSWER_BYTES_DECAY);
-        self.answer_bytes = lowered.max(bytes.min(u32::MAX as usize) as u32);
+    fn record_reply(&mut self, bytes: usize) {
+        let lowered = self.reply_bytes - self.reply_bytes.div_ceil(REPLY_BYTES_DECAY);
+        self.reply_bytes = lowered.max(bytes.min(u32::MAX as usize) as u32);
     }
 
     /// No request is unanswered.
@@ -256,11 +256,11 @@ impl Pipeline {
 
     /// How many of the requests that it ever held are answered; wraps.
     #[inline]
-    pub fn answered(&self) -> u32 {
+    pub fn replied(&self) -> u32 {
         self.first
     }
 
-    /// What [`Pipeline::answered`] will be when all that it holds now are answered.
+    /// What [`Pipeline::replied`] will be when all that it holds now are answered.
     #[inline]
     pub fn end(&self) -> u32 {
         self.first.wrapping_add(self.slots.len() as u32)
@@ -280,7 +280,7 @@ impl Pipeline {
 
     /// Gives back the room that a burst of requests has left, unless there are some or it is little. Call it for a
     /// connection that has become quiet: nobody counts this room, and ten thousand would keep 200 MB of it.
-    pub fn release_room(&mut self) {
+    pub fn release_capacity(&mut self) {
         const LITTLE_BYTES: usize = 1 << 10;
         let early = self.spare.iter().flat_map(|spare| &spare.buffers).map(Vec::capacity);
         let bytes = self.slots.capacity() * size_of::<Slot>()
@@ -309,21 +309,30 @@ impl Pipeline {
     }
 
     /// Adds a request that is answered later. The number names it to [`Pipeline::complete`].
-    pub fn reserve(&mut self, reply: &Reply<'_>) -> u32 {
-        self.reserve_allowed(reply, Allowed::default(), Order::default())
+    pub fn reserve(&mut self, reply_context: &ReplyContext<'_>) -> u32 {
+        self.reserve_allowed(reply_context, Allowed::default(), Order::default())
     }
 
     /// The same for a read whose answer may be as long as it is `allowed`, and that has an `order` if
     /// it may come back undone because of that; or for any request that later ones could overtake.
     #[inline]
-    pub fn reserve_allowed(&mut self, reply: &Reply<'_>, allowed: Allowed, order: Order) -> u32 {
-        debug_assert!(reply.key.len() <= u8::MAX as usize, "only memcached's answers repeat keys");
+    pub fn reserve_allowed(
+        &mut self,
+        reply_context: &ReplyContext<'_>,
+        allowed: Allowed,
+        order: Order,
+    ) -> u32 {
+        debug_assert!(
+            reply_context.key.len() <= u8::MAX as usize,
+            "only memcached's answers repeat keys"
+        );
         let sequence = self.end();
         let begin = self.dropped + self.bytes.len();
-        self.bytes.extend_from_slice(reply.key);
-        self.bytes.extend_from_slice(reply.tail);
-        let state = State::Waiting { form: reply.form, key_bytes: reply.key.len() as u8 };
-        let bytes = reply.key.len() + reply.tail.len();
+        self.bytes.extend_from_slice(reply_context.key);
+        self.bytes.extend_from_slice(reply_context.tail);
+        let state =
+            State::Waiting { form: reply_context.form, key_bytes: reply_context.key.len() as u8 };
+        let bytes = reply_context.key.len() + reply_context.tail.len();
         self.slots.push_back(Slot { begin, bytes, allowed, order, state });
         self.sums.went(allowed);
         self.loose.add(order);
@@ -335,7 +344,7 @@ impl Pipeline {
         let before = self.bytes.len();
         write(&mut self.bytes);
         let bytes = self.bytes.len() - before;
-        self.note_answer(bytes);
+        self.record_reply(bytes);
         match self.slots.back_mut() {
             Some(slot) if matches!(slot.state, State::Ready) => slot.bytes += bytes,
             _ => {
@@ -377,16 +386,16 @@ impl Pipeline {
     #[cold]
     pub fn defer(
         &mut self,
-        reply: &Reply<'_>,
+        reply_context: &ReplyContext<'_>,
         order: Order,
         value_bytes: Option<u32>,
         request: Vec<u8>,
     ) {
-        self.reserve_allowed(reply, Allowed::default(), order);
+        self.reserve_allowed(reply_context, Allowed::default(), order);
         let slot = self.slots.back_mut().expect("just added");
         self.sums.put_off(slot, value_bytes, request);
         if let Some(bytes) = value_bytes {
-            self.note_answer((bytes & !NEEDS_SLICES) as usize);
+            self.record_reply((bytes & !NEEDS_SLICES) as usize);
         }
     }
 
@@ -459,12 +468,12 @@ impl Pipeline {
     ) -> Failure {
         let position = sequence.wrapping_sub(self.first) as usize;
         assert!(position < self.slots.len(), "completed a request that is not in the pipeline");
-        if let Completion::Response(&Response::OverAllowance { value_bytes, request }) = completion
+        if let Completion::Response(&Response::ReplyTooLarge { value_bytes, request }) = completion
         {
             self.put_off(position, value_bytes, request);
             return Failure::default();
         }
-        self.note_answer(completion.long_bytes());
+        self.record_reply(completion.long_bytes());
         if position == 0 {
             self.complete_first(completion, now, out)
         } else {
@@ -483,11 +492,11 @@ impl Pipeline {
         let slot = &self.slots[0];
         self.sums.came(slot.allowed);
         self.loose.remove(slot.order);
-        let reply = slot.reply(&self.bytes[self.start as usize..]);
-        let failure = completion.failure(&reply.form);
-        match completion.part(&reply.form) {
-            None => completion.encode(&reply, now, out),
-            Some(outcome) => self.gather(reply.form, outcome, out),
+        let reply_context = slot.reply_context(&self.bytes[self.start as usize..]);
+        let failure = completion.failure(&reply_context.form);
+        match completion.part(&reply_context.form) {
+            None => completion.encode(&reply_context, now, out),
+            Some(outcome) => self.gather(reply_context.form, outcome, out),
         }
         self.forget_first();
         self.advance(out);
@@ -505,17 +514,17 @@ impl Pipeline {
         let slot = &mut self.slots[position];
         self.sums.came(std::mem::take(&mut slot.allowed));
         self.loose.remove(std::mem::take(&mut slot.order));
-        let reply = slot.reply(&self.bytes[slot.begin - self.dropped..]);
-        let failure = completion.failure(&reply.form);
-        slot.state = if let Some(outcome) = completion.part(&reply.form) {
-            State::Part { form: reply.form, outcome }
-        } else if reply.form.may_overtake() {
-            completion.encode(&reply, now, out);
+        let reply_context = slot.reply_context(&self.bytes[slot.begin - self.dropped..]);
+        let failure = completion.failure(&reply_context.form);
+        slot.state = if let Some(outcome) = completion.part(&reply_context.form) {
+            State::Part { form: reply_context.form, outcome }
+        } else if reply_context.form.may_overtake() {
+            completion.encode(&reply_context, now, out);
             State::Written
         } else {
             let spare = self.spare.as_mut().and_then(|spare| spare.buffers.pop());
             let mut early = spare.unwrap_or_default();
-            completion.encode(&reply, now, &mut early);
+            completion.encode(&reply_context, now, &mut early);
             self.sums.apart_bytes += early.len();
             State::Early(early)
         };
@@ -528,7 +537,7 @@ impl Pipeline {
         self.sums.came(std::mem::take(&mut slot.allowed));
         assert!(slot.order.is_loose(), "a read that was not limited came back undone");
         self.sums.put_off(slot, Some(value_bytes), request.to_vec());
-        self.note_answer((value_bytes & !NEEDS_SLICES) as usize);
+        self.record_reply((value_bytes & !NEEDS_SLICES) as usize);
     }
 
     /// Forgets the oldest request.
@@ -545,11 +554,11 @@ impl Pipeline {
                 State::Waiting { .. } | State::Deferred(_) => break,
                 State::Written => {}
                 State::Ready => out.bytes(&self.bytes[self.start as usize..][..slot.bytes]),
-                State::Early(answer) => {
-                    let answer = std::mem::take(answer);
-                    self.sums.apart_bytes -= answer.len();
-                    out.bytes(&answer);
-                    self.spare.get_or_insert_default().keep(answer);
+                State::Early(reply) => {
+                    let reply = std::mem::take(reply);
+                    self.sums.apart_bytes -= reply.len();
+                    out.bytes(&reply);
+                    self.spare.get_or_insert_default().keep(reply);
                 }
                 &mut State::Part { form, outcome } => self.gather(form, outcome, out),
             }

@@ -30,7 +30,7 @@ pub struct ChangedKeys {
 
 impl ChangedKeys {
     /// Whether another key can be added.
-    pub fn has_room(&self, key: &[u8]) -> bool {
+    pub fn has_capacity(&self, key: &[u8]) -> bool {
         self.keys.is_empty() || self.keys.len() + key.len() <= KEY_BYTES_MAX
     }
 
@@ -40,7 +40,7 @@ impl ChangedKeys {
         if self.are_all {
             return;
         }
-        if !self.has_room(key.bytes) {
+        if !self.has_capacity(key.bytes) {
             return self.push_all();
         }
         let length = u16::try_from(key.len()).expect("a key is below 64 KiB");
@@ -94,7 +94,7 @@ mod tests {
         keys.push(&changed(b"", 9));
         assert_eq!(keys.next_key(), Some(changed(b"a", 0)));
         assert_eq!(keys.next_key(), Some(changed(b"", 9)));
-        assert!(keys.next_key().is_none() && !keys.take_all() && !keys.has_room(&long));
+        assert!(keys.next_key().is_none() && !keys.take_all() && !keys.has_capacity(&long));
         let mut keys = ChangedKeys::default();
         keys.push(&changed(&long, 1));
         assert_eq!(keys.next_key(), Some(changed(&long, 1)));

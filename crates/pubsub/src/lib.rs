@@ -218,7 +218,7 @@ impl PubSub {
         let added = self.table.add((id.slot(), names), (kind, name), &self.limits);
         self.counters.subscriptions_refused += u64::from(added.is_err());
         if added.is_ok() {
-            self.note_listener(id, kind, name);
+            self.record_listener(id, kind, name);
         }
         added
     }
@@ -282,8 +282,8 @@ impl PubSub {
 
     /// Whether much memory was freed since this was last true: the time to return it to the operating
     /// system.
-    pub fn has_ebbed(&mut self) -> bool {
-        self.table.has_ebbed()
+    pub fn should_trim(&mut self) -> bool {
+        self.table.should_trim()
     }
 
     /// Queues a message for all subscribers of its channel and of patterns that match it. Returns their

@@ -14,7 +14,7 @@ impl PubSub {
     }
 
     /// Notes that a subscriber may hear of changed keys, if it does by this name.
-    pub(crate) fn note_listener(&mut self, id: SubscriberId, kind: ChannelKind, name: &[u8]) {
+    pub(crate) fn record_listener(&mut self, id: SubscriberId, kind: ChannelKind, name: &[u8]) {
         let hears = match kind {
             ChannelKind::Channel => {
                 name.starts_with(KEY_CHANNELS) || self.change_channel.as_deref() == Some(name)

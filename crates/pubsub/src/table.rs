@@ -126,12 +126,12 @@ impl Table {
     }
 
     /// Whether much was freed since this was last true.
-    pub(crate) fn has_ebbed(&mut self) -> bool {
-        let has_ebbed = self.peak_bytes > MUCH_BYTES && self.bytes() < self.peak_bytes / 4;
-        if has_ebbed {
+    pub(crate) fn should_trim(&mut self) -> bool {
+        let should_trim = self.peak_bytes > MUCH_BYTES && self.bytes() < self.peak_bytes / 4;
+        if should_trim {
             self.peak_bytes = self.bytes();
         }
-        has_ebbed
+        should_trim
     }
 
     pub(crate) fn find(&self, kind: ChannelKind, name: &[u8]) -> Option<u32> {

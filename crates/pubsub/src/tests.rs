@@ -59,10 +59,10 @@ fn an_emptied_queue_gives_its_room_back() {
     for _ in 0..1000 {
         pubsub.publish(ChannelKind::Channel, b"c", b"");
     }
-    let room = |pubsub: &PubSub| pubsub.subscribers[id.slot() as usize].waiting.capacity();
-    assert!(room(&pubsub) >= 1000);
+    let capacity = |pubsub: &PubSub| pubsub.subscribers[id.slot() as usize].waiting.capacity();
+    assert!(capacity(&pubsub) >= 1000);
     assert_eq!(messages(&mut pubsub, id).len(), 1000);
-    assert!(room(&pubsub) <= 2 * ENTRIES_KEPT, "{}", room(&pubsub));
+    assert!(capacity(&pubsub) <= 2 * ENTRIES_KEPT, "{}", capacity(&pubsub));
 }
 
 #[test]

@@ -98,16 +98,16 @@ impl PubSub {
 
     /// Tells clients of the change of a key. Returns for how many requests that counts.
     pub fn invalidate(&mut self, key: &[u8], author: u64) -> u32 {
-        let mut told = 1 + self.invalidate_key(key, author);
+        let mut reported = 1 + self.invalidate_key(key, author);
         for at in 0..self.tracked.patterns().len() {
             let (id, pattern) = &self.tracked.patterns()[at];
             if pattern.matches(key) {
                 let clients = self.tracked.subscribers(*id).to_vec();
-                told += clients.len() as u32;
+                reported += clients.len() as u32;
                 self.queue_for(&clients, author, &frame::invalidation(Some(key)));
             }
         }
-        told + self.tracked.pattern_requests()
+        reported + self.tracked.pattern_requests()
     }
 
     /// Tells all clients to forget all keys. Returns how many there are.
@@ -138,10 +138,10 @@ impl PubSub {
             let Subscriber { is_tracking, silent_for, .. } = self.subscribers[*id as usize];
             is_tracking && (author == 0 || silent_for != author)
         };
-        let is_told = |id: &u32| self.subscribers[*id as usize].redirect == 0;
-        let (told, redirecting): (Vec<u32>, Vec<u32>) =
-            clients.iter().copied().filter(hears).partition(is_told);
-        self.queue(&told, frame);
+        let is_reported = |id: &u32| self.subscribers[*id as usize].redirect == 0;
+        let (reported, redirecting): (Vec<u32>, Vec<u32>) =
+            clients.iter().copied().filter(hears).partition(is_reported);
+        self.queue(&reported, frame);
         self.redirect(&redirecting, frame);
     }
 }
@@ -152,7 +152,7 @@ mod tests {
     use crate::NAME_BYTES_MAX;
 
     /// What waits for a client.
-    fn told(pubsub: &mut PubSub, id: SubscriberId) -> Vec<String> {
+    fn reported(pubsub: &mut PubSub, id: SubscriberId) -> Vec<String> {
         let frames = std::iter::from_fn(|| pubsub.next_message(id));
         frames.map(|frame| String::from_utf8_lossy(&frame[21..]).replace("\r\n", " ")).collect()
     }
@@ -167,13 +167,13 @@ mod tests {
             pubsub.track(id, b"a");
         }
         pubsub.invalidate(b"b", 0);
-        assert!(told(&mut pubsub, one).is_empty());
+        assert!(reported(&mut pubsub, one).is_empty());
         pubsub.invalidate(b"a", 77);
-        assert_eq!(told(&mut pubsub, one), ["*1 $1 a "]);
-        assert!(told(&mut pubsub, two).is_empty(), "it has changed the key itself");
-        assert!(told(&mut pubsub, three).is_empty(), "it does not want to hear of any");
+        assert_eq!(reported(&mut pubsub, one), ["*1 $1 a "]);
+        assert!(reported(&mut pubsub, two).is_empty(), "it has changed the key itself");
+        assert!(reported(&mut pubsub, three).is_empty(), "it does not want to hear of any");
         pubsub.invalidate(b"a", 0);
-        assert!(told(&mut pubsub, one).is_empty());
+        assert!(reported(&mut pubsub, one).is_empty());
         assert_eq!(pubsub.tracked_keys(), 0);
     }
 
@@ -184,10 +184,10 @@ mod tests {
         let id = pubsub.join(1);
         pubsub.start_tracking(id, 0);
         (0..1000).for_each(|key| pubsub.track(id, format!("key:{key}").as_bytes()));
-        let (kept, told_of) = (pubsub.tracked_keys(), told(&mut pubsub, id).len());
-        assert!(kept > 25 && kept + told_of == 1000, "{kept} kept, {told_of} told");
+        let (kept, reported_of) = (pubsub.tracked_keys(), reported(&mut pubsub, id).len());
+        assert!(kept > 25 && kept + reported_of == 1000, "{kept} kept, {reported_of} told");
         pubsub.track(id, &[b'k'; NAME_BYTES_MAX + 1]);
-        assert_eq!(told(&mut pubsub, id).len(), 1, "a long key is not kept");
+        assert_eq!(reported(&mut pubsub, id).len(), 1, "a long key is not kept");
         pubsub.leave(id);
         while pubsub.maintain() {}
         assert_eq!((pubsub.tracked_keys(), pubsub.trackers()), (0, 0));

@@ -33,8 +33,8 @@ impl<'r> Preference<'r> {
         for (node, zone) in nodes.iter().zip(&zones) {
             sizes[*zone] += usize::from(node.weight > 0);
         }
-        let room = |round: usize| sizes.iter().map(|size| round.min(*size)).sum::<usize>();
-        let lengths: Vec<usize> = (1..=len).map(|round| room(round).min(len)).collect();
+        let capacity = |round: usize| sizes.iter().map(|size| round.min(*size)).sum::<usize>();
+        let lengths: Vec<usize> = (1..=len).map(|round| capacity(round).min(len)).collect();
         assert!(lengths.last() == Some(&len), "there are enough nodes");
         Self { nodes, zones, lengths }
     }

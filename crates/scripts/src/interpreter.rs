@@ -6,7 +6,7 @@ use crate::code::{Code, Heading};
 use crate::exchange::{Event, Job, Task};
 use crate::libraries::{self, kept};
 use crate::lua::{Fallible, Halt, Lua, Meter, OwnedState, Raised, Slot, Type};
-use crate::replies::{AnswerWriter, write_line};
+use crate::replies::{ReplyWriter, write_line};
 
 /// Garbage that may stay for the next script, beyond as much as is in use.
 const GARBAGE_BYTES: usize = 1 << 20;
@@ -61,7 +61,7 @@ fn work(lua: &mut Lua<'_>, Job { code, task }: &Job) -> Fallible {
     let compiled = match push_compiled(lua, code) {
         Ok(compiled) => compiled,
         Err((_, Raised::Halted)) => return Err(Raised::Halted),
-        Err((doing, _)) => return answer_error(lua, doing, ""),
+        Err((doing, _)) => return reply_error(lua, doing, ""),
     };
     let Task::Run { function, keys, version3 } = *task else {
         lua.meter.exchange.buffer.set(b"+OK\r\n".to_vec());
@@ -85,7 +85,7 @@ fn work(lua: &mut Lua<'_>, Job { code, task }: &Job) -> Fallible {
         Ok(()) => {
             let mut out = lua.meter.exchange.buffer.take();
             out.clear();
-            AnswerWriter { out: &mut out, version3 }.value(lua, lua.top(), 0)?;
+            ReplyWriter { out: &mut out, version3 }.value(lua, lua.top(), 0)?;
             lua.meter.exchange.buffer.set(out);
         }
         Err(Raised::Value) => {
@@ -94,7 +94,7 @@ fn work(lua: &mut Lua<'_>, Job { code, task }: &Job) -> Fallible {
                     (code.name().escape_ascii(), code.chunk_name().to_string_lossy());
                 format!(" script: {name}, on {chunk}:{line}.")
             });
-            answer_error(lua, "", &place.unwrap_or_default())?;
+            reply_error(lua, "", &place.unwrap_or_default())?;
         }
         Err(other) => return Err(other),
     }
@@ -157,7 +157,7 @@ fn register(lua: &mut Lua<'_>) -> Fallible {
 }
 
 /// Answers with the error at the top of the stack, between two texts.
-fn answer_error(lua: &mut Lua<'_>, before: &str, after: &str) -> Fallible {
+fn reply_error(lua: &mut Lua<'_>, before: &str, after: &str) -> Fallible {
     let is_table = lua.type_of(lua.top()) == Type::Table;
     if is_table {
         lua.push_field(lua.top(), "err")?;

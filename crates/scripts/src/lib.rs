@@ -13,8 +13,8 @@
 mod code;
 mod exchange;
 mod interpreter;
-mod keeping;
 mod libraries;
+mod library_persistence;
 mod lua;
 mod managing;
 mod node;
@@ -25,7 +25,7 @@ mod run;
 #[cfg(test)]
 mod tests;
 
-pub use keeping::LibraryKeeping;
+pub use library_persistence::LibraryKeeping;
 pub use node::{ScriptSettings, Scripts};
 pub use registry::ScriptCounts;
 pub use run::{ScriptRun, ScriptStep};

@@ -67,21 +67,21 @@ impl Scripts {
         &self,
         command: RespCommand,
         arguments: Arguments<'_>,
-        answer: &mut DataWriter<'_>,
+        reply: &mut DataWriter<'_>,
     ) -> Result<(), String> {
         use RespCommand::*;
         let first = { arguments }.next().unwrap_or_default();
         match command {
             ScriptExists => {
                 let registry = self.registry();
-                answer.list(arguments.count());
+                reply.list(arguments.count());
                 for digest in arguments.map(named_digest) {
-                    answer.integer(digest.is_some_and(|it| registry.script(&it).is_some()).into());
+                    reply.integer(digest.is_some_and(|it| registry.script(&it).is_some()).into());
                 }
             }
             ScriptShow => {
                 let registry = self.registry();
-                answer.bytes(
+                reply.bytes(
                     &named_digest(first).and_then(|it| registry.script(&it)).ok_or(NO_SCRIPT)?.text,
                 );
             }
@@ -95,17 +95,17 @@ impl Scripts {
                 self.revise(|it| {
                     if command == ScriptFlush { it.flush_scripts() } else { it.flush_libraries() }
                 });
-                answer.word("OK");
+                reply.word("OK");
             }
             ScriptKill | FunctionKill => {
                 self.kill(command == FunctionKill)?;
-                answer.word("OK");
+                reply.word("OK");
             }
-            FunctionDelete if self.revise(|it| it.delete_library(first)) => answer.word("OK"),
+            FunctionDelete if self.revise(|it| it.delete_library(first)) => reply.word("OK"),
             FunctionDelete => return Err("ERR Library not found".into()),
-            FunctionDump => answer.bytes(&self.dump()),
-            FunctionList => self.list(arguments, answer)?,
-            FunctionStats => self.report(answer),
+            FunctionDump => reply.bytes(&self.dump()),
+            FunctionList => self.list(arguments, reply)?,
+            FunctionStats => self.report(reply),
             other => unreachable!("{other:?} needs an interpreter"),
         }
         Ok(())
@@ -128,11 +128,7 @@ impl Scripts {
         })
     }
 
-    fn list(
-        &self,
-        mut arguments: Arguments<'_>,
-        answer: &mut DataWriter<'_>,
-    ) -> Result<(), String> {
+    fn list(&self, mut arguments: Arguments<'_>, reply: &mut DataWriter<'_>) -> Result<(), String> {
         let (mut with_code, mut pattern) = (false, None);
         while let Some(word) = arguments.next() {
             if is(word, "WITHCODE") && !with_code {
@@ -148,62 +144,60 @@ impl Scripts {
         let mut libraries: Vec<_> = self.registry().libraries.values().cloned().collect();
         libraries
             .retain(|library| pattern.as_ref().is_none_or(|it| it.matches(library.code.name())));
-        answer.list(libraries.len());
-        libraries.iter().for_each(|library| describe(library, with_code, answer));
+        reply.list(libraries.len());
+        libraries.iter().for_each(|library| describe(library, with_code, reply));
         Ok(())
     }
 
-    fn report(&self, answer: &mut DataWriter<'_>) {
-        answer.map(2);
-        answer.bytes(b"running_script");
+    fn report(&self, reply: &mut DataWriter<'_>) {
+        reply.map(2);
+        reply.bytes(b"running_script");
         match self.long_scripts().iter().find_map(|it| Some((it.began, it.function.as_ref()?))) {
-            None => answer.null(),
+            None => reply.null(),
             Some((began, words)) => {
-                answer.map(3);
-                [b"name", &words[1][..], b"command"]
-                    .into_iter()
-                    .for_each(|word| answer.bytes(word));
-                answer.list(words.len());
-                words.iter().for_each(|word| answer.bytes(word));
-                answer.bytes(b"duration_ms");
-                answer.integer((self.settings.clock)().saturating_sub(began).as_millis() as i64);
+                reply.map(3);
+                [b"name", &words[1][..], b"command"].into_iter().for_each(|word| reply.bytes(word));
+                reply.list(words.len());
+                words.iter().for_each(|word| reply.bytes(word));
+                reply.bytes(b"duration_ms");
+                reply.integer((self.settings.clock)().saturating_sub(began).as_millis() as i64);
             }
         }
         let counts = self.counts();
-        answer.bytes(b"engines");
-        answer.map(1);
-        answer.bytes(b"LUA");
-        answer.map(2);
+        reply.bytes(b"engines");
+        reply.map(1);
+        reply.bytes(b"LUA");
+        reply.map(2);
         for (name, count) in
             [("libraries_count", counts.libraries), ("functions_count", counts.functions)]
         {
-            answer.bytes(name.as_bytes());
-            answer.integer(count as i64);
+            reply.bytes(name.as_bytes());
+            reply.integer(count as i64);
         }
     }
 }
 
-fn describe(library: &Library, with_code: bool, answer: &mut DataWriter<'_>) {
-    answer.map(3 + usize::from(with_code));
+fn describe(library: &Library, with_code: bool, reply: &mut DataWriter<'_>) {
+    reply.map(3 + usize::from(with_code));
     for word in [b"library_name", library.code.name(), b"engine", b"LUA", b"functions"] {
-        answer.bytes(word);
+        reply.bytes(word);
     }
-    answer.list(library.functions.len());
+    reply.list(library.functions.len());
     for function in &library.functions {
-        answer.map(3);
+        reply.map(3);
         [b"name", function.name.as_bytes(), b"description"]
             .into_iter()
-            .for_each(|it| answer.bytes(it));
+            .for_each(|it| reply.bytes(it));
         match &function.description {
-            Some(text) => answer.bytes(text),
-            None => answer.null(),
+            Some(text) => reply.bytes(text),
+            None => reply.null(),
         }
-        answer.bytes(b"flags");
-        answer.set(function.flags.names().count());
-        function.flags.names().for_each(|name| answer.word(name));
+        reply.bytes(b"flags");
+        reply.set(function.flags.names().count());
+        function.flags.names().for_each(|name| reply.word(name));
     }
     if with_code {
-        answer.bytes(b"library_code");
-        answer.bytes(&library.code.text);
+        reply.bytes(b"library_code");
+        reply.bytes(&library.code.text);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::keeping::LibraryKeeping;
+use crate::library_persistence::LibraryKeeping;
 use crate::registry::{Registry, ScriptCounts};
 
 /// What scripts may take.
@@ -56,7 +56,7 @@ pub struct Scripts {
     long: Mutex<Vec<Arc<LongScript>>>,
     busy_after_millis: AtomicU64,
     busy_cores: AtomicU64,
-    pub(crate) is_starved: AtomicBool,
+    pub(crate) is_oom: AtomicBool,
 }
 
 const SOUND: &str = "a panic ends the process";
@@ -73,7 +73,7 @@ impl Scripts {
             long: Mutex::default(),
             busy_after_millis: AtomicU64::new(u64::MAX),
             busy_cores: AtomicU64::new(0),
-            is_starved: AtomicBool::new(false),
+            is_oom: AtomicBool::new(false),
         }
     }
 
@@ -88,8 +88,8 @@ impl Scripts {
     }
 
     /// Has scripts be refused as by a Redis that has more than its `maxmemory`, or no longer.
-    pub fn set_starved(&self, is_starved: bool) {
-        self.is_starved.store(is_starved, Relaxed);
+    pub fn set_oom(&self, is_oom: bool) {
+        self.is_oom.store(is_oom, Relaxed);
     }
 
     /// The cores whose keys a busy script holds, each as the bit of its number modulo 64.
@@ -133,20 +133,20 @@ impl Scripts {
     }
 
     /// Notes that a script has run for this long.
-    pub(crate) fn note_running(&self, script: &LongScript, span: Duration) {
+    pub(crate) fn record_running(&self, script: &LongScript, span: Duration) {
         let is_due = span.as_millis() as u64 >= self.busy_after_millis.load(Relaxed);
         if is_due && !script.is_busy.swap(true, Relaxed) {
-            self.note_busy(&self.long_scripts());
+            self.record_busy(&self.long_scripts());
         }
     }
 
-    pub(crate) fn note_ended(&self, script: &Arc<LongScript>) {
+    pub(crate) fn record_ended(&self, script: &Arc<LongScript>) {
         let mut long = self.long_scripts();
         long.retain(|other| !Arc::ptr_eq(other, script));
-        self.note_busy(&long);
+        self.record_busy(&long);
     }
 
-    fn note_busy(&self, long: &[Arc<LongScript>]) {
+    fn record_busy(&self, long: &[Arc<LongScript>]) {
         let busy = long.iter().filter(|script| script.is_busy.load(Relaxed));
         self.busy_cores.store(busy.fold(0, |cores, script| cores | script.cores), Relaxed);
     }

@@ -1,6 +1,6 @@
 //! Answers of commands as values of Lua, and values of Lua as answers.
 
-use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 
 use crate::lua::{Fallible, Lua, Slot, Type};
 use crate::numbers;
@@ -39,7 +39,7 @@ impl Lua<'_> {
     }
 
     /// Pushes the next answer of `data`, which may be of version 2 as well.
-    pub(crate) fn push_answer(&mut self, data: &mut Data<'_>) -> Fallible<Slot> {
+    pub(crate) fn push_reply(&mut self, data: &mut EncodedResp<'_>) -> Fallible<Slot> {
         if let [b'$' | b'*', b'-', b'1', b'\r', b'\n', rest @ ..] = data.0 {
             data.0 = rest;
             return self.push_boolean(false);
@@ -58,7 +58,7 @@ impl Lua<'_> {
             DataItem::List(count) => {
                 let table = self.push_table(count)?;
                 for index in 1..=count {
-                    self.push_answer(data)?;
+                    self.push_reply(data)?;
                     self.set_element(table, index as i32);
                 }
                 Ok(table)
@@ -68,8 +68,8 @@ impl Lua<'_> {
                 self.push_tagged(if is_map { "map" } else { "set" }, |lua| {
                     let table = lua.push_table(0)?;
                     (0..count).try_for_each(|_| {
-                        lua.push_answer(data)?;
-                        if is_map { lua.push_answer(data) } else { lua.push_boolean(true) }?;
+                        lua.push_reply(data)?;
+                        if is_map { lua.push_reply(data) } else { lua.push_boolean(true) }?;
                         lua.set(table)
                     })
                 })
@@ -86,13 +86,13 @@ pub(crate) fn write_line(out: &mut Vec<u8>, kind: u8, text: &[u8]) {
 }
 
 /// Writes values as an answer.
-pub(crate) struct AnswerWriter<'o> {
+pub(crate) struct ReplyWriter<'o> {
     pub(crate) out: &'o mut Vec<u8>,
-    /// The client knows the types of version 3 that [`Data`] does not.
+    /// The client knows the types of version 3 that [`EncodedResp`] does not.
     pub(crate) version3: bool,
 }
 
-impl AnswerWriter<'_> {
+impl ReplyWriter<'_> {
     pub(crate) fn value(&mut self, lua: &mut Lua<'_>, slot: Slot, depth: usize) -> Fallible {
         lua.admit(self.out.len())?;
         let mut writer = DataWriter(self.out);

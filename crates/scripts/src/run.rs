@@ -8,7 +8,7 @@ use std::{fmt, mem};
 
 use ringlane_protocol::resp::{OUT_OF_MEMORY, RespCommand};
 use ringlane_types::call::{Arguments, integer};
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 
 use crate::code::{self, Code, Flags};
 use crate::exchange::{Event, Exchange, Job, Task};
@@ -63,7 +63,7 @@ struct Callee {
 #[derive(Debug)]
 enum Stage {
     /// It has none.
-    Answered,
+    Replied,
     /// The script is noted, and run with these keys and arguments if there are any.
     Compiling(Arc<Code>, Option<(usize, Vec<u8>)>),
     /// The first of the texts joins those that are loaded, and after the last all are added.
@@ -105,7 +105,7 @@ pub struct ScriptRun {
     heading: Vec<u8>,
     may_write: bool,
     /// Its first write must not take memory.
-    is_starved: bool,
+    is_oom: bool,
     has_written: bool,
     is_aborted: bool,
     calls: u32,
@@ -132,10 +132,10 @@ impl ScriptRun {
             edition: 0,
             command: RespCommand::Eval,
             version3: false,
-            stage: Stage::Answered,
+            stage: Stage::Replied,
             heading: Vec::new(),
             may_write: false,
-            is_starved: false,
+            is_oom: false,
             has_written: false,
             is_aborted: false,
             calls: 0,
@@ -173,7 +173,7 @@ impl ScriptRun {
 
     /// Whether it has no command that is still to be answered.
     pub fn is_done(&self) -> bool {
-        matches!(self.stage, Stage::Answered)
+        matches!(self.stage, Stage::Replied)
     }
 
     /// Whether the script was killed, or has exceeded its time, instructions or memory.
@@ -199,7 +199,7 @@ impl ScriptRun {
             return Err("ERR Write commands are not allowed from read-only scripts.");
         }
         // One that has written is not left half done.
-        if self.is_starved && !self.has_written && command.may_grow() {
+        if self.is_oom && !self.has_written && command.may_grow() {
             return Err(OUT_OF_MEMORY);
         }
         if self
@@ -221,7 +221,7 @@ impl ScriptRun {
 
     /// Goes on until it wants something.
     pub fn resume(&mut self) -> ScriptStep {
-        while !matches!(self.stage, Stage::Answered | Stage::Keeping(_))
+        while !matches!(self.stage, Stage::Replied | Stage::Keeping(_))
             && let Some(fiber) = self.fiber.as_mut()
         {
             // While a script is paused the buffer may be anywhere, so it is only ever exchanged.
@@ -245,12 +245,12 @@ impl ScriptRun {
             self.watch();
             match (self.node.keeping.outcome(revision), self.verdict.take()) {
                 (None, None) => return ScriptStep::Pause,
-                (Some(true), _) => self.stage = Stage::Answered,
+                (Some(true), _) => self.stage = Stage::Replied,
                 _ => self.fail(NOT_KEPT),
             }
         }
         if let Some(long) = self.long.take() {
-            self.node.note_ended(&long);
+            self.node.record_ended(&long);
         }
         ScriptStep::Done
     }
@@ -274,7 +274,7 @@ impl ScriptRun {
             long
         });
         let span = now.saturating_sub(long.began);
-        self.node.note_running(long, span);
+        self.node.record_running(long, span);
         let verdict = match (long.fate.get(), &self.stage) {
             (Some(Fate::Killed), _) if is_function => {
                 "ERR Script killed by user with FUNCTION KILL."
@@ -304,7 +304,7 @@ impl ScriptRun {
     }
 
     fn fail(&mut self, error: &str) {
-        self.stage = Stage::Answered;
+        self.stage = Stage::Replied;
         self.buffer.clear();
         write_line(&mut self.buffer, b'-', error.as_bytes());
     }
@@ -382,9 +382,9 @@ impl ScriptRun {
             return Err("ERR Can not execute a script with write flag using *_ro command.".into());
         }
         self.may_write = !flags.forbid_writes() && matches!(self.command, Eval | EvalSha | FCall);
-        self.is_starved = self.node.is_starved.load(Relaxed) && !flags.need_no_memory();
+        self.is_oom = self.node.is_oom.load(Relaxed) && !flags.need_no_memory();
         // Without a first line that could have flags, only its commands tell whether it needs memory.
-        if self.is_starved && code.text.starts_with(b"#!") {
+        if self.is_oom && code.text.starts_with(b"#!") {
             return Err(OUT_OF_MEMORY.into());
         }
         self.start(code, Task::Run { function, keys, version3: self.version3 }, Stage::Running)
@@ -434,11 +434,11 @@ impl ScriptRun {
         let reworded = |error: String| if is_load { error } else { error.replace('\'', "") };
         self.node.revise(|registry| registry.add_libraries(loaded, policy)).map_err(reworded)?;
         self.buffer.clear();
-        let mut answer = DataWriter(&mut self.buffer);
+        let mut reply = DataWriter(&mut self.buffer);
         if is_load {
-            answer.bytes(codes[0].name())
+            reply.bytes(codes[0].name())
         } else {
-            answer.word("OK")
+            reply.word("OK")
         }
         self.keep_libraries();
         Ok(())
@@ -446,7 +446,7 @@ impl ScriptRun {
 
     /// Holds back the answer to a change of the libraries, if that has to be on the disk first.
     fn keep_libraries(&mut self) {
-        if let Some(revision) = self.node.keeping.note_change() {
+        if let Some(revision) = self.node.keeping.record_change() {
             (self.stage, self.has_written) = (Stage::Keeping(revision), true);
         }
     }
@@ -471,15 +471,15 @@ impl ScriptRun {
 
     /// Does what follows a job.
     fn follow(&mut self) -> Result<(), String> {
-        let stage = mem::replace(&mut self.stage, Stage::Answered);
+        let stage = mem::replace(&mut self.stage, Stage::Replied);
         self.is_aborted =
             self.verdict.is_some() || [MUCH_MEMORY, MANY_INSTRUCTIONS].contains(&&self.buffer[..]);
         if let Some(verdict) = self.verdict.take() {
             return Err(verdict.into());
         }
         match stage {
-            Stage::Answered | Stage::Running | Stage::Keeping(_) => Ok(()),
-            _ if Data(&self.buffer).is_error() => Ok(()),
+            Stage::Replied | Stage::Running | Stage::Keeping(_) => Ok(()),
+            _ if EncodedResp(&self.buffer).is_error() => Ok(()),
             Stage::Compiling(code, words) => {
                 self.node.registry().add_script(&code, words.is_none());
                 let Some((keys, words)) = words else {
@@ -539,7 +539,7 @@ fn checked(text: &[u8]) -> Result<&[u8], &'static str> {
 
 impl Drop for ScriptRun {
     fn drop(&mut self) {
-        self.long.iter().for_each(|long| self.node.note_ended(long));
+        self.long.iter().for_each(|long| self.node.record_ended(long));
     }
 }
 

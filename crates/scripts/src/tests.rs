@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringlane_protocol::resp::RespCommand::{self, *};
 use ringlane_seeded::prelude::*;
 use ringlane_types::call::Arguments;
-use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 
 use crate::{ScriptRun, ScriptSettings, ScriptStep, Scripts};
 
@@ -45,7 +45,7 @@ fn finish(run: &mut ScriptRun) -> Vec<u8> {
             ScriptStep::Done => return run.buffer.clone(),
             ScriptStep::Pause => {}
             ScriptStep::Call | ScriptStep::Check => {
-                let mut words = Data(&run.buffer);
+                let mut words = EncodedResp(&run.buffer);
                 words.next();
                 let last = Arguments(words.0).last().expect("it has a name").to_vec();
                 run.buffer.clear();
@@ -71,7 +71,7 @@ fn eval(run: &mut ScriptRun, script: &str) -> String {
 #[test]
 fn values_become_answers_and_answers_values() {
     let run = &mut ScriptRun::new(node());
-    for (script, answer) in [
+    for (script, reply) in [
         ("return {1.9, 'a', true, false, {ok='x'}, nil, 2}", "*5 :1 $1 a :1 _ +x"),
         (
             "return {math.max(1, '3', 2), math.min(2, -1), ('%d%s'):format(1, ('A'):byte())}",
@@ -93,7 +93,7 @@ fn values_become_answers_and_answers_values() {
         ("return {pcall(redis.call, 'x', '-NO way\\r\\n')}", "*2 _ $6 NO way"),
         ("return redis.pcall('x', '-NO way\\r\\n').err", "$6 NO way"),
     ] {
-        assert_eq!(eval(run, script), answer, "{script}");
+        assert_eq!(eval(run, script), reply, "{script}");
     }
     assert_eq!(
         ask(run, Eval, &["return {KEYS, ARGV}", "1", "k", "a", "b"]),
@@ -127,7 +127,7 @@ fn an_answer_is_whole_though_a_weak_table_shrinks() {
     for garbage in 0..30 {
         let mut run = ScriptRun::new(node_with(Duration::MAX));
         begin(&mut run, Eval, &[script.as_bytes(), b"0", garbage.to_string().as_bytes()]);
-        let missing = Data(&finish(&mut run)).fold(1, |missing, item| match item {
+        let missing = EncodedResp(&finish(&mut run)).fold(1, |missing, item| match item {
             DataItem::List(count) => missing - 1 + count,
             DataItem::Map(count) => missing - 1 + 2 * count,
             _ => missing - 1,
@@ -188,16 +188,16 @@ fn a_change_of_libraries_is_answered_when_it_is_kept() {
         (FunctionFlush, &[], Some(false), "-MISCONF"),
         (FunctionFlush, &[], None, "-MISCONF"),
     ];
-    for (command, words, is_written, answer) in changes {
+    for (command, words, is_written, reply) in changes {
         begin(run, command, words);
         while node.keeping.unkept_revision().is_none() {
             assert_eq!(run.resume(), ScriptStep::Pause);
         }
         assert_eq!(run.resume(), ScriptStep::Pause);
         if let Some(is_written) = is_written {
-            node.keeping.note_kept(node.keeping.unkept_revision().unwrap(), is_written);
+            node.keeping.record_kept(node.keeping.unkept_revision().unwrap(), is_written);
         }
-        assert!(finish(run).starts_with(answer.as_bytes()), "{command:?}");
+        assert!(finish(run).starts_with(reply.as_bytes()), "{command:?}");
     }
 }
 

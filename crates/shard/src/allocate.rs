@@ -296,9 +296,9 @@ impl Shard {
 
     /// Ensures that the index has room for an item under `hash`. False without memory.
     #[inline]
-    pub(super) fn make_index_room(&mut self, hash: KeyHash, now: Instant) -> bool {
-        self.index.has_room() && self.index.len() < self.items_max
-            || self.find_index_room(hash, now)
+    pub(super) fn make_index_space(&mut self, hash: KeyHash, now: Instant) -> bool {
+        self.index.has_capacity() && self.index.len() < self.items_max
+            || self.find_index_space(hash, now)
     }
 
     /// Whether a write can do with the index entry that its key already has. That lets clients
@@ -309,8 +309,8 @@ impl Shard {
     }
 
     #[inline(never)]
-    fn find_index_room(&mut self, hash: KeyHash, now: Instant) -> bool {
-        if self.index.len() >= self.items_max && !self.make_item_room(hash, now) {
+    fn find_index_space(&mut self, hash: KeyHash, now: Instant) -> bool {
+        if self.index.len() >= self.items_max && !self.make_item_space(hash, now) {
             return false;
         }
         while !self.index.has_overflow() {
@@ -318,7 +318,7 @@ impl Shard {
                 Some(page) => self.index.add_overflow_page(self.slab.memory_mut(), page),
                 None if self.index.has_hole(self.slab.memory(), hash) => return true,
                 None if self.evicts_any_key && self.take_page(now) => {}
-                None if !self.evicts_any_key && self.make_page_room(now) => {
+                None if !self.evicts_any_key && self.make_page_space(now) => {
                     // A granted page must be taken, even if evictions have freed a bucket.
                     self.add_overflow();
                 }

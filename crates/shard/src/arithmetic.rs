@@ -15,7 +15,7 @@ impl Shard {
         now: Instant,
     ) -> Response<'_> {
         self.begin_change();
-        if !self.make_index_room(request.hash, now) {
+        if !self.make_index_space(request.hash, now) {
             return Response::OutOfMemory;
         }
         let Ok((entry, head)) = self.find_settled(request, now) else {

@@ -29,8 +29,8 @@ fn set(shard: &mut Shard, key: &[u8], value: &[u8], deadline: Deadline, now: Ins
     let store = Store { deadline, ..Store::set(value) };
     let hash = KeyHash::of(key, &HashSecret::of_seed(3));
     let request = Request { key, hash, operation: Operation::Store(store) };
-    let answer = shard.execute(&request, now);
-    assert!(matches!(answer, Response::Stored { .. }), "{answer:?}");
+    let reply = shard.execute(&request, now);
+    assert!(matches!(reply, Response::Stored { .. }), "{reply:?}");
 }
 
 /// Bytes of memory per item above key and value: slab pages and index buckets.

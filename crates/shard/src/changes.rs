@@ -18,7 +18,7 @@ use super::{Shard, StoredRecord};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key, is_intent};
 use ringlane_types::key_event::{KeyChange, KeyEvent};
-use ringlane_types::program::{Told, is_staging};
+use ringlane_types::program::{EventOverride, is_staging};
 use ringlane_types::request::{Operation, Request, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -48,7 +48,7 @@ pub enum ShardChange<'s> {
         cause: Cause,
         /// What clients may be told of it; `None` of changes that only the server knows.
         change: Option<KeyChange>,
-        /// The client that has changed it, see [`Shard::sign_changes`]; 0 if that is not known.
+        /// The client that has changed it, see [`Shard::set_change_origin`]; 0 if that is not known.
         author: u64,
     },
     /// Everything that was stored is gone.
@@ -63,13 +63,13 @@ pub enum ShardChange<'s> {
 }
 
 /// Keys that are noted until somebody takes them, in bytes: more than a turn changes.
-const NOTED_BYTES_MAX: usize = 4 << 20;
+const RECORDED_BYTES_MAX: usize = 4 << 20;
 
 /// What has changed since it was last asked for.
 #[derive(Default)]
 pub(super) struct Feed {
-    noted: Vec<Noted>,
-    /// The keys of `noted`, one after another.
+    recorded: Vec<Recorded>,
+    /// The keys of `recorded`, one after another.
     keys: Vec<u8>,
     /// The last one, if it is still to be seen what has become of its record.
     unsettled: Option<Unsettled>,
@@ -77,7 +77,7 @@ pub(super) struct Feed {
     is_incomplete: bool,
 }
 
-/// Where a key stands in `noted` and in `keys`.
+/// Where a key stands in `recorded` and in `keys`.
 #[derive(Clone, Copy)]
 struct Unsettled {
     at: usize,
@@ -86,7 +86,7 @@ struct Unsettled {
     now: Instant,
 }
 
-enum Noted {
+enum Recorded {
     Key { hash: KeyHash, bytes: usize, cause: Cause, author: u64, becomes: Becomes },
     Flush { databases: Databases, version: Option<u64> },
 }
@@ -164,68 +164,68 @@ impl Becomes {
 
 impl Feed {
     /// Notes a key. False if there is no room.
-    fn note(&mut self, key: &[u8], hash: KeyHash, cause: Cause, becomes: Becomes) -> bool {
-        if self.keys.len() + key.len() > NOTED_BYTES_MAX {
+    fn record(&mut self, key: &[u8], hash: KeyHash, cause: Cause, becomes: Becomes) -> bool {
+        if self.keys.len() + key.len() > RECORDED_BYTES_MAX {
             self.is_incomplete = true;
             return false;
         }
         self.keys.extend_from_slice(key);
-        self.noted.push(Noted::Key { hash, bytes: key.len(), cause, author: 0, becomes });
+        self.recorded.push(Recorded::Key { hash, bytes: key.len(), cause, author: 0, becomes });
         true
     }
 }
 
 impl Shard {
     /// Starts to note changes, for somebody who takes them after each call or turn, or stops.
-    pub fn follow_changes(&mut self, follow: bool) {
+    pub fn track_changes(&mut self, follow: bool) {
         if follow != self.is_followed() {
             self.feed = follow.then(Box::default);
-            self.note_watchers();
+            self.record_watchers();
         }
         self.has_work = true;
     }
 
     /// Shows the changes since the last time, in order, and forgets them.
-    pub fn take_changes(&mut self, now: Instant, mut show: impl FnMut(ShardChange<'_>)) {
-        self.settle_changes();
+    pub fn take_changes(&mut self, now: Instant, mut visit: impl FnMut(ShardChange<'_>)) {
+        self.resolve_changes();
         let Some(mut feed) = self.feed.take() else { return };
         let mut keys = &feed.keys[..];
-        for noted in &feed.noted {
-            match *noted {
-                Noted::Flush { databases, version } => {
-                    show(ShardChange::Flush { databases, version })
+        for recorded in &feed.recorded {
+            match *recorded {
+                Recorded::Flush { databases, version } => {
+                    visit(ShardChange::Flush { databases, version })
                 }
-                Noted::Key { hash, bytes, cause, author, becomes } => {
+                Recorded::Key { hash, bytes, cause, author, becomes } => {
                     let (key, rest) = keys.split_at(bytes);
                     keys = rest;
                     let (has_changed, change) = becomes.outcome();
                     if has_changed && (change.is_some() || !is_staging(key)) {
                         let record = self.record(key, hash, now);
                         let key = Key { database: hash.database(), bytes: key };
-                        show(ShardChange::Record { key, record, cause, change, author });
+                        visit(ShardChange::Record { key, record, cause, change, author });
                     }
                 }
             }
         }
         if mem::take(&mut feed.is_incomplete) {
-            show(ShardChange::Unknown);
+            visit(ShardChange::Unknown);
         }
-        feed.noted.clear();
+        feed.recorded.clear();
         feed.keys.clear();
         self.feed = Some(feed);
     }
 
     /// How many changes have been noted and not been taken.
     #[inline]
-    pub fn changes_noted(&self) -> usize {
-        self.feed.as_ref().map_or(0, |feed| feed.noted.len())
+    pub fn changes_recorded(&self) -> usize {
+        self.feed.as_ref().map_or(0, |feed| feed.recorded.len())
     }
 
     /// Notes which client has asked for what was noted behind the first `from` changes. Evictions and
     /// expired items are nobody's.
-    pub fn sign_changes(&mut self, from: usize, client: u64) {
-        for noted in self.feed.iter_mut().flat_map(|feed| &mut feed.noted[from..]) {
-            if let Noted::Key { cause: Cause::Client, author, .. } = noted {
+    pub fn set_change_origin(&mut self, from: usize, client: u64) {
+        for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded[from..]) {
+            if let Recorded::Key { cause: Cause::Client, author, .. } = recorded {
                 *author = client;
             }
         }
@@ -238,13 +238,13 @@ impl Shard {
     }
 
     /// Has clients hear of what was noted behind the first `from` changes as a program wants.
-    pub fn tell_changes(&mut self, from: usize, told: Told) {
-        match told {
-            Told::AsUsual => {}
-            Told::As(name) => self.name_changes(from, name),
-            Told::Not => {
-                for noted in self.feed.iter_mut().flat_map(|feed| &mut feed.noted[from..]) {
-                    if let Noted::Key { cause: Cause::Client, becomes, .. } = noted {
+    pub fn notify_changes(&mut self, from: usize, reported: EventOverride) {
+        match reported {
+            EventOverride::AsUsual => {}
+            EventOverride::As(name) => self.name_changes(from, name),
+            EventOverride::Not => {
+                for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded[from..]) {
+                    if let Recorded::Key { cause: Cause::Client, becomes, .. } = recorded {
                         *becomes = Becomes::Gone(None);
                     }
                 }
@@ -254,18 +254,18 @@ impl Shard {
 
     /// Calls what was noted behind the first `from` changes by another name: it is part of something greater.
     pub fn name_changes(&mut self, from: usize, name: KeyEvent) {
-        for noted in self.feed.iter_mut().flat_map(|feed| &mut feed.noted[from..]) {
-            if let Noted::Key { becomes: Becomes::Changed { event, .. }, .. } = noted {
+        for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded[from..]) {
+            if let Recorded::Key { becomes: Becomes::Changed { event, .. }, .. } = recorded {
                 *event = name;
             }
         }
     }
 
     /// Looks at what the last request has made of its record, before anything else can change it.
-    pub(super) fn settle_changes(&mut self) {
+    pub(super) fn resolve_changes(&mut self) {
         let Some(mut feed) = self.feed.take() else { return };
         if let Some(Unsettled { at, key_at, now }) = feed.unsettled.take()
-            && let Noted::Key { hash, bytes, becomes, .. } = &mut feed.noted[at]
+            && let Recorded::Key { hash, bytes, becomes, .. } = &mut feed.recorded[at]
             && let Becomes::Changed { after, .. } = becomes
         {
             *after = facts(self.record(&feed.keys[key_at..key_at + *bytes], *hash, now));
@@ -274,45 +274,46 @@ impl Shard {
     }
 
     /// Notes the key of a request that may change its record.
-    pub(super) fn note_request(&mut self, request: &Request<'_>, now: Instant) {
+    pub(super) fn record_request(&mut self, request: &Request<'_>, now: Instant) {
         self.journal_request(request, now);
         if self.feed.is_some() && request.operation.may_change() {
             let (event, terms) = (KeyEvent::of(&request.operation), Terms::of(&request.operation));
-            self.note_change((request.key, request.hash), Cause::Client, event, terms, now);
+            self.record_change((request.key, request.hash), Cause::Client, event, terms, now);
         }
     }
 
     /// Has clients hear of the present request as it wants.
-    pub(super) fn tell_request(&mut self, told: Told) {
-        let is_it = |noted: &Noted| matches!(noted, Noted::Key { cause: Cause::Client, .. });
+    pub(super) fn notify_request(&mut self, reported: EventOverride) {
+        let is_it =
+            |recorded: &Recorded| matches!(recorded, Recorded::Key { cause: Cause::Client, .. });
         let feed = self.feed.as_ref().filter(|feed| !feed.is_incomplete);
-        if let Some(from) = feed.and_then(|feed| feed.noted.iter().rposition(is_it)) {
-            self.tell_changes(from, told);
+        if let Some(from) = feed.and_then(|feed| feed.recorded.iter().rposition(is_it)) {
+            self.notify_changes(from, reported);
         }
     }
 
     /// Notes the key of a record that another replica sent.
     #[inline]
-    pub(super) fn note_replica(&mut self, key: &[u8], hash: KeyHash, now: Instant) {
+    pub(super) fn record_replica(&mut self, key: &[u8], hash: KeyHash, now: Instant) {
         if self.journal.is_some() {
             self.journal_replica(key, hash, now);
         }
         if self.feed.is_some() && !is_intent(key) {
             let terms = Terms { names_version: false, names_deadline: true };
-            self.note_change((key, hash), Cause::Replica, KeyEvent::Set, terms, now);
+            self.record_change((key, hash), Cause::Replica, KeyEvent::Set, terms, now);
         }
     }
 
     /// Notes that a replica gives up a record, of which clients need not know.
-    pub(super) fn note_dropped(&mut self, key: &[u8], hash: KeyHash) {
-        self.settle_changes();
+    pub(super) fn record_dropped(&mut self, key: &[u8], hash: KeyHash) {
+        self.resolve_changes();
         self.journal_drop(key, hash);
         if let Some(feed) = self.feed.as_mut().filter(|_| !is_intent(key)) {
-            feed.note(key, hash, Cause::Replica, Becomes::Gone(None));
+            feed.record(key, hash, Cause::Replica, Becomes::Gone(None));
         }
     }
 
-    fn note_change(
+    fn record_change(
         &mut self,
         (key, hash): (&[u8], KeyHash),
         cause: Cause,
@@ -320,12 +321,12 @@ impl Shard {
         terms: Terms,
         now: Instant,
     ) {
-        self.settle_changes();
+        self.resolve_changes();
         let before = facts(self.record(key, hash, now));
         if let Some(feed) = &mut self.feed {
             let becomes = Becomes::Changed { event, before, after: before, terms };
-            let (at, key_at) = (feed.noted.len(), feed.keys.len());
-            if feed.note(key, hash, cause, becomes) {
+            let (at, key_at) = (feed.recorded.len(), feed.keys.len());
+            if feed.record(key, hash, cause, becomes) {
                 feed.unsettled = Some(Unsettled { at, key_at, now });
             }
         }
@@ -334,9 +335,9 @@ impl Shard {
     /// Notes an item that is removed although no request asked for it.
     #[cold]
     #[inline(never)]
-    pub(super) fn note_removal(&mut self, head: &Head, reason: RemovalReason) {
+    pub(super) fn record_removal(&mut self, head: &Head, reason: RemovalReason) {
         self.count_removal(head);
-        self.note_unsaved(head, reason);
+        self.record_unsaved(head, reason);
         self.journal_removal(head, reason);
         let (cause, event) = match reason {
             RemovalReason::Evicted => (Cause::Eviction, KeyEvent::Evicted),
@@ -347,25 +348,27 @@ impl Shard {
         let memory = self.slab.memory();
         let hash = head.hash(memory, &self.hash_secret);
         if let Some(feed) = &mut self.feed {
-            feed.note(head.key(memory), hash, cause, Becomes::Gone(Some(event)));
+            feed.record(head.key(memory), hash, cause, Becomes::Gone(Some(event)));
         }
     }
 
     /// Notes that any record may have changed.
-    pub(super) fn note_unknown_changes(&mut self) {
+    pub(super) fn record_unknown_changes(&mut self) {
         self.feed.iter_mut().for_each(|feed| feed.is_incomplete = true);
     }
 
     /// Notes a flush.
-    pub(super) fn note_flush(&mut self, databases: Databases, version: Option<u64>) {
+    pub(super) fn record_flush(&mut self, databases: Databases, version: Option<u64>) {
         self.journal_flush(databases, version);
         // A flush up to a version is saved as that, since newer records outlive it.
         if let (Some(saving), None) = (&mut self.saving, version) {
-            saving.note_flush(databases);
+            saving.record_flush(databases);
         }
-        self.hiding.iter_mut().for_each(|hiding| hiding.note_flush(databases));
+        self.loading_filter
+            .iter_mut()
+            .for_each(|loading_filter| loading_filter.record_flush(databases));
         if let Some(feed) = &mut self.feed {
-            feed.noted.push(Noted::Flush { databases, version });
+            feed.recorded.push(Recorded::Flush { databases, version });
         }
     }
 }
@@ -379,7 +382,7 @@ mod tests {
     use super::*;
     use crate::tombstone::TombstonePolicy;
     use crate::{Eviction, LiveRecord, ShardConfig};
-    use ringlane_types::call::{Arguments, Call, Function};
+    use ringlane_types::call::{Arguments, Call, KeyCommand};
     use ringlane_types::hash::HashSecret;
     use ringlane_types::key::{Database, KeyBuf};
     use ringlane_types::request::{Arithmetic, Delete, Get, Store, StoreMode, Value};
@@ -396,7 +399,7 @@ mod tests {
     /// All that a shard holds, and all that its feed has told.
     struct Pair {
         shard: Shard,
-        told: HashMap<KeyBuf, Known>,
+        reported: HashMap<KeyBuf, Known>,
         causes: HashMap<&'static str, u32>,
         now: Instant,
         random: u64,
@@ -417,10 +420,10 @@ mod tests {
             if replicated {
                 shard.enable_tombstones(TombstonePolicy { lifetime, bytes_max: 0, written });
             }
-            shard.follow_changes(true);
+            shard.track_changes(true);
             let now = Instant::from_millis(1_700_000_000_000);
-            let (told, causes) = (HashMap::new(), HashMap::new());
-            Self { shard, told, causes, now, random: 99, version: replicated.then_some(0) }
+            let (reported, causes) = (HashMap::new(), HashMap::new());
+            Self { shard, reported, causes, now, random: 99, version: replicated.then_some(0) }
         }
 
         /// The version of a change that is made now.
@@ -438,20 +441,20 @@ mod tests {
         }
 
         fn listen(&mut self) {
-            let (told, causes) = (&mut self.told, &mut self.causes);
+            let (reported, causes) = (&mut self.reported, &mut self.causes);
             self.shard.take_changes(self.now, |change| match change {
                 ShardChange::Record { key, record, cause, .. } => {
                     let name = ["client", "replica", "expiry", "eviction"][cause as usize];
                     *causes.entry(name).or_default() += 1;
                     match known(record) {
-                        Some(item) => told.insert(key.into(), item),
-                        None => told.remove(&KeyBuf::from(key)),
+                        Some(item) => reported.insert(key.into(), item),
+                        None => reported.remove(&KeyBuf::from(key)),
                     };
                 }
                 ShardChange::Flush { databases, version } => {
                     *causes.entry("flush").or_default() += 1;
                     let goes = |of: u64| version.is_none_or(|version| of <= version);
-                    told.retain(|key, item| !databases.contains(key.database) || !goes(item.0));
+                    reported.retain(|key, item| !databases.contains(key.database) || !goes(item.0));
                 }
                 ShardChange::Unknown => panic!("it is asked often enough"),
             });
@@ -479,9 +482,9 @@ mod tests {
                     ..Arithmetic::by(1, false)
                 }),
                 12..=13 => Operation::Get(Get { touch: Some(soon), ..Get::default() }),
-                14 => call(Function::GetDel, b""),
-                15 => call(Function::SetRange, b"$1\r\n3\r\n$5\r\nother\r\n"),
-                16 => call(Function::GetRange, b"$1\r\n0\r\n$1\r\n2\r\n"),
+                14 => call(KeyCommand::GetDel, b""),
+                15 => call(KeyCommand::SetRange, b"$1\r\n3\r\n$5\r\nother\r\n"),
+                16 => call(KeyCommand::GetRange, b"$1\r\n0\r\n$1\r\n2\r\n"),
                 _ => Operation::Get(Get::default()),
             };
             let hash = self.shard.hash_key(key);
@@ -518,9 +521,9 @@ mod tests {
                 });
             }
             let now = self.now;
-            self.told.retain(|_, (.., deadline)| !deadline.is_past(now));
-            assert_eq!(self.told.len(), held.len());
-            assert!(self.told == held, "the feed tells all there is");
+            self.reported.retain(|_, (.., deadline)| !deadline.is_past(now));
+            assert_eq!(self.reported.len(), held.len());
+            assert!(self.reported == held, "the feed tells all there is");
         }
     }
 
@@ -574,14 +577,14 @@ mod tests {
             (Operation::Get(Get::default()), 0),
             (Operation::Delete(Delete::default()), 0),
             (Operation::Store(Store { mode: StoreMode::Replace, ..Store::set(b"1") }), 0),
-            (call(Function::GetDel, b""), 0),
+            (call(KeyCommand::GetDel, b""), 0),
             (Operation::Store(Store::set(b"1")), 1),
             (Operation::Store(Store { compare: Some(999), ..Store::set(b"2") }), 0),
             (Operation::Store(Store { mode: StoreMode::Add, ..Store::set(b"3") }), 0),
             (Operation::Arithmetic(Arithmetic::by(1, false)), 1),
-            (call(Function::GetRange, b"$1\r\n0\r\n$1\r\n2\r\n"), 0),
-            (call(Function::SetRange, b"$1\r\n3\r\n$1\r\n4\r\n"), 1),
-            (call(Function::GetDel, b""), 1),
+            (call(KeyCommand::GetRange, b"$1\r\n0\r\n$1\r\n2\r\n"), 0),
+            (call(KeyCommand::SetRange, b"$1\r\n3\r\n$1\r\n4\r\n"), 1),
+            (call(KeyCommand::GetDel, b""), 1),
             (Operation::Store(Store::set(b"1")), 1),
             (Operation::Delete(Delete::default()), 1),
         ] {

@@ -33,7 +33,7 @@ impl Shard {
         {
             self.slab.stop_drain(drain.page);
         }
-        self.saving.iter_mut().for_each(|saving| saving.note_clear());
+        self.saving.iter_mut().for_each(|saving| saving.record_clear());
         self.wheel.clear();
         self.index.clear(self.slab.memory_mut());
         while let Some(page) = self.index.next_surplus_page() {

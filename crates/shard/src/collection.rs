@@ -14,12 +14,12 @@ use super::{Chain, Entry, PIECE_HEADER_BYTES, Shard};
 use ringlane_collections::fault_of_count;
 use ringlane_collections::{Collection, CollectionContext, Pace, Thresholds, run, timed_call};
 use ringlane_types::ValueType;
-use ringlane_types::call::{Call, Function};
+use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::command::Access;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
-use ringlane_types::program::Told;
+use ringlane_types::program::EventOverride;
 use ringlane_types::request::{ItemRef, NEEDS_SLICES, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -27,35 +27,35 @@ mod backlog;
 mod block_undo;
 mod checkpoint;
 mod chunks;
+mod continuation;
 mod copying;
 mod field_expiry;
 mod hits;
-mod long_call;
 mod moving;
-mod reading;
+mod ready_keys;
 mod replicas;
-mod stock;
+mod reply_cursor;
 
 use chunks::Chunks;
+pub use continuation::Continuation;
 use field_expiry::FieldExpiry;
-pub use long_call::LongCall;
-use reading::Readings;
 use replicas::Replication;
 pub use replicas::{AmendError, CollectionEffect};
+use reply_cursor::Readings;
 
 /// Blocks of a collection that are freed at once with it; more are freed in slices.
 const FREED_AT_ONCE: usize = 32;
 /// Blocks from which on an item stays where it is while others move: each would have to be told.
 const MOVED_BLOCKS_MAX: usize = 256;
 /// Bytes of an answer that count like an item that is moved.
-const ANSWER_BYTES_PER_WORK: usize = 128;
+const REPLY_BYTES_PER_WORK: usize = 128;
 /// The same of blocks that are read.
 const READ_BYTES_PER_WORK: usize = 2 << 10;
 /// What an answer may have beyond the longest item, so that any block of short elements fits.
-const ANSWER_EXCESS_BYTES: usize = 64 << 10;
+const REPLY_EXCESS_BYTES: usize = 64 << 10;
 
 /// Room that a long command asks for at first. If its answer needs more, it is made again.
-const FIRST_ANSWER_BYTES: u32 = 32 << 10;
+const FIRST_REPLY_BYTES: u32 = 32 << 10;
 
 /// What the shard keeps for collections.
 pub(super) struct Collections {
@@ -78,7 +78,7 @@ pub(super) struct Collections {
     /// A command is at work: blocks cannot be taken from it.
     pub(super) is_working: bool,
     /// The command of which the next request performs a part.
-    lent: Option<LongCall>,
+    lent: Option<Continuation>,
     /// Whether other long ones come back undone.
     puts_off_long: bool,
     pub(super) replication: Replication,
@@ -155,7 +155,7 @@ impl Shard {
         now: Instant,
     ) -> Response<'_> {
         // It may be refused before it runs.
-        self.collections.replication.note_call(false, false);
+        self.collections.replication.record_call(false, false);
         let is_lent = self.collections.lent.is_some();
         let mut long = self.collections.lent.take().unwrap_or_default();
         if long.has_changed {
@@ -163,7 +163,7 @@ impl Shard {
         }
         let reads = call.function.access() == Access::Read;
         // Allocate first, since that may evict the item.
-        if !reads && !self.make_index_room(request.hash, now) && !self.reuses_entry(request) {
+        if !reads && !self.make_index_space(request.hash, now) && !self.reuses_entry(request) {
             return Response::OutOfMemory;
         }
         let (call, time) = &timed_call(call, now);
@@ -172,10 +172,10 @@ impl Shard {
             Err(refusal) => return refusal,
         };
         let mut collection = self.take_collection(found.map(|(_, head)| head), value_type);
-        if !is_lent && call.allowance.is_limited() {
+        if !is_lent && call.reply_limit.is_limited() {
             self.choose_pace(call, &collection, &mut long);
         }
-        long.begin_slice(found.is_some(), *time, &mut self.scratch.answer);
+        long.begin_slice(found.is_some(), *time, &mut self.scratch.reply);
         let head = found.map(|(_, head)| head);
         if !long.has_changed {
             long.before = head.map(|head| head.version);
@@ -192,32 +192,36 @@ impl Shard {
             return self.begin_reading(head, rest, now);
         }
         // Clients have heard of an earlier slice.
-        let told = if long.has_changed && has_elements { Told::Not } else { long.progress.told };
-        if told != Told::AsUsual {
-            self.tell_request(told);
+        let reported = if long.has_changed && has_elements {
+            EventOverride::Not
+        } else {
+            long.progress.reported
+        };
+        if reported != EventOverride::AsUsual {
+            self.notify_request(reported);
         }
         self.drain_inline(now);
         self.end_change();
         if !is_kept {
             return Response::OutOfMemory;
         }
-        long.end_slice(has_elements, has_changed, &mut self.scratch.answer);
-        self.collections.replication.note_call(long.has_changed, long.before.is_none());
+        long.end_slice(has_elements, has_changed, &mut self.scratch.reply);
+        self.collections.replication.record_call(long.has_changed, long.before.is_none());
         // What the journal waits for during a read is the outcome of an earlier write.
         if self.journal.is_some() && !reads {
             self.journal_slice(request, call, &long);
         }
-        let answer = &self.scratch.answer;
+        let reply = &self.scratch.reply;
         let value_bytes = if long.progress.is_paused() {
             self.collections.lent = is_lent.then_some(long);
-            FIRST_ANSWER_BYTES | NEEDS_SLICES
-        } else if !long.has_changed && answer.len() > call.allowance.0 as usize {
-            answer.len() as u32
+            FIRST_REPLY_BYTES | NEEDS_SLICES
+        } else if !long.has_changed && reply.len() > call.reply_limit.0 as usize {
+            reply.len() as u32
         } else {
             self.count_read(call, head.is_some());
-            return Response::Data(Data(&self.scratch.answer));
+            return Response::Data(EncodedResp(&self.scratch.reply));
         };
-        Response::OverAllowance { value_bytes, request: &[] }
+        Response::ReplyTooLarge { value_bytes, request: &[] }
     }
 
     /// The item that a command works on at `time`, if there is one, and its type.
@@ -225,14 +229,14 @@ impl Shard {
     fn find_for(
         &mut self,
         request: &Request<'_>,
-        (call, long): (&Call<'_>, &LongCall),
+        (call, long): (&Call<'_>, &Continuation),
         (time, now): (Instant, Instant),
     ) -> Result<(Option<(Entry, Head)>, ValueType), Response<'static>> {
         let (found, wanted) = (self.find_collection(request, now), call.function.value_type());
         match found.map(|(_, head)| (self.type_of(&head), head)) {
-            Some((any, _)) if call.function == Function::Dump => Ok((found, any)),
+            Some((any, _)) if call.function == KeyCommand::Dump => Ok((found, any)),
             Some((other, _)) if other != wanted => Err(match fault_of_count(call) {
-                Some(fault) => Response::Data(Data(fault)),
+                Some(fault) => Response::Data(EncodedResp(fault)),
                 None => Response::WrongType,
             }),
             Some((ValueType::Hash, head))
@@ -251,11 +255,11 @@ impl Shard {
         call: &Call<'_>,
         head: Option<Head>,
         collection: &mut Collection,
-        long: &mut LongCall,
+        long: &mut Continuation,
         now: Instant,
     ) -> bool {
         if let Some(head) = &head {
-            if call.function != Function::HSweep {
+            if call.function != KeyCommand::HSweep {
                 self.use_item(head, now);
             }
             self.guard(head);
@@ -265,18 +269,18 @@ impl Shard {
         self.collections.is_working = true;
         let context = self.collection_context(long.pace, long.time);
         let context = CollectionContext { sends_parts: long.sends_parts, ..context };
-        let mut answer = std::mem::take(&mut self.scratch.answer);
+        let mut reply = std::mem::take(&mut self.scratch.reply);
         let mut chunks =
             Chunks { shard: self, owner: head.map_or(ItemRef(0), |head| head.item), now };
         let has_changed =
-            run(call, collection, &mut chunks, &context, &mut answer, &mut long.progress);
+            run(call, collection, &mut chunks, &context, &mut reply, &mut long.progress);
         self.collections.is_working = false;
         if let Some(head) = &head {
             self.unguard(head);
         }
         let read = self.collections.read_bytes.take() / READ_BYTES_PER_WORK;
-        self.work = self.work.wrapping_add((read + answer.len() / ANSWER_BYTES_PER_WORK) as u32);
-        self.scratch.answer = answer;
+        self.work = self.work.wrapping_add((read + reply.len() / REPLY_BYTES_PER_WORK) as u32);
+        self.scratch.reply = reply;
         has_changed
     }
 
@@ -291,7 +295,7 @@ impl Shard {
             element_bytes_max: (self.slab.chunk_bytes_max() - PIECE_HEADER_BYTES)
                 .min(self.item_bytes_max as usize)
                 .saturating_sub(16),
-            answer_bytes_max: (self.item_bytes_max as usize + ANSWER_EXCESS_BYTES)
+            reply_bytes_max: (self.item_bytes_max as usize + REPLY_EXCESS_BYTES)
                 .max(self.collections.reply_bytes_max),
             pace,
             is_bounded: self.has_tombstones()
@@ -367,10 +371,10 @@ impl Shard {
         now: Instant,
     ) -> bool {
         if has_changed && collection.count() > 0 {
-            self.note_filled(request);
+            self.record_filled(request);
         }
         if has_changed && collection.is_timed() {
-            self.note_deadlines(request.hash, &collection, now);
+            self.record_deadlines(request.hash, &collection, now);
         }
         self.count_changes((has_changed && collection.count() == 0).into());
         let head = found.map(|(_, head)| head);
@@ -383,7 +387,7 @@ impl Shard {
                 let entry = self.find_again(request.hash, head.item);
                 self.remove_or_bury(request, Some((entry, head)), now);
             } else if has_changed {
-                self.note_length(&head, bytes);
+                self.record_length(&head, bytes);
             }
             return true;
         }
@@ -437,7 +441,7 @@ impl Shard {
     }
 
     /// Notes how long a large collection has become.
-    fn note_length(&mut self, head: &Head, bytes: usize) {
+    fn record_length(&mut self, head: &Head, bytes: usize) {
         let (before, bytes) = (head.value_bytes(self.slab.memory()), bytes.min(u32::MAX as usize));
         let version = self.take_cas();
         let class = &mut self.class_counters[self.slab.class_of(head.item) as usize];
@@ -452,8 +456,10 @@ impl Shard {
     fn overwrite_packed(&mut self, head: &Head, packed: &[u8], fit: Fit) -> bool {
         let memory = self.slab.memory();
         let shape = Shape { value_bytes: packed.len(), ..head.shape(memory) };
-        let room = self.slab.chunk_bytes_of(head.item);
-        if shape.chunk_bytes() > room || (fit == Fit::Snug && 2 * shape.chunk_bytes() < room) {
+        let capacity = self.slab.chunk_bytes_of(head.item);
+        if shape.chunk_bytes() > capacity
+            || (fit == Fit::Snug && 2 * shape.chunk_bytes() < capacity)
+        {
             return false;
         }
         let (at, before) = (head.value_offset(memory), head.value_bytes(memory));
@@ -491,11 +497,11 @@ impl Shard {
         if let Some(old) = &old {
             self.guard(old);
         }
-        let room = self.allocate_chunk(self.slab.class_for(shape.chunk_bytes()), now);
+        let capacity = self.allocate_chunk(self.slab.class_for(shape.chunk_bytes()), now);
         if let Some(old) = &old {
             self.unguard(old);
         }
-        let item = room?;
+        let item = capacity?;
         let deadline =
             self.write_collection(request, item, (value_type, &shape, chain), old.as_ref(), now);
         if let Stored::Packed(packed) = stored {

@@ -78,7 +78,7 @@ impl Shard {
     #[inline(never)]
     pub(super) fn allocate_compacting(&mut self, class: u8, now: Instant) -> Option<ItemRef> {
         let mut attempt = 0;
-        while self.make_chunk_room(class, attempt, u32::MAX, now) {
+        while self.make_chunk_space(class, attempt, u32::MAX, now) {
             if let Some(chunk) = self.slab.allocate(class) {
                 return Some(chunk);
             }
@@ -89,7 +89,7 @@ impl Shard {
 
     /// Takes one step towards a free chunk of `class`, and moves about `budget` chunks at most.
     /// Returns false if no step is left.
-    pub(super) fn make_chunk_room(
+    pub(super) fn make_chunk_space(
         &mut self,
         class: u8,
         attempt: u32,
@@ -126,7 +126,7 @@ impl Shard {
     }
 
     /// Takes one step towards a page for the index. Returns false if no step is left.
-    pub(super) fn make_page_room(&mut self, now: Instant) -> bool {
+    pub(super) fn make_page_space(&mut self, now: Instant) -> bool {
         let pages = self.slab.pages_in_use();
         let has_progressed = self.reclaim(u32::MAX, now);
         if self.slab.pages_in_use() < pages {
@@ -302,12 +302,12 @@ impl Shard {
                 }
             }
         }
-        self.note_blocked(drain.page, now);
+        self.record_blocked(drain.page, now);
         false
     }
 
     /// Keeps the background away from a page that it could not empty.
-    fn note_blocked(&mut self, page: u32, now: Instant) {
+    fn record_blocked(&mut self, page: u32, now: Instant) {
         if self.compaction.blocked.try_push(page).is_ok() {
             self.compaction.blocked_until = now.after(BLOCKED_PAUSE);
         }

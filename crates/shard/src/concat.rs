@@ -30,10 +30,10 @@ impl Shard {
         let version = self.cas_or_next(store.cas);
         let marks = if store.binary_key { BINARY_KEY } else { 0 };
         let front = store.mode == StoreMode::Prepend;
-        let answer = Response::Stored { cas: version, value_bytes: value_bytes as u32 };
+        let reply = Response::Stored { cas: version, value_bytes: value_bytes as u32 };
         let joined = (value_bytes, version, marks);
         if self.join_in_place(old, content, front, joined, now) {
-            return Ok(answer);
+            return Ok(reply);
         }
         let deadline = self.deadline_of(old);
         let database = request.database();
@@ -47,14 +47,14 @@ impl Shard {
         {
             self.link(request, item, &shape, deadline);
             self.count_set(item);
-            return Ok(answer);
+            return Ok(reply);
         }
         let (old_at, new_at) = if front { (content.len(), 0) } else { (0, old_bytes) };
 
         self.guard(old);
-        let room = self.allocate_item(&shape, now);
+        let capacity = self.allocate_item(&shape, now);
         self.unguard(old);
-        let item = if let Some((item, chain)) = room {
+        let item = if let Some((item, chain)) = capacity {
             self.write_item(item, &shape, (request.key, request.hash), &put, chain, now);
             self.inherit_frequency(item, old, now);
             let from = self.value_list(old);
@@ -82,7 +82,7 @@ impl Shard {
             self.write_value(item, new_at, &part);
             self.link(request, item, &shape, deadline);
             self.count_set(item);
-            return Ok(answer);
+            return Ok(reply);
         } else {
             self.drop_content(content);
             return Err(());
@@ -90,7 +90,7 @@ impl Shard {
         self.fill(item, new_at, content);
         self.link(request, item, &shape, deadline);
         self.count_set(item);
-        Ok(answer)
+        Ok(reply)
     }
 
     /// Joins a long staged value to a value within its chunk. `None` without memory; then nothing

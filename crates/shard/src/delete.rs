@@ -15,7 +15,7 @@ impl Shard {
         now: Instant,
     ) -> Response<'static> {
         // Emptying stores an item: allocate first, since that may evict the one found.
-        let has_room = delete.empty.is_none() || self.make_index_room(request.hash, now);
+        let has_capacity = delete.empty.is_none() || self.make_index_space(request.hash, now);
         let Ok((entry, head)) = self.find_settled(request, now) else {
             self.counters.delete_misses += 1;
             self.bury_missing(request, now);
@@ -31,7 +31,7 @@ impl Shard {
         }
         match delete.empty {
             // As without memory for the emptied item: the old value does not stay.
-            Some(_) if !has_room => {
+            Some(_) if !has_capacity => {
                 self.remove_or_bury(request, Some((entry, head)), now);
                 Response::OutOfMemory
             }

@@ -48,7 +48,7 @@ pub(super) struct Evicted {
 
 impl Shard {
     /// Starts to note evicted items, for somebody who takes them after each turn, or stops.
-    pub fn follow_evictions(&mut self, follow: bool) {
+    pub fn track_evictions(&mut self, follow: bool) {
         if follow != self.evicted.is_some() {
             self.evicted = follow.then(Box::default);
         }
@@ -56,13 +56,13 @@ impl Shard {
 
     /// Shows the items that were evicted since the last time, and forgets them. Returns the number of those
     /// for which there was no room.
-    pub fn take_evicted(&mut self, mut show: impl FnMut(Key<'_>, &EvictedItem)) -> u64 {
+    pub fn take_evicted(&mut self, mut visit: impl FnMut(Key<'_>, &EvictedItem)) -> u64 {
         let Some(evicted) = &mut self.evicted else { return 0 };
         let mut keys = &evicted.keys[..];
         for item in evicted.items.drain(..) {
             let (bytes, rest) = keys.split_at(item.key_bytes as usize);
             keys = rest;
-            show(Key { database: item.database, bytes }, &item);
+            visit(Key { database: item.database, bytes }, &item);
         }
         evicted.keys.clear();
         mem::take(&mut evicted.lost)
@@ -70,7 +70,7 @@ impl Shard {
 
     #[cold]
     #[inline(never)]
-    pub(super) fn note_evicted(&mut self, head: &Head) {
+    pub(super) fn record_evicted(&mut self, head: &Head) {
         let memory = self.slab.memory();
         let key = head.full_key(memory);
         let item = EvictedItem {

@@ -192,7 +192,7 @@ impl Shard {
     pub fn flush(&mut self, databases: Databases) {
         self.run_deferred_free();
         self.count_changes(self.flush.live(databases));
-        self.note_flush(databases, None);
+        self.record_flush(databases, None);
         self.start_flush(databases, true);
     }
 

@@ -6,11 +6,11 @@
 use super::item::{self, BINARY_KEY, FETCHED, HAS_TTL, Head, STALE, WON};
 use super::store::{Content, Put};
 use super::{Absent, Entry, Shard};
-use ringlane_functions::{CallContext, Change, Item, new_value, range_answer_bytes, run};
+use ringlane_functions::{CallContext, Change, Item, new_value, range_reply_bytes, run};
 use ringlane_types::ValueType;
-use ringlane_types::call::{Call, Function};
+use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::command::Access;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
@@ -33,8 +33,12 @@ impl Shard {
         now: Instant,
     ) -> Response<'_> {
         match call.function {
-            Function::IncrBy => self.call_known::<{ Function::IncrBy as u16 }>(request, call, now),
-            Function::Expire => self.call_known::<{ Function::Expire as u16 }>(request, call, now),
+            KeyCommand::IncrBy => {
+                self.call_known::<{ KeyCommand::IncrBy as u16 }>(request, call, now)
+            }
+            KeyCommand::Expire => {
+                self.call_known::<{ KeyCommand::Expire as u16 }>(request, call, now)
+            }
             _ => self.call_any(request, call, now),
         }
     }
@@ -48,16 +52,16 @@ impl Shard {
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
-        if self.is_lasting() {
+        if self.is_persistent() {
             self.begin_change();
         }
-        let function = const { Function::from_code(CODE).expect("the code of a function") };
+        let function = const { KeyCommand::from_code(CODE).expect("the code of a function") };
         self.call_string(request, &Call { function, ..*call }, now)
     }
 
     #[inline(never)]
     fn call_any(&mut self, request: &Request<'_>, call: &Call<'_>, now: Instant) -> Response<'_> {
-        if self.is_lasting() && call.function.access() != Access::Read {
+        if self.is_persistent() && call.function.access() != Access::Read {
             self.begin_change();
         }
         if call.function.value_type() != ValueType::String {
@@ -66,22 +70,22 @@ impl Shard {
             }
             return self.call_collection(request, call, now);
         }
-        if call.function == Function::Dump && self.is_busy(request.key, request.hash) {
+        if call.function == KeyCommand::Dump && self.is_busy(request.key, request.hash) {
             return self.call_on_record(request, call, now);
         }
-        if call.function == Function::CopyOut {
+        if call.function == KeyCommand::CopyOut {
             self.finish_backlog(request.key, request.hash, now);
         }
         match call.function {
-            Function::CopyOut => return self.copy_out(request, call, now),
-            Function::CopyIn => return self.copy_in(request, call, now),
-            Function::Dump if self.has_collection(request, now) => {
+            KeyCommand::CopyOut => return self.copy_out(request, call, now),
+            KeyCommand::CopyIn => return self.copy_in(request, call, now),
+            KeyCommand::Dump if self.has_collection(request, now) => {
                 return self.call_collection(request, call, now);
             }
-            Function::ReadOn => return self.read_on(request.hash, call, now),
-            Function::ElementBytesMax => return self.tell_element_bytes_max(now),
+            KeyCommand::ContinueReply => return self.read_on(request.hash, call, now),
+            KeyCommand::ElementBytesMax => return self.reply_element_bytes_max(now),
             // A string needs no slices.
-            Function::Dump => drop(self.take_unfinished_call()),
+            KeyCommand::Dump => drop(self.take_unfinished_call()),
             _ => {}
         }
         self.call_string(request, call, now)
@@ -97,7 +101,7 @@ impl Shard {
     ) -> Response<'_> {
         let reads = call.function.access() == Access::Read;
         // Allocate first, since that may evict the item.
-        if !reads && may_create(call.function) && !self.make_index_room(request.hash, now) {
+        if !reads && may_create(call.function) && !self.make_index_space(request.hash, now) {
             return Response::OutOfMemory;
         }
         let found = match self.find(request, now) {
@@ -111,18 +115,18 @@ impl Shard {
             return self.refuse_type(&{ *call });
         }
         let value_bytes = found.map_or(0, |(_, head)| head.value_bytes(self.slab.memory()));
-        if call.function.returns_value() && value_bytes > call.allowance.0 as usize {
+        if call.function.returns_value() && value_bytes > call.reply_limit.0 as usize {
             let (_, head) = found.expect("it has a value");
-            return self.over_allowance(&head);
+            return self.reply_too_large(&head);
         }
-        if call.function == Function::GetDel {
+        if call.function == KeyCommand::GetDel {
             return self.get_del(request, found, now);
         }
-        if call.function == Function::GetRange {
+        if call.function == KeyCommand::GetRange {
             // Nothing is copied in vain.
-            let bytes = range_answer_bytes(call.arguments, value_bytes);
-            if bytes > call.allowance.0 as usize {
-                return Response::OverAllowance { value_bytes: bytes as u32, request: &[] };
+            let bytes = range_reply_bytes(call.arguments, value_bytes);
+            if bytes > call.reply_limit.0 as usize {
+                return Response::ReplyTooLarge { value_bytes: bytes as u32, request: &[] };
             }
         }
         let mut scratch = std::mem::take(&mut self.scratch);
@@ -133,13 +137,13 @@ impl Shard {
         let value_bytes_max = self.item_bytes_max as usize;
         let context = CallContext { now, value_bytes_max, default_ttl: self.default_ttl };
         let change = run(call, item.as_ref(), &context, &mut scratch);
-        let read_bytes = scratch.read_bytes + scratch.answer.len();
+        let read_bytes = scratch.read_bytes + scratch.reply.len();
         let new = new_value(call, &scratch);
         let work = read_bytes / READ_BYTES_PER_WORK + new.len() / NEW_BYTES_PER_WORK;
         self.work = self.work.wrapping_add(work as u32);
         // Asking for the type of a value, or how often it was used, is no use of it.
         if let Some((_, head)) = &found
-            && call.function != Function::Object
+            && call.function != KeyCommand::Object
             && !matches!(change, Change::Replace { .. } | Change::Remove)
         {
             self.use_item(head, now);
@@ -147,17 +151,17 @@ impl Shard {
         let fits = self.apply(request, found, change, new, now);
         self.scratch = scratch;
         self.scratch.value.shrink_to(SCRATCH_BYTES_KEPT);
-        self.scratch.answer.shrink_to(SCRATCH_BYTES_KEPT);
+        self.scratch.reply.shrink_to(SCRATCH_BYTES_KEPT);
         self.drain_inline(now);
         self.end_change();
         if !fits {
             return Response::OutOfMemory;
         }
-        let answer = &self.scratch.answer;
-        if reads && answer.len() > call.allowance.0 as usize {
-            return Response::OverAllowance { value_bytes: answer.len() as u32, request: &[] };
+        let reply = &self.scratch.reply;
+        if reads && reply.len() > call.reply_limit.0 as usize {
+            return Response::ReplyTooLarge { value_bytes: reply.len() as u32, request: &[] };
         }
-        Response::Data(Data(answer))
+        Response::Data(EncodedResp(reply))
     }
 
     #[inline(always)]
@@ -264,24 +268,27 @@ impl Shard {
         let Some(fault) = ringlane_functions::fault_of_bounds(call) else {
             return Response::WrongType;
         };
-        self.scratch.answer.clear();
-        ringlane_types::data::DataWriter(&mut self.scratch.answer).error(fault);
-        Response::Data(Data(&self.scratch.answer))
+        self.scratch.reply.clear();
+        ringlane_types::data::DataWriter(&mut self.scratch.reply).error(fault);
+        Response::Data(EncodedResp(&self.scratch.reply))
     }
 }
 
 /// Whether a function that writes may store an item under a key that has none.
 #[inline(always)]
-fn may_create(function: Function) -> bool {
-    !matches!(function, Function::Expire | Function::Persist | Function::GetDel | Function::DelIfEq)
+fn may_create(function: KeyCommand) -> bool {
+    !matches!(
+        function,
+        KeyCommand::Expire | KeyCommand::Persist | KeyCommand::GetDel | KeyCommand::DelIfEq
+    )
 }
 
 /// Whether a function is for keys whatever their values are. SET is, unless it looks at the old one.
 #[inline(always)]
 fn takes_any_type(call: &Call<'_>) -> bool {
     match call.function {
-        Function::Expire | Function::Persist | Function::Object => true,
-        Function::Set => !{ call.arguments }.skip(1).any(|option| {
+        KeyCommand::Expire | KeyCommand::Persist | KeyCommand::Object => true,
+        KeyCommand::Set => !{ call.arguments }.skip(1).any(|option| {
             option.eq_ignore_ascii_case(b"GET") || option.eq_ignore_ascii_case(b"IFEQ")
         }),
         _ => false,

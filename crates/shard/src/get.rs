@@ -22,10 +22,10 @@ impl Shard {
             }
             Err(absent) => return self.miss(request, get, absent, now),
         };
-        if get.allowance.is_limited()
-            && head.value_bytes(self.slab.memory()) > get.allowance.0 as usize
+        if get.reply_limit.is_limited()
+            && head.value_bytes(self.slab.memory()) > get.reply_limit.0 as usize
         {
-            return self.over_allowance(&{ head });
+            return self.reply_too_large(&{ head });
         }
         let class = self.slab.class_of(head.item);
         self.count_hit(get, class);
@@ -36,7 +36,7 @@ impl Shard {
                 return self.get_learned(request, get, &{ head }, now);
             }
             let mask = self.frequency_mask;
-            self.note_use(&head, frequency::count(head.accessed, mask, item::stamp(now)));
+            self.record_use(&head, frequency::count(head.accessed, mask, item::stamp(now)));
         }
         if is_special(get) {
             return self.get_special(request, get, &{ head }, now);
@@ -46,9 +46,9 @@ impl Shard {
 
     /// The answer to a read whose value exceeds the allowance. Nothing is changed or counted.
     #[cold]
-    pub(super) fn over_allowance(&self, head: &Head) -> Response<'_> {
+    pub(super) fn reply_too_large(&self, head: &Head) -> Response<'_> {
         let value_bytes = head.value_bytes(self.slab.memory()) as u32;
-        Response::OverAllowance { value_bytes, request: &[] }
+        Response::ReplyTooLarge { value_bytes, request: &[] }
     }
 
     /// A hit that [`Shard::find`] has left to [`Shard::resolve`].
@@ -62,14 +62,14 @@ impl Shard {
         if !get.omits_value && self.type_of(head) != ValueType::String {
             return Response::WrongType;
         }
-        if head.value_bytes(self.slab.memory()) > get.allowance.0 as usize {
-            return self.over_allowance(head);
+        if head.value_bytes(self.slab.memory()) > get.reply_limit.0 as usize {
+            return self.reply_too_large(head);
         }
         self.count_hit(get, self.slab.class_of(head.item));
         if !get.no_use {
             self.use_item(head, now);
         }
-        self.answer_hit(request, get, head, now)
+        self.reply_hit(request, get, head, now)
     }
 
     /// A hit from which the policy learns: out of line, so that it costs the others nothing.
@@ -82,12 +82,12 @@ impl Shard {
         now: Instant,
     ) -> Response<'_> {
         let accessed = self.learn_from_read(head, now);
-        self.note_use(head, accessed);
-        self.answer_hit(request, get, head, now)
+        self.record_use(head, accessed);
+        self.reply_hit(request, get, head, now)
     }
 
     /// The answer to a hit that is counted and used.
-    fn answer_hit(
+    fn reply_hit(
         &mut self,
         request: &Request<'_>,
         get: &Get,
@@ -105,12 +105,12 @@ impl Shard {
     #[inline(never)]
     pub(super) fn use_item(&mut self, head: &Head, now: Instant) {
         let accessed = self.access_time_used(head, now);
-        self.note_use(head, accessed);
+        self.record_use(head, accessed);
     }
 
     /// Records that an item was read, with its new access time.
     #[inline(always)]
-    fn note_use(&mut self, head: &Head, accessed: u32) {
+    fn record_use(&mut self, head: &Head, accessed: u32) {
         if head.accessed != accessed || !head.has(FETCHED) {
             let marks = head.marks | FETCHED;
             item::set_used(self.slab.memory_mut(), head.item, accessed, marks);
@@ -258,7 +258,7 @@ impl Shard {
         now: Instant,
     ) -> Option<Head> {
         self.begin_change();
-        if !self.fits(request.key.len(), 0) || !self.make_index_room(request.hash, now) {
+        if !self.fits(request.key.len(), 0) || !self.make_index_space(request.hash, now) {
             return None;
         }
         let gone = vivify.deadline.is_past(now);

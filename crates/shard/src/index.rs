@@ -16,7 +16,7 @@
 //! is bounded whatever the keys are. Under the secret hash (see `hash`) chains stay far below that:
 //! at twice the load, which a bucket has just before it is split, one in 10^20 holds that many
 //! items. An item for a full chain replaces another one in it, chosen by the shard; until then
-//! [`Index::has_room`] is false.
+//! [`Index::has_capacity`] is false.
 //!
 //! Buckets are in pages of the slab, so index and items share one memory limit and one resident
 //! set, and a page assigned to the index stays there until memory is short (`shrinking`).
@@ -240,7 +240,7 @@ impl Index {
 
     /// Whether an insertion is certain to find room for any hash.
     #[inline]
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.has_overflow() && self.longest_chains == 0
     }
 

@@ -14,10 +14,10 @@ use super::item::{self, Head};
 use super::removal::RemovalReason;
 use super::{PIECE_HEADER_BYTES, Shard, StoredRecord};
 use ringlane_collections::Collection;
-use ringlane_journal::{Amendment, JournalItem, JournalRecord, JournalRecords, KeyState};
+use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
 use ringlane_snapshot::put_element;
 use ringlane_types::ValueType;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Body, ItemRef, Operation, Request, Response, StoreMode};
@@ -84,14 +84,14 @@ impl Shard {
 
     /// The records since they were last cleared.
     pub fn journal_records(&mut self) -> &[u8] {
-        self.settle_journal();
+        self.journal_last_change();
         self.journal.as_ref().map_or(&[], |journal| &journal.records)
     }
 
     /// Shows the records, and the CAS token that would be given next, and clears them. They stay while a checkpoint
     /// may take some back.
     pub fn take_journal_records(&mut self, take: impl FnOnce(&[u8], u64)) {
-        self.settle_journal();
+        self.journal_last_change();
         self.prepare_handover();
         let Some(journal) = &mut self.journal else { return };
         if !self.collections.replication.checkpoints.are_none() {
@@ -104,7 +104,7 @@ impl Shard {
 
     /// Adds a [mark](JournalRecord::Mark) behind the records.
     pub fn mark_journal(&mut self, mark: &[u8]) {
-        self.settle_journal();
+        self.journal_last_change();
         self.add_to_journal(&JournalRecord::Mark(mark));
         self.journal.iter_mut().for_each(|journal| journal.is_marked = true);
     }
@@ -146,7 +146,7 @@ impl Shard {
         if self.journal.is_none() || !request.operation.may_change() {
             return;
         }
-        self.settle_journal();
+        self.journal_last_change();
         // A client that chooses the version may choose the one that the item has.
         let (is_certain, keeps_elements) = match &request.operation {
             Operation::Store(store) => {
@@ -157,7 +157,7 @@ impl Shard {
             Operation::Arithmetic(arithmetic) => (arithmetic.cas.is_some(), false),
             Operation::Get(_) => (false, true),
             Operation::Call(call) => {
-                (false, matches!(call.function, Function::Expire | Function::Persist))
+                (false, matches!(call.function, KeyCommand::Expire | KeyCommand::Persist))
             }
         };
         let (key, hash, is_write) = (request.key, request.hash, is_write(&request.operation));
@@ -165,7 +165,7 @@ impl Shard {
         // All steps of a transaction of a cluster have one version, so it does not show what a later one changes.
         let is_hidden = |record: &StoredRecord<'_>| {
             let is_amended = record.value_type != ValueType::String
-                && !matches!(request.operation, Operation::Call(call) if call.function == Function::CopyIn);
+                && !matches!(request.operation, Operation::Call(call) if call.function == KeyCommand::CopyIn);
             record.version == self.next_cas && self.has_tombstones() && !is_amended
         };
         let before = record.filter(|it| !it.as_ref().is_some_and(is_hidden));
@@ -175,21 +175,21 @@ impl Shard {
 
     /// Notes a key that is about to get the record of another replica.
     pub(super) fn journal_replica(&mut self, key: &[u8], hash: KeyHash, now: Instant) {
-        self.settle_journal();
+        self.journal_last_change();
         let pending = Pending { hash, now, before: None, keeps_elements: false, is_write: true };
         self.await_outcome(key, pending);
     }
 
     /// Records that a replica gives up a record.
     pub(super) fn journal_drop(&mut self, bytes: &[u8], hash: KeyHash) {
-        self.settle_journal();
+        self.journal_last_change();
         let key = Key { database: hash.database(), bytes };
         self.add_to_journal(&JournalRecord::Key(key, KeyState::Gone(None)));
     }
 
     /// Records a flush that is about to be made.
     pub(super) fn journal_flush(&mut self, databases: Databases, version: Option<u64>) {
-        self.settle_journal();
+        self.journal_last_change();
         self.add_to_journal(&match version {
             None if self.has_tombstones() => JournalRecord::Clear,
             version => JournalRecord::Flush(databases, version),
@@ -222,34 +222,34 @@ impl Shard {
         call: &Call<'_>,
         before: Option<u64>,
     ) {
-        let answer = std::mem::take(&mut self.scratch.answer);
+        let reply = std::mem::take(&mut self.scratch.reply);
         let timed = std::mem::take(&mut self.collections.expiry.timed_call);
-        if let Some(call) = Self::repeatable(call, &answer, &timed) {
-            self.journal_amendment(request, Some(call), before);
+        if let Some(call) = Self::repeatable(call, &reply, &timed) {
+            self.journal_delta(request, Some(call), before);
         }
-        (self.scratch.answer, self.collections.expiry.timed_call) = (answer, timed);
+        (self.scratch.reply, self.collections.expiry.timed_call) = (reply, timed);
     }
 
-    /// The call that does to any copy of a collection what `call` has done with this `answer`; `None` if it failed.
+    /// The call that does to any copy of a collection what `call` has done with this `reply`; `None` if it failed.
     /// `timed` has it with its time, if it depends on that.
     pub(super) fn repeatable<'c>(
         call: &Call<'c>,
-        answer: &'c [u8],
+        reply: &'c [u8],
         timed: &'c [u8],
     ) -> Option<Call<'c>> {
-        if answer.starts_with(b"-") {
+        if reply.starts_with(b"-") {
             return None;
         }
         Some(match call.function {
             // What it has drawn by chance is in its answer.
-            Function::SPop => Call::new(Function::SRem, strings_in(answer)),
-            _ if !timed.is_empty() => Call::new(Function::HAt, Arguments(timed)),
+            KeyCommand::SPop => Call::new(KeyCommand::SRem, strings_in(reply)),
+            _ if !timed.is_empty() => Call::new(KeyCommand::HAt, Arguments(timed)),
             function => Call::new(function, call.arguments),
         })
     }
 
     /// Records what has become of the collection of version `before`: by `call`, or with the same elements.
-    pub(super) fn journal_amendment(
+    pub(super) fn journal_delta(
         &mut self,
         request: &Request<'_>,
         call: Option<Call<'_>>,
@@ -257,7 +257,7 @@ impl Shard {
     ) {
         let Some((_, head)) = self.find_any(request.key, request.hash) else { return };
         let (after, deadline, marks) = (head.version, self.deadline_of(&head), head.marks);
-        let state = KeyState::Amended(Amendment { before, after, deadline, marks, call });
+        let state = KeyState::Amended(Delta { before, after, deadline, marks, call });
         if let Some(journal) = &mut self.journal {
             journal.pending = None;
             JournalRecord::Key(request.full_key(), state).put(&mut journal.records);
@@ -271,7 +271,7 @@ impl Shard {
 
     /// Takes back the records behind the first `bytes` whose key `is_undone`.
     pub(super) fn unjournal(&mut self, is_undone: impl Fn(Key<'_>) -> bool, bytes: usize) {
-        self.settle_journal();
+        self.journal_last_change();
         let Some(journal) = &mut self.journal else { return };
         let later = journal.records.split_off(bytes);
         for record in JournalRecords::new(&later).map(|it| it.expect("it was written here")) {
@@ -300,7 +300,7 @@ impl Shard {
     }
 
     /// Records what the last request has made of its key.
-    pub(super) fn settle_journal(&mut self) {
+    pub(super) fn journal_last_change(&mut self) {
         let Some(pending) = self.journal.as_mut().and_then(|it| it.pending.take()) else { return };
         let mut journal = self.journal.take().expect("it has a request");
         let Journal { records, key, records_misses, .. } = &mut *journal;
@@ -331,9 +331,8 @@ impl Shard {
         if value_type == ValueType::String {
             item.put(key, out, |out| live.value.parts().for_each(|it| out.extend_from_slice(it)));
         } else if let Some(Some((before, _))) = pending.before.filter(|_| pending.keeps_elements) {
-            let amendment =
-                Amendment { before: Some(before), after: version, deadline, marks, call: None };
-            JournalRecord::Key(key, KeyState::Amended(amendment)).put(out);
+            let delta = Delta { before: Some(before), after: version, deadline, marks, call: None };
+            JournalRecord::Key(key, KeyState::Amended(delta)).put(out);
         } else {
             let (_, head) = self.find_any(key.bytes, pending.hash).expect("it has a record");
             self.put_collection(key, item, &head, out);
@@ -347,7 +346,7 @@ impl Shard {
         let Some(chain) = head.chain(memory) else {
             let packed = &memory[head.value_offset(memory)..][..head.value_bytes(memory)];
             return item.put(key, out, |out| {
-                Collection::show_packed(value_type, packed, |it| put_element(it, out));
+                Collection::visit_packed(value_type, packed, |it| put_element(it, out));
             });
         };
         let collection = self.chains[chain as usize].collection.as_ref().expect("one of this type");
@@ -355,7 +354,7 @@ impl Shard {
         for (number, (block, bytes)) in blocks.enumerate() {
             let elements = &memory[item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES..];
             JournalItem { is_first: number == 0, ..item }.put(key, out, |out| {
-                Collection::show_block(value_type, &elements[..bytes as usize], |it| {
+                Collection::visit_block(value_type, &elements[..bytes as usize], |it| {
                     put_element(it, out)
                 });
             });
@@ -364,10 +363,10 @@ impl Shard {
 }
 
 /// The strings of an answer that is one string, or a set of them.
-fn strings_in(answer: &[u8]) -> Arguments<'_> {
-    if answer.starts_with(b"$") {
-        return Arguments(answer);
+fn strings_in(reply: &[u8]) -> Arguments<'_> {
+    if reply.starts_with(b"$") {
+        return Arguments(reply);
     }
-    let line = answer.iter().position(|byte| *byte == b'\n').expect("it tells their number");
-    Arguments(&answer[line + 1..])
+    let line = reply.iter().position(|byte| *byte == b'\n').expect("it tells their number");
+    Arguments(&reply[line + 1..])
 }

@@ -16,8 +16,6 @@
 
 pub mod counters;
 
-mod absences;
-mod adaptation;
 mod allocate;
 mod arithmetic;
 mod change_count;
@@ -36,27 +34,28 @@ mod eviction;
 mod flush;
 mod function;
 mod get;
-mod hiding;
 mod index;
 mod invariants;
 mod item;
 mod journal;
-mod lasting;
-mod ledger;
 mod loading;
+mod loading_filter;
+mod missing_keys;
 mod pages;
 mod prefetch;
+mod reconfiguration;
 mod record;
 mod region;
 mod relocation;
 mod removal;
 mod replaying;
+mod restart_metadata;
 mod rewind;
 mod saved_records;
-mod saving;
 mod shaping;
 mod sizes;
 mod slab;
+mod snapshot;
 mod staged_allocation;
 mod staging;
 mod stats;
@@ -66,32 +65,32 @@ mod tombstone;
 mod ttl_wheel;
 mod undo;
 mod value;
+mod warm_restart;
 
 pub use changes::{Cause, ShardChange};
-pub use collection::{AmendError, CollectionEffect, LongCall};
+pub use collection::{AmendError, CollectionEffect, Continuation};
 pub use compaction::Overdraft;
 pub use config::{Eviction, LfuConfig, ShardConfig};
 pub use evicted::EvictedItem;
-pub use lasting::{
-    DatabaseNotes, LastingMemory, MEMORY_FORMAT, MemoryLoss, Remains, memory_layout,
-};
 pub use loading::LoadOutcome;
 pub use pages::ReassignOutcome;
 pub use record::{LiveRecord, PutRecordError, StoredRecord};
 pub use region::{PinToken, Region, RegionOwner};
 pub use ringlane_collections::Thresholds;
-pub use saving::{CollectionState, RemovalsLost};
 pub use sizes::{SizedItem, Usage, UsageByType};
+pub use snapshot::{CollectionState, RemovalsLost};
 pub use staged_allocation::Staging;
 pub use staging::StageRefusal;
 pub use stats::{ClassStats, Gauges, ScanCursor};
 pub use tombstone::TombstonePolicy;
 pub use undo::UndoLog;
+pub use warm_restart::{
+    DatabaseNotes, MEMORY_FORMAT, MemoryLoss, PersistentMemory, RecoveredItems, memory_layout,
+};
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use adaptation::Adaptation;
 use collection::Collections;
 use counters::Counters;
 use eviction::Policy;
@@ -99,6 +98,7 @@ use flush::Flush;
 use index::{Entry, Index};
 use item::{HAS_TTL, Head, Shape};
 use pages::Drain;
+use reconfiguration::Reconfiguration;
 use removal::RemovalReason;
 use ringlane_collections::Collection;
 use ringlane_functions::Scratch;
@@ -194,15 +194,15 @@ pub struct Shard {
     /// Items that were evicted, while somebody watches.
     evicted: Option<Box<evicted::Evicted>>,
     /// The snapshot that is being taken.
-    saving: Option<Box<saving::Saving>>,
+    saving: Option<Box<snapshot::Saving>>,
     /// What clients have written, while the shard both loads and serves.
-    hiding: Option<Box<hiding::Hiding>>,
+    loading_filter: Option<Box<loading_filter::LoadingFilter>>,
     /// The records of this turn, on a node that logs its writes.
     journal: Option<Box<journal::Journal>>,
     /// Collections that wait for their deadline, until the log is replayed.
     overdue: Option<Box<replaying::Overdue>>,
     /// Keys that WATCH has found missing lately.
-    absences: Option<Box<absences::Absences>>,
+    missing_keys: Option<Box<missing_keys::WatchedMissingKeys>>,
     /// Whether a snapshot, the journal, the feed or those have to hear of removals.
     is_watched: bool,
     /// What functions write.
@@ -226,9 +226,9 @@ pub struct Shard {
     evicts_any_key: bool,
     compaction: Box<compaction::Compaction>,
     /// What is left to do since settings have changed.
-    adaptation: Option<Box<Adaptation>>,
+    reconfiguration: Option<Box<Reconfiguration>>,
     /// The walk that checks a memory which another process has left.
-    verifying: Option<lasting::Verifying>,
+    verifying: Option<warm_restart::Verifying>,
 }
 
 impl Shard {
@@ -282,10 +282,10 @@ impl Shard {
             feed: None,
             evicted: None,
             saving: None,
-            hiding: None,
+            loading_filter: None,
             journal: None,
             overdue: None,
-            absences: None,
+            missing_keys: None,
             is_watched: false,
             scratch: Scratch::default(),
             default_ttl: None,
@@ -299,7 +299,7 @@ impl Shard {
             eviction: config.eviction,
             evicts_any_key: config.eviction.evicts_any_key(),
             compaction: Box::default(),
-            adaptation: None,
+            reconfiguration: None,
             verifying: None,
             slab,
         };
@@ -357,13 +357,14 @@ impl Shard {
         if self.conceals(request) || self.is_unlogged(request) {
             return true;
         }
-        self.note_request(request, now);
+        self.record_request(request, now);
         // While changes are followed, each request may have some.
         self.has_work = self.feed.is_some()
-            || self.hiding.is_some()
+            || self.loading_filter.is_some()
             || self.journal.is_some()
-            || self.is_lasting();
-        self.is_lasting() && matches!(request.operation, Operation::Store(_) | Operation::Delete(_))
+            || self.is_persistent();
+        self.is_persistent()
+            && matches!(request.operation, Operation::Store(_) | Operation::Delete(_))
     }
 
     /// Frees the item that the last answer may have referred to.

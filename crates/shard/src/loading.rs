@@ -9,7 +9,7 @@ use super::item::{self, BINARY_KEY, EXTENSIONS, Head};
 use super::store::{Content, Put};
 use ringlane_snapshot::{SavedItem, SavedRecord, SavedRecords, saved_elements};
 use ringlane_types::ValueType;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::DataWriter;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Databases;
@@ -32,17 +32,17 @@ pub enum LoadOutcome {
     /// The deadline of its item has passed.
     Expired,
     /// Its item is too large, or there is no memory for it.
-    NoRoom,
+    NoSpace,
 }
 
 impl Shard {
     /// Loads a batch of sound records, but for those that clients have made obsolete, and shows what has become of
     /// each. Who follows the shard's changes hears nothing of them, and only evictions are counted.
-    pub fn load_records(&mut self, batch: &[u8], now: Instant, mut show: impl FnMut(LoadOutcome)) {
+    pub fn load_records(&mut self, batch: &[u8], now: Instant, mut visit: impl FnMut(LoadOutcome)) {
         self.run_deferred_free();
-        self.settle_changes();
+        self.resolve_changes();
         let (changes, counters) = (self.change_count(), self.counters.clone());
-        let (feed, hiding) = (self.feed.take(), self.hiding.take());
+        let (feed, loading_filter) = (self.feed.take(), self.loading_filter.take());
         let overdraft = self.allow_overdraft(crate::Overdraft::Restore);
         let mut records = SavedRecords::new(batch).map(|it| it.expect("its reader has written it"));
         let mut group = Vec::with_capacity(PREFETCHED);
@@ -53,14 +53,14 @@ impl Shard {
             }
             group.iter().for_each(|(hash, _)| self.prefetch_bucket(*hash));
             for (hash, record) in group.drain(..) {
-                if hiding.as_ref().is_none_or(|hiding| !hiding.bars(hash)) {
-                    show(self.load_hashed(&record, hash, now));
+                if loading_filter.as_ref().is_none_or(|loading_filter| !loading_filter.bars(hash)) {
+                    visit(self.load_hashed(&record, hash, now));
                 }
             }
         }
         self.maintain(now, 1024);
         self.allow_overdraft(overdraft);
-        (self.feed, self.hiding, self.has_work) = (feed, hiding, true);
+        (self.feed, self.loading_filter, self.has_work) = (feed, loading_filter, true);
         self.counters = Counters { evictions: self.counters.evictions, ..counters };
         self.set_change_count(changes);
     }
@@ -87,7 +87,7 @@ impl Shard {
             let has_expired = saved.deadline.is_past(now) && saved.deadline != Deadline::PAST;
             return if has_expired { LoadOutcome::Expired } else { LoadOutcome::Done };
         }
-        if !self.index.has_room() {
+        if !self.index.has_capacity() {
             self.widen_index(hash);
         }
         let saved = &SavedItem { deadline: self.reprieve(record.key, saved, now), ..*saved };
@@ -99,7 +99,7 @@ impl Shard {
         let outcome = if saved.deadline.is_past(now) {
             LoadOutcome::Expired
         } else if self.load_content(&request, saved, record.content, now).is_none() {
-            LoadOutcome::NoRoom
+            LoadOutcome::NoSpace
         } else {
             return LoadOutcome::Done;
         };
@@ -112,7 +112,7 @@ impl Shard {
         self.run_deferred_free();
         self.clear();
         self.journal_flush(Databases::ALL, None);
-        self.note_unknown_changes();
+        self.record_unknown_changes();
         self.forget_records();
         self.reset_counters();
         self.set_change_count(0);
@@ -123,7 +123,7 @@ impl Shard {
     pub fn end_loading(&mut self, next_version: u64, now: Instant) -> u64 {
         self.raise_versions(next_version, now);
         let evicted = self.counters.evictions;
-        if self.hiding.is_none() {
+        if self.loading_filter.is_none() {
             self.reset_counters();
             self.set_change_count(0);
         }
@@ -181,7 +181,7 @@ impl Shard {
         now: Instant,
     ) -> Option<Head> {
         if !self.fits(request.key.len(), value.len() as u64)
-            || !self.make_index_room(request.hash, now)
+            || !self.make_index_space(request.hash, now)
         {
             return None;
         }
@@ -208,7 +208,7 @@ impl Shard {
 }
 
 /// The function that adds these elements to a collection, and its arguments.
-pub(super) fn adding_call(value_type: ValueType, content: &[u8]) -> (Function, Vec<u8>) {
+pub(super) fn adding_call(value_type: ValueType, content: &[u8]) -> (KeyCommand, Vec<u8>) {
     let mut arguments = Vec::with_capacity(2 * content.len());
     let mut writer = DataWriter(&mut arguments);
     for (number, string) in saved_elements(content).enumerate() {

@@ -71,7 +71,7 @@ impl Shard {
     /// be done now.
     pub fn maintain(&mut self, now: Instant, budget: u32) -> bool {
         let has_more = self.work_off(now, budget) | self.advance_backlogs(now);
-        if !self.is_lasting() {
+        if !self.is_persistent() {
             return has_more;
         }
         self.end_turn(now);
@@ -81,7 +81,7 @@ impl Shard {
     #[inline]
     fn work_off(&mut self, now: Instant, budget: u32) -> bool {
         self.run_deferred_free();
-        self.settle_changes();
+        self.resolve_changes();
         let mut budget = budget.max(1);
         while let Some(item) = self.wheel.next_expired(self.slab.memory_mut(), now, &mut budget) {
             let head = Head::read(self.slab.memory(), item);
@@ -96,7 +96,7 @@ impl Shard {
         if self.index.wants_split() {
             self.changing(|shard| shard.split_buckets(budget.min(8)));
         }
-        let mut adapting = self.adaptation.is_some() && self.adapt(now, &mut budget);
+        let mut adapting = self.reconfiguration.is_some() && self.adapt(now, &mut budget);
         if self.drain.is_none() {
             adapting |= self.plan_drain(budget, now);
         }
@@ -104,7 +104,7 @@ impl Shard {
             let moved = self.counters.slabs_moved;
             self.drain_some(now, &mut budget);
             // On the way to a lower limit, and in compaction, the next page follows at once.
-            adapting |= (self.adaptation.is_some() || !self.evicts_any_key)
+            adapting |= (self.reconfiguration.is_some() || !self.evicts_any_key)
                 && self.counters.slabs_moved > moved;
         }
         self.free_removed(&mut budget);

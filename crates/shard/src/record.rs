@@ -143,7 +143,7 @@ impl Shard {
         now: Instant,
     ) -> Result<(), PutRecordError> {
         self.run_deferred_free();
-        self.note_replica(key, hash, now);
+        self.record_replica(key, hash, now);
         let Some(item) = item.filter(|item| !item.deadline.is_past(now)) else {
             self.put_tombstone(key, hash, version, now);
             return Ok(());
@@ -153,7 +153,7 @@ impl Shard {
             return Err(PutRecordError::TooLarge);
         }
         if !self.set_token((key, hash), version, item.token, now)
-            || !self.make_index_room(hash, now)
+            || !self.make_index_space(hash, now)
         {
             self.drop_record(key, hash);
             return Err(PutRecordError::OutOfMemory);
@@ -182,7 +182,7 @@ impl Shard {
 
     /// Removes whatever is stored under a key, without a tombstone.
     pub fn remove_record(&mut self, key: &[u8], hash: KeyHash) {
-        self.note_dropped(key, hash);
+        self.record_dropped(key, hash);
         self.changing(|shard| shard.drop_record(key, hash));
     }
 
@@ -191,10 +191,11 @@ impl Shard {
             self.index.remove(self.slab.memory_mut(), hash, entry);
             self.release(&head, RemovalReason::Removed);
         } else if let Some(tombstones) = &mut self.tombstones {
-            if let Some(ledger) = &mut self.slab.ledger
+            if let Some(restart_metadata) = &mut self.slab.restart_metadata
                 && tombstones.table.get(hash).is_some()
             {
-                ledger.note_tombstone(Key { database: hash.database(), bytes: key }, None);
+                restart_metadata
+                    .record_tombstone(Key { database: hash.database(), bytes: key }, None);
             }
             tombstones.table.remove(hash);
         }
@@ -205,7 +206,7 @@ impl Shard {
         let databases = self.flush.raise(databases, version);
         if databases != Databases::NONE {
             self.run_deferred_free();
-            self.note_flush(databases, Some(version));
+            self.record_flush(databases, Some(version));
             self.start_flush(databases, false);
         }
     }
@@ -225,12 +226,15 @@ impl Shard {
     pub fn clear_records(&mut self) {
         self.run_deferred_free();
         self.abandon_moves();
-        self.note_flush(Databases::ALL, None);
+        self.record_flush(Databases::ALL, None);
         self.start_flush(Databases::ALL, true);
         self.flush.forget_versions();
         if let Some(tombstones) = &mut self.tombstones {
             tombstones.table.clear();
-            self.slab.ledger.iter_mut().for_each(|ledger| ledger.clear_records());
+            self.slab
+                .restart_metadata
+                .iter_mut()
+                .for_each(|restart_metadata| restart_metadata.clear_records());
         }
     }
 
@@ -246,21 +250,21 @@ impl Shard {
         cursor: u64,
         count: usize,
         now: Instant,
-        mut show: impl FnMut(Key<'_>, StoredRecord<'_>),
+        mut visit: impl FnMut(Key<'_>, StoredRecord<'_>),
     ) -> Option<u64> {
         let memory = self.slab.memory();
         self.scan_buckets(cursor, count, |place| {
             let mut shown = 0;
             self.visit_place(place, |head| {
                 if let Some(kept) = self.stored_record(&head, now) {
-                    show(head.full_key(memory), kept);
+                    visit(head.full_key(memory), kept);
                     shown += 1;
                 }
             });
             let Some(tombstones) = &self.tombstones else { return shown };
             tombstones.table.visit_bucket(place, |bytes, hash, tombstone| {
                 if let Some(kept) = self.deletion(hash, tombstone, now) {
-                    show(Key { database: hash.database(), bytes }, kept);
+                    visit(Key { database: hash.database(), bytes }, kept);
                     shown += 1;
                 }
             });

@@ -48,14 +48,14 @@ impl Shard {
         }
         self.account_out(head);
         if self.is_watched {
-            self.note_removal(head, reason);
+            self.record_removal(head, reason);
         }
         let unfetched = u64::from(!head.has(item::FETCHED));
         match reason {
             RemovalReason::Removed | RemovalReason::Flushed => {}
             RemovalReason::Evicted => {
                 if self.evicted.is_some() {
-                    self.note_evicted(head);
+                    self.record_evicted(head);
                 }
                 self.counters.evictions += 1;
                 self.counters.evicted_unfetched += unfetched;

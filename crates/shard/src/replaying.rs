@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::item::{self, Head, STALE, WON};
 use super::{LiveRecord, LoadOutcome, Shard};
-use ringlane_journal::{Amendment, JournalItem, JournalRecord, JournalRecords, KeyState};
+use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
 use ringlane_snapshot::{SavedItem, SavedRecord};
 use ringlane_types::ValueType;
 use ringlane_types::key::{Databases, Key, KeyBuf};
@@ -34,14 +34,14 @@ impl Shard {
     /// Makes a batch of the changes that a replay has shown. Returns how many of them have found no room. Who follows
     /// the shard's changes hears nothing of them.
     pub fn replay_changes(&mut self, batch: &[u8], now: Instant) -> u64 {
-        self.settle_changes();
+        self.resolve_changes();
         let (feed, mut left_out) = (self.feed.take(), 0);
         let overdraft = self.allow_overdraft(crate::Overdraft::Restore);
         for change in JournalRecords::new(batch) {
             self.run_deferred_free();
             self.begin_change();
             let outcome = self.replay(&change.expect("the replay has written it"), now);
-            left_out += u64::from(outcome == LoadOutcome::NoRoom);
+            left_out += u64::from(outcome == LoadOutcome::NoSpace);
         }
         self.maintain(now, 1024);
         self.allow_overdraft(overdraft);
@@ -54,8 +54,8 @@ impl Shard {
             JournalRecord::Key(key, KeyState::Item(item, content)) => {
                 return self.replay_item(key, &item, content, now);
             }
-            JournalRecord::Key(key, KeyState::Amended(amendment)) => {
-                return self.amend(key, &amendment, now);
+            JournalRecord::Key(key, KeyState::Amended(delta)) => {
+                return self.amend(key, &delta, now);
             }
             JournalRecord::Key(key, KeyState::Gone(Some(version))) if self.has_tombstones() => {
                 self.put_tombstone(key.bytes, self.hash_key(key), version, now);
@@ -123,9 +123,9 @@ impl Shard {
         if self.has_tombstones() && value_type == ValueType::String {
             let live = LiveRecord { deadline, flags, marks, token, value: Value::Whole(content) };
             let stored = self.put_record(key.bytes, self.hash_key(key), version, Some(&live), now);
-            return if stored.is_ok() { LoadOutcome::Done } else { LoadOutcome::NoRoom };
+            return if stored.is_ok() { LoadOutcome::Done } else { LoadOutcome::NoSpace };
         }
-        self.note_replayed(key, version);
+        self.record_replayed(key, version);
         let (is_last, idle_seconds) = (true, 0);
         let item = SavedItem {
             is_first,
@@ -141,7 +141,7 @@ impl Shard {
     }
 
     /// In a shard with records: a collection is about to get `version` from the journal, and not from the snapshot.
-    fn note_replayed(&mut self, key: Key<'_>, version: u64) {
+    fn record_replayed(&mut self, key: Key<'_>, version: u64) {
         if self.has_tombstones() {
             self.next_cas = version;
             let hash = self.hash_key(key);
@@ -149,23 +149,23 @@ impl Shard {
         }
     }
 
-    fn amend(&mut self, key: Key<'_>, amendment: &Amendment<'_>, now: Instant) -> LoadOutcome {
+    fn amend(&mut self, key: Key<'_>, delta: &Delta<'_>, now: Instant) -> LoadOutcome {
         let request = self.look_up(key);
         // A further step of a transaction of a cluster. A snapshot with their version has all of them.
-        let is_further = amendment.call.is_some() && amendment.before == Some(amendment.after);
+        let is_further = delta.call.is_some() && delta.before == Some(delta.after);
         let replayed = self.collections.replication.replayed.get(&request.hash);
-        if is_further && self.has_tombstones() && replayed != Some(&amendment.after) {
+        if is_further && self.has_tombstones() && replayed != Some(&delta.after) {
             return LoadOutcome::Done;
         }
-        match amendment.before.map(|before| (before, self.collection_of(&request, now))) {
+        match delta.before.map(|before| (before, self.collection_of(&request, now))) {
             None => self.remove_record(request.key, request.hash),
             Some((before, Some(head))) if head.version == before => {}
             // It has missed a change.
             Some((before, Some(head))) if head.version < before => return self.leave_out(&request),
             Some(_) => return LoadOutcome::Done,
         }
-        self.note_replayed(key, amendment.after);
-        if let Some(call) = amendment.call {
+        self.record_replayed(key, delta.after);
+        if let Some(call) = delta.call {
             let request = Request { operation: Operation::Call(call), ..request };
             // A pop in a transaction may have had a long reply.
             self.raise_reply_limit(u32::MAX as usize);
@@ -179,15 +179,14 @@ impl Shard {
         }
         let Some(head) = self.collection_of(&request, now) else {
             // A command of a backlog is recorded before it is known whether it leaves any elements.
-            let is_emptied =
-                self.record_version(request.key, request.hash) == Some(amendment.after);
-            return if is_emptied { LoadOutcome::Done } else { LoadOutcome::NoRoom };
+            let is_emptied = self.record_version(request.key, request.hash) == Some(delta.after);
+            return if is_emptied { LoadOutcome::Done } else { LoadOutcome::NoSpace };
         };
-        item::set_version(self.slab.memory_mut(), head.item, amendment.after);
-        let marks = head.marks & !(STALE | WON) | amendment.marks & (STALE | WON);
+        item::set_version(self.slab.memory_mut(), head.item, delta.after);
+        let marks = head.marks & !(STALE | WON) | delta.marks & (STALE | WON);
         item::set_used(self.slab.memory_mut(), head.item, head.accessed, marks);
         let head = Head::read(self.slab.memory(), head.item);
-        let deadline = self.deadline_meanwhile(key, amendment.after, amendment.deadline, now);
+        let deadline = self.deadline_meanwhile(key, delta.after, delta.deadline, now);
         if self.give_deadline(&request, &head, deadline, now) {
             LoadOutcome::Done
         } else {
@@ -212,7 +211,7 @@ impl Shard {
 
     fn leave_out(&mut self, request: &Request<'_>) -> LoadOutcome {
         self.remove_record(request.key, request.hash);
-        LoadOutcome::NoRoom
+        LoadOutcome::NoSpace
     }
 
     fn look_up<'k>(&self, key: Key<'k>) -> Request<'k> {

@@ -81,7 +81,10 @@ impl Shard {
     pub(super) fn forget_records(&mut self) {
         if let Some(tombstones) = &mut self.tombstones {
             tombstones.table.clear();
-            self.slab.ledger.iter_mut().for_each(|ledger| ledger.clear_records());
+            self.slab
+                .restart_metadata
+                .iter_mut()
+                .for_each(|restart_metadata| restart_metadata.clear_records());
             self.flush.forget_versions();
             self.take_unloaded_tombstones();
         }

@@ -71,7 +71,7 @@ impl Shard {
         cursor: u64,
         count: usize,
         now: Instant,
-        mut show: impl FnMut(SizedItem<'_>),
+        mut visit: impl FnMut(SizedItem<'_>),
     ) -> Option<u64> {
         let (memory, view) = (self.slab.memory(), self.view(now));
         self.scan_buckets(cursor, count, |place| {
@@ -79,7 +79,7 @@ impl Shard {
             self.visit_place(place, |head| {
                 seen += 1;
                 if !view.is_dead(&head) {
-                    show(SizedItem {
+                    visit(SizedItem {
                         key: head.full_key(memory),
                         value_type: self.type_of(&head),
                         bytes: head.shape(memory).item_bytes() as u64,

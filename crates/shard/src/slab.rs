@@ -11,8 +11,8 @@
 
 use super::classes::ClassTable;
 use super::item::{self, item_at, offset};
-use super::ledger::Ledger;
 use super::region::Region;
+use super::restart_metadata::RestartMetadata;
 use ringlane_types::request::ItemRef;
 
 mod limit;
@@ -82,7 +82,7 @@ impl Class {
 pub(super) struct Slab {
     memory: Region,
     /// If the memory outlives the process.
-    pub(super) ledger: Option<Box<Ledger>>,
+    pub(super) restart_metadata: Option<Box<RestartMetadata>>,
     /// Offset of page 0, so that pages begin on a cache line; below [`LINE_BYTES`].
     base: usize,
     page_shift: u32,
@@ -110,11 +110,11 @@ pub(super) struct Slab {
 impl Slab {
     /// Memory of `memory_bytes`, rounded down to whole pages.
     pub(super) fn new(memory_bytes: u64) -> Self {
-        Self::with_room(memory_bytes, memory_bytes)
+        Self::with_capacity(memory_bytes, memory_bytes)
     }
 
-    /// The same with addresses for `room_bytes`, to which the limit can rise.
-    pub(super) fn with_room(memory_bytes: u64, room_bytes: u64) -> Self {
+    /// The same with addresses for `capacity_bytes`, to which the limit can rise.
+    pub(super) fn with_capacity(memory_bytes: u64, capacity_bytes: u64) -> Self {
         let page_bytes = page_bytes_for(memory_bytes);
         let page_count = (memory_bytes / page_bytes as u64) as usize;
         let table = ClassTable::new(page_bytes, page_count < 256);
@@ -131,12 +131,12 @@ impl Slab {
             })
             .collect();
         // `vec!` of zeros requests zeroed memory from the allocator and writes nothing.
-        let memory = Region::from(vec![0; Self::extent(memory_bytes, room_bytes).1]);
+        let memory = Region::from(vec![0; Self::extent(memory_bytes, capacity_bytes).1]);
         let base = memory.as_ptr().align_offset(LINE_BYTES);
         assert!(base < LINE_BYTES && base.is_multiple_of(8), "the allocator aligns to 8 bytes");
         Self {
             memory,
-            ledger: None,
+            restart_metadata: None,
             base,
             page_shift: page_bytes.trailing_zeros(),
             page_class: vec![CLASS_FREE; page_count],
@@ -407,7 +407,7 @@ impl Slab {
         self.pages_in_use += 1;
         self.page_class[number as usize] = class;
         self.pages[number as usize] = UNUSED_PAGE;
-        self.note_owner(number);
+        self.record_owner(number);
         Some(number)
     }
 
@@ -429,7 +429,7 @@ impl Slab {
         self.page_class[number as usize] = CLASS_FREE;
         self.pages[number as usize] = UNUSED_PAGE;
         self.pages_in_use -= 1;
-        self.note_owner(number);
+        self.record_owner(number);
         self.spare = self.spare_max.min(self.spare + 1);
         let list = if number < self.pages_max { &mut self.free_pages } else { &mut self.surplus };
         list.push(number);

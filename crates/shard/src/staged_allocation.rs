@@ -54,7 +54,7 @@ impl Shard {
         let mut staging = Staging::new(key_bytes, flags, deadline, value_bytes);
         let ready_bytes = std::mem::replace(&mut self.ready_bytes, usize::MAX);
         let staged = loop {
-            if let Some(staged) = self.make_room(&mut staging, u32::MAX, now).transpose() {
+            if let Some(staged) = self.make_space(&mut staging, u32::MAX, now).transpose() {
                 break staged;
             }
         };
@@ -65,7 +65,7 @@ impl Shard {
     /// Like [`Shard::stage`], but evicts and moves about `budget` items at most. `None` if that was
     /// not enough: call it again, or give up with [`Shard::abandon`]. A refused item keeps no
     /// memory.
-    pub fn make_room(
+    pub fn make_space(
         &mut self,
         staging: &mut Staging,
         budget: u32,
@@ -81,7 +81,7 @@ impl Shard {
         now: Instant,
     ) -> Result<Option<Staged>, StageRefusal> {
         self.run_deferred_free();
-        self.settle_changes();
+        self.resolve_changes();
         let mut slice = Slice { begun_at: self.work, budget: budget.max(1), steps: 0 };
         let staged = match staging.begun {
             Some(staged) => staged,
@@ -106,14 +106,14 @@ impl Shard {
         Ok(Some(staged))
     }
 
-    /// Sets the length of the prefix of the memory that is already faulted in. [`Shard::make_room`]
+    /// Sets the length of the prefix of the memory that is already faulted in. [`Shard::make_space`]
     /// waits for more rather than use memory beyond.
     #[inline]
     pub fn set_ready_bytes(&mut self, bytes: usize) {
         self.ready_bytes = bytes;
     }
 
-    /// Whether [`Shard::make_room`] has waited for memory to become ready since the last call.
+    /// Whether [`Shard::make_space`] has waited for memory to become ready since the last call.
     #[inline]
     pub fn take_memory_request(&mut self) -> bool {
         std::mem::take(&mut self.awaits_memory)
@@ -209,7 +209,7 @@ impl Shard {
             } else if takes_page {
                 self.slab.assign(class);
             } else if !self.evicts_any_key {
-                if !self.make_chunk_room(class, slice.steps - 1, left, now) {
+                if !self.make_chunk_space(class, slice.steps - 1, left, now) {
                     break self.allocate_oversized(class).ok_or(StageRefusal::OutOfMemory)?;
                 }
             } else if self.evict_from(class, now) {
@@ -290,7 +290,7 @@ mod tests {
         let mut staging = Staging::new(4, 0, Deadline::NEVER, value_bytes);
         for slices in 1.. {
             let before = shard.work();
-            let staged = shard.make_room(&mut staging, BUDGET, LATER).expect("there is room");
+            let staged = shard.make_space(&mut staging, BUDGET, LATER).expect("there is room");
             let work = shard.work() - before;
             // What one eviction can bring with it for the balance of classes comes on top.
             assert!(work <= 1200, "a slice of {BUDGET} was {work}");
@@ -334,7 +334,7 @@ mod tests {
         let (whole, _) = stage(&mut shard, 2 << 20);
         let mut staging = Staging::new(4, 0, Deadline::NEVER, 4 << 20);
         for _ in 0..20 {
-            assert!(matches!(shard.make_room(&mut staging, BUDGET, LATER), Ok(None)));
+            assert!(matches!(shard.make_space(&mut staging, BUDGET, LATER), Ok(None)));
         }
         shard.check_invariants();
         // A flush while room is being made takes neither what is there nor what is announced.
@@ -350,7 +350,7 @@ mod tests {
         while shard.maintain(LATER, 1000) {}
         assert_eq!(shard.gauges().chunk_bytes, 0);
         let mut staging = Staging::new(4, 0, Deadline::NEVER, 10 << 20);
-        let refusal = shard.make_room(&mut staging, BUDGET, LATER).expect_err("above the limit");
+        let refusal = shard.make_space(&mut staging, BUDGET, LATER).expect_err("above the limit");
         assert_eq!(refusal, StageRefusal::TooLarge);
     }
 
@@ -361,11 +361,11 @@ mod tests {
         let chunk_bytes = shard.gauges().chunk_bytes;
         (0..8).for_each(|_| {
             let mut staging = Staging::new(4, 0, Deadline::NEVER, 7 << 20);
-            while let Ok(None) = shard.make_room(&mut staging, BUDGET, LATER) {}
+            while let Ok(None) = shard.make_space(&mut staging, BUDGET, LATER) {}
         });
         let mut staging = Staging::new(4, 0, Deadline::NEVER, 7 << 20);
         let refusal = loop {
-            match shard.make_room(&mut staging, BUDGET, LATER) {
+            match shard.make_space(&mut staging, BUDGET, LATER) {
                 Ok(None) => {}
                 outcome => break outcome,
             }

@@ -91,7 +91,7 @@ impl Shard {
             self.drop_content(content);
             return self.refuse(request, store, false, now);
         }
-        if !self.make_index_room(request.hash, now) {
+        if !self.make_index_space(request.hash, now) {
             self.drop_content(content);
             return self.refuse(request, store, true, now);
         }
@@ -130,10 +130,10 @@ impl Shard {
         } else {
             self.decide(store, found.map(|(_, head)| head), now)
         };
-        let answer = match decision {
-            Decision::Refuse(answer) => {
+        let reply = match decision {
+            Decision::Refuse(reply) => {
                 self.drop_content(content);
-                Ok(answer)
+                Ok(reply)
             }
             Decision::Join(head) => self.concat(request, store, &head, content, now),
             Decision::Put { deadline, .. } if deadline.is_past(now) => {
@@ -164,10 +164,10 @@ impl Shard {
             }
         };
         self.drain_inline(now);
-        match answer {
-            Ok(answer) => {
+        match reply {
+            Ok(reply) => {
                 self.counters.cmd_set += 1;
-                answer
+                reply
             }
             Err(()) => self.refuse(request, store, true, now),
         }
@@ -192,7 +192,7 @@ impl Shard {
         now: Instant,
     ) -> Response<'_> {
         self.conceals(request);
-        self.note_request(request, now);
+        self.record_request(request, now);
         self.begin_change();
         match request.operation {
             Operation::Store(store) => {

@@ -1,10 +1,10 @@
 //! Rules of the operations, one test each. Whole sequences are compared with the model elsewhere.
 
 use super::*;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Databases;
-use ringlane_types::request::{Allowance, Arithmetic, Delete, Get, Purpose, Store, StoreMode};
+use ringlane_types::request::{Arithmetic, Delete, Get, Purpose, ReplyLimit, Store, StoreMode};
 use std::rc::Rc;
 
 const START: u64 = 1_700_000_000_000;
@@ -129,7 +129,7 @@ fn what_copies_a_long_value_counts_as_work() {
     let prepend = || Operation::Store(Store { mode: StoreMode::Prepend, ..Store::set(b"x") });
     // A bit that stays as it is would be no change.
     let (off, on) = (Arguments(b"$1\r\n3\r\n$1\r\n0\r\n"), Arguments(b"$1\r\n3\r\n$1\r\n1\r\n"));
-    let set_bit = |bit| Operation::Call(Call::new(Function::SetBit, bit));
+    let set_bit = |bit| Operation::Call(Call::new(KeyCommand::SetBit, bit));
     // The longest that is in one piece, so that all of it has to move.
     let value_bytes = bench.shard.slab.chunk_bytes_max() * 9 / 10;
     bench.set("k", &"v".repeat(value_bytes));
@@ -172,13 +172,13 @@ fn a_gat_with_a_past_time_answers_once_more() {
 }
 
 #[test]
-fn a_value_over_the_allowance_is_neither_read_nor_touched() {
+fn a_value_over_the_reply_limit_is_neither_read_nor_touched() {
     let mut bench = Bench::new();
     for value in ["0123456789".to_string(), "long".repeat(10_000)] {
         bench.set("k", &value);
         let touch = Some(Deadline::at(bench.now.after(std::time::Duration::from_secs(9))));
         let limited = |bytes| Get {
-            allowance: Allowance::of(bytes),
+            reply_limit: ReplyLimit::of(bytes),
             touch,
             lease: true,
             vivify: None,
@@ -186,7 +186,7 @@ fn a_value_over_the_allowance_is_neither_read_nor_touched() {
         };
         let counted = bench.shard.counters().clone();
         match bench.run("k", Operation::Get(limited(value.len() - 1))) {
-            Response::OverAllowance { value_bytes, request: [] } => {
+            Response::ReplyTooLarge { value_bytes, request: [] } => {
                 assert_eq!(value_bytes as usize, value.len());
             }
             other => panic!("{other:?}"),
@@ -203,7 +203,7 @@ fn a_value_over_the_allowance_is_neither_read_nor_touched() {
             other => panic!("{other:?}"),
         }
     }
-    let least = Get { allowance: Allowance(0), ..Get::default() };
+    let least = Get { reply_limit: ReplyLimit(0), ..Get::default() };
     assert!(matches!(bench.run("missing", Operation::Get(least)), Response::Miss));
 }
 

@@ -153,9 +153,9 @@ impl Shard {
         self.changing(|shard| {
             shard.forget_token(owner);
             let Shard { tokens, slab, .. } = shard;
-            let slot = slab.ledger.as_mut().and_then(|ledger| {
-                let slot = tokens.free_slots.pop().or_else(|| ledger.new_token_slot())?;
-                ledger.note_token(slot, Some((owner, token)));
+            let slot = slab.restart_metadata.as_mut().and_then(|restart_metadata| {
+                let slot = tokens.free_slots.pop().or_else(|| restart_metadata.new_token_slot())?;
+                restart_metadata.record_token(slot, Some((owner, token)));
                 Some(slot)
             });
             tokens.unkept += usize::from(slot.is_none());
@@ -166,8 +166,8 @@ impl Shard {
 
     /// Enters the tokens of a memory that is taken over.
     pub(super) fn replay_tokens(&mut self) {
-        let ledger = self.slab.ledger.as_mut().expect("its memory lasts");
-        for (slot, entry) in (0..).zip(ledger.token_slots()) {
+        let restart_metadata = self.slab.restart_metadata.as_mut().expect("its memory lasts");
+        for (slot, entry) in (0..).zip(restart_metadata.token_slots()) {
             match entry {
                 Some((owner, token)) => _ = self.tokens.by_owner.insert(owner, (token, Some(slot))),
                 None => self.tokens.free_slots.push(slot),
@@ -179,7 +179,7 @@ impl Shard {
     fn forget_token(&mut self, owner: Owner) {
         match self.tokens.by_owner.remove(&owner) {
             Some((_, Some(slot))) => {
-                self.changing(|shard| shard.ledger().note_token(slot, None));
+                self.changing(|shard| shard.restart_metadata().record_token(slot, None));
                 self.tokens.free_slots.push(slot);
             }
             Some((_, None)) => self.tokens.unkept -= 1,
@@ -198,7 +198,7 @@ impl Shard {
         let Some(owner) = others.find(may_go) else { return self.evicts_any_key };
         if let Some(head) = self.item_of(owner) {
             self.run_deferred_free();
-            self.settle_changes();
+            self.resolve_changes();
             self.changing(|shard| shard.evict(&head, now));
         }
         self.forget_token(owner);

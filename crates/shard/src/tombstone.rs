@@ -80,7 +80,7 @@ impl Shard {
             Tombstones { policy, table, released, held_at: None, buries_missing: false };
         self.tombstones = Some(Box::new(tombstones));
         self.cas_step = 0;
-        self.perform_long_calls();
+        self.execute_long_calls();
         self.set_change_count(0);
     }
 
@@ -179,8 +179,9 @@ impl Shard {
         }
         let tombstones = self.tombstones.as_mut().expect("the shard has records");
         let remains = tombstones.remains(version, now, now);
-        if let Some(ledger) = &mut self.slab.ledger {
-            ledger.note_tombstone(Key { database: hash.database(), bytes: key }, remains);
+        if let Some(restart_metadata) = &mut self.slab.restart_metadata {
+            restart_metadata
+                .record_tombstone(Key { database: hash.database(), bytes: key }, remains);
         }
         match remains {
             Some(tombstone) => {
@@ -197,8 +198,10 @@ impl Shard {
     pub(super) fn bury(&mut self, head: &Head, version: u64, received: Instant, now: Instant) {
         let Some(tombstones) = &mut self.tombstones else { return };
         let Some(tombstone) = tombstones.remains(version, received, now) else { return };
-        let (memory, ledger) = self.slab.memory_and_ledger();
-        ledger.into_iter().for_each(|it| it.note_tombstone(head.full_key(memory), Some(tombstone)));
+        let (memory, restart_metadata) = self.slab.memory_and_ledger();
+        restart_metadata
+            .into_iter()
+            .for_each(|it| it.record_tombstone(head.full_key(memory), Some(tombstone)));
         let key = (head.key(memory), head.hash(memory, &self.hash_secret));
         self.counters.tombstones_dropped += tombstones.table.insert(key, tombstone, now);
     }
@@ -229,8 +232,8 @@ impl Shard {
     }
 
     fn make_way_for_tombstones(&mut self) {
-        let room = u64::from(self.index.bucket_count()) * TOMBSTONES_PER_BUCKET;
-        if self.tombstone_count() > room && !self.index.needs_segment() {
+        let capacity = u64::from(self.index.bucket_count()) * TOMBSTONES_PER_BUCKET;
+        if self.tombstone_count() > capacity && !self.index.needs_segment() {
             self.changing(Self::split_bucket);
         }
     }

@@ -121,8 +121,8 @@ impl Shard {
         if self.undo.contains(request.hash) {
             return;
         }
-        self.settle_journal();
-        self.settle_changes();
+        self.journal_last_change();
+        self.resolve_changes();
         // A write drops an item that is still being loaded, and a rollback must not expose it.
         self.conceals(request);
         let old =
@@ -257,7 +257,7 @@ impl Shard {
             self.changing(|shard| shard.unpin(old.head.item));
         }
         if let Some(saving) = self.saving.as_mut().filter(|_| entry.owes_deletion) {
-            saving.note_removed(Key { database: hash.database(), bytes: &entry.key });
+            saving.record_removed(Key { database: hash.database(), bytes: &entry.key });
         }
         self.undo.bytes -= entry.bytes;
         if self.undo.entries.is_empty() {
@@ -273,9 +273,9 @@ impl Shard {
         let is_unchanged =
             current == entry.old.as_ref().map(|old| (old.head.version, old.deadline));
         let is_log_current = self.discard_records(hash) || is_unchanged;
-        let noted = self.changes_noted();
-        self.note_replica(request.key, hash, now);
-        self.name_changes(noted, KeyEvent::Restore);
+        let recorded = self.changes_recorded();
+        self.record_replica(request.key, hash, now);
+        self.name_changes(recorded, KeyEvent::Restore);
         self.drop_record(request.key, hash);
         let is_exact = entry.old.as_ref().is_none_or(|old| self.restore_item(&request, old, now));
         if is_log_current && is_exact {
@@ -320,7 +320,7 @@ impl Shard {
             saving.refreeze(request.full_key(), head.chain(self.slab.memory()));
         }
         if self.type_of(head) == ValueType::Hash {
-            self.collections.expiry.note(request.hash, now);
+            self.collections.expiry.record(request.hash, now);
         }
         true
     }

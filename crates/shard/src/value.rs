@@ -93,20 +93,20 @@ impl Shard {
     pub(super) fn copy_spans(&mut self, from: &[Span], to: &[Span]) {
         self.count_copied(from.iter().map(|span| span.bytes as usize).sum());
         let mut to = to.iter().copied();
-        let mut room = Span { offset: 0, bytes: 0 };
+        let mut capacity = Span { offset: 0, bytes: 0 };
         for span in from {
             let mut rest = *span;
             while rest.bytes > 0 {
-                if room.bytes == 0 {
-                    room = to.next().expect("the item has room for the value");
+                if capacity.bytes == 0 {
+                    capacity = to.next().expect("the item has room for the value");
                     continue;
                 }
-                let bytes = rest.bytes.min(room.bytes);
+                let bytes = rest.bytes.min(capacity.bytes);
                 let start = rest.offset as usize;
                 let memory = self.slab.memory_mut();
-                memory.copy_within(start..start + bytes as usize, room.offset as usize);
+                memory.copy_within(start..start + bytes as usize, capacity.offset as usize);
                 rest = after(rest, bytes);
-                room = after(room, bytes);
+                capacity = after(capacity, bytes);
             }
         }
     }

@@ -94,7 +94,7 @@ fn a_file_and_its_manifest_have_these_bytes() {
     let mut summary = CoreSummary { memory_bytes: 65_536, next_version: 11, ..Default::default() };
     summary.count(&records()[0].item.expect("a string"), 3);
     summary.shown.swap(0, 5);
-    summary.provenance = b"opaque".into();
+    summary.recovery_metadata = b"opaque".into();
     (summary.flushed[0], summary.flush_due[0]) = (1, Deadline::from_millis(4));
     let mut writer =
         BatchWriter::new(Vec::new(), ID, 0, SnapshotCompression::None).expect("in memory");

@@ -80,7 +80,7 @@ pub struct CoreSummary {
     /// By the database of clients: when a flush is due that was ordered with a delay.
     pub flush_due: [Deadline; DATABASES],
     /// In a cluster, what its members need to know of the records before they use them. Otherwise empty.
-    pub provenance: Vec<u8>,
+    pub recovery_metadata: Vec<u8>,
     /// Bytes of items, by how long they were idle.
     pub(crate) idle_bytes: [u64; IDLE_CLASSES],
 }
@@ -96,7 +96,7 @@ impl Default for CoreSummary {
             flushed: [0; DATABASES],
             shown: std::array::from_fn(|number| Database::from_bits(number as u8)),
             flush_due: [Deadline::NEVER; DATABASES],
-            provenance: Vec::new(),
+            recovery_metadata: Vec::new(),
             idle_bytes: [0; IDLE_CLASSES],
         }
     }
@@ -118,7 +118,7 @@ impl CoreSummary {
             out.put_u64(number);
         }
         out.put(&self.shown.map(Database::number));
-        out.put_long(&self.provenance);
+        out.put_long(&self.recovery_metadata);
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, SnapshotFault> {
@@ -137,7 +137,7 @@ impl CoreSummary {
             flushed,
             shown,
             flush_due,
-            provenance: reader.long()?.to_vec(),
+            recovery_metadata: reader.long()?.to_vec(),
             idle_bytes,
         })
     }

@@ -28,7 +28,7 @@ impl MergeChoice {
     }
 
     /// Notes a record of the first pass.
-    pub fn note(&mut self, place: RecordPlace, record: &SavedRecord<'_>) {
+    pub fn record(&mut self, place: RecordPlace, record: &SavedRecord<'_>) {
         let key = KeyBuf::from(record.key);
         // What a replica has evicted or handed over, others may still have.
         let rival = self

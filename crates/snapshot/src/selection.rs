@@ -22,7 +22,7 @@ pub enum LoadVerdict {
     /// It was flushed.
     Void,
     /// There is no room for it in this database, or the node has none of that number.
-    NoRoom(Database),
+    NoSpace(Database),
 }
 
 /// The choice among the records of one snapshot.
@@ -84,7 +84,7 @@ impl<'m> LoadSelection<'m> {
         if fits && database.number() < self.databases {
             LoadVerdict::Take(database)
         } else {
-            LoadVerdict::NoRoom(database)
+            LoadVerdict::NoSpace(database)
         }
     }
 }

@@ -163,7 +163,7 @@ fn of_a_key_in_several_snapshots_one_whole_item_is_kept() {
     });
     for (compares_versions, expected) in [(false, &[3, 4, 9, 10][..]), (true, &[0, 1, 3, 4, 7])] {
         let mut choice = MergeChoice::new(compares_versions);
-        records.clone().for_each(|(place, record)| choice.note(place, &record));
+        records.clone().for_each(|(place, record)| choice.record(place, &record));
         let kept = records.clone().filter(|(place, record)| choice.keeps(*place, record, NOW));
         assert_eq!(kept.map(|(place, _)| place.1).collect::<Vec<u64>>(), expected);
     }

@@ -7,7 +7,7 @@
 //! compiles to nothing.
 
 #[cfg(debug_assertions)]
-pub use noted::{assert_free, end, end_all, lend};
+pub use recorded::{assert_free, end, end_all, lend};
 #[cfg(not(debug_assertions))]
 pub use unnoted::{assert_free, end, end_all, lend};
 
@@ -21,7 +21,7 @@ pub enum Access {
 }
 
 #[cfg(debug_assertions)]
-mod noted {
+mod recorded {
     use std::cell::RefCell;
     use std::ops::Range;
 

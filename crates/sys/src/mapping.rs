@@ -9,7 +9,7 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ringlane_shard::{LastingMemory, Region};
+use ringlane_shard::{PersistentMemory, Region};
 use ringlane_snapshot::{MEMORY_ALIGNMENT, MemoryTerms};
 
 /// A file of memory that this process has to itself.
@@ -68,7 +68,7 @@ impl MemoryFile {
         // open it, and its directory's lock or systemd lets one process have it at a time. This
         // process shortens it only after the region has dropped its reference to the mapping.
         let memory = unsafe {
-            let room = checked(libc::mmap(
+            let capacity = checked(libc::mmap(
                 std::ptr::null_mut(),
                 bytes + alignment,
                 libc::PROT_NONE,
@@ -76,7 +76,7 @@ impl MemoryFile {
                 -1,
                 0,
             ))?;
-            let start = room.add(room.align_offset(alignment)).cast();
+            let start = capacity.add(capacity.align_offset(alignment)).cast();
             let start =
                 checked(libc::mmap(start, bytes, access, shared, file.file().as_raw_fd(), 0))?;
             let bytes = NonNull::slice_from_raw_parts(NonNull::new_unchecked(start), bytes);
@@ -92,7 +92,7 @@ impl MemoryFile {
 }
 
 /// Divides the bytes of a file into those of its header and the memory of each core. `None` if they are too few.
-pub fn divide(mut bytes: Region, terms: &MemoryTerms) -> Option<(Region, Vec<LastingMemory>)> {
+pub fn divide(mut bytes: Region, terms: &MemoryTerms) -> Option<(Region, Vec<PersistentMemory>)> {
     (terms.file_bytes()? <= bytes.len() as u64).then_some(())?;
     let mut take = |length: usize| {
         bytes.split_front(length.next_multiple_of(MEMORY_ALIGNMENT))?.split_front(length)
@@ -100,7 +100,7 @@ pub fn divide(mut bytes: Region, terms: &MemoryTerms) -> Option<(Region, Vec<Las
     let (header, [items, ledger]) = (take(MEMORY_ALIGNMENT)?, terms.region_bytes);
     let core = |_| {
         let ledger = take(ledger as usize)?;
-        LastingMemory::new([take(items as usize)?, ledger])
+        PersistentMemory::new([take(items as usize)?, ledger])
     };
     Some((header, (0..terms.cores).map(core).collect::<Option<_>>()?))
 }

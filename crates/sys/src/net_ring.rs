@@ -9,7 +9,7 @@
 //!
 //! Most sends find room in the socket and are done before that call sleeps. They use MSG_DONTWAIT
 //! with CQE_SKIP_SUCCESS, so they neither end the sleep they were submitted with nor need another
-//! turn: no completion means sent, once it is certain that none will come, see `Queue::all_told`.
+//! turn: no completion means sent, once it is certain that none will come, see `Queue::all_reported`.
 //!
 //! A completion applies to the operation that it names, including its generation. One that names
 //! none in flight is ignored and counted. If the kernel has no room for completions it keeps them
@@ -39,7 +39,7 @@ use crate::loans::{self, Access};
 use buffers::BufferRing;
 pub use event::{NetEvent, Received};
 pub use in_flight::SendOutcome;
-use in_flight::{InFlight, Key, Lone, Message, Sends};
+use in_flight::{Continuation, InFlight, Key, Message, Sends};
 use queue::Queue;
 pub use queue::WaitLimit;
 pub use send_buffer::{Pinned, SendBuffer};
@@ -79,9 +79,9 @@ pub struct NetRing {
     buffers: BufferRing,
     sends: Sends,
     /// The accept of each listener.
-    accepts: Vec<Lone>,
-    bell: Lone,
-    heartbeats: Lone,
+    accepts: Vec<Continuation>,
+    bell: Continuation,
+    heartbeats: Continuation,
     /// Receives into items in flight.
     fills: u32,
     /// Operations without their final completion: the kernel holds their sockets and memory.
@@ -120,8 +120,8 @@ impl NetRing {
             buffers,
             sends,
             accepts: Vec::new(),
-            bell: Lone::default(),
-            heartbeats: Lone::default(),
+            bell: Continuation::default(),
+            heartbeats: Continuation::default(),
             fills: 0,
             armed: 0,
             wakeup,
@@ -165,7 +165,7 @@ impl NetRing {
         )
         .build()
         .user_data(name.encode());
-        // SAFETY: the counter is boxed, used only here and by one read at a time, as `Lone`
+        // SAFETY: the counter is boxed, used only here and by one read at a time, as `Continuation`
         // asserts; `drop` reaps its completion before it is freed.
         unsafe { self.push(&entry) }
     }
@@ -178,12 +178,18 @@ impl NetRing {
 
     /// Counts a completion that names no existing operation.
     #[cold]
-    pub fn note_stale(&mut self) {
+    pub fn record_stale(&mut self) {
         self.stale += 1;
         // Few log lines, however many there are.
         if self.stale.is_power_of_two() {
             log::error!(kind = "fault"; "{} io_uring completions matched no operation in flight", self.stale);
         }
+    }
+
+    /// The former name of [`Self::record_stale`].
+    #[deprecated = "use `record_stale`"]
+    pub fn note_stale(&mut self) {
+        self.record_stale();
     }
 
     /// Accepts connections of `listener` until cancelled; each becomes an event. `number`
@@ -193,7 +199,7 @@ impl NetRing {
     /// If it is already accepting.
     pub fn accept(&mut self, listener: RawFd, number: u32) {
         if self.accepts.len() <= number as usize {
-            self.accepts.resize(number as usize + 1, Lone::default());
+            self.accepts.resize(number as usize + 1, Continuation::default());
         }
         let generation = self.accepts[number as usize].arm();
         let entry = opcode::AcceptMulti::new(Fd(listener))
@@ -265,7 +271,7 @@ impl NetRing {
             .flags(squeue::Flags::SKIP_SUCCESS)
             .user_data(UserData::new(Kind::SendAtOnce, key.index, key.generation).encode());
         // SAFETY: the buffer's heap block stays in `sends`, untouched, until its completion is
-        // reaped or `all_told` establishes that none will come.
+        // reaped or `all_reported` establishes that none will come.
         unsafe { self.push(&entry) }
         self.armed -= 1;
         self.sent_at_once.push(key);
@@ -331,13 +337,13 @@ impl NetRing {
         let kind = |completion: &cqueue::Entry| completion.user_data() >> 56;
         // In this order: a certainty established now covers everything reaped afterwards.
         let any_at_once = !self.sent_at_once.is_empty();
-        let all_told = any_at_once && self.queue.all_told();
+        let all_reported = any_at_once && self.queue.all_reported();
         let completions = self.queue.take_completions();
         if any_at_once {
             let failed = completions.iter().filter(|completion| kind(completion) == AT_ONCE);
             failed.for_each(|completion| self.event(completion, events));
         }
-        if all_told {
+        if all_reported {
             self.end_sent_at_once(events);
         }
         for completion in &completions {
@@ -361,7 +367,7 @@ impl NetRing {
     fn event(&mut self, completion: &cqueue::Entry, events: &mut Vec<NetEvent>) {
         let (result, flags) = (completion.result(), completion.flags());
         let Some(name) = UserData::decode(completion.user_data()) else {
-            return self.note_stale();
+            return self.record_stale();
         };
         let more = cqueue::more(flags);
         let UserData { kind, index, generation } = name;
@@ -406,7 +412,7 @@ impl NetRing {
             Kind::Cancel | Kind::Wake => true,
         };
         if !own {
-            return self.note_stale();
+            return self.record_stale();
         }
         // Messages between rings and non-blocking sends do not count as armed.
         let armed = !matches!(kind, Kind::Wake | Kind::Woken | Kind::SendAtOnce);

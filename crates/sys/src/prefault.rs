@@ -119,9 +119,9 @@ impl Prefaulter {
             self.allowed = shard.allowed_bytes();
             process::prefer_huge_pages(&mut shard.memory_mut()[..self.allowed]);
         }
-        self.note_used(shard.touched_bytes(), now);
+        self.record_used(shard.touched_bytes(), now);
         if shard.take_memory_request() {
-            self.note_waiting(now);
+            self.record_waiting(now);
         }
         let more = shard.has_surplus() && self.give_back(shard);
         shard.set_ready_bytes(self.ready_bytes());
@@ -173,7 +173,7 @@ impl Prefaulter {
 
     /// Records that the shard has used this many bytes. Call it often.
     #[inline]
-    pub fn note_used(&mut self, bytes: usize, now: Instant) {
+    pub fn record_used(&mut self, bytes: usize, now: Instant) {
         if bytes > self.used {
             self.grow(bytes, now);
         }
@@ -188,7 +188,7 @@ impl Prefaulter {
 
     /// Records that the shard waits for its next piece to be ready.
     #[cold]
-    fn note_waiting(&mut self, now: Instant) {
+    fn record_waiting(&mut self, now: Instant) {
         self.grow(self.used, now);
     }
 
@@ -223,7 +223,7 @@ impl Prefaulter {
         let Range { start, end } = untouched.as_ptr_range();
         let (start, end) = (start.addr(), end.addr());
         assert!(self.start <= start && end == self.end, "the end of another memory");
-        self.note_used(start - self.start, now);
+        self.record_used(start - self.start, now);
         if self.used > start - self.start || now.since(self.grown_at) < GROWTH_TIMEOUT {
             return;
         }
@@ -333,8 +333,8 @@ mod tests {
         // The memory begins and ends within pages.
         assert!(resident(&memory) >= memory.len() / PAGE_BYTES - 1);
         let begin = Instant::from_millis(1_700_000_000_000);
-        prefaulter.note_used(PAGE_BYTES, begin);
-        prefaulter.note_used(memory.len(), begin);
+        prefaulter.record_used(PAGE_BYTES, begin);
+        prefaulter.record_used(memory.len(), begin);
         let end = memory.len();
         prefaulter.trim(&mut memory[end..], begin.after(GROWTH_TIMEOUT));
         assert!(ranges.try_recv().is_err(), "nothing is left to make ready");
@@ -348,9 +348,9 @@ mod tests {
         let (prefault_sender, thread) = start().expect("a thread");
         let mut prefaulter = Prefaulter::new(&mut memory, prefault_sender);
         let begin = Instant::from_millis(1_700_000_000_000);
-        prefaulter.note_used(0, begin);
+        prefaulter.record_used(0, begin);
         assert_eq!(resident(&memory), 0, "a shard that holds nothing needs nothing");
-        prefaulter.note_used(10 * MIB, begin);
+        prefaulter.record_used(10 * MIB, begin);
         prefaulter.trim(&mut memory[10 * MIB..], begin);
         let Prefaulter { prefault_sender, used, ready, done, .. } = prefaulter;
         drop(prefault_sender);
@@ -385,7 +385,7 @@ mod tests {
         let (prefault_sender, ranges) = mpsc::channel();
         let mut prefaulter = Prefaulter::new(&mut memory, prefault_sender);
         let begin = Instant::from_millis(1_700_000_000_000);
-        prefaulter.note_used(MIB, begin);
+        prefaulter.record_used(MIB, begin);
         assert!(ranges.try_recv().is_ok(), "the next piece is asked for");
         // Nothing has been noted for long, then a store takes memory, and then it is given back.
         memory[..20 * MIB].fill(7);

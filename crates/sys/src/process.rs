@@ -125,8 +125,8 @@ pub fn become_user(name: &str) -> io::Result<bool> {
     // SAFETY: the call writes only to `entry`, `strings` and `found`, which is null or points to the
     // initialised `entry`.
     let user = unsafe {
-        let (room, bytes) = (strings.as_mut_ptr(), strings.len());
-        libc::getpwnam_r(name.as_ptr(), entry.as_mut_ptr(), room, bytes, &mut found);
+        let (capacity, bytes) = (strings.as_mut_ptr(), strings.len());
+        libc::getpwnam_r(name.as_ptr(), entry.as_mut_ptr(), capacity, bytes, &mut found);
         found.as_ref().map(|user| (user.pw_uid, user.pw_gid))
     };
     let own = rustix::process::geteuid();

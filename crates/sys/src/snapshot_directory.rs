@@ -139,7 +139,7 @@ impl Generation {
         manifest: &SnapshotManifest,
         core: usize,
         mut goes_on: impl FnMut(u64) -> bool,
-        mut show: impl FnMut(u64, SavedRecord<'_>),
+        mut visit: impl FnMut(u64, SavedRecord<'_>),
     ) -> Result<(), String> {
         self.with_file(&core_file(core), |file| {
             let file = DirectReader::new(file)?;
@@ -148,7 +148,7 @@ impl Generation {
             let (mut number, mut position) = (0, 0);
             while let Some(records) = reader.next_batch()? {
                 for record in records {
-                    show(number, record?);
+                    visit(number, record?);
                     number += 1;
                 }
                 if !goes_on(reader.position() - position) {
@@ -257,10 +257,10 @@ impl SnapshotDirectory {
     }
 
     /// The seed that is noted here; if there is none, `fresh` is from now on. Nothing depends on its being kept.
-    pub fn lasting_seed(&self, fresh: u64) -> u64 {
+    pub fn persistent_seed(&self, fresh: u64) -> u64 {
         let path = self.path.join(SEED);
-        let noted = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
-        noted.unwrap_or_else(|| {
+        let recorded = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
+        recorded.unwrap_or_else(|| {
             let _ = fs::remove_file(&path);
             let _ = create(&path).and_then(|mut file| writeln!(file, "{fresh}"));
             fresh

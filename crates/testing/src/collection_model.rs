@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::shard_model::Input;
 use commands::Elements;
 use naive::Naive;
-use ringlane_shard::{CollectionState, Eviction, LongCall, Shard, ShardConfig, Thresholds};
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_shard::{CollectionState, Continuation, Eviction, Shard, ShardConfig, Thresholds};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::DataItem;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Get, Operation, Request, Response};
@@ -21,11 +21,11 @@ mod commands;
 mod naive;
 
 /// What shows all of each collection.
-const WHOLE: [(Function, &[&str]); 4] = [
-    (Function::LRange, &["0", "-1"]),
-    (Function::SMembers, &[]),
-    (Function::HGetAll, &[]),
-    (Function::ZRange, &["0", "-1", "WITHSCORES"]),
+const WHOLE: [(KeyCommand, &[&str]); 4] = [
+    (KeyCommand::LRange, &["0", "-1"]),
+    (KeyCommand::SMembers, &[]),
+    (KeyCommand::HGetAll, &[]),
+    (KeyCommand::ZRange, &["0", "-1", "WITHSCORES"]),
 ];
 /// Commands of a run: more would not fit into memory.
 const STEPS_MAX: usize = 400;
@@ -87,12 +87,13 @@ fn new_shard(input: &mut Input<'_>) -> Shard {
 
 impl Pair {
     /// The words of the shard's answer.
-    fn ask(&mut self, function: Function, words: &[String]) -> Vec<String> {
+    fn ask(&mut self, function: KeyCommand, words: &[String]) -> Vec<String> {
         let (key, mut list) = (function.value_type().name().as_bytes(), Vec::new());
         words.iter().for_each(|word| Arguments::push(&mut list, word.as_bytes()));
         let operation = Operation::Call(Call::new(function, Arguments(&list)));
         let request = Request { key, hash: self.shard.hash_key(key), operation };
-        let mut call = Some(if self.is_sliced { LongCall::sliced() } else { LongCall::default() });
+        let mut call =
+            Some(if self.is_sliced { Continuation::sliced() } else { Continuation::default() });
         while let Some(long) = call {
             self.shard.lend_call(long);
             if let Response::Data(data) = self.shard.execute(&request, self.now) {
@@ -103,28 +104,29 @@ impl Pair {
         panic!("{function:?} has no answer");
     }
 
-    fn compare(&mut self, function: Function, words: &[String]) {
-        let (mut answer, now) = (self.ask(function, words), self.now.as_millis() as i64);
-        if function == Function::SMembers {
-            answer.sort();
-        } else if function == Function::HGetAll {
-            answer.as_chunks_mut::<2>().0.sort();
+    fn compare(&mut self, function: KeyCommand, words: &[String]) {
+        let (mut reply, now) = (self.ask(function, words), self.now.as_millis() as i64);
+        if function == KeyCommand::SMembers {
+            reply.sort();
+        } else if function == KeyCommand::HGetAll {
+            reply.as_chunks_mut::<2>().0.sort();
         }
-        if !matches!(function, Function::SPop | Function::HRandField) {
+        if !matches!(function, KeyCommand::SPop | KeyCommand::HRandField) {
             return assert_eq!(
-                answer,
-                self.naive.perform(function, words, now),
+                reply,
+                self.naive.execute(function, words, now),
                 "{function:?} {words:?}"
             );
         }
         // What is drawn by chance must be there, and as many different ones as were asked for.
-        let counting = if function == Function::SPop { Function::SCard } else { Function::HLen };
-        let there: usize = self.naive.perform(counting, &[], now)[0].parse().expect("a count");
-        answer.sort();
-        answer.dedup();
-        assert_eq!(answer.len(), there.min(words[0].parse().expect("a count")), "{function:?}");
-        assert!(answer.iter().all(|name| match function {
-            Function::SPop => self.naive.set.remove(name),
+        let counting =
+            if function == KeyCommand::SPop { KeyCommand::SCard } else { KeyCommand::HLen };
+        let there: usize = self.naive.execute(counting, &[], now)[0].parse().expect("a count");
+        reply.sort();
+        reply.dedup();
+        assert_eq!(reply.len(), there.min(words[0].parse().expect("a count")), "{function:?}");
+        assert!(reply.iter().all(|name| match function {
+            KeyCommand::SPop => self.naive.set.remove(name),
             _ => self.naive.hash.contains_key(name),
         }));
     }
@@ -135,7 +137,7 @@ impl Pair {
         }
         let mut fields = vec!["FIELDS".into(), (self.naive.hash.len() + 1).to_string(), "?".into()];
         fields.extend(self.naive.hash.keys().cloned());
-        self.compare(Function::HPTtl, &fields);
+        self.compare(KeyCommand::HPTtl, &fields);
         self.shard.check_invariants();
     }
 
@@ -156,7 +158,7 @@ impl Pair {
         self.now = self.now.after(Duration::from_secs(10));
         while self.shard.sweep_fields(self.now, |_| false) {}
         self.compare_all();
-        assert_eq!(self.ask(Function::HSweep, &[]), ["0"], "sweeps have left nothing");
+        assert_eq!(self.ask(KeyCommand::HSweep, &[]), ["0"], "sweeps have left nothing");
         let (key, operation) = (&b"hash"[..], Operation::Get(Get::INSPECT));
         let request = Request { key, hash: self.shard.hash_key(key), operation };
         let is_gone = matches!(self.shard.execute(&request, self.now), Response::Miss);

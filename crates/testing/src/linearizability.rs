@@ -22,8 +22,8 @@ impl Action {
     fn apply(self, number: u64) -> Option<u64> {
         match self {
             Action::Set(stored) => Some(stored),
-            Action::Increment(told) => {
-                Some(number + 1).filter(|sum| told.is_none_or(|told| told == *sum))
+            Action::Increment(reported) => {
+                Some(number + 1).filter(|sum| reported.is_none_or(|reported| reported == *sum))
             }
             Action::Get(read) => (read == number).then_some(number),
         }

@@ -14,7 +14,7 @@ use ringlane_engine::{
     BoundedOutput, CoreRequest, Engine, EngineConfig, Outbox, Session, Stop, Transaction,
 };
 use ringlane_protocol::pipeline::{Claim, Completion};
-use ringlane_protocol::{AdminAnswer, Context, Limits, Output, encode_admin};
+use ringlane_protocol::{AdminReply, Context, Limits, Output, encode_admin};
 use ringlane_shard::ShardConfig;
 use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
@@ -28,13 +28,13 @@ pub const HASH_SEED: u64 = 42;
 /// Messages in transit from which connections are held back.
 const IN_TRANSIT_MAX: usize = 40;
 /// Most bytes that an answer without a value takes between cores, besides its key.
-const SHORT_ANSWER_BYTES: usize = 60;
+const SHORT_REPLY_BYTES: usize = 60;
 /// Rounds without an end after which a test fails.
 const ROUNDS_MAX: usize = 100_000;
 
 /// What a client is sent. It is full while more than a limit is unread.
 #[derive(Debug)]
-pub struct Answers {
+pub struct Replies {
     /// All of it.
     pub bytes: Vec<u8>,
     /// Bytes that the client has not read.
@@ -43,13 +43,13 @@ pub struct Answers {
     pub unread_max: usize,
 }
 
-impl Default for Answers {
+impl Default for Replies {
     fn default() -> Self {
         Self { bytes: Vec::new(), unread: 0, unread_max: 512 }
     }
 }
 
-impl Output for Answers {
+impl Output for Replies {
     fn bytes(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         self.unread += bytes.len();
@@ -60,7 +60,7 @@ impl Output for Answers {
     }
 }
 
-impl BoundedOutput for Answers {
+impl BoundedOutput for Replies {
     fn is_full(&self) -> bool {
         self.unread > self.unread_max
     }
@@ -71,7 +71,7 @@ struct InTransit {
     messages: VecDeque<(u32, u32, Vec<u8>)>,
     transactions: VecDeque<(u32, Box<Transaction>)>,
     value_bytes_max: usize,
-    answer_bytes_max: usize,
+    reply_bytes_max: usize,
 }
 
 impl PeerOutbox for InTransit {
@@ -100,7 +100,7 @@ impl Outbox for InTransit {
     }
 
     fn reserve(&mut self, bytes: usize, _: Claim) -> bool {
-        bytes <= self.answer_bytes_max
+        bytes <= self.reply_bytes_max
     }
 }
 
@@ -149,7 +149,7 @@ pub struct TestNode {
     /// Input that was not consumed.
     pub pending: Vec<u8>,
     /// What the client was sent.
-    pub out: Answers,
+    pub out: Replies,
     /// The connection was told to end.
     pub is_closed: bool,
     /// The most that the pipeline ever held, in bytes.
@@ -180,14 +180,14 @@ impl TestNode {
             engines: (0..settings.core_count).map(engine).collect(),
             session: Session::default(),
             pending: Vec::new(),
-            out: Answers { unread_max, ..Answers::default() },
+            out: Replies { unread_max, ..Replies::default() },
             is_closed: false,
             held_max: 0,
             in_transit: InTransit {
                 messages: VecDeque::new(),
                 transactions: VecDeque::new(),
                 value_bytes_max,
-                answer_bytes_max: usize::MAX,
+                reply_bytes_max: usize::MAX,
             },
             limits: settings.limits,
             quantum: settings.quantum,
@@ -196,8 +196,8 @@ impl TestNode {
     }
 
     /// From now on there is connection memory for answers of this many bytes.
-    pub fn admit_answers(&mut self, bytes_max: usize) {
-        self.in_transit.answer_bytes_max = bytes_max;
+    pub fn admit_replies(&mut self, bytes_max: usize) {
+        self.in_transit.reply_bytes_max = bytes_max;
     }
 
     /// A turn of the first core: takes pending input as far as it goes. True if it could go on at
@@ -217,7 +217,7 @@ impl TestNode {
         let engine = &mut engines[0];
         // Every other turn has spent its budget on others.
         self.turns += 1;
-        engine.room_budget = self.turns % 2;
+        engine.eviction_budget = self.turns % 2;
         session.quantum = self.quantum;
         let mut at = 0;
         let goes_on = loop {
@@ -225,9 +225,11 @@ impl TestNode {
             at += fed.consumed;
             match fed.stop {
                 Stop::NeedInput | Stop::HeldBack => break false,
-                Stop::QuantumUsed | Stop::MakingRoom => break true,
+                Stop::QuantumUsed | Stop::MakingSpace => break true,
                 Stop::LacksMemory(_) => engine.refuse_value(session, NOW, out, in_transit),
-                Stop::Admin { reply, .. } => encode_admin(&reply, AdminAnswer::Done, out),
+                Stop::Admin { reply_context, .. } => {
+                    encode_admin(&reply_context, AdminReply::Done, out)
+                }
                 Stop::Close => {
                     self.is_closed = true;
                     break false;
@@ -289,7 +291,7 @@ impl TestNode {
             batch.extend(messages.remove(at));
         }
         let requests = batch.iter().map(|(_, sequence, message)| CoreRequest {
-            asker: ClientRef { sequence: *sequence, ..ClientRef::default() },
+            requester: ClientRef { sequence: *sequence, ..ClientRef::default() },
             consistency: Consistency::default(),
             message,
         });
@@ -297,16 +299,21 @@ impl TestNode {
         let mut failures = Vec::new();
         engines[core as usize].serve(requests, NOW, &mut NoPeers, |asked, response| {
             let response = response.expect("no other node has to answer");
-            let mut answer = vec![0; codec::encoded_response_bytes(response)];
-            codec::encode_response(response, &mut answer);
+            let mut reply = vec![0; codec::encoded_response_bytes(response)];
+            codec::encode_response(response, &mut reply);
             let mut request = codec::decode_request(asked.message).expect("decoded above");
-            if request.operation.allowance().is_none() {
-                let short = answer.len() <= request.key.len() + SHORT_ANSWER_BYTES;
-                assert!(short, "{} bytes for {request:?}", answer.len());
+            if request.operation.reply_limit().is_none() {
+                let short = reply.len() <= request.key.len() + SHORT_REPLY_BYTES;
+                assert!(short, "{} bytes for {request:?}", reply.len());
             }
-            let response = codec::decode_response(&answer).expect("well-formed");
+            let response = codec::decode_response(&reply).expect("well-formed");
             let completion = Completion::Response(&response);
-            failures.push(session.pipeline.complete(asked.asker.sequence, completion, NOW, out));
+            failures.push(session.pipeline.complete(
+                asked.requester.sequence,
+                completion,
+                NOW,
+                out,
+            ));
             true
         });
         failures.into_iter().for_each(|failure| engines[0].commands.end(failure));

@@ -12,7 +12,7 @@ pub use run::{run, run_colliding};
 
 use ringlane_functions::{CallContext, Change, Item, Scratch, new_value};
 use ringlane_shard::counters::Counters;
-use ringlane_types::call::{Call, Function};
+use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::request::{
     Arithmetic, Body, Delete, Get, Marks, Operation, Purpose, Response, Store, StoreMode, Value,
 };
@@ -30,7 +30,7 @@ enum Cas {
 
 /// What a shard answered, or the model expects, in owned form.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Answer {
+enum Reply {
     Hit(Found),
     Miss,
     Stored {
@@ -78,7 +78,7 @@ struct Found {
     marks: Marks,
 }
 
-impl Answer {
+impl Reply {
     /// What `response` says; also checks what it says about the key.
     fn of(response: &Response<'_>, key: &[u8]) -> Self {
         match response {
@@ -88,7 +88,7 @@ impl Answer {
                 assert_eq!(hit.value.len(), pieces);
                 assert!(hit.item_bytes as usize >= key.len() + hit.value.len() + 16);
                 assert!(!matches!(hit.value, Value::Whole(bytes) if bytes.len() > 32 << 10));
-                Answer::Hit(Found {
+                Reply::Hit(Found {
                     value: Shown(hit.value.to_vec()),
                     flags: hit.flags,
                     cas: Cas::Exactly(hit.cas),
@@ -98,17 +98,17 @@ impl Answer {
                     marks: hit.marks,
                 })
             }
-            Response::Miss => Answer::Miss,
+            Response::Miss => Reply::Miss,
             Response::Stored { cas, value_bytes } => {
-                Answer::Stored { cas: Cas::Exactly(*cas), value_bytes: *value_bytes }
+                Reply::Stored { cas: Cas::Exactly(*cas), value_bytes: *value_bytes }
             }
-            Response::NotStored => Answer::NotStored,
-            Response::Exists => Answer::Exists,
-            Response::NotFound => Answer::NotFound,
-            Response::Deleted => Answer::Deleted,
+            Response::NotStored => Reply::NotStored,
+            Response::Exists => Reply::Exists,
+            Response::NotFound => Reply::NotFound,
+            Response::Deleted => Reply::Deleted,
             Response::Number(number) => {
                 assert_eq!(number.key, key);
-                Answer::Number {
+                Reply::Number {
                     value: number.value,
                     cas: Cas::Exactly(number.cas),
                     deadline: number.deadline,
@@ -117,11 +117,11 @@ impl Answer {
                     binary_key: number.binary_key,
                 }
             }
-            Response::NonNumeric => Answer::NonNumeric,
-            Response::TooLarge => Answer::TooLarge,
-            Response::OutOfMemory => Answer::OutOfMemory,
-            Response::NotCreated => Answer::NotCreated,
-            Response::Data(data) => Answer::Data(data.0.to_vec()),
+            Response::NonNumeric => Reply::NonNumeric,
+            Response::TooLarge => Reply::TooLarge,
+            Response::OutOfMemory => Reply::OutOfMemory,
+            Response::NotCreated => Reply::NotCreated,
+            Response::Data(data) => Reply::Data(data.0.to_vec()),
             Response::QuorumNotReached { .. }
             | Response::Uncertain
             | Response::Busy
@@ -131,14 +131,14 @@ impl Answer {
                 unreachable!("a shard knows of no other replicas")
             }
             Response::WrongType => unreachable!("the model has strings only"),
-            Response::OverAllowance { .. } => unreachable!("the model's reads are not limited"),
+            Response::ReplyTooLarge { .. } => unreachable!("the model's reads are not limited"),
         }
     }
 
     fn cas(&self) -> Option<Cas> {
         match self {
-            Answer::Hit(found) => Some(found.cas),
-            Answer::Stored { cas, .. } | Answer::Number { cas, .. } => Some(*cas),
+            Reply::Hit(found) => Some(found.cas),
+            Reply::Stored { cas, .. } | Reply::Number { cas, .. } => Some(*cas),
             _ => None,
         }
     }
@@ -146,28 +146,28 @@ impl Answer {
     /// The same answer as if the CAS token and the deadlines of `other` had been expected, where
     /// they are what the model cannot know: a token the shard chose, or a far deadline that is kept
     /// in whole seconds.
-    fn allowing_for(mut self, other: &Answer) -> Self {
+    fn allowing_for(mut self, other: &Reply) -> Self {
         let seconds = |mine: &mut Deadline, theirs: &Deadline| {
             if mine.as_millis() / 1000 * 1000 == theirs.as_millis() {
                 *mine = *theirs;
             }
         };
         match (&mut self, other) {
-            (Answer::Hit(mine), Answer::Hit(theirs)) => {
+            (Reply::Hit(mine), Reply::Hit(theirs)) => {
                 if mine.cas == Cas::Fresh {
                     mine.cas = theirs.cas;
                 }
                 seconds(&mut mine.deadline, &theirs.deadline);
                 seconds(&mut mine.deadline_before, &theirs.deadline_before);
             }
-            (Answer::Stored { cas: mine, .. }, Answer::Stored { cas: theirs, .. })
+            (Reply::Stored { cas: mine, .. }, Reply::Stored { cas: theirs, .. })
                 if *mine == Cas::Fresh =>
             {
                 *mine = *theirs;
             }
             (
-                Answer::Number { cas: mine, deadline, deadline_before, .. },
-                Answer::Number { cas: theirs, deadline: after, deadline_before: before, .. },
+                Reply::Number { cas: mine, deadline, deadline_before, .. },
+                Reply::Number { cas: theirs, deadline: after, deadline_before: before, .. },
             ) => {
                 if *mine == Cas::Fresh {
                     *mine = *theirs;
@@ -225,9 +225,9 @@ impl Model {
         self.items.retain(|_, item| !item.deadline.is_past(now));
     }
 
-    fn execute(&mut self, key: &[u8], operation: &Operation<'_>, now: Instant) -> Answer {
+    fn execute(&mut self, key: &[u8], operation: &Operation<'_>, now: Instant) -> Reply {
         self.expire(now);
-        let answer = match operation {
+        let reply = match operation {
             Operation::Get(get) => self.get(key, get, now),
             Operation::Store(store) => self.store(key, store, now),
             Operation::Delete(delete) => self.delete(key, delete, now),
@@ -235,10 +235,10 @@ impl Model {
             Operation::Call(call) => self.call(key, call, now),
         };
         self.items.retain(|_, item| !item.deadline.is_past(now));
-        answer
+        reply
     }
 
-    fn get(&mut self, key: &[u8], get: &Get, now: Instant) -> Answer {
+    fn get(&mut self, key: &[u8], get: &Get, now: Instant) -> Reply {
         let mut created = false;
         if !self.items.contains_key(key)
             && let Some(vivify) = get.vivify
@@ -254,7 +254,7 @@ impl Model {
         }
         let Some(item) = self.items.get_mut(key) else {
             count_miss(get, &mut self.counters);
-            return Answer::Miss;
+            return Reply::Miss;
         };
         count_hit(get, created, &mut self.counters);
         let before = item.clone();
@@ -276,7 +276,7 @@ impl Model {
         }
         // Some policies keep only the upper bits of it.
         let used = before.used.as_millis() >> 3 & !u64::from(self.frequency_mask);
-        Answer::Hit(Found {
+        Reply::Hit(Found {
             value: Shown(item.value.clone()),
             flags: item.flags,
             cas: item.cas,
@@ -292,14 +292,14 @@ impl Model {
         })
     }
 
-    fn store(&mut self, key: &[u8], store: &Store<'_>, now: Instant) -> Answer {
+    fn store(&mut self, key: &[u8], store: &Store<'_>, now: Instant) -> Reply {
         let Body::Bytes(value) = store.value else { unreachable!("the model gets bytes") };
         if !self.fits(value.len()) {
             self.counters.store_too_large += 1;
             if store.refusal_removes {
                 self.items.remove(key);
             }
-            return Answer::TooLarge;
+            return Reply::TooLarge;
         }
         self.counters.cmd_set += 1;
         let joins = matches!(store.mode, StoreMode::Append | StoreMode::Prepend);
@@ -310,11 +310,11 @@ impl Model {
         let Some(old) = self.items.get(key).cloned() else {
             self.counters.cas_misses += u64::from(compare.is_some());
             return match store.mode {
-                StoreMode::Set | StoreMode::Replace if compare.is_some() => Answer::NotFound,
-                StoreMode::Replace => Answer::NotStored,
+                StoreMode::Set | StoreMode::Replace if compare.is_some() => Reply::NotFound,
+                StoreMode::Replace => Reply::NotStored,
                 StoreMode::Append | StoreMode::Prepend => match store.vivify {
                     Some(deadline) => self.place(key, store, value, deadline, now),
-                    None => Answer::NotStored,
+                    None => Reply::NotStored,
                 },
                 StoreMode::Set | StoreMode::Add => {
                     self.place(key, store, value, store.deadline, now)
@@ -325,7 +325,7 @@ impl Model {
             let item = self.items.get_mut(key).expect("it is there");
             item.used = now;
             item.fetched = true;
-            return Answer::NotStored;
+            return Reply::NotStored;
         }
         let mut stale = false;
         if let Some(cas) = compare {
@@ -333,25 +333,25 @@ impl Model {
             stale = !joins && store.accept_older && cas < current;
             if cas != current && !stale {
                 self.counters.cas_badval += 1;
-                return Answer::Exists;
+                return Reply::Exists;
             }
             self.counters.cas_hits += 1;
         }
         if !joins {
             let deadline = if stale { old.deadline } else { store.deadline };
-            let answer = self.place(key, store, value, deadline, now);
+            let reply = self.place(key, store, value, deadline, now);
             if let Some(item) = self.items.get_mut(key) {
                 item.stale = stale;
                 item.won = stale && old.won;
             }
-            return answer;
+            return reply;
         }
         let joined = match store.mode {
             StoreMode::Append => [&old.value, value].concat(),
             _ => [value, &old.value].concat(),
         };
         if !self.fits(joined.len()) {
-            return Answer::NotStored;
+            return Reply::NotStored;
         }
         let kept = Store { flags: old.flags, ..*store };
         self.place(key, &kept, &joined, old.deadline, now)
@@ -364,13 +364,13 @@ impl Model {
         value: &[u8],
         deadline: Deadline,
         now: Instant,
-    ) -> Answer {
+    ) -> Reply {
         let mut item = self.item(value, store.flags, deadline, store.cas, now);
         item.binary_key = store.binary_key;
-        let answer = Answer::Stored { cas: item.cas, value_bytes: value.len() as u32 };
+        let reply = Reply::Stored { cas: item.cas, value_bytes: value.len() as u32 };
         self.items.insert(key.to_vec(), item);
         self.counters.total_items += 1;
-        answer
+        reply
     }
 
     fn item(
@@ -395,8 +395,8 @@ impl Model {
         }
     }
 
-    fn call(&mut self, key: &[u8], call: &Call<'_>, now: Instant) -> Answer {
-        if call.function == Function::GetDel {
+    fn call(&mut self, key: &[u8], call: &Call<'_>, now: Instant) -> Reply {
+        if call.function == KeyCommand::GetDel {
             let inspect = Get { purpose: Purpose::Inspect, no_use: true, ..Get::default() };
             let found = self.get(key, &inspect, now);
             match self.items.remove(key) {
@@ -422,7 +422,7 @@ impl Model {
             &mut scratch,
         );
         // Asking for the type of a value is no use of it.
-        let is_use = call.function != ringlane_types::call::Function::Object;
+        let is_use = call.function != ringlane_types::call::KeyCommand::Object;
         if let Some(item) = self.items.get_mut(key).filter(|_| is_use) {
             item.used = now;
             item.fetched = true;
@@ -446,17 +446,17 @@ impl Model {
             }
             _ => {}
         }
-        Answer::Data(scratch.answer)
+        Reply::Data(scratch.reply)
     }
 
-    fn delete(&mut self, key: &[u8], delete: &Delete, now: Instant) -> Answer {
+    fn delete(&mut self, key: &[u8], delete: &Delete, now: Instant) -> Reply {
         let Some(old) = self.items.get(key).cloned() else {
             self.counters.delete_misses += 1;
-            return Answer::NotFound;
+            return Reply::NotFound;
         };
         if delete.compare.is_some_and(|cas| cas == 0 || Cas::Exactly(cas) != old.cas) {
             self.counters.delete_misses += 1;
-            return Answer::Exists;
+            return Reply::Exists;
         }
         self.counters.delete_hits += u64::from(!delete.invalidate);
         let asked = delete.cas.filter(|&cas| cas != 0);
@@ -479,10 +479,10 @@ impl Model {
         } else {
             self.items.remove(key);
         }
-        Answer::Deleted
+        Reply::Deleted
     }
 
-    fn arithmetic(&mut self, key: &[u8], arithmetic: &Arithmetic, now: Instant) -> Answer {
+    fn arithmetic(&mut self, key: &[u8], arithmetic: &Arithmetic, now: Instant) -> Reply {
         let counters = &mut self.counters;
         let Some(old) = self.items.get(key).cloned() else {
             let Some((value, deadline)) = arithmetic.create else {
@@ -490,7 +490,7 @@ impl Model {
                     true => counters.decr_misses += 1,
                     false => counters.incr_misses += 1,
                 }
-                return Answer::NotFound;
+                return Reply::NotFound;
             };
             let text = value.to_string();
             let mut item = self.item(text.as_bytes(), 0, deadline, arithmetic.cas, now);
@@ -501,7 +501,7 @@ impl Model {
             let (cas, binary_key) = (item.cas, item.binary_key);
             self.items.insert(key.to_vec(), item);
             self.counters.total_items += 1;
-            return Answer::Number {
+            return Reply::Number {
                 value,
                 cas,
                 deadline,
@@ -514,12 +514,12 @@ impl Model {
         let head = if old.flags == 0 { 36 } else { 40 }
             + if self.is_extended || key.len() > 250 { 4 } else { 0 };
         if old.value.is_empty() || head + key.len() + old.value.len() > 32 << 10 {
-            return Answer::NonNumeric;
+            return Reply::NonNumeric;
         }
         if arithmetic.compare.is_some_and(|cas| cas != 0 && Cas::Exactly(cas) != old.cas) {
-            return Answer::Exists;
+            return Reply::Exists;
         }
-        let Some(number) = number_in(&old.value) else { return Answer::NonNumeric };
+        let Some(number) = number_in(&old.value) else { return Reply::NonNumeric };
         let value = match arithmetic.decrement {
             true => number.saturating_sub(arithmetic.delta),
             false => number.wrapping_add(arithmetic.delta),
@@ -540,7 +540,7 @@ impl Model {
             item.evictions = self.evictions;
         }
         item.deadline = arithmetic.touch.unwrap_or(item.deadline);
-        Answer::Number {
+        Reply::Number {
             value,
             cas: item.cas,
             deadline: item.deadline,

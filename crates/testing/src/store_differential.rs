@@ -148,8 +148,8 @@ impl Pair {
     ) {
         self.settle(key);
         let now = self.now;
-        let answer = call(&mut self.shard_store(), now);
-        assert_eq!(answer, call(&mut self.map, now), "of the shard and the map, key {}", key[0]);
+        let reply = call(&mut self.shard_store(), now);
+        assert_eq!(reply, call(&mut self.map, now), "of the shard and the map, key {}", key[0]);
     }
 
     fn get(&mut self, key: Key<'_>, input: &mut Input<'_>) {

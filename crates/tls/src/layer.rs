@@ -20,9 +20,9 @@ pub trait Layer: Debug {
     /// without any.
     fn receive(&mut self, bytes: &[u8], input: &mut Vec<u8>, steps: &mut Steps) -> ReceiveOutcome;
 
-    /// Appends to `wire` what it has to say by itself, and behind it `answers`, as one write. There are answers
+    /// Appends to `wire` what it has to say by itself, and behind it `replies`, as one write. There are answers
     /// only once it has passed on input. If it appends nothing for them it is broken, and the connection closes.
-    fn send(&mut self, answers: &[&[u8]], wire: &mut Vec<u8>);
+    fn send(&mut self, replies: &[&[u8]], wire: &mut Vec<u8>);
 
     /// Whether it has something to say by itself.
     fn has_output(&self) -> bool;

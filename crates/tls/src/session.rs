@@ -145,11 +145,11 @@ impl TlsSession {
         }
     }
 
-    /// Appends the records that `write` makes, of about `room` bytes, unless nothing passes any more.
+    /// Appends the records that `write` makes, of about `capacity` bytes, unless nothing passes any more.
     fn write(
         &mut self,
         wire: &mut Vec<u8>,
-        mut room: usize,
+        mut capacity: usize,
         write: impl Fn(&mut Writer<'_>, &mut [u8]) -> Result<usize, EncryptError>,
     ) {
         if !matches!(self.phase, Phase::Open | Phase::HalfClosed) {
@@ -161,11 +161,11 @@ impl TlsSession {
             self.connection.process_tls_records(fragments).state
         {
             loop {
-                wire.resize(start + room, 0);
+                wire.resize(start + capacity, 0);
                 match write(&mut writer, &mut wire[start..]) {
                     Ok(bytes) => return wire.truncate(start + bytes),
                     // An update of the keys goes first.
-                    Err(EncryptError::InsufficientSize(size)) => room = size.required_size,
+                    Err(EncryptError::InsufficientSize(size)) => capacity = size.required_size,
                     // TLS 1.2 cannot update them.
                     Err(EncryptError::EncryptExhausted) => break,
                 }
@@ -204,14 +204,14 @@ impl Layer for TlsSession {
         })
     }
 
-    fn send(&mut self, answers: &[&[u8]], wire: &mut Vec<u8>) {
+    fn send(&mut self, replies: &[&[u8]], wire: &mut Vec<u8>) {
         wire.extend(std::mem::take(&mut self.output));
-        let room = |bytes: &[u8]| {
+        let capacity = |bytes: &[u8]| {
             bytes.len() + bytes.len().div_ceil(PLAINTEXT_BYTES_MAX) * OVERHEAD_BYTES_MAX
         };
-        wire.reserve_exact(answers.iter().map(|answer| room(answer)).sum());
-        for answer in answers {
-            self.write(wire, room(answer), |writer, room| writer.encrypt(answer, room));
+        wire.reserve_exact(replies.iter().map(|reply| capacity(reply)).sum());
+        for reply in replies {
+            self.write(wire, capacity(reply), |writer, capacity| writer.encrypt(reply, capacity));
         }
     }
 
@@ -221,7 +221,7 @@ impl Layer for TlsSession {
 
     fn end(&mut self) {
         let mut alert = Vec::new();
-        self.write(&mut alert, 0, |writer, room| writer.queue_close_notify(room));
+        self.write(&mut alert, 0, |writer, capacity| writer.queue_close_notify(capacity));
         self.output.append(&mut alert);
         self.close();
     }

@@ -8,8 +8,8 @@
 use std::io::Write;
 
 use crate::ValueType;
-use crate::allowance::Allowance;
 use crate::command::Access;
+use crate::reply_limit::ReplyLimit;
 
 mod numbers;
 
@@ -19,17 +19,17 @@ pub use numbers::integer;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call<'b> {
     /// What to do with the key.
-    pub function: Function,
+    pub function: KeyCommand,
     /// Its arguments, without the key.
     pub arguments: Arguments<'b>,
     /// Longest value that the requester can accept now; see [`Get`](crate::request::Get).
-    pub allowance: Allowance,
+    pub reply_limit: ReplyLimit,
 }
 
 impl<'b> Call<'b> {
     /// A call whose answer may have any length.
-    pub const fn new(function: Function, arguments: Arguments<'b>) -> Self {
-        Self { function, arguments, allowance: Allowance::FULL }
+    pub const fn new(function: KeyCommand, arguments: Arguments<'b>) -> Self {
+        Self { function, arguments, reply_limit: ReplyLimit::FULL }
     }
 
     /// Whether it may take as long as hundreds of others: it looks at a whole value, or can create one of any
@@ -45,18 +45,18 @@ impl<'b> Call<'b> {
         const NEAR: i64 = 16 << 10;
         let offset = || { self.arguments }.next().and_then(integer);
         match self.function {
-            Function::SetRange => offset().is_some_and(|byte| byte > NEAR),
-            Function::SetBit => offset().is_some_and(|bit| bit > 8 * NEAR),
-            Function::BitField
-            | Function::BitCount
-            | Function::BitPos
-            | Function::Digest
-            | Function::Dump
-            | Function::PfCount
-            | Function::GetRange
-            | Function::DelIfEq
-            | Function::Set => true,
-            Function::PfAdd => self.has_many_arguments(),
+            KeyCommand::SetRange => offset().is_some_and(|byte| byte > NEAR),
+            KeyCommand::SetBit => offset().is_some_and(|bit| bit > 8 * NEAR),
+            KeyCommand::BitField
+            | KeyCommand::BitCount
+            | KeyCommand::BitPos
+            | KeyCommand::Digest
+            | KeyCommand::Dump
+            | KeyCommand::PfCount
+            | KeyCommand::GetRange
+            | KeyCommand::DelIfEq
+            | KeyCommand::Set => true,
+            KeyCommand::PfAdd => self.has_many_arguments(),
             _ => self.goes_through_elements(),
         }
     }
@@ -101,11 +101,11 @@ macro_rules! functions {
         /// What can be done with one key besides the operations that have a type.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(u16)]
-        pub enum Function { $(#[doc = $summary] $variant = $code,)* }
+        pub enum KeyCommand { $(#[doc = $summary] $variant = $code,)* }
 
-        impl Function {
+        impl KeyCommand {
             /// All of them, by ascending code.
-            pub const ALL: &'static [Function] = &[$(Function::$variant,)*];
+            pub const ALL: &'static [KeyCommand] = &[$(KeyCommand::$variant,)*];
 
             /// The function with this code.
             pub const fn from_code(code: u16) -> Option<Self> {
@@ -133,7 +133,7 @@ macro_rules! functions {
     };
 }
 
-impl Function {
+impl KeyCommand {
     /// The kind of value that it works on; strings for those that take any.
     pub const fn value_type(self) -> ValueType {
         match self as u16 {
@@ -180,7 +180,7 @@ impl Function {
     /// Whether the answer to a change may hold the whole old value, which the requester must have room
     /// for before anything is changed.
     pub const fn returns_value(self) -> bool {
-        matches!(self, Function::GetDel | Function::Set)
+        matches!(self, KeyCommand::GetDel | KeyCommand::Set)
     }
 }
 
@@ -233,11 +233,11 @@ functions! {
     /// Returns a value of any type for RESTORE, or a piece of a collection.
     Dump = 23, Read, WALKS;
     /// Returns the next part of a long answer.
-    ReadOn = 24, Read;
+    ContinueReply = 24, Read;
     /// Returns how long an element of a collection may be, whatever the key has.
     ElementBytesMax = 30, Read;
     /// Counts the replicas that hold the latest write, in a cluster.
-    Census = 31, Read;
+    AckCount = 31, Read;
     /// Adds to the beginning of a list.
     LPush = 32, Write;
     /// Adds to the end of a list.

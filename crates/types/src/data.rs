@@ -9,7 +9,7 @@ use crate::wire::{Reader, Writer};
 
 /// An answer, whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Data<'s>(pub &'s [u8]);
+pub struct EncodedResp<'s>(pub &'s [u8]);
 
 /// One item of an answer. A list, map or set is followed by its elements.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -36,7 +36,7 @@ pub enum DataItem<'s> {
     Set(usize),
 }
 
-/// The ticket with which [`ReadOn`](crate::call::Function::ReadOn) gets the next part of an answer.
+/// The ticket with which [`ContinueReply`](crate::call::KeyCommand::ContinueReply) gets the next part of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NextPart {
     /// What its shard calls it; never 0.
@@ -76,11 +76,11 @@ impl NextPart {
     }
 }
 
-impl<'s> Data<'s> {
+impl<'s> EncodedResp<'s> {
     /// If it is only a part of an answer: its items, and the ticket for the next one, unless it is the last.
-    pub fn part(self) -> Option<(Data<'s>, Option<NextPart>)> {
+    pub fn part(self) -> Option<(EncodedResp<'s>, Option<NextPart>)> {
         let (ticket, items) = self.0.strip_prefix(b"@")?.split_at_checked(TICKET_BYTES)?;
-        Some((Data(items), NextPart::read(ticket)))
+        Some((EncodedResp(items), NextPart::read(ticket)))
     }
 
     /// A copy that, if it is a part, names the node that has the next one.
@@ -97,7 +97,7 @@ impl<'s> Data<'s> {
     }
 }
 
-impl<'s> Iterator for Data<'s> {
+impl<'s> Iterator for EncodedResp<'s> {
     type Item = DataItem<'s>;
 
     fn next(&mut self) -> Option<DataItem<'s>> {
@@ -218,7 +218,7 @@ impl DataWriter<'_> {
         self.line(b'~', itoa::Buffer::new().format(count).as_bytes());
     }
 
-    /// Makes what has been written a [part](Data::part).
+    /// Makes what has been written a [part](EncodedResp::part).
     pub fn make_part(&mut self, next: Option<u64>) {
         let next = next.map(|number| NextPart { number, holder: None });
         self.0.splice(..0, [b'@'].into_iter().chain(NextPart::written(next)));
@@ -252,7 +252,7 @@ mod tests {
         data.word("OK");
         data.error("ERR no");
         data.set(0);
-        let items: Vec<_> = Data(&bytes).collect();
+        let items: Vec<_> = EncodedResp(&bytes).collect();
         assert_eq!(
             items,
             [
@@ -273,7 +273,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_bytes_upset_the_reader(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
-            prop_assert!(Data(&bytes).count() <= bytes.len());
+            prop_assert!(EncodedResp(&bytes).count() <= bytes.len());
         }
     }
 }

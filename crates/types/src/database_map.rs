@@ -33,16 +33,16 @@ impl DatabaseMap {
     /// Exchanges the items of two databases.
     pub fn swap(&mut self, [one, other]: [Database; 2]) {
         self.stored.swap(one.index(), other.index());
-        self.note_identity();
+        self.record_identity();
     }
 
     /// Makes all the exchanges that have been made of `order`.
     pub fn rearrange(&mut self, order: &Self) {
         self.stored = order.stored.map(|database| self.stored(database));
-        self.note_identity();
+        self.record_identity();
     }
 
-    fn note_identity(&mut self) {
+    fn record_identity(&mut self) {
         self.is_identity = *self == Self { is_identity: self.is_identity, ..Self::default() };
     }
 

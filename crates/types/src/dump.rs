@@ -41,11 +41,11 @@ fn tail<'v>(parts: impl Iterator<Item = &'v [u8]>, kind: Dumped) -> String {
 }
 
 /// Answers DUMP with the value that has these parts.
-pub fn write<'v>(parts: impl Iterator<Item = &'v [u8]>, kind: Dumped, answer: &mut DataWriter<'_>) {
+pub fn write<'v>(parts: impl Iterator<Item = &'v [u8]>, kind: Dumped, reply: &mut DataWriter<'_>) {
     let parts: Vec<_> = parts.collect();
     let tail = tail(parts.iter().copied(), kind);
     let length = parts.iter().map(|part| part.len()).sum::<usize>() + tail.len();
-    answer.bytes_of(length, parts.iter().copied().chain([tail.as_bytes()]));
+    reply.bytes_of(length, parts.iter().copied().chain([tail.as_bytes()]));
 }
 
 /// What DUMP returns of a string with these client flags.

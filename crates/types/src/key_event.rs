@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::call::{Arguments, Function};
+use crate::call::{Arguments, KeyCommand};
 use crate::request::{Operation, Store, StoreMode};
 
 macro_rules! events {
@@ -168,49 +168,49 @@ impl KeyEvent {
             }
             Operation::Arithmetic(_) => Self::IncrBy,
             Operation::Call(call) => match call.function {
-                Function::SetRange => Self::SetRange,
-                Function::IncrBy | Function::IncrEx => Self::IncrBy,
-                Function::IncrByFloat => Self::IncrByFloat,
-                Function::SetBit | Function::BitField => Self::SetBit,
-                Function::Expire | Function::Persist => Self::Expire,
-                Function::LPush | Function::LPushX => Self::LPush,
-                Function::RPush | Function::RPushX => Self::RPush,
-                Function::HSet | Function::HMSet | Function::HSetNx => Self::HSet,
-                Function::ZIncrBy => Self::ZIncr,
-                Function::ZAdd if increments(call.arguments) => Self::ZIncr,
-                Function::LPop => Self::LPop,
-                Function::RPop => Self::RPop,
-                Function::XAdd => Self::XAdd,
-                Function::XTrim => Self::XTrim,
-                Function::XDel => Self::XDel,
-                Function::XGroupCreate => Self::XGroupCreate,
-                Function::XGroupSetId => Self::XGroupSetId,
-                Function::XGroupDestroy => Self::XGroupDestroy,
-                Function::XGroupDelConsumer => Self::XGroupDelConsumer,
+                KeyCommand::SetRange => Self::SetRange,
+                KeyCommand::IncrBy | KeyCommand::IncrEx => Self::IncrBy,
+                KeyCommand::IncrByFloat => Self::IncrByFloat,
+                KeyCommand::SetBit | KeyCommand::BitField => Self::SetBit,
+                KeyCommand::Expire | KeyCommand::Persist => Self::Expire,
+                KeyCommand::LPush | KeyCommand::LPushX => Self::LPush,
+                KeyCommand::RPush | KeyCommand::RPushX => Self::RPush,
+                KeyCommand::HSet | KeyCommand::HMSet | KeyCommand::HSetNx => Self::HSet,
+                KeyCommand::ZIncrBy => Self::ZIncr,
+                KeyCommand::ZAdd if increments(call.arguments) => Self::ZIncr,
+                KeyCommand::LPop => Self::LPop,
+                KeyCommand::RPop => Self::RPop,
+                KeyCommand::XAdd => Self::XAdd,
+                KeyCommand::XTrim => Self::XTrim,
+                KeyCommand::XDel => Self::XDel,
+                KeyCommand::XGroupCreate => Self::XGroupCreate,
+                KeyCommand::XGroupSetId => Self::XGroupSetId,
+                KeyCommand::XGroupDestroy => Self::XGroupDestroy,
+                KeyCommand::XGroupDelConsumer => Self::XGroupDelConsumer,
                 // The others are silent unless they make one.
                 function if function.is_about_groups() => Self::XGroupCreateConsumer,
-                Function::LSet => Self::LSet,
-                Function::LInsert => Self::LInsert,
-                Function::LRem => Self::LRem,
-                Function::LTrim => Self::LTrim,
-                Function::HDel => Self::HDel,
-                Function::HExpire | Function::HExpireAt => Self::HExpire,
-                Function::HPExpire | Function::HPExpireAt => Self::HExpire,
-                Function::HPersist => Self::HPersist,
-                Function::HSweep => Self::HExpired,
-                Function::HIncrBy => Self::HIncrBy,
-                Function::HIncrByFloat => Self::HIncrByFloat,
-                Function::SAdd => Self::SAdd,
-                Function::SRem => Self::SRem,
-                Function::SPop => Self::SPop,
-                Function::ZAdd | Function::GeoAdd => Self::ZAdd,
-                Function::PfAdd => Self::PfAdd,
-                Function::ZRem => Self::ZRem,
-                Function::ZPopMin => Self::ZPopMin,
-                Function::ZPopMax => Self::ZPopMax,
-                Function::ZRemRangeByRank => Self::ZRemRangeByRank,
-                Function::ZRemRangeByScore => Self::ZRemRangeByScore,
-                Function::ZRemRangeByLex => Self::ZRemRangeByLex,
+                KeyCommand::LSet => Self::LSet,
+                KeyCommand::LInsert => Self::LInsert,
+                KeyCommand::LRem => Self::LRem,
+                KeyCommand::LTrim => Self::LTrim,
+                KeyCommand::HDel => Self::HDel,
+                KeyCommand::HExpire | KeyCommand::HExpireAt => Self::HExpire,
+                KeyCommand::HPExpire | KeyCommand::HPExpireAt => Self::HExpire,
+                KeyCommand::HPersist => Self::HPersist,
+                KeyCommand::HSweep => Self::HExpired,
+                KeyCommand::HIncrBy => Self::HIncrBy,
+                KeyCommand::HIncrByFloat => Self::HIncrByFloat,
+                KeyCommand::SAdd => Self::SAdd,
+                KeyCommand::SRem => Self::SRem,
+                KeyCommand::SPop => Self::SPop,
+                KeyCommand::ZAdd | KeyCommand::GeoAdd => Self::ZAdd,
+                KeyCommand::PfAdd => Self::PfAdd,
+                KeyCommand::ZRem => Self::ZRem,
+                KeyCommand::ZPopMin => Self::ZPopMin,
+                KeyCommand::ZPopMax => Self::ZPopMax,
+                KeyCommand::ZRemRangeByRank => Self::ZRemRangeByRank,
+                KeyCommand::ZRemRangeByScore => Self::ZRemRangeByScore,
+                KeyCommand::ZRemRangeByLex => Self::ZRemRangeByLex,
                 _ => Self::Set,
             },
             Operation::Get(get) if get.vivify.is_none() => Self::Expire,
@@ -327,7 +327,7 @@ impl KeyspaceEvents {
     }
 
     /// Whether there is anything to tell.
-    pub fn are_told(self) -> bool {
+    pub fn are_enabled(self) -> bool {
         let channels = 0b11 << (LETTERS.len() - 2);
         self.0 & channels != 0 && self.0 & !channels != 0
     }
@@ -387,8 +387,10 @@ mod tests {
             let events = text.parse::<KeyspaceEvents>().ok();
             assert_eq!(events.map(|events| events.to_string()).as_deref(), shown, "{text}");
         }
-        let told = |text: &str| text.parse::<KeyspaceEvents>().expect("letters").are_told();
-        assert!(told("KA") && told("Ex") && !told("KE") && !told("A") && !told(""));
+        let reported = |text: &str| text.parse::<KeyspaceEvents>().expect("letters").are_enabled();
+        assert!(
+            reported("KA") && reported("Ex") && !reported("KE") && !reported("A") && !reported("")
+        );
     }
 
     #[test]

@@ -6,7 +6,6 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
-mod allowance;
 pub mod call;
 pub mod channel;
 pub mod codec;
@@ -27,6 +26,7 @@ mod marks;
 mod memory_pressure;
 mod packed_form;
 pub mod program;
+mod reply_limit;
 pub mod request;
 pub mod stream_id;
 pub mod time;

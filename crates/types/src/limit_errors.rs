@@ -6,7 +6,7 @@
 
 #![allow(missing_docs, reason = "each constant is a message")]
 
-use crate::call::Function;
+use crate::call::KeyCommand;
 use crate::request::{Operation, Response, StoreMode};
 
 pub const LONG_VALUE: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
@@ -68,7 +68,7 @@ fn is_listed(reply: &[u8]) -> bool {
 #[inline]
 pub fn reports_limit(response: &Response<'_>) -> bool {
     match response {
-        Response::OutOfMemory | Response::TooLarge | Response::OverAllowance { .. } => true,
+        Response::OutOfMemory | Response::TooLarge | Response::ReplyTooLarge { .. } => true,
         Response::Data(data) => is_limit_error(data.0),
         _ => false,
     }
@@ -91,8 +91,8 @@ pub fn abort_reason<'r>(
 
 /// Whether the reply of `function` may exceed the item size limit in a transaction. The others
 /// derive from that limit how much work they do without a pause.
-pub fn allows_long_reply(function: Function) -> bool {
-    use Function::*;
+pub fn allows_long_reply(function: KeyCommand) -> bool {
+    use KeyCommand::*;
     !matches!(
         function,
         SPop | SRandMember | HRandField | ZRandMember | SScan | HScan | ZScan | Dump

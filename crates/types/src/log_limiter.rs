@@ -197,11 +197,11 @@ impl LogLimiter {
         if self.sources.len() >= SOURCES_MAX && !self.sources.contains_key(&known) {
             self.sources.retain(|_, window| !window.is_over(now));
         }
-        let is_room = self.sources.len() < SOURCES_MAX || self.sources.contains_key(&known);
+        let is_capacity = self.sources.len() < SOURCES_MAX || self.sources.contains_key(&known);
         let of_kind = &mut self.kinds[kind as usize];
         of_kind.renew(now);
         let mut admitted = of_kind.written < PER_KIND;
-        if is_room && admitted {
+        if is_capacity && admitted {
             let of_source = self.sources.entry(known).or_default();
             of_source.renew(now);
             admitted = of_source.written < PER_SOURCE;
@@ -217,11 +217,11 @@ impl LogLimiter {
 
     /// Reports per kind how many lines were suppressed in windows that are over. Call it
     /// periodically.
-    pub fn summaries(&mut self, now: Instant, mut tell: impl FnMut(LogKind, u64)) {
+    pub fn summaries(&mut self, now: Instant, mut report: impl FnMut(LogKind, u64)) {
         for kind in LogKind::ALL {
             let window = &mut self.kinds[kind as usize];
             if window.withheld > 0 && window.is_over(now) {
-                tell(kind, window.withheld);
+                report(kind, window.withheld);
                 *window = Window { since: now, ..Window::default() };
             }
         }
@@ -234,10 +234,10 @@ mod tests {
 
     const START: Instant = Instant::from_millis(1_700_000_000_000);
 
-    fn told(limiter: &mut LogLimiter, now: Instant) -> Vec<(LogKind, u64)> {
-        let mut told = Vec::new();
-        limiter.summaries(now, |kind, count| told.push((kind, count)));
-        told
+    fn reported(limiter: &mut LogLimiter, now: Instant) -> Vec<(LogKind, u64)> {
+        let mut reported = Vec::new();
+        limiter.summaries(now, |kind, count| reported.push((kind, count)));
+        reported
     }
 
     #[test]
@@ -254,11 +254,11 @@ mod tests {
         assert_eq!(written, PER_SOURCE as usize);
         assert!(limiter.admits(LogKind::Refused, 2, START), "another source has its own");
         assert!(limiter.admits(LogKind::Link, 1, START), "another kind has its own");
-        assert_eq!(told(&mut limiter, START), [], "the window is not over");
+        assert_eq!(reported(&mut limiter, START), [], "the window is not over");
         let later = START.after(SPAN);
         let withheld = 1000 - u64::from(PER_SOURCE);
-        assert_eq!(told(&mut limiter, later), [(LogKind::Refused, withheld)]);
-        assert_eq!(told(&mut limiter, later.after(SPAN)), [], "told once");
+        assert_eq!(reported(&mut limiter, later), [(LogKind::Refused, withheld)]);
+        assert_eq!(reported(&mut limiter, later.after(SPAN)), [], "told once");
         assert!(limiter.admits(LogKind::Refused, 1, later.after(SPAN)));
     }
 

@@ -18,7 +18,7 @@ use crate::time::Instant;
 mod call;
 mod stream_reading;
 
-pub use call::{ProgramCall, ProgramKind, Reach, is_staging, key_count};
+pub use call::{LockScope, ProgramCall, ProgramKind, is_staging, key_count};
 pub use stream_reading::StreamReading;
 
 /// A command on several keys, at work.
@@ -27,7 +27,7 @@ pub trait Program: Debug + Send {
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_>;
 
     /// Takes the response to the request that it has just asked for.
-    fn answered(&mut self, response: &Response<'_>);
+    fn replied(&mut self, response: &Response<'_>);
 
     /// Whether the request that it has just asked for is the second half of one change, for statistics.
     fn completes_change(&self) -> bool {
@@ -56,11 +56,11 @@ pub struct ProgramContext {
     /// The time.
     pub now: Instant,
     /// Bytes that it may hold, its answer included.
-    pub room: usize,
-    /// The most that it can have by [`ProgramStep::NeedsRoom`].
-    pub room_max: usize,
+    pub capacity: usize,
+    /// The most that it can have by [`ProgramStep::NeedsCapacity`].
+    pub capacity_max: usize,
     /// Longest answer.
-    pub answer_bytes_max: usize,
+    pub reply_bytes_max: usize,
     /// By which keys are spread over cores: requests for one core are cheaper in a row.
     pub hash_seed: u64,
     /// The number of those.
@@ -71,15 +71,15 @@ pub struct ProgramContext {
 #[derive(Clone, Copy, Debug)]
 pub struct ProgramNeeds {
     /// The keys that it may ask for.
-    pub reach: Reach,
+    pub reach: LockScope,
     /// Whether it may change any.
     pub writes: bool,
     /// Bytes that it holds until it runs.
     pub own_bytes: usize,
     /// The room that it must begin with.
-    pub room_min: usize,
+    pub capacity_min: usize,
     /// How many times as long as the values of its keys its answer may be.
-    pub answer_times: usize,
+    pub reply_times: usize,
     /// The same of what it holds while it runs.
     pub work_times: usize,
     /// More than this it never needs for that.
@@ -96,7 +96,7 @@ pub enum ProgramStep<'p> {
     /// To go on: it has computed for as long as this many requests take.
     Worked(u32),
     /// This much room. It has changed nothing, and begins anew: others may use its keys meanwhile.
-    NeedsRoom(usize),
+    NeedsCapacity(usize),
     /// Nothing more: this answers its command.
     Done(Response<'p>),
 }
@@ -104,19 +104,19 @@ pub enum ProgramStep<'p> {
 /// A request of a program.
 #[derive(Clone, Copy, Debug)]
 pub struct Ask<'p> {
-    /// The key. One that the program has no [`Reach`] for is answered with an error.
+    /// The key. One that the program has no [`LockScope`] for is answered with an error.
     pub key: &'p [u8],
     /// Its database, if that is not the one in which the program began.
     pub database: Option<Database>,
     /// What to do with it.
     pub operation: Operation<'p>,
     /// What clients hear of the change.
-    pub told: Told,
+    pub reported: EventOverride,
 }
 
 /// What a change is called in keyspace notifications.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Told {
+pub enum EventOverride {
     /// As if a client had asked for it.
     #[default]
     AsUsual,

@@ -5,16 +5,16 @@
 //! encoded. All protocols (text, meta, classic binary, compact binary) map to these few operations;
 //! they differ only in how the answer is written, which is up to the protocol.
 
-use crate::call::{Call, Function};
+use crate::call::{Call, KeyCommand};
 use crate::command::Access;
-use crate::data::Data;
+use crate::data::EncodedResp;
 use crate::hash::KeyHash;
 use crate::key::{Database, Key};
 use crate::time::Deadline;
 
-pub use crate::allowance::{Allowance, NEEDS_SLICES};
 pub use crate::consistency::Consistency;
 pub use crate::marks::Marks;
+pub use crate::reply_limit::{NEEDS_SLICES, ReplyLimit};
 
 /// One operation on one key.
 #[derive(Clone, Copy, Debug)]
@@ -42,9 +42,9 @@ impl<'b> Request<'b> {
 
     /// The same request; with this allowance, if its answer may hold a value.
     #[must_use]
-    pub fn with_allowance(mut self, allowance: Allowance) -> Self {
-        if let Some(own) = self.operation.allowance() {
-            *own = allowance;
+    pub fn with_reply_limit(mut self, reply_limit: ReplyLimit) -> Self {
+        if let Some(own) = self.operation.reply_limit() {
+            *own = reply_limit;
         }
         self
     }
@@ -112,22 +112,22 @@ impl Operation<'_> {
     /// an item.
     #[inline]
     pub fn returns_copy(&self) -> bool {
-        matches!(self, Operation::Call(call) if call.function != Function::GetDel && !call.function.is_brief())
+        matches!(self, Operation::Call(call) if call.function != KeyCommand::GetDel && !call.function.is_brief())
     }
 
     /// Whether it is a command on a list, set, hash or sorted set, or may turn out to be one.
     #[inline]
     pub fn is_on_collection(&self) -> bool {
         matches!(self, Operation::Call(call) if call.function.value_type() != crate::ValueType::String
-            || matches!(call.function, Function::Dump | Function::ReadOn))
+            || matches!(call.function, KeyCommand::Dump | KeyCommand::ContinueReply))
     }
 
     /// The longest value that its answer may bring; `None` if that is always short.
     #[inline]
-    pub fn allowance(&mut self) -> Option<&mut Allowance> {
+    pub fn reply_limit(&mut self) -> Option<&mut ReplyLimit> {
         match self {
-            Operation::Get(get) if !get.omits_value => Some(&mut get.allowance),
-            Operation::Call(call) => Some(&mut call.allowance),
+            Operation::Get(get) if !get.omits_value => Some(&mut get.reply_limit),
+            Operation::Call(call) => Some(&mut call.reply_limit),
             _ => None,
         }
     }
@@ -154,8 +154,8 @@ pub struct Get {
     /// value stays in its shard, so such a read needs no allowance.
     pub omits_value: bool,
     /// Longest value that the requester can accept now. For a longer one nothing is done or
-    /// counted, and the answer is [`Response::OverAllowance`].
-    pub allowance: Allowance,
+    /// counted, and the answer is [`Response::ReplyTooLarge`].
+    pub reply_limit: ReplyLimit,
 }
 
 impl Get {
@@ -169,7 +169,7 @@ impl Get {
         refresh_below_seconds: None,
         refresh_first: false,
         omits_value: true,
-        allowance: Allowance::FULL,
+        reply_limit: ReplyLimit::FULL,
     };
 
     /// The same read, which leaves leases to others.
@@ -181,7 +181,7 @@ impl Get {
     /// Whether it is memcached's plain `get`, whatever its allowance.
     #[inline]
     pub fn is_plain(&self) -> bool {
-        Self { allowance: Allowance::FULL, ..*self } == Self::default()
+        Self { reply_limit: ReplyLimit::FULL, ..*self } == Self::default()
     }
 }
 
@@ -358,7 +358,7 @@ pub enum Response<'s> {
     Miss,
     /// Get: the value exceeds the allowance. The request was not executed; repeat it once there is
     /// enough room.
-    OverAllowance {
+    ReplyTooLarge {
         /// Current length of the value in bytes.
         value_bytes: u32,
         /// The request as encoded by the codec, so that the requester need not store it. Empty if
@@ -393,7 +393,7 @@ pub enum Response<'s> {
     /// Arithmetic with `create`: the item could not be created.
     NotCreated,
     /// Call: an answer of any type.
-    Data(Data<'s>),
+    Data(EncodedResp<'s>),
     /// Any operation on a replicated key: too few replicas participated. Its changes on those that
     /// did may persist.
     QuorumNotReached {
@@ -418,8 +418,8 @@ pub enum Response<'s> {
 impl Response<'_> {
     /// Whether the request was executed: one over its allowance was not, and is repeated.
     #[inline]
-    pub fn is_performed(&self) -> bool {
-        !matches!(self, Response::OverAllowance { .. })
+    pub fn is_executed(&self) -> bool {
+        !matches!(self, Response::ReplyTooLarge { .. })
     }
 
     /// Sets every CAS token to 0, for nodes with CAS disabled.

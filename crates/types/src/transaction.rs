@@ -1,6 +1,6 @@
 //! A transaction of a cluster, as one request: its steps, and what has come of them.
 //!
-//! It is a call of [`Function::Transaction`] on its first key, so it is forwarded, bounded and given up like any
+//! It is a call of [`KeyCommand::Transaction`] on its first key, so it is forwarded, bounded and given up like any
 //! write. All its keys have one [`hash_tag`](crate::key::hash_tag), and therefore the same replicas and cores.
 //!
 //! ```text
@@ -8,9 +8,9 @@
 //! answers  length u32 | response as encoded by the codec | ...
 //! ```
 
-use crate::call::{Call, Function};
+use crate::call::{Call, KeyCommand};
 use crate::codec::{self, CodecError};
-use crate::data::{Data, DataItem, DataWriter};
+use crate::data::{DataItem, DataWriter, EncodedResp};
 use crate::request::{Operation, Request, Response};
 use crate::time::Deadline;
 use crate::wire::{Reader, Writer};
@@ -18,7 +18,7 @@ use crate::wire::{Reader, Writer};
 mod expected;
 mod link;
 
-pub use expected::{Expected, SHORT_ANSWER_BYTES};
+pub use expected::{ReplySizeEstimate, SHORT_REPLY_BYTES};
 pub use link::{Link, LinkKind};
 
 /// The code of the first role that is a link.
@@ -35,7 +35,7 @@ pub const TOO_LARGE: &[u8] =
 
 /// What was found under a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum WatchedState {
     /// No item.
     Nothing,
     /// No item, and this mark of the key's last removal. A later one has a higher mark.
@@ -44,7 +44,7 @@ pub enum Seen {
     Item(u64, Deadline),
 }
 
-impl Seen {
+impl WatchedState {
     /// Whether a key is unchanged under which `found` is now; `removal` tells the mark of its last removal.
     pub fn holds(self, found: Self, removal: impl FnOnce() -> u64) -> bool {
         match self {
@@ -55,7 +55,7 @@ impl Seen {
     }
 }
 
-/// The content of the [`Response::Data`] that tells WATCH of [`Seen::NothingSince`].
+/// The content of the [`Response::Data`] that tells WATCH of [`WatchedState::NothingSince`].
 pub fn absence(mark: u64) -> Vec<u8> {
     let mut data = Vec::new();
     DataWriter(&mut data).integer(mark as i64);
@@ -66,7 +66,7 @@ pub fn absence(mark: u64) -> Vec<u8> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// It is not performed: nothing is, unless its key has this.
-    Condition(Seen),
+    Condition(WatchedState),
     /// It is performed, whatever became of the others.
     Command,
     /// The same for an inspection, whose miss is answered as an [`absence`].
@@ -96,10 +96,10 @@ impl<'b> TransactionStep<'b> {
         let (role, numbers): (u8, &[u64]) = match self.role {
             Role::Command => (0, &[]),
             Role::Required => (1, &[]),
-            Role::Condition(Seen::Nothing) => (2, &[]),
-            Role::Condition(Seen::Item(cas, deadline)) => (3, &[cas, deadline.as_millis()]),
+            Role::Condition(WatchedState::Nothing) => (2, &[]),
+            Role::Condition(WatchedState::Item(cas, deadline)) => (3, &[cas, deadline.as_millis()]),
             Role::Copy => (4, &[]),
-            Role::Condition(Seen::NothingSince(mark)) => (5, &[mark]),
+            Role::Condition(WatchedState::NothingSince(mark)) => (5, &[mark]),
             Role::Watch => (6, &[]),
             Role::Link(link) => (FIRST_LINK + link.code(), &[]),
         };
@@ -129,10 +129,13 @@ impl<'b> TransactionStep<'b> {
         let role = match reader.u8()? {
             0 => Role::Command,
             1 => Role::Required,
-            2 => Role::Condition(Seen::Nothing),
-            3 => Role::Condition(Seen::Item(reader.u64()?, Deadline::from_millis(reader.u64()?))),
+            2 => Role::Condition(WatchedState::Nothing),
+            3 => Role::Condition(WatchedState::Item(
+                reader.u64()?,
+                Deadline::from_millis(reader.u64()?),
+            )),
             4 => Role::Copy,
-            5 => Role::Condition(Seen::NothingSince(reader.u64()?)),
+            5 => Role::Condition(WatchedState::NothingSince(reader.u64()?)),
             6 => Role::Watch,
             code => {
                 let link = code.checked_sub(FIRST_LINK).and_then(Link::from_code);
@@ -151,7 +154,7 @@ impl<'b> TransactionStep<'b> {
 #[inline]
 pub fn steps_of<'b>(operation: &Operation<'b>) -> Option<&'b [u8]> {
     match operation {
-        Operation::Call(Call { function: Function::Transaction, arguments, .. }) => {
+        Operation::Call(Call { function: KeyCommand::Transaction, arguments, .. }) => {
             Some(arguments.0)
         }
         _ => None,
@@ -159,14 +162,14 @@ pub fn steps_of<'b>(operation: &Operation<'b>) -> Option<&'b [u8]> {
 }
 
 /// What WATCH remembers of the answer to a read.
-pub fn seen_in(response: &Response<'_>) -> Seen {
+pub fn seen_in(response: &Response<'_>) -> WatchedState {
     match response {
-        Response::Hit(hit) => Seen::Item(hit.cas, hit.deadline),
-        Response::Data(Data(data)) => match Data(data).next() {
-            Some(DataItem::Integer(mark)) => Seen::NothingSince(mark as u64),
-            _ => Seen::Nothing,
+        Response::Hit(hit) => WatchedState::Item(hit.cas, hit.deadline),
+        Response::Data(EncodedResp(data)) => match EncodedResp(data).next() {
+            Some(DataItem::Integer(mark)) => WatchedState::NothingSince(mark as u64),
+            _ => WatchedState::Nothing,
         },
-        _ => Seen::Nothing,
+        _ => WatchedState::Nothing,
     }
 }
 
@@ -174,11 +177,11 @@ pub fn seen_in(response: &Response<'_>) -> Seen {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionOutcome<'b> {
     /// Its answers: one for each step that was performed.
-    Performed(&'b [u8]),
+    Executed(&'b [u8]),
     /// Nothing was done: a condition does not hold.
     Changed,
     /// Nothing was done: its answers need this allowance.
-    NeedsRoom(u32),
+    NeedsCapacity(u32),
 }
 
 impl<'b> TransactionOutcome<'b> {
@@ -186,28 +189,28 @@ impl<'b> TransactionOutcome<'b> {
     pub fn to_data(self) -> Vec<u8> {
         let mut data = Vec::new();
         match self {
-            Self::Performed(answers) => DataWriter(&mut data).bytes(answers),
+            Self::Executed(replies) => DataWriter(&mut data).bytes(replies),
             Self::Changed => DataWriter(&mut data).null(),
-            Self::NeedsRoom(bytes) => DataWriter(&mut data).integer(bytes.into()),
+            Self::NeedsCapacity(bytes) => DataWriter(&mut data).integer(bytes.into()),
         }
         data
     }
 
     /// What a response tells; `None` of a failure.
     pub fn of(response: &Response<'b>) -> Option<Self> {
-        let Response::Data(Data(data)) = *response else { return None };
-        match Data(data).next()? {
-            DataItem::Bytes(answers) => Some(Self::Performed(answers)),
+        let Response::Data(EncodedResp(data)) = *response else { return None };
+        match EncodedResp(data).next()? {
+            DataItem::Bytes(replies) => Some(Self::Executed(replies)),
             DataItem::Null => Some(Self::Changed),
-            DataItem::Integer(bytes) => bytes.try_into().ok().map(Self::NeedsRoom),
+            DataItem::Integer(bytes) => bytes.try_into().ok().map(Self::NeedsCapacity),
             _ => None,
         }
     }
 }
 
 /// The responses in a list of answers, which may be anything.
-pub fn answers_in(answers: &[u8]) -> impl Iterator<Item = Result<Response<'_>, CodecError>> {
-    Reader::new(answers).longs().map(|answer| codec::decode_response(answer?))
+pub fn replies_in(replies: &[u8]) -> impl Iterator<Item = Result<Response<'_>, CodecError>> {
+    Reader::new(replies).longs().map(|reply| codec::decode_response(reply?))
 }
 
 #[cfg(test)]
@@ -225,7 +228,11 @@ mod tests {
 
     #[test]
     fn steps_read_back_and_truncated_ones_are_refused() {
-        let seen = [Seen::Nothing, Seen::NothingSince(8), Seen::Item(7, Deadline::from_millis(9))];
+        let seen = [
+            WatchedState::Nothing,
+            WatchedState::NothingSince(8),
+            WatchedState::Item(7, Deadline::from_millis(9)),
+        ];
         for role in [Role::Command, Role::Required, Role::Copy, Role::Watch]
             .into_iter()
             .chain(seen.map(Role::Condition))
@@ -243,7 +250,7 @@ mod tests {
 
     #[test]
     fn no_transaction_is_a_step_of_another() {
-        let inner = Operation::Call(Call::new(Function::Transaction, Arguments(b"")));
+        let inner = Operation::Call(Call::new(KeyCommand::Transaction, Arguments(b"")));
         let steps = written(Role::Command, inner);
         assert!(TransactionStep::read_all(&steps).next().unwrap().is_err());
     }
@@ -251,10 +258,10 @@ mod tests {
     #[test]
     fn outcomes_read_back() {
         use TransactionOutcome::*;
-        for outcome in [Performed(b"\r\n\0"), Changed, NeedsRoom(u32::MAX)] {
+        for outcome in [Executed(b"\r\n\0"), Changed, NeedsCapacity(u32::MAX)] {
             let data = outcome.to_data();
-            assert_eq!(TransactionOutcome::of(&Response::Data(Data(&data))), Some(outcome));
+            assert_eq!(TransactionOutcome::of(&Response::Data(EncodedResp(&data))), Some(outcome));
         }
-        assert_eq!(TransactionOutcome::of(&Response::Data(Data(b"-ERR no\r\n"))), None);
+        assert_eq!(TransactionOutcome::of(&Response::Data(EncodedResp(b"-ERR no\r\n"))), None);
     }
 }

@@ -1,10 +1,10 @@
 //! What peers say about collections: their records in each form, and the messages of a catch-up.
 
-use ringlane_cluster::amendment::SentAmendment;
+use ringlane_cluster::delta::SentDelta;
 use ringlane_cluster::message::CollectionMessage;
 use ringlane_cluster::record::{Content, Form, Live, Record};
 use ringlane_types::ValueType;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::request::Value;
 use ringlane_types::wire::Writer;
 
@@ -43,10 +43,10 @@ impl Core {
             bytes.put_u64(self.version(choices).0);
             bytes.put_u8(choices.flag().into());
             for _ in 0..choices.below(4) {
-                let likely = [Function::RPush, Function::SAdd, choices.pick(Function::ALL)];
+                let likely = [KeyCommand::RPush, KeyCommand::SAdd, choices.pick(KeyCommand::ALL)];
                 let mut list = Vec::new();
                 strings(choices).iter().for_each(|string| Arguments::push(&mut list, string));
-                SentAmendment::add_call(&Call::new(choices.pick(&likely), Arguments(&list)), bytes);
+                SentDelta::add_call(&Call::new(choices.pick(&likely), Arguments(&list)), bytes);
             }
         } else if form != Form::Large {
             bytes.put_u16(choices.below(3) as u16);

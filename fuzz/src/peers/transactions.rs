@@ -1,9 +1,9 @@
 //! Transactions that clients and peers ask for, and what peers say about their keys.
 
 use ringlane_cluster::message::{CommitState, Entry, KeyReport, ReplicaReport};
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::key::hash_tag;
-use ringlane_types::transaction::{Link, Role, Seen, TransactionStep};
+use ringlane_types::transaction::{Link, Role, TransactionStep, WatchedState};
 
 use super::*;
 
@@ -34,7 +34,8 @@ impl Core {
             let hash = KeyHash::of_key(key, &HashSecret::of_seed(SEED));
             let request =
                 Request { key: key.bytes, hash, operation: self.operation(value, choices) };
-            let [missing, gone] = [Seen::Nothing, Seen::NothingSince(1)].map(Role::Condition);
+            let [missing, gone] =
+                [WatchedState::Nothing, WatchedState::NothingSince(1)].map(Role::Condition);
             let roles = [Role::Command, Role::Required, Role::Copy, Role::Watch, missing, gone];
             let role = choices.pick(&roles);
             let link = Link::all().nth(usize::from(choices.byte() % 64));
@@ -53,7 +54,7 @@ impl Core {
     ) -> Operation<'v> {
         match steps {
             [] => self.operation(value, choices),
-            _ => Operation::Call(Call::new(Function::Transaction, Arguments(steps))),
+            _ => Operation::Call(Call::new(KeyCommand::Transaction, Arguments(steps))),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::args;
 use crate::error::Error;
 use crate::plan::{LoadMode, Plan};
 use crate::report::{self, markdown};
-use crate::results::comparison::{Comparison, Figures, GoalResult, Ratios, RowResult};
+use crate::results::comparison::{Comparison, GoalResult, Ratios, RowResult, Stats};
 use crate::results::document::Document;
 use crate::results::summary::Summary;
 use crate::run;
@@ -188,7 +188,7 @@ fn pace(contenders: &[Contender], plan: &Plan, row: &Row) -> Result<LoadMode, Er
 
 /// Computes ratios and compares them with the goals.
 fn judge(name: &str, measured: &[Vec<Summary>], goals: &[Goal]) -> RowResult {
-    let servers: Vec<Figures> = measured.iter().map(|rounds| Figures::of(rounds)).collect();
+    let servers: Vec<Stats> = measured.iter().map(|rounds| Stats::of(rounds)).collect();
     let ratios: Vec<Ratios> =
         measured[1..].iter().map(|rounds| Ratios::of(&measured[0], rounds)).collect();
     let withheld = measured

@@ -16,7 +16,7 @@ use ringlane_client::routes::Routes;
 impl Connections<'_> {
     /// Adopts the routes if they have changed.
     #[inline]
-    pub(super) fn follow_directory(&mut self) {
+    pub(super) fn apply_directory(&mut self) {
         let version = self.shared.plan.directory.version();
         if version != self.version {
             self.version = version;

@@ -255,9 +255,9 @@ fn latency_by_rate(runs: &[&Summary]) -> String {
     let rate = |run: &Summary| run.load.rate.unwrap_or(run.requests_per_second);
     let mut runs: Vec<&Summary> = runs.to_vec();
     runs.sort_by(|a, b| rate(a).total_cmp(&rate(b)));
-    let line = |name: &str, figure: fn(&Summary) -> f64| Series {
+    let line = |name: &str, stat: fn(&Summary) -> f64| Series {
         name: name.into(),
-        points: runs.iter().map(|run| (rate(run), figure(run))).collect(),
+        points: runs.iter().map(|run| (rate(run), stat(run))).collect(),
         marked: true,
     };
     Chart {
@@ -279,9 +279,9 @@ fn latency_by_rate(runs: &[&Summary]) -> String {
 
 /// Second by second.
 fn timeline(run: &Summary) -> String {
-    let line = |name: &str, figure: fn(&crate::results::summary::SecondSummary) -> f64| Series {
+    let line = |name: &str, stat: fn(&crate::results::summary::SecondSummary) -> f64| Series {
         name: name.into(),
-        points: run.timeline.iter().map(|s| (s.second as f64, figure(s))).collect(),
+        points: run.timeline.iter().map(|s| (s.second as f64, stat(s))).collect(),
         marked: true,
     };
     let seconds = || Axis { label: "second", scale: Scale::Linear, format: count };

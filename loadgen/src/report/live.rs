@@ -32,7 +32,7 @@ impl LiveView {
     }
 
     /// Shows one second more.
-    pub(crate) fn show(&mut self, moment: &Moment) {
+    pub(crate) fn render(&mut self, moment: &Moment) {
         if !self.shown {
             return;
         }

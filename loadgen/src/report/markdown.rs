@@ -9,16 +9,16 @@ use crate::units;
 /// One row for the terminal.
 pub(crate) fn row_as_text(row: &RowResult) -> String {
     let mut out = format!("{}\n", row.name);
-    for figures in &row.servers {
-        let cpu = figures.cpu_micros.map_or(String::new(), |cpu| format!("{:.3}", cpu.median));
+    for stats in &row.servers {
+        let cpu = stats.cpu_micros.map_or(String::new(), |cpu| format!("{:.3}", cpu.median));
         let _ = writeln!(
             out,
             "  {:<24}{:>12.0} requests/s  server CPU {cpu:>8} µs/request  p50 {:>9}  p99 {:>9}  p99.9 {:>9}",
-            figures.server,
-            figures.requests_per_second.median,
-            units::span(figures.p50.median),
-            units::span(figures.p99.median),
-            units::span(figures.p99_9.median),
+            stats.server,
+            stats.requests_per_second.median,
+            units::span(stats.p50.median),
+            units::span(stats.p99.median),
+            units::span(stats.p99_9.median),
         );
     }
     for ratio in &row.ratios {
@@ -88,24 +88,24 @@ pub(crate) fn page(document: &Document, comparison: &Comparison) -> String {
     );
     let _ = writeln!(out, "|---|---|---|---|---|---|---|");
     for row in &comparison.rows {
-        for figures in &row.servers {
-            let cpu = match (figures.cpu_micros, figures.cpu_micros_per_key) {
+        for stats in &row.servers {
+            let cpu = match (stats.cpu_micros, stats.cpu_micros_per_key) {
                 (_, Some(cpu)) => format!("{} per key", micros(cpu)),
                 (Some(cpu), None) => micros(cpu),
                 _ => "unknown".into(),
             };
-            let rate = figures.requests_per_second;
+            let rate = stats.requests_per_second;
             let _ = writeln!(
                 out,
                 "| {} | {} | {cpu} | {:.0} [{:.0}, {:.0}] | {} | {} | {} |",
                 row.name,
-                figures.server,
+                stats.server,
                 rate.median,
                 rate.low,
                 rate.high,
-                units::span(figures.p50.median),
-                units::span(figures.p99.median),
-                units::span(figures.p99_9.median),
+                units::span(stats.p50.median),
+                units::span(stats.p99.median),
+                units::span(stats.p99_9.median),
             );
         }
     }

@@ -21,7 +21,7 @@ pub(crate) struct RowResult {
     /// The workload's name.
     pub name: String,
     /// Each server's figures.
-    pub servers: Vec<Figures>,
+    pub servers: Vec<Stats>,
     /// The first server against each other one.
     pub ratios: Vec<Ratios>,
     /// Why no verdict is possible for part of it.
@@ -32,7 +32,7 @@ pub(crate) struct RowResult {
 
 /// Figures of one server in one workload.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Figures {
+pub(crate) struct Stats {
     /// The server.
     pub server: String,
     /// Requests per second.
@@ -103,12 +103,12 @@ impl Spread {
     }
 
     /// Of one figure, which every round has.
-    pub(crate) fn each<T>(rounds: &[T], figure: impl Fn(&T) -> f64) -> Self {
-        Self::of(rounds.iter().map(figure)).expect("there is at least one round")
+    pub(crate) fn each<T>(rounds: &[T], stat: impl Fn(&T) -> f64) -> Self {
+        Self::of(rounds.iter().map(stat)).expect("there is at least one round")
     }
 }
 
-impl Figures {
+impl Stats {
     /// Of the rounds of one server.
     pub(crate) fn of(rounds: &[Summary]) -> Self {
         let cpu = rounds.iter().filter_map(|run| run.server_cpu);
@@ -129,8 +129,8 @@ impl Ratios {
     /// Of the rounds of two servers, in pairs.
     pub(crate) fn of(ours: &[Summary], theirs: &[Summary]) -> Self {
         let pairs: Vec<(&Summary, &Summary)> = ours.iter().zip(theirs).collect();
-        let each = |figure: &dyn Fn(&Summary) -> f64| {
-            Spread::each(&pairs, |(ours, theirs)| figure(ours) / figure(theirs))
+        let each = |stat: &dyn Fn(&Summary) -> f64| {
+            Spread::each(&pairs, |(ours, theirs)| stat(ours) / stat(theirs))
         };
         let cpu = pairs.iter().filter_map(|(ours, theirs)| {
             let (ours, theirs) = (ours.server_cpu?, theirs.server_cpu?);

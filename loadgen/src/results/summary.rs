@@ -223,9 +223,9 @@ impl Summary {
             }
         }
         let cpu = |cpu: crate::process::CpuUse| CpuSummary {
-            micros_per_request: cpu.total_ns / 1e3 / totals.answers as f64,
-            user: cpu.user_ns / 1e3 / totals.answers as f64,
-            system: cpu.system_ns / 1e3 / totals.answers as f64,
+            micros_per_request: cpu.total_ns / 1e3 / totals.replies as f64,
+            user: cpu.user_ns / 1e3 / totals.replies as f64,
+            system: cpu.system_ns / 1e3 / totals.replies as f64,
             cpus: cpu.total_ns / 1e9 / seconds,
         };
         let mut generator = crate::process::CpuUse::default();
@@ -237,8 +237,8 @@ impl Summary {
             workload: WorkloadFacts::of(plan.job, workload),
             load: LoadFacts::of(plan),
             seconds,
-            requests: totals.answers,
-            requests_per_second: totals.answers as f64 / seconds,
+            requests: totals.replies,
+            requests_per_second: totals.replies as f64 / seconds,
             keys_per_second: totals.keys_asked as f64 / seconds,
             hit_ratio: ratio(totals.keys_hit, totals.keys_asked),
             latency: Percentiles::of(&all.latency),
@@ -375,7 +375,7 @@ impl SecondSummary {
         let at = |quantile| micros(moment.latency.value_at_quantile(quantile));
         Self {
             second: moment.second,
-            requests: moment.answers,
+            requests: moment.replies,
             p50: at(0.5),
             p99: at(0.99),
             p99_9: at(0.999),

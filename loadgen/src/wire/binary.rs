@@ -8,7 +8,7 @@ use ringlane_protocol::compact::opcode::request_flags;
 use ringlane_protocol::compact::{Opcode, Status};
 
 use super::{
-    AnswerDecoder, AnswerOutcome, Asked, Decoded, Stage, Trouble, WireRequest, WrongAnswer, shrunk,
+    Asked, Decoded, ReplyDecoder, ReplyOutcome, Stage, Trouble, WireRequest, WrongReply, shrunk,
     unspoken,
 };
 use crate::workload::keys::KEY_BYTES_MAX;
@@ -58,10 +58,10 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
     }
 }
 
-/// Reads an answer. See [`AnswerDecoder::next`].
+/// Reads an answer. See [`ReplyDecoder::next`].
 #[inline]
 pub(crate) fn decode(
-    decoder: &mut AnswerDecoder,
+    decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
@@ -144,7 +144,7 @@ fn outcome(
     asked: &Asked<'_>,
     status: Status,
     value: &[u8],
-) -> Result<AnswerOutcome, Trouble> {
+) -> Result<ReplyOutcome, Trouble> {
     Ok(match (asked.command, status) {
         (WorkloadCommand::Incr, Status::Ok) => {
             let Ok(number) = value.try_into().map(u64::from_le_bytes) else {
@@ -153,19 +153,19 @@ fn outcome(
             if !workload.counted(&asked.keys[0], number) {
                 return Err(shrunk(workload, &asked.keys[0], number));
             }
-            AnswerOutcome::Hit(1)
+            ReplyOutcome::Hit(1)
         }
-        (_, Status::Ok) => AnswerOutcome::Hit(1),
-        (_, Status::NotFound) => AnswerOutcome::Miss,
-        (WorkloadCommand::Create, Status::NotStored) => AnswerOutcome::Miss,
+        (_, Status::Ok) => ReplyOutcome::Hit(1),
+        (_, Status::NotFound) => ReplyOutcome::Miss,
+        (WorkloadCommand::Create, Status::NotStored) => ReplyOutcome::Miss,
         (_, status) => {
             let words = String::from_utf8_lossy(value);
-            AnswerOutcome::Refused(format!("{status:?} {words}").trim_end().to_owned())
+            ReplyOutcome::Refused(format!("{status:?} {words}").trim_end().to_owned())
         }
     })
 }
 
-impl AnswerDecoder {
+impl ReplyDecoder {
     /// The entry of a multiget that an answer names; the one key of a get.
     #[inline]
     fn at_index(
@@ -180,7 +180,7 @@ impl AnswerDecoder {
                 self.position = index + 1;
                 Ok(*wanted)
             }
-            _ => Err(Trouble::Wrong(WrongAnswer {
+            _ => Err(Trouble::Wrong(WrongReply {
                 key: workload.keys.name(asked.keys[0].key),
                 what: "the answer is for an entry that was not requested, or out of order".into(),
                 expected: format!("entry {} of {}", self.position, asked.keys.len()),
@@ -192,7 +192,7 @@ impl AnswerDecoder {
 
 #[cold]
 fn of_another(workload: &Workload, asked: &Asked<'_>, head: &ResponseFrame<'_>) -> Trouble {
-    Trouble::Wrong(WrongAnswer {
+    Trouble::Wrong(WrongReply {
         key: workload.keys.name(asked.keys[0].key),
         what: "the answer belongs to another request".into(),
         expected: format!("opaque {}", asked.keys[0].key as u32),

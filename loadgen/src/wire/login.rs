@@ -51,7 +51,7 @@ pub(crate) fn decode(protocol: Protocol, input: &[u8]) -> Result<Option<usize>, 
         }
         Protocol::Binary => {
             return match ResponseFrame::decode(input) {
-                Ok(Some((answer, length))) if answer.status == Status::Ok => Ok(Some(length)),
+                Ok(Some((reply, length))) if reply.status == Status::Ok => Ok(Some(length)),
                 Ok(None) => Ok(None),
                 _ => Err(refused()),
             };

@@ -4,7 +4,7 @@
 //! protocol write it.
 
 use super::{
-    AnswerDecoder, AnswerOutcome, Asked, Decoded, Stage, Trouble, WireRequest, is_error_line,
+    Asked, Decoded, ReplyDecoder, ReplyOutcome, Stage, Trouble, WireRequest, is_error_line,
     line_bytes, read_decimal, shrunk, unspoken, write_decimal,
 };
 use crate::workload::mix::WorkloadCommand;
@@ -60,10 +60,10 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
     }
 }
 
-/// Reads an answer. See [`AnswerDecoder::next`].
+/// Reads an answer. See [`ReplyDecoder::next`].
 #[inline]
 pub(crate) fn decode(
-    decoder: &mut AnswerDecoder,
+    decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
@@ -79,7 +79,7 @@ pub(crate) fn decode(
 /// `VA <bytes> <flags>*`, the data; `EN` for a miss; `MN` at the end of a multiget.
 #[inline]
 fn values(
-    decoder: &mut AnswerDecoder,
+    decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
@@ -99,7 +99,7 @@ fn values(
                     line if ends_values(line, asked.command) => return Ok(decoder.finish(at + 4)),
                     line if is_error_line(line) => {
                         let words = String::from_utf8_lossy(line).into_owned();
-                        return Ok(decoder.done(at + end + 2, AnswerOutcome::Refused(words)));
+                        return Ok(decoder.done(at + end + 2, ReplyOutcome::Refused(words)));
                     }
                     _ => {}
                 }
@@ -116,7 +116,7 @@ fn values(
                         return Ok(Decoded::More { consumed: at });
                     }
                     check_number(workload, asked, &body[..value_bytes])?;
-                    return Ok(decoder.done(at + end + 2 + value_bytes + 2, AnswerOutcome::Hit(1)));
+                    return Ok(decoder.done(at + end + 2 + value_bytes + 2, ReplyOutcome::Hit(1)));
                 }
                 let position = decoder.position;
                 let wanted = match tail[split..].strip_prefix(b" k") {
@@ -174,16 +174,16 @@ fn check_number(workload: &Workload, asked: &Asked<'_>, text: &[u8]) -> Result<(
 }
 
 /// One line that says it all.
-fn line(decoder: &mut AnswerDecoder, asked: &Asked<'_>, input: &[u8]) -> Result<Decoded, Trouble> {
+fn line(decoder: &mut ReplyDecoder, asked: &Asked<'_>, input: &[u8]) -> Result<Decoded, Trouble> {
     const WANTED: &str = "HD, NF or NS";
     let Some(end) = line_bytes(input, WANTED)? else {
         return Ok(Decoded::More { consumed: 0 });
     };
     let outcome = match (asked.command, &input[..end]) {
-        (_, b"HD") => AnswerOutcome::Hit(1),
-        (WorkloadCommand::Delete, b"NF") | (WorkloadCommand::Create, b"NS") => AnswerOutcome::Miss,
+        (_, b"HD") => ReplyOutcome::Hit(1),
+        (WorkloadCommand::Delete, b"NF") | (WorkloadCommand::Create, b"NS") => ReplyOutcome::Miss,
         (_, line) if is_error_line(line) => {
-            AnswerOutcome::Refused(String::from_utf8_lossy(line).into_owned())
+            ReplyOutcome::Refused(String::from_utf8_lossy(line).into_owned())
         }
         _ => return Err(unspoken(WANTED, input)),
     };

@@ -63,7 +63,7 @@ pub(crate) struct WireRequest<'a> {
 
 /// What came back for one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum AnswerOutcome {
+pub(crate) enum ReplyOutcome {
     /// The server did what was asked. For reads: this many keys were there.
     Hit(u32),
     /// A key was not there: get, delete, incr.
@@ -86,7 +86,7 @@ pub(crate) enum Decoded {
         /// Bytes used up.
         consumed: usize,
         /// The answer.
-        outcome: AnswerOutcome,
+        outcome: ReplyOutcome,
     },
 }
 
@@ -101,12 +101,12 @@ pub(crate) enum Trouble {
         received: String,
     },
     /// A well-formed answer that is wrong.
-    Wrong(WrongAnswer),
+    Wrong(WrongReply),
 }
 
 /// A wrong answer with its evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct WrongAnswer {
+pub(crate) struct WrongReply {
     /// The key that was asked for.
     pub key: String,
     /// What is wrong, in a few words.
@@ -119,7 +119,7 @@ pub(crate) struct WrongAnswer {
 
 /// The reader of one connection's answers: where it stands inside one.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AnswerDecoder {
+pub(crate) struct ReplyDecoder {
     stage: Stage,
     check: Option<Check>,
     /// Bytes of the value that have not arrived.
@@ -171,7 +171,7 @@ pub(crate) fn encode(
     }
 }
 
-impl AnswerDecoder {
+impl ReplyDecoder {
     /// Reads the answer to `asked` from `input`, which begins where the last call left off.
     #[inline]
     pub(crate) fn next(
@@ -260,13 +260,12 @@ impl AnswerDecoder {
     /// Ends the answer: ready for the next.
     #[inline]
     fn finish(&mut self, consumed: usize) -> Decoded {
-        let outcome =
-            if self.hits > 0 { AnswerOutcome::Hit(self.hits) } else { AnswerOutcome::Miss };
+        let outcome = if self.hits > 0 { ReplyOutcome::Hit(self.hits) } else { ReplyOutcome::Miss };
         self.done(consumed, outcome)
     }
 
     #[inline]
-    fn done(&mut self, consumed: usize, outcome: AnswerOutcome) -> Decoded {
+    fn done(&mut self, consumed: usize, outcome: ReplyOutcome) -> Decoded {
         (self.hits, self.position, self.stage) = (0, 0, Stage::Line);
         Decoded::Done { consumed, outcome }
     }
@@ -286,7 +285,7 @@ impl AnswerDecoder {
                 return Ok(*wanted);
             }
         }
-        Err(Trouble::Wrong(WrongAnswer {
+        Err(Trouble::Wrong(WrongReply {
             key: workload.keys.name(asked.keys[0].key),
             what: "the answer is for a key that was not requested, or out of order".into(),
             expected: workload.keys.name(asked.keys[0].key),
@@ -297,7 +296,7 @@ impl AnswerDecoder {
 
 #[cold]
 fn wrong_value(workload: &Workload, key: u64, mismatch: Mismatch) -> Trouble {
-    Trouble::Wrong(WrongAnswer {
+    Trouble::Wrong(WrongReply {
         key: workload.keys.name(key),
         what: mismatch.what,
         expected: mismatch.expected,
@@ -309,7 +308,7 @@ fn wrong_value(workload: &Workload, key: u64, mismatch: Mismatch) -> Trouble {
 fn stale(workload: &Workload, wanted: &Wanted, what: String, received: &[u8]) -> Trouble {
     let mut expected = Vec::new();
     workload.values.write(wanted.key, workload.stamp(wanted.version), &mut expected);
-    Trouble::Wrong(WrongAnswer {
+    Trouble::Wrong(WrongReply {
         key: workload.keys.name(wanted.key),
         what,
         expected: shown(&expected),
@@ -320,7 +319,7 @@ fn stale(workload: &Workload, wanted: &Wanted, what: String, received: &[u8]) ->
 /// An increment that did not grow its counter.
 #[cold]
 fn shrunk(workload: &Workload, wanted: &Wanted, value: u64) -> Trouble {
-    Trouble::Wrong(WrongAnswer {
+    Trouble::Wrong(WrongReply {
         key: workload.keys.counter_name(wanted.key),
         what: "an increment did not grow the counter".into(),
         expected: format!("above {}", wanted.version),

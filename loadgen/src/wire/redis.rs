@@ -1,7 +1,7 @@
 //! Redis' protocol, versions 2 and 3, from the client's side.
 
 use super::{
-    AnswerDecoder, AnswerOutcome, Asked, Decoded, Stage, Trouble, WireRequest, line_bytes,
+    Asked, Decoded, ReplyDecoder, ReplyOutcome, Stage, Trouble, WireRequest, line_bytes,
     read_decimal, shrunk, unspoken, write_decimal,
 };
 use crate::workload::keys::KEY_BYTES_MAX;
@@ -15,25 +15,25 @@ const EXPIRE_SECONDS: u32 = 86_400;
 #[inline]
 pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut Vec<u8>) {
     let Wanted { key, .. } = request.keys[0];
-    let mut room = [0; KEY_BYTES_MAX];
+    let mut capacity = [0; KEY_BYTES_MAX];
     match request.command {
         WorkloadCommand::Get => {
             out.extend_from_slice(b"*2\r\n$3\r\nGET\r\n");
-            string(workload.keys.spell(key, &mut room), out);
+            string(workload.keys.spell(key, &mut capacity), out);
         }
         WorkloadCommand::Multiget => {
             out.push(b'*');
             write_decimal(request.keys.len() as u64 + 1, out);
             out.extend_from_slice(b"\r\n$4\r\nMGET\r\n");
             for wanted in request.keys {
-                string(workload.keys.spell(wanted.key, &mut room), out);
+                string(workload.keys.spell(wanted.key, &mut capacity), out);
             }
         }
         WorkloadCommand::Set => {
             let expires = request.ttl_seconds > 0;
             out.extend_from_slice(if expires { b"*5\r\n" } else { b"*3\r\n" });
             out.extend_from_slice(b"$3\r\nSET\r\n");
-            item(workload, request.keys[0], &mut room, out);
+            item(workload, request.keys[0], &mut capacity, out);
             if expires {
                 string(b"EX", out);
                 number(request.ttl_seconds, out);
@@ -41,37 +41,37 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
         }
         WorkloadCommand::Delete => {
             out.extend_from_slice(b"*2\r\n$3\r\nDEL\r\n");
-            string(workload.keys.spell(key, &mut room), out);
+            string(workload.keys.spell(key, &mut capacity), out);
         }
         WorkloadCommand::Incr => {
             out.extend_from_slice(b"*2\r\n$4\r\nINCR\r\n");
-            string(workload.keys.spell_counter(key, &mut room), out);
+            string(workload.keys.spell_counter(key, &mut capacity), out);
         }
         WorkloadCommand::Create => {
             out.extend_from_slice(b"*3\r\n$5\r\nSETNX\r\n");
-            string(workload.keys.spell_counter(key, &mut room), out);
+            string(workload.keys.spell_counter(key, &mut capacity), out);
             string(b"0", out);
         }
         WorkloadCommand::Exists => {
             out.extend_from_slice(b"*2\r\n$6\r\nEXISTS\r\n");
-            string(workload.keys.spell(key, &mut room), out);
+            string(workload.keys.spell(key, &mut capacity), out);
         }
         WorkloadCommand::Expire => {
             out.extend_from_slice(b"*3\r\n$6\r\nEXPIRE\r\n");
-            string(workload.keys.spell(key, &mut room), out);
+            string(workload.keys.spell(key, &mut capacity), out);
             number(if request.ttl_seconds > 0 { request.ttl_seconds } else { EXPIRE_SECONDS }, out);
         }
         WorkloadCommand::Multiset => {
             out.push(b'*');
             write_decimal(2 * request.keys.len() as u64 + 1, out);
             out.extend_from_slice(b"\r\n$4\r\nMSET\r\n");
-            request.keys.iter().for_each(|&wanted| item(workload, wanted, &mut room, out));
+            request.keys.iter().for_each(|&wanted| item(workload, wanted, &mut capacity, out));
         }
         WorkloadCommand::Transaction => {
             out.extend_from_slice(b"*1\r\n$5\r\nMULTI\r\n");
             for &wanted in request.keys {
                 out.extend_from_slice(b"*3\r\n$3\r\nSET\r\n");
-                item(workload, wanted, &mut room, out);
+                item(workload, wanted, &mut capacity, out);
             }
             out.extend_from_slice(b"*1\r\n$4\r\nEXEC\r\n");
         }
@@ -80,8 +80,13 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
 
 /// A key and its value.
 #[inline]
-fn item(workload: &Workload, wanted: Wanted, room: &mut [u8; KEY_BYTES_MAX], out: &mut Vec<u8>) {
-    string(workload.keys.spell(wanted.key, room), out);
+fn item(
+    workload: &Workload,
+    wanted: Wanted,
+    capacity: &mut [u8; KEY_BYTES_MAX],
+    out: &mut Vec<u8>,
+) {
+    string(workload.keys.spell(wanted.key, capacity), out);
     length(workload.values.value_bytes(wanted.key), out);
     workload.values.write(wanted.key, workload.stamp(wanted.version), out);
     out.extend_from_slice(b"\r\n");
@@ -108,10 +113,10 @@ fn length(bytes: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Reads an answer, in the version that spells `null` so. See [`AnswerDecoder::next`].
+/// Reads an answer, in the version that spells `null` so. See [`ReplyDecoder::next`].
 #[inline]
 pub(crate) fn decode(
-    decoder: &mut AnswerDecoder,
+    decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
@@ -129,7 +134,7 @@ pub(crate) fn decode(
 /// A value or nothing for each key, behind their number if there are several.
 #[inline]
 fn values(
-    decoder: &mut AnswerDecoder,
+    decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
@@ -198,19 +203,15 @@ fn values(
     }
 }
 
-fn refused(decoder: &mut AnswerDecoder, words: &[u8], consumed: usize) -> Decoded {
+fn refused(decoder: &mut ReplyDecoder, words: &[u8], consumed: usize) -> Decoded {
     decoder.more = false;
     let words = String::from_utf8_lossy(words).into_owned();
-    decoder.done(consumed, AnswerOutcome::Refused(words))
+    decoder.done(consumed, ReplyOutcome::Refused(words))
 }
 
 /// The lines that answer MULTI, each of `count` sets and EXEC, and then one for each set. Errors may
 /// take their places; one in the place of EXEC's is the last line.
-fn transaction(
-    decoder: &mut AnswerDecoder,
-    count: usize,
-    input: &[u8],
-) -> Result<Decoded, Trouble> {
+fn transaction(decoder: &mut ReplyDecoder, count: usize, input: &[u8]) -> Result<Decoded, Trouble> {
     const WANTED: &str = "+OK, +QUEUED for each set, and an array of +OK";
     let (exec, mut at) = (count + 1, 0);
     while let Some(end) = line_bytes(&input[at..], WANTED)? {
@@ -232,7 +233,7 @@ fn transaction(
         if place == exec + count || (place == exec && line[0] == b'-') {
             let refusal = decoder.refusal.take();
             return Ok(
-                decoder.done(at, refusal.map_or(AnswerOutcome::Hit(1), AnswerOutcome::Refused))
+                decoder.done(at, refusal.map_or(ReplyOutcome::Hit(1), ReplyOutcome::Refused))
             );
         }
     }
@@ -241,7 +242,7 @@ fn transaction(
 
 /// One line that says it all.
 fn line(
-    decoder: &mut AnswerDecoder,
+    decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
@@ -252,11 +253,11 @@ fn line(
         return Ok(Decoded::More { consumed: 0 });
     };
     let outcome = match (asked.command, &input[..end]) {
-        (Set | Multiset, b"+OK") => AnswerOutcome::Hit(1),
-        (Delete | Create | Exists | Expire, b":1") => AnswerOutcome::Hit(1),
-        (Delete | Create | Exists | Expire, b":0") => AnswerOutcome::Miss,
+        (Set | Multiset, b"+OK") => ReplyOutcome::Hit(1),
+        (Delete | Create | Exists | Expire, b":1") => ReplyOutcome::Hit(1),
+        (Delete | Create | Exists | Expire, b":0") => ReplyOutcome::Miss,
         (Incr, [b':', digits @ ..]) => match read_decimal(digits) {
-            Some(value) if workload.counted(&asked.keys[0], value) => AnswerOutcome::Hit(1),
+            Some(value) if workload.counted(&asked.keys[0], value) => ReplyOutcome::Hit(1),
             Some(value) => return Err(shrunk(workload, &asked.keys[0], value)),
             None => return Err(unspoken(expected, input)),
         },

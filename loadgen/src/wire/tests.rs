@@ -18,12 +18,12 @@ fn value(workload: &Workload, key: u64) -> Vec<u8> {
 }
 
 /// What a server answers to a get or multiget of `asked` that finds `found`.
-fn values_answer(protocol: Protocol, workload: &Workload, asked: &[u64], found: &[u64]) -> Vec<u8> {
+fn values_reply(protocol: Protocol, workload: &Workload, asked: &[u64], found: &[u64]) -> Vec<u8> {
     if protocol == Protocol::Binary {
-        return binary_answer(workload, asked, found);
+        return binary_reply(workload, asked, found);
     }
     let multi = asked.len() > 1;
-    let mut answer = Vec::new();
+    let mut reply = Vec::new();
     for &key in found {
         let (name, value) = (workload.keys.name(key), value(workload, key));
         let head = match (protocol, multi) {
@@ -34,11 +34,11 @@ fn values_answer(protocol: Protocol, workload: &Workload, asked: &[u64], found: 
             (Protocol::Meta, true) => format!("VA {} k{name}\r\n", value.len()),
             (Protocol::Meta, false) => format!("VA {}\r\n", value.len()),
         };
-        answer.extend_from_slice(head.as_bytes());
-        answer.extend_from_slice(&value);
-        answer.extend_from_slice(b"\r\n");
+        reply.extend_from_slice(head.as_bytes());
+        reply.extend_from_slice(&value);
+        reply.extend_from_slice(b"\r\n");
     }
-    answer.extend_from_slice(match (protocol, multi, found) {
+    reply.extend_from_slice(match (protocol, multi, found) {
         (Protocol::Binary | Protocol::Redis | Protocol::Redis3, ..) => {
             unreachable!("answered elsewhere")
         }
@@ -47,22 +47,22 @@ fn values_answer(protocol: Protocol, workload: &Workload, asked: &[u64], found: 
         (Protocol::Meta, false, []) => b"EN\r\n",
         (Protocol::Meta, false, _) => b"",
     });
-    answer
+    reply
 }
 
 /// Frames as `docs/reference/protocol.md` specifies them, for a quiet multiget or a plain get.
-fn binary_answer(workload: &Workload, asked: &[u64], found: &[u64]) -> Vec<u8> {
+fn binary_reply(workload: &Workload, asked: &[u64], found: &[u64]) -> Vec<u8> {
     let multi = asked.len() > 1;
-    let mut answer = Vec::new();
+    let mut reply = Vec::new();
     let mut frame = |status: u8, index: usize, more: bool, value: &[u8]| {
         let flags = if multi { 0x08 } else { 0 } | if more { 0x10 } else { 0 };
-        answer.extend_from_slice(&[if multi { 0x89 } else { 0x88 }, flags, status, 0]);
-        answer.extend_from_slice(&(value.len() as u32).to_le_bytes());
-        answer.extend_from_slice(&(asked[0] as u32).to_le_bytes());
+        reply.extend_from_slice(&[if multi { 0x89 } else { 0x88 }, flags, status, 0]);
+        reply.extend_from_slice(&(value.len() as u32).to_le_bytes());
+        reply.extend_from_slice(&(asked[0] as u32).to_le_bytes());
         if multi {
-            answer.extend_from_slice(&(index as u32).to_le_bytes());
+            reply.extend_from_slice(&(index as u32).to_le_bytes());
         }
-        answer.extend_from_slice(value);
+        reply.extend_from_slice(value);
     };
     let mut at = 0;
     for &key in found {
@@ -75,22 +75,22 @@ fn binary_answer(workload: &Workload, asked: &[u64], found: &[u64]) -> Vec<u8> {
     if at < asked.len() {
         frame(1, asked.len() - 1, false, &[]);
     }
-    answer
+    reply
 }
 
-/// Reads `answer` as it comes in pieces of at most `piece` bytes, with the next answer behind it.
+/// Reads `reply` as it comes in pieces of at most `piece` bytes, with the next answer behind it.
 fn read(
     protocol: Protocol,
     workload: &Workload,
     command: WorkloadCommand,
     keys: &[Wanted],
-    answer: &[u8],
+    reply: &[u8],
     piece: usize,
-) -> Result<AnswerOutcome, Trouble> {
+) -> Result<ReplyOutcome, Trouble> {
     let asked = Asked { command, keys };
-    let mut decoder = AnswerDecoder::default();
+    let mut decoder = ReplyDecoder::default();
     let mut kept = Vec::new();
-    for bytes in answer.chunks(piece) {
+    for bytes in reply.chunks(piece) {
         kept.extend_from_slice(bytes);
         match decoder.next(protocol, workload, &asked, &kept)? {
             Decoded::More { consumed } => _ = kept.drain(..consumed),
@@ -101,7 +101,7 @@ fn read(
             }
         }
     }
-    panic!("the answer {:?} has no end", answer.escape_ascii().to_string());
+    panic!("the answer {:?} has no end", reply.escape_ascii().to_string());
 }
 
 fn read_all_ways(
@@ -109,11 +109,11 @@ fn read_all_ways(
     workload: &Workload,
     command: WorkloadCommand,
     keys: &[Wanted],
-    answer: &[u8],
-) -> Result<AnswerOutcome, Trouble> {
-    let whole = read(protocol, workload, command, keys, answer, answer.len());
+    reply: &[u8],
+) -> Result<ReplyOutcome, Trouble> {
+    let whole = read(protocol, workload, command, keys, reply, reply.len());
     for piece in [1, 2, 3, 7, 16, 61, 100] {
-        let pieces = read(protocol, workload, command, keys, answer, piece);
+        let pieces = read(protocol, workload, command, keys, reply, piece);
         match (&whole, &pieces) {
             (Ok(whole), Ok(pieces)) => assert_eq!(whole, pieces, "in pieces of {piece}"),
             (Err(_), Err(_)) => {}
@@ -129,14 +129,14 @@ fn hits_and_misses_are_told_apart_in_all_pieces() {
         let mut workload = workload(1000);
         workload.values = crate::workload::values::Values::new(sizes.parse().unwrap());
         for protocol in PROTOCOLS {
-            let answer = values_answer(protocol, &workload, &[7], &[7]);
+            let reply = values_reply(protocol, &workload, &[7], &[7]);
             let outcome =
-                read_all_ways(protocol, &workload, WorkloadCommand::Get, &wanted(&[7]), &answer);
-            assert_eq!(outcome, Ok(AnswerOutcome::Hit(1)), "{protocol:?} {sizes}");
-            let answer = values_answer(protocol, &workload, &[7], &[]);
+                read_all_ways(protocol, &workload, WorkloadCommand::Get, &wanted(&[7]), &reply);
+            assert_eq!(outcome, Ok(ReplyOutcome::Hit(1)), "{protocol:?} {sizes}");
+            let reply = values_reply(protocol, &workload, &[7], &[]);
             let outcome =
-                read_all_ways(protocol, &workload, WorkloadCommand::Get, &wanted(&[7]), &answer);
-            assert_eq!(outcome, Ok(AnswerOutcome::Miss));
+                read_all_ways(protocol, &workload, WorkloadCommand::Get, &wanted(&[7]), &reply);
+            assert_eq!(outcome, Ok(ReplyOutcome::Miss));
         }
     }
 }
@@ -147,12 +147,12 @@ fn a_multiget_may_miss_any_of_its_keys_and_repeat_some() {
     let keys = wanted(&[3, 1, 4, 1, 5]);
     for protocol in PROTOCOLS {
         for found in [&[3, 1, 4, 1, 5][..], &[3, 5], &[1, 1], &[5], &[1], &[]] {
-            let answer = values_answer(protocol, &workload, &[3, 1, 4, 1, 5], found);
+            let reply = values_reply(protocol, &workload, &[3, 1, 4, 1, 5], found);
             let outcome =
-                read_all_ways(protocol, &workload, WorkloadCommand::Multiget, &keys, &answer);
+                read_all_ways(protocol, &workload, WorkloadCommand::Multiget, &keys, &reply);
             let due = match found.len() {
-                0 => AnswerOutcome::Miss,
-                hits => AnswerOutcome::Hit(hits as u32),
+                0 => ReplyOutcome::Miss,
+                hits => ReplyOutcome::Hit(hits as u32),
             };
             assert_eq!(outcome, Ok(due), "{protocol:?} {found:?}");
         }
@@ -165,9 +165,9 @@ fn a_value_out_of_turn_is_wrong() {
     let keys = wanted(&[3, 1, 4]);
     for protocol in PROTOCOLS {
         for found in [&[1, 3][..], &[9]] {
-            let answer = values_answer(protocol, &workload, &[3, 1, 4], found);
+            let reply = values_reply(protocol, &workload, &[3, 1, 4], found);
             let outcome =
-                read_all_ways(protocol, &workload, WorkloadCommand::Multiget, &keys, &answer);
+                read_all_ways(protocol, &workload, WorkloadCommand::Multiget, &keys, &reply);
             assert!(matches!(outcome, Err(Trouble::Wrong(_))), "{protocol:?} {outcome:?}");
         }
     }
@@ -177,13 +177,13 @@ fn a_value_out_of_turn_is_wrong() {
 fn another_keys_value_is_wrong_and_both_are_shown() {
     let workload = workload(1000);
     for protocol in PROTOCOLS {
-        let answer = values_answer(protocol, &workload, &[7], &[7]);
+        let reply = values_reply(protocol, &workload, &[7], &[7]);
         let (right, other) = (value(&workload, 7), value(&workload, 8));
-        let at = answer.windows(32).position(|bytes| bytes == right).unwrap();
-        let mut answer = answer.clone();
-        answer[at..at + 32].copy_from_slice(&other);
+        let at = reply.windows(32).position(|bytes| bytes == right).unwrap();
+        let mut reply = reply.clone();
+        reply[at..at + 32].copy_from_slice(&other);
         let keys = wanted(&[7]);
-        let outcome = read_all_ways(protocol, &workload, WorkloadCommand::Get, &keys, &answer);
+        let outcome = read_all_ways(protocol, &workload, WorkloadCommand::Get, &keys, &reply);
         let Err(Trouble::Wrong(wrong)) = outcome else { panic!("{outcome:?}") };
         assert_eq!(wrong.key, "key:000000000007");
         assert_eq!(wrong.what, "the value of key number 8");
@@ -196,10 +196,10 @@ fn a_stale_value_is_wrong_only_if_it_was_overwritten_before_the_read() {
     let mut workload = workload(10);
     workload.versions = Some(std::sync::Arc::new(crate::workload::versions::Versions::new(10, 0)));
     let get = |workload: &Workload, wanted: Wanted, stamp: Stamp| {
-        let mut answer = b"VALUE key:000000000003 0 32\r\n".to_vec();
-        workload.values.write(3, stamp, &mut answer);
-        answer.extend_from_slice(b"\r\nEND\r\n");
-        read_all_ways(Protocol::Text, workload, WorkloadCommand::Get, &[wanted], &answer)
+        let mut reply = b"VALUE key:000000000003 0 32\r\n".to_vec();
+        workload.values.write(3, stamp, &mut reply);
+        reply.extend_from_slice(b"\r\nEND\r\n");
+        read_all_ways(Protocol::Text, workload, WorkloadCommand::Get, &[wanted], &reply)
     };
     let foreign = Stamp { writer: 1234, version: 1 };
     let early = workload.wanted(WorkloadCommand::Get, 3);
@@ -224,24 +224,24 @@ fn a_stale_value_is_wrong_only_if_it_was_overwritten_before_the_read() {
 fn one_line_answers_are_read() {
     use WorkloadCommand::{Create, Delete, Incr, Set};
     let workload = workload(1000);
-    let hit = AnswerOutcome::Hit(1);
-    for (protocol, command, answer, outcome) in [
+    let hit = ReplyOutcome::Hit(1);
+    for (protocol, command, reply, outcome) in [
         (Protocol::Text, Set, "STORED\r\n", &hit),
         (Protocol::Text, Create, "STORED\r\n", &hit),
-        (Protocol::Text, Create, "NOT_STORED\r\n", &AnswerOutcome::Miss),
+        (Protocol::Text, Create, "NOT_STORED\r\n", &ReplyOutcome::Miss),
         (Protocol::Text, Delete, "DELETED\r\n", &hit),
-        (Protocol::Text, Delete, "NOT_FOUND\r\n", &AnswerOutcome::Miss),
+        (Protocol::Text, Delete, "NOT_FOUND\r\n", &ReplyOutcome::Miss),
         (Protocol::Text, Incr, "17\r\n", &hit),
-        (Protocol::Text, Incr, "NOT_FOUND\r\n", &AnswerOutcome::Miss),
+        (Protocol::Text, Incr, "NOT_FOUND\r\n", &ReplyOutcome::Miss),
         (Protocol::Meta, Set, "HD\r\n", &hit),
-        (Protocol::Meta, Create, "NS\r\n", &AnswerOutcome::Miss),
+        (Protocol::Meta, Create, "NS\r\n", &ReplyOutcome::Miss),
         (Protocol::Meta, Delete, "HD\r\n", &hit),
-        (Protocol::Meta, Delete, "NF\r\n", &AnswerOutcome::Miss),
+        (Protocol::Meta, Delete, "NF\r\n", &ReplyOutcome::Miss),
         (Protocol::Meta, Incr, "VA 2\r\n17\r\n", &hit),
-        (Protocol::Meta, Incr, "NF\r\n", &AnswerOutcome::Miss),
+        (Protocol::Meta, Incr, "NF\r\n", &ReplyOutcome::Miss),
     ] {
-        let read = read_all_ways(protocol, &workload, command, &wanted(&[1]), answer.as_bytes());
-        assert_eq!(read.as_ref(), Ok(outcome), "{protocol:?} {command:?} {answer:?}");
+        let read = read_all_ways(protocol, &workload, command, &wanted(&[1]), reply.as_bytes());
+        assert_eq!(read.as_ref(), Ok(outcome), "{protocol:?} {command:?} {reply:?}");
     }
 }
 
@@ -251,12 +251,12 @@ fn error_lines_are_answers() {
     for protocol in TEXTUAL {
         for command in WorkloadCommand::ALL.into_iter().filter(|it| !it.is_redis_only()) {
             for line in ["ERROR", "SERVER_ERROR out of memory storing object", "CLIENT_ERROR x"] {
-                let answer = format!("{line}\r\n");
+                let reply = format!("{line}\r\n");
                 let keys = wanted(&[1, 2]);
-                let read = read_all_ways(protocol, &workload, command, &keys, answer.as_bytes());
+                let read = read_all_ways(protocol, &workload, command, &keys, reply.as_bytes());
                 assert_eq!(
                     read,
-                    Ok(AnswerOutcome::Refused(line.into())),
+                    Ok(ReplyOutcome::Refused(line.into())),
                     "{protocol:?} {command:?}"
                 );
             }
@@ -269,14 +269,13 @@ fn what_is_not_the_protocol_is_said_to_be() {
     let workload = workload(1000);
     for protocol in PROTOCOLS {
         for command in WorkloadCommand::ALL.into_iter().filter(|it| !it.is_redis_only()) {
-            for answer in ["SSH-2.0-OpenSSH\r\n", "+OK\r\n", "HTTP/1.1 400 Bad Request\r\n", "x\n"]
-            {
+            for reply in ["SSH-2.0-OpenSSH\r\n", "+OK\r\n", "HTTP/1.1 400 Bad Request\r\n", "x\n"] {
                 let keys = wanted(&[1, 2]);
-                let read = read_all_ways(protocol, &workload, command, &keys, answer.as_bytes());
+                let read = read_all_ways(protocol, &workload, command, &keys, reply.as_bytes());
                 let Err(Trouble::Unspoken { received, .. }) = read else {
-                    panic!("{protocol:?} {command:?} {answer:?}: {read:?}")
+                    panic!("{protocol:?} {command:?} {reply:?}: {read:?}")
                 };
-                assert!(received.starts_with(&answer[..1]));
+                assert!(received.starts_with(&reply[..1]));
             }
         }
     }
@@ -287,7 +286,7 @@ fn an_endless_line_is_not_waited_for() {
     let workload = workload(1000);
     for protocol in TEXTUAL {
         let asked = Asked { command: WorkloadCommand::Get, keys: &wanted(&[1]) };
-        let read = AnswerDecoder::default().next(protocol, &workload, &asked, &[b'V'; 4096]);
+        let read = ReplyDecoder::default().next(protocol, &workload, &asked, &[b'V'; 4096]);
         assert!(matches!(read, Err(Trouble::Unspoken { .. })), "{read:?}");
     }
 }
@@ -295,27 +294,27 @@ fn an_endless_line_is_not_waited_for() {
 #[test]
 fn binary_answers_are_read_by_status() {
     let workload = workload(1000);
-    let answer = |opcode: u8, status: u8, value: &[u8]| {
-        let mut answer = vec![opcode, 0, status, 0, value.len() as u8, 0, 0, 0, 5, 0, 0, 0];
-        answer.extend_from_slice(value);
-        answer
+    let reply = |opcode: u8, status: u8, value: &[u8]| {
+        let mut reply = vec![opcode, 0, status, 0, value.len() as u8, 0, 0, 0, 5, 0, 0, 0];
+        reply.extend_from_slice(value);
+        reply
     };
     use WorkloadCommand::{Create, Delete, Get, Incr, Multiget, Set};
-    let refused = |words: &str| AnswerOutcome::Refused(words.into());
-    for (command, answer, outcome) in [
-        (Set, answer(0x90, 0, b""), AnswerOutcome::Hit(1)),
-        (Delete, answer(0x98, 0, b""), AnswerOutcome::Hit(1)),
-        (Delete, answer(0x98, 1, b""), AnswerOutcome::Miss),
-        (Incr, answer(0x99, 0, &17u64.to_le_bytes()), AnswerOutcome::Hit(1)),
-        (Incr, answer(0x99, 1, b""), AnswerOutcome::Miss),
-        (Create, answer(0x92, 0, b""), AnswerOutcome::Hit(1)),
-        (Create, answer(0x92, 3, b""), AnswerOutcome::Miss),
-        (Set, answer(0x90, 6, b""), refused("OutOfMemory")),
-        (Get, answer(0x88, 0x51, b"nobody there"), refused("Unavailable nobody there")),
-        (Multiget, answer(0x89, 0x41, b"bad"), refused("Invalid bad")),
+    let refused = |words: &str| ReplyOutcome::Refused(words.into());
+    for (command, reply, outcome) in [
+        (Set, reply(0x90, 0, b""), ReplyOutcome::Hit(1)),
+        (Delete, reply(0x98, 0, b""), ReplyOutcome::Hit(1)),
+        (Delete, reply(0x98, 1, b""), ReplyOutcome::Miss),
+        (Incr, reply(0x99, 0, &17u64.to_le_bytes()), ReplyOutcome::Hit(1)),
+        (Incr, reply(0x99, 1, b""), ReplyOutcome::Miss),
+        (Create, reply(0x92, 0, b""), ReplyOutcome::Hit(1)),
+        (Create, reply(0x92, 3, b""), ReplyOutcome::Miss),
+        (Set, reply(0x90, 6, b""), refused("OutOfMemory")),
+        (Get, reply(0x88, 0x51, b"nobody there"), refused("Unavailable nobody there")),
+        (Multiget, reply(0x89, 0x41, b"bad"), refused("Invalid bad")),
     ] {
         let keys = wanted(&[5]);
-        let read = read_all_ways(Protocol::Binary, &workload, command, &keys, &answer);
+        let read = read_all_ways(Protocol::Binary, &workload, command, &keys, &reply);
         assert_eq!(read, Ok(outcome), "{command:?}");
     }
     let other = read_all_ways(
@@ -323,7 +322,7 @@ fn binary_answers_are_read_by_status() {
         &workload,
         Get,
         &wanted(&[6]),
-        &binary_answer(&workload, &[5], &[5]),
+        &binary_reply(&workload, &[5], &[5]),
     );
     let Err(Trouble::Wrong(wrong)) = other else { panic!("{other:?}") };
     assert!(wrong.what.contains("another request"), "{}", wrong.what);
@@ -357,8 +356,8 @@ fn binary_requests_are_frames_of_the_specification() {
 fn increments_must_grow_their_counter() {
     let mut workload = workload(10);
     workload.versions = Some(std::sync::Arc::new(crate::workload::versions::Versions::new(10, 10)));
-    let incr = |wanted: Wanted, answer: &[u8]| {
-        read(Protocol::Text, &workload, WorkloadCommand::Incr, &[wanted], answer, 100)
+    let incr = |wanted: Wanted, reply: &[u8]| {
+        read(Protocol::Text, &workload, WorkloadCommand::Incr, &[wanted], reply, 100)
     };
     let first = workload.wanted(WorkloadCommand::Incr, 3);
     assert!(incr(first, b"5\r\n").is_ok());
@@ -405,55 +404,55 @@ fn answers_of_redis_are_read_in_all_pieces() {
         let value = value(&workload, key);
         [format!("${}\r\n", value.len()).as_bytes(), &value, b"\r\n"].concat()
     };
-    let read = |command, keys: &[u64], answer: &[u8]| {
-        read_all_ways(Protocol::Redis, &workload, command, &wanted(keys), answer)
+    let read = |command, keys: &[u64], reply: &[u8]| {
+        read_all_ways(Protocol::Redis, &workload, command, &wanted(keys), reply)
     };
-    let get = |answer: &[u8]| read(WorkloadCommand::Get, &[7], answer);
-    assert_eq!(get(&string(7)), Ok(AnswerOutcome::Hit(1)));
-    assert_eq!(get(b"$-1\r\n"), Ok(AnswerOutcome::Miss));
-    assert_eq!(get(b"-ERR no\r\n"), Ok(AnswerOutcome::Refused("ERR no".into())));
+    let get = |reply: &[u8]| read(WorkloadCommand::Get, &[7], reply);
+    assert_eq!(get(&string(7)), Ok(ReplyOutcome::Hit(1)));
+    assert_eq!(get(b"$-1\r\n"), Ok(ReplyOutcome::Miss));
+    assert_eq!(get(b"-ERR no\r\n"), Ok(ReplyOutcome::Refused("ERR no".into())));
     assert!(get(&string(8)).is_err(), "another key's value");
     assert!(get(b":1\r\n").is_err());
     let keys = [3, 1, 4];
-    let answer = [&b"*3\r\n"[..], &string(3), b"$-1\r\n", &string(4)].concat();
-    assert_eq!(read(WorkloadCommand::Multiget, &keys, &answer), Ok(AnswerOutcome::Hit(2)));
+    let reply = [&b"*3\r\n"[..], &string(3), b"$-1\r\n", &string(4)].concat();
+    assert_eq!(read(WorkloadCommand::Multiget, &keys, &reply), Ok(ReplyOutcome::Hit(2)));
     let swapped = [&b"*3\r\n"[..], &string(1), &string(3), &string(4)].concat();
     assert!(read(WorkloadCommand::Multiget, &keys, &swapped).is_err());
     assert!(read(WorkloadCommand::Multiget, &keys, b"*2\r\n").is_err());
-    for (command, answer, outcome) in [
-        (WorkloadCommand::Set, "+OK\r\n", AnswerOutcome::Hit(1)),
-        (WorkloadCommand::Delete, ":0\r\n", AnswerOutcome::Miss),
-        (WorkloadCommand::Create, ":1\r\n", AnswerOutcome::Hit(1)),
-        (WorkloadCommand::Incr, ":5\r\n", AnswerOutcome::Hit(1)),
+    for (command, reply, outcome) in [
+        (WorkloadCommand::Set, "+OK\r\n", ReplyOutcome::Hit(1)),
+        (WorkloadCommand::Delete, ":0\r\n", ReplyOutcome::Miss),
+        (WorkloadCommand::Create, ":1\r\n", ReplyOutcome::Hit(1)),
+        (WorkloadCommand::Incr, ":5\r\n", ReplyOutcome::Hit(1)),
     ] {
-        assert_eq!(read(command, &[7], answer.as_bytes()), Ok(outcome), "{answer}");
+        assert_eq!(read(command, &[7], reply.as_bytes()), Ok(outcome), "{reply}");
     }
 }
 
 #[test]
 fn each_version_of_redis_has_its_own_null() {
     let (workload, keys) = (workload(10), wanted(&[7]));
-    let get = |protocol, answer| {
-        read_all_ways(protocol, &workload, WorkloadCommand::Get, &keys, answer).ok()
+    let get = |protocol, reply| {
+        read_all_ways(protocol, &workload, WorkloadCommand::Get, &keys, reply).ok()
     };
-    assert_eq!(get(Protocol::Redis3, b"_\r\n"), Some(AnswerOutcome::Miss));
+    assert_eq!(get(Protocol::Redis3, b"_\r\n"), Some(ReplyOutcome::Miss));
     assert_eq!([get(Protocol::Redis3, b"$-1\r\n"), get(Protocol::Redis, b"_\r\n")], [None, None]);
 }
 
 #[test]
 fn a_transaction_is_read_to_its_end_whichever_part_is_refused() {
     let (workload, keys) = (workload(10), wanted(&[1, 2]));
-    let refused = Some(AnswerOutcome::Refused("A".into()));
+    let refused = Some(ReplyOutcome::Refused("A".into()));
     for (lines, outcome) in [
-        ("+OK +QUEUED +QUEUED *2 +OK +OK ", Some(AnswerOutcome::Hit(1))),
+        ("+OK +QUEUED +QUEUED *2 +OK +OK ", Some(ReplyOutcome::Hit(1))),
         ("+OK -A +QUEUED -EXECABORT ", refused.clone()),
         ("+OK +QUEUED +QUEUED -A ", refused.clone()),
         ("+OK +QUEUED +QUEUED *2 -A +OK ", refused),
         ("+OK +OK ", None),
         ("+OK +QUEUED +QUEUED *1 +OK ", None),
     ] {
-        let (command, answer) = (WorkloadCommand::Transaction, lines.replace(' ', "\r\n"));
-        let read = read_all_ways(Protocol::Redis, &workload, command, &keys, answer.as_bytes());
+        let (command, reply) = (WorkloadCommand::Transaction, lines.replace(' ', "\r\n"));
+        let read = read_all_ways(Protocol::Redis, &workload, command, &keys, reply.as_bytes());
         assert_eq!(read.ok(), outcome, "{lines}");
     }
 }

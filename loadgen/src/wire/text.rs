@@ -1,7 +1,7 @@
 //! memcached's classic text commands, from the client's side.
 
 use super::{
-    AnswerDecoder, AnswerOutcome, Asked, Decoded, Stage, Trouble, WireRequest, is_error_line,
+    Asked, Decoded, ReplyDecoder, ReplyOutcome, Stage, Trouble, WireRequest, is_error_line,
     line_bytes, read_decimal, shrunk, unspoken, write_decimal,
 };
 use crate::workload::mix::WorkloadCommand;
@@ -52,10 +52,10 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
     out.extend_from_slice(b"\r\n");
 }
 
-/// Reads an answer. See [`AnswerDecoder::next`].
+/// Reads an answer. See [`ReplyDecoder::next`].
 #[inline]
 pub(crate) fn decode(
-    decoder: &mut AnswerDecoder,
+    decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
@@ -69,7 +69,7 @@ pub(crate) fn decode(
 /// `VALUE <key> <flags> <bytes>`, the data, and so on until `END`.
 #[inline]
 fn values(
-    decoder: &mut AnswerDecoder,
+    decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
@@ -114,7 +114,7 @@ fn values(
                     return Err(unspoken(WANTED, rest));
                 }
                 let words = String::from_utf8_lossy(&rest[..end]).into_owned();
-                return Ok(decoder.done(at + end + 2, AnswerOutcome::Refused(words)));
+                return Ok(decoder.done(at + end + 2, ReplyOutcome::Refused(words)));
             }
             Stage::Value => {
                 let Some(taken) = decoder.proceed_value(workload, asked, rest)? else {
@@ -142,7 +142,7 @@ fn value_length(tail: &[u8]) -> Option<usize> {
 
 /// One line that says it all.
 fn line(
-    decoder: &mut AnswerDecoder,
+    decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
@@ -158,17 +158,17 @@ fn line(
     };
     let line = &input[..end];
     let outcome = match (asked.command, line) {
-        (WorkloadCommand::Set | WorkloadCommand::Create, b"STORED") => AnswerOutcome::Hit(1),
-        (WorkloadCommand::Delete, b"DELETED") => AnswerOutcome::Hit(1),
-        (WorkloadCommand::Create, b"NOT_STORED") => AnswerOutcome::Miss,
-        (WorkloadCommand::Delete | WorkloadCommand::Incr, b"NOT_FOUND") => AnswerOutcome::Miss,
+        (WorkloadCommand::Set | WorkloadCommand::Create, b"STORED") => ReplyOutcome::Hit(1),
+        (WorkloadCommand::Delete, b"DELETED") => ReplyOutcome::Hit(1),
+        (WorkloadCommand::Create, b"NOT_STORED") => ReplyOutcome::Miss,
+        (WorkloadCommand::Delete | WorkloadCommand::Incr, b"NOT_FOUND") => ReplyOutcome::Miss,
         (WorkloadCommand::Incr, [b'0'..=b'9', ..]) => match read_decimal(line) {
-            Some(value) if workload.counted(&asked.keys[0], value) => AnswerOutcome::Hit(1),
+            Some(value) if workload.counted(&asked.keys[0], value) => ReplyOutcome::Hit(1),
             Some(value) => return Err(shrunk(workload, &asked.keys[0], value)),
             None => return Err(unspoken(expected, input)),
         },
         (_, line) if is_error_line(line) => {
-            AnswerOutcome::Refused(String::from_utf8_lossy(line).into_owned())
+            ReplyOutcome::Refused(String::from_utf8_lossy(line).into_owned())
         }
         _ => return Err(unspoken(expected, input)),
     };

@@ -104,23 +104,23 @@ impl KeySpace {
         self.patch(number, out);
     }
 
-    /// The key of `number`, written into `room`.
+    /// The key of `number`, written into `capacity`.
     #[inline]
-    pub(crate) fn spell<'r>(&self, number: u64, room: &'r mut [u8; KEY_BYTES_MAX]) -> &'r [u8] {
-        let key = &mut room[..self.template.len()];
+    pub(crate) fn spell<'r>(&self, number: u64, capacity: &'r mut [u8; KEY_BYTES_MAX]) -> &'r [u8] {
+        let key = &mut capacity[..self.template.len()];
         key.copy_from_slice(&self.template);
         self.patch(number, key);
         key
     }
 
-    /// The counter key of `number`, written into `room`.
+    /// The counter key of `number`, written into `capacity`.
     #[inline]
     pub(crate) fn spell_counter<'r>(
         &self,
         number: u64,
-        room: &'r mut [u8; KEY_BYTES_MAX],
+        capacity: &'r mut [u8; KEY_BYTES_MAX],
     ) -> &'r [u8] {
-        let key = &mut room[..self.counter_template.len()];
+        let key = &mut capacity[..self.counter_template.len()];
         key.copy_from_slice(&self.counter_template);
         self.patch(number, key);
         key
@@ -197,9 +197,9 @@ mod tests {
         assert!(!keys.is(43, b"key:0000000000000042"));
         assert!(!keys.is(42, b"kez:0000000000000042"));
         assert!(!keys.is(42, b"key:000000000000042"));
-        let mut room = [0; KEY_BYTES_MAX];
-        assert_eq!(keys.spell(42, &mut room), b"key:0000000000000042");
-        assert_eq!(keys.spell_counter(7, &mut room), b"key:n000000000000007");
+        let mut capacity = [0; KEY_BYTES_MAX];
+        assert_eq!(keys.spell(42, &mut capacity), b"key:0000000000000042");
+        assert_eq!(keys.spell_counter(7, &mut capacity), b"key:n000000000000007");
     }
 
     #[test]

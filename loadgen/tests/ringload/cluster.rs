@@ -29,14 +29,14 @@ fn one_address_is_enough_and_no_request_is_forwarded() {
     let nodes = three(&[]).nodes;
     let flags = ["run", "--closed", "--seconds", "2", "--warmup", "0"];
     for more in [&["--pipeline", "8"][..], &["--no-shard-ports"], &["--mix", "multiget=1,set=1"]] {
-        let before: Vec<u64> = nodes.iter().map(|node| node.figure("forwarded")).collect();
+        let before: Vec<u64> = nodes.iter().map(|node| node.stat("forwarded")).collect();
         let output = ringload(nodes[1].address(), "binary", &[&flags[..], more].concat()).output();
         let output = output.expect("timeout is part of coreutils");
         assert!(output.status.success(), "{}", words(&output));
         let ports = if more == ["--no-shard-ports"] { 3 } else { 6 };
         let said = format!("each key goes to its owner: 3 of 3 nodes, {ports} ports");
         assert!(words(&output).contains(&said), "{}", words(&output));
-        let after: Vec<u64> = nodes.iter().map(|node| node.figure("forwarded")).collect();
+        let after: Vec<u64> = nodes.iter().map(|node| node.stat("forwarded")).collect();
         assert_eq!(before, after, "{more:?}: {}", words(&output));
     }
 }
@@ -44,7 +44,7 @@ fn one_address_is_enough_and_no_request_is_forwarded() {
 #[test]
 fn a_client_of_redis_is_served_by_any_node_and_spares_the_hop_if_it_knows_the_slots() {
     let nodes = three(&["--redis-port", "16379", "--redis-cluster"]).nodes;
-    let forwarded = || nodes.iter().map(|node| node.figure("forwarded")).sum::<u64>();
+    let forwarded = || nodes.iter().map(|node| node.stat("forwarded")).sum::<u64>();
     let single = "get=4,set,delete,incr,exists,expire";
     let many =
         ["--mix", "multiget,multiset,transaction", "--keys-each", "5", "--key-prefix", "{a}"];

@@ -84,9 +84,9 @@ fn serve(
             return Ok(());
         }
         let words: Vec<&[u8]> = line.trim_ascii_end().split(|&byte| byte == b' ').collect();
-        let mut answer = Vec::new();
+        let mut reply = Vec::new();
         match words[0] {
-            b"get" => words[1..].iter().for_each(|key| get(manner, store, key, &mut answer)),
+            b"get" => words[1..].iter().for_each(|key| get(manner, store, key, &mut reply)),
             b"set" | b"add" => {
                 let length: usize = String::from_utf8_lossy(words[4]).parse().expect("a length");
                 let mut value = vec![0; length + 2];
@@ -96,48 +96,48 @@ fn serve(
                 let exists = store.contains_key(words[1]);
                 let keep = exists && (words[0] == b"add" || manner == Manner::Stale);
                 if manner == Manner::Full {
-                    answer.extend_from_slice(b"SERVER_ERROR out of memory storing object\r\n");
+                    reply.extend_from_slice(b"SERVER_ERROR out of memory storing object\r\n");
                 } else if exists && words[0] == b"add" {
-                    answer.extend_from_slice(b"NOT_STORED\r\n");
+                    reply.extend_from_slice(b"NOT_STORED\r\n");
                 } else {
                     if !keep {
                         store.insert(words[1].to_vec(), value);
                     }
-                    answer.extend_from_slice(b"STORED\r\n");
+                    reply.extend_from_slice(b"STORED\r\n");
                 }
             }
             b"delete" => {
                 let gone = store.lock().expect("unpoisoned").remove(words[1]).is_some();
-                answer.extend_from_slice(if gone { b"DELETED\r\n" } else { b"NOT_FOUND\r\n" });
+                reply.extend_from_slice(if gone { b"DELETED\r\n" } else { b"NOT_FOUND\r\n" });
             }
             b"incr" => {
                 let mut store = store.lock().expect("unpoisoned");
                 match store.get_mut(words[1]) {
-                    None => answer.extend_from_slice(b"NOT_FOUND\r\n"),
+                    None => reply.extend_from_slice(b"NOT_FOUND\r\n"),
                     Some(value) => {
                         let number: u64 = String::from_utf8_lossy(value).parse().expect("a number");
                         let grown = number + u64::from(manner != Manner::Stuck);
                         *value = grown.to_string().into_bytes();
-                        answer.extend_from_slice(value);
-                        answer.extend_from_slice(b"\r\n");
+                        reply.extend_from_slice(value);
+                        reply.extend_from_slice(b"\r\n");
                     }
                 }
             }
-            _ => answer.extend_from_slice(b"ERROR\r\n"),
+            _ => reply.extend_from_slice(b"ERROR\r\n"),
         }
         if words[0] == b"get" {
-            answer.extend_from_slice(b"END\r\n");
+            reply.extend_from_slice(b"END\r\n");
         }
         match manner {
             Manner::Mute => continue,
             Manner::Foreign => out.write_all(b"SSH-2.0-OpenSSH_9.2\r\n")?,
-            _ => out.write_all(&answer)?,
+            _ => out.write_all(&reply)?,
         }
     }
     Ok(())
 }
 
-fn get(manner: Manner, store: &Store, key: &[u8], answer: &mut Vec<u8>) {
+fn get(manner: Manner, store: &Store, key: &[u8], reply: &mut Vec<u8>) {
     let store = store.lock().expect("unpoisoned");
     let mut from = key.to_vec();
     if manner == Manner::Swapped {
@@ -148,9 +148,9 @@ fn get(manner: Manner, store: &Store, key: &[u8], answer: &mut Vec<u8>) {
     if manner == Manner::Damaged {
         value[20] ^= 4;
     }
-    answer.extend_from_slice(b"VALUE ");
-    answer.extend_from_slice(key);
-    answer.extend_from_slice(format!(" 0 {}\r\n", value.len()).as_bytes());
-    answer.extend_from_slice(&value);
-    answer.extend_from_slice(b"\r\n");
+    reply.extend_from_slice(b"VALUE ");
+    reply.extend_from_slice(key);
+    reply.extend_from_slice(format!(" 0 {}\r\n", value.len()).as_bytes());
+    reply.extend_from_slice(&value);
+    reply.extend_from_slice(b"\r\n");
 }

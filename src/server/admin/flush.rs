@@ -1,5 +1,5 @@
 //! `POST /flush` removes all items, and `POST /flush?db=N` those of one database: Redis' `FLUSHALL` and `FLUSHDB` on
-//! an [errand](super::errand), so rights, `--disable-flush-all` and the way to other nodes are theirs.
+//! an [errand](super::internal_client), so rights, `--disable-flush-all` and the way to other nodes are theirs.
 //!
 //! Web pages may not ask for it, as they may not steer a cluster. Browsers name the origin of every POST, also of one
 //! to the page's own, so this stops a page whose name is pointed at the node as well.
@@ -7,7 +7,7 @@
 use serde_json::json;
 
 use super::Admin;
-use super::errand::in_time;
+use super::internal_client::in_time;
 use super::login::Visitor;
 use super::reports::{bad_request, json_response};
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus};
@@ -38,10 +38,10 @@ impl Admin {
             None if query.is_empty() => None,
             None => return Err(bad_request("the only parameter is db")),
         };
-        let mut errand = self.errand(user.as_deref())?;
+        let mut internal_client = self.internal_client(user.as_deref())?;
         in_time(async {
-            errand.select(database.unwrap_or(0)).await?;
-            errand.ask(&[if database.is_some() { b"FLUSHDB" } else { b"FLUSHALL" }]).await
+            internal_client.select(database.unwrap_or(0)).await?;
+            internal_client.ask(&[if database.is_some() { b"FLUSHDB" } else { b"FLUSHALL" }]).await
         })
         .await?;
         Ok(json_response(json!({ "flushed": true, "db": database })))

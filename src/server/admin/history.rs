@@ -2,7 +2,7 @@
 
 use super::Admin;
 use crate::server::control_mesh::StatsRequest;
-use ringlane_cluster::governor::GovernorEvent;
+use ringlane_cluster::manager::ManagerEvent;
 use ringlane_metrics::stats::{Snapshot, history};
 
 impl Admin {
@@ -15,7 +15,7 @@ impl Admin {
             if let Ok(usage) = self.with_snapshot(StatsRequest::Totals, record).await
                 && let Some(driver) = self.cluster.get()
             {
-                driver.event(GovernorEvent::Usage(usage));
+                driver.event(ManagerEvent::Usage(usage));
             }
         }
     }

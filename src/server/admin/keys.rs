@@ -1,4 +1,4 @@
-//! The key browser: `/keys` lists keys, `/key` shows or deletes one. Each is a few commands of an [`Errand`], so a
+//! The key browser: `/keys` lists keys, `/key` shows or deletes one. Each is a few commands of an [`InternalClient`], so a
 //! user can do here exactly what it can do on a client port.
 //!
 //! A node without users has none. Its admin port may be open to more people than its client ports are, and to any
@@ -9,7 +9,7 @@ use base64ct::{Base64, Encoding};
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::errand::{Errand, Told, in_time, unavailable};
+use super::internal_client::{InternalClient, RespValue, in_time, unavailable};
 use super::reports::{json_response, wanted_key};
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_metrics::stats::url_encoded;
@@ -63,35 +63,42 @@ impl Admin {
         let help = "keys are shown to users only: start the node with --auth-file";
         let user = user.ok_or_else(|| HttpResponse::text(HttpStatus::Forbidden, help))?;
         let database = request.parameter("db").map_or(Ok(0), |number| self.database(&number))?;
-        let mut errand = self.errand(Some(user))?;
+        let mut internal_client = self.internal_client(Some(user))?;
         let asking = async {
-            errand.select(database).await?;
+            internal_client.select(database).await?;
             match (page, request.method) {
-                (KeyPage::List, _) => list(&mut errand, request).await,
-                (KeyPage::One, Method::Delete) => delete(&mut errand, &wanted_key(request)?).await,
-                (KeyPage::One, _) => show(&mut errand, &wanted_key(request)?).await,
+                (KeyPage::List, _) => list(&mut internal_client, request).await,
+                (KeyPage::One, Method::Delete) => {
+                    delete(&mut internal_client, &wanted_key(request)?).await
+                }
+                (KeyPage::One, _) => render(&mut internal_client, &wanted_key(request)?).await,
             }
         };
         in_time(asking).await.map(json_response)
     }
 }
 
-async fn list(errand: &mut Errand, request: &HttpRequest<'_>) -> Result<Value, HttpResponse> {
+async fn list(
+    internal_client: &mut InternalClient,
+    request: &HttpRequest<'_>,
+) -> Result<Value, HttpResponse> {
     let cursor = request.parameter("cursor").unwrap_or_else(|| b"0".into());
     let pattern = request.parameter("match").unwrap_or_else(|| b"*".into());
-    let told = errand.ask(&[b"SCAN", &cursor, b"MATCH", &pattern, b"COUNT", KEYS_AT_ONCE]).await?;
-    let [cursor, keys] = told.list() else { return Err(unavailable("SCAN has failed")) };
+    let reported = internal_client
+        .ask(&[b"SCAN", &cursor, b"MATCH", &pattern, b"COUNT", KEYS_AT_ONCE])
+        .await?;
+    let [cursor, keys] = reported.list() else { return Err(unavailable("SCAN has failed")) };
     let keys: Vec<_> = keys.list().iter().map(|key| url_encoded(key.bytes())).collect();
     Ok(json!({ "cursor": String::from_utf8_lossy(cursor.bytes()), "keys": keys }))
 }
 
-async fn delete(errand: &mut Errand, key: &[u8]) -> Result<Value, HttpResponse> {
-    let is_deleted = errand.ask(&[b"DEL", key]).await?.number() == Some(1);
+async fn delete(internal_client: &mut InternalClient, key: &[u8]) -> Result<Value, HttpResponse> {
+    let is_deleted = internal_client.ask(&[b"DEL", key]).await?.number() == Some(1);
     Ok(json!({ "key": url_encoded(key), "deleted": is_deleted }))
 }
 
-async fn show(errand: &mut Errand, key: &[u8]) -> Result<Value, HttpResponse> {
-    let kind = errand.ask(&[b"TYPE", key]).await?;
+async fn render(internal_client: &mut InternalClient, key: &[u8]) -> Result<Value, HttpResponse> {
+    let kind = internal_client.ask(&[b"TYPE", key]).await?;
     let kind = String::from_utf8_lossy(kind.bytes());
     let mut page = json!({ "key": url_encoded(key), "type": kind });
     let (unit, length) = match &*kind {
@@ -103,15 +110,16 @@ async fn show(errand: &mut Errand, key: &[u8]) -> Result<Value, HttpResponse> {
         "zset" => ("elements", "ZCARD"),
         _ => return Ok(page),
     };
-    page[unit] = errand.ask(&[length.as_bytes(), key]).await?.number().into();
-    page["ttl_ms"] = errand.ask(&[b"PTTL", key]).await?.number().filter(|ttl| *ttl >= 0).into();
+    page[unit] = internal_client.ask(&[length.as_bytes(), key]).await?.number().into();
+    page["ttl_ms"] =
+        internal_client.ask(&[b"PTTL", key]).await?.number().filter(|ttl| *ttl >= 0).into();
     if kind == "string" {
         let last = (VALUE_BYTES_MAX - 1).to_string();
-        let value = errand.ask(&[b"GETRANGE", key, b"0", last.as_bytes()]).await?;
+        let value = internal_client.ask(&[b"GETRANGE", key, b"0", last.as_bytes()]).await?;
         page["value_base64"] = Base64::encode_string(value.bytes()).into();
     } else {
         // The facts above stay useful if the elements are too long, or forbidden to this user.
-        match elements(errand, &kind, key).await {
+        match elements(internal_client, &kind, key).await {
             Ok(rows) => page["rows"] = rows,
             Err(refusal) => page["rows_error"] = refusal.body.trim_end().into(),
         }
@@ -120,7 +128,11 @@ async fn show(errand: &mut Errand, key: &[u8]) -> Result<Value, HttpResponse> {
 }
 
 /// The first elements of a collection, each as a row of percent-encoded cells.
-async fn elements(errand: &mut Errand, kind: &str, key: &[u8]) -> Result<Value, HttpResponse> {
+async fn elements(
+    internal_client: &mut InternalClient,
+    kind: &str,
+    key: &[u8],
+) -> Result<Value, HttpResponse> {
     let (count, last) = (ROWS_MAX.to_string(), (ROWS_MAX - 1).to_string());
     let (count, last) = (count.as_bytes(), last.as_bytes());
     let (command, width): (&[&[u8]], _) = match kind {
@@ -130,13 +142,13 @@ async fn elements(errand: &mut Errand, kind: &str, key: &[u8]) -> Result<Value, 
         "zset" => (&[b"ZRANGE", key, b"0", last, b"WITHSCORES"], 2),
         _ => (&[b"XRANGE", key, b"-", b"+", b"COUNT", count], 1),
     };
-    let reply = errand.ask(command).await?;
+    let reply = internal_client.ask(command).await?;
     let items = match reply.list() {
         [_cursor, items] if command[0].ends_with(b"SCAN") => items.list(),
         items => items,
     };
-    let cell = |item: &Told| url_encoded(item.bytes());
-    let row = |items: &[Told]| -> Value {
+    let cell = |item: &RespValue| url_encoded(item.bytes());
+    let row = |items: &[RespValue]| -> Value {
         match items[0].list() {
             [id, fields] => std::iter::once(id).chain(fields.list()).map(cell).collect(),
             _ => items.iter().map(cell).collect(),

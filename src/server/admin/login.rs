@@ -88,7 +88,7 @@ impl Admin {
         rule: &str,
     ) -> HttpResponse {
         let event = AuditEvent { reason: denial.name(), command, user: user.name.clone() };
-        self.node.audit().note(event, 1, self.node.clock.now());
+        self.node.audit().record(event, 1, self.node.clock.now());
         self.node.admin_denials.fetch_add(1, Ordering::Relaxed);
         let name = user.name.escape_ascii();
         let line = format_args!("refused {command} of user {name} on the admin port");
@@ -114,7 +114,7 @@ impl Admin {
         }
         outcome.unwrap_or(Err(LoginRefusal::Busy)).inspect_err(|why| {
             node.admin_auth_errors.fetch_add(1, Ordering::Relaxed);
-            node.note_refused_login(credentials.user, Some(source), *why);
+            node.record_refused_login(credentials.user, Some(source), *why);
         })
     }
 }

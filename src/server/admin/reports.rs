@@ -131,13 +131,13 @@ impl Admin {
         if let Some(user) = user {
             self.check_right(user, &RespCommand::ClientList.spec().command)?;
         }
-        let told = self.collect(StatsRequest::Clients).await?;
+        let reported = self.collect(StatsRequest::Clients).await?;
         let client = |line: &String| -> Map<_, _> {
             let fields = line.split(' ').filter_map(|field| field.split_once('='));
             fields.map(|(name, value)| (name.to_owned(), typed(name, value))).collect()
         };
-        let clients: Vec<_> = told.iter().flat_map(|core| &core.clients).map(client).collect();
-        let connections: u64 = told.iter().map(|core| core.stats.curr_connections).sum();
+        let clients: Vec<_> = reported.iter().flat_map(|core| &core.clients).map(client).collect();
+        let connections: u64 = reported.iter().map(|core| core.stats.curr_connections).sum();
         Ok(json!({ "connections": connections, "clients": clients }))
     }
 

@@ -17,13 +17,13 @@ use crate::server::mesh::Mesh;
 use crate::server::node::Node;
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::frame::BODY_BYTES_MAX;
-use ringlane_cluster::governor::{HOT_KEYS_REPORTED, HOT_POINTS_MAX};
-use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::link::{LinkEvent, Peer};
+use ringlane_cluster::manager::{HOT_KEYS_REPORTED, HOT_POINTS_MAX};
+use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::peers::BreakerChange;
 use ringlane_config::cluster::HotKeyConfig;
 use ringlane_config::{ClusterConfig, Config};
-use ringlane_engine::Service;
+use ringlane_engine::LoadingState;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_sys::net_ring::{NetEvent, NetRing};
 use ringlane_types::log_limiter::LogKind;
@@ -41,7 +41,7 @@ enum CoreUpdate {
     /// A link was established or lost.
     Link(LinkEvent),
     /// A notice of the governor to all cores.
-    Notice(GovernorNotice),
+    Notice(ManagerNotice),
 }
 
 /// The cluster I/O of a core.
@@ -88,7 +88,7 @@ impl CoreCluster {
                 CoreCommand::Link(link) => self.links.add(link),
                 CoreCommand::Unlink(node, boot) => self.links.end_node(node, boot),
                 CoreCommand::Notice(notice) => {
-                    if let GovernorNotice::Restarted { .. } = notice {
+                    if let ManagerNotice::Restarted { .. } = notice {
                         self.links.end_all();
                     }
                     return Some(CoreUpdate::Notice(notice));
@@ -126,16 +126,16 @@ impl CoreCluster {
             });
             core.end_barriers(mesh);
         }
-        while let Some(peer) = self.links.next_roomy() {
+        while let Some(peer) = self.links.next_nonfull() {
             core.engine.coordinate(now, &mut self.links, |coordinator, turn| {
                 coordinator.on_buffer_available(peer, turn);
             });
             core.release_publishers();
         }
-        if !core.engine.has_answers() {
+        if !core.engine.has_replies() {
             return false;
         }
-        if let Some(epoch) = core.distribute_answers(mesh) {
+        if let Some(epoch) = core.distribute_replies(mesh) {
             report(CoreEvent::Settled { core: self.core, epoch }, mesh);
         }
         true
@@ -155,7 +155,7 @@ impl CoreCluster {
     /// Tells the governor what it has to know of this core's keys, once a second.
     pub(in crate::server) fn report_keys(&mut self, core: &CoreState, mesh: &mut Mesh) {
         // Tombstones that find no room while they are loaded are old ones: the provenance accounts for them.
-        if core.now < self.report_at || core.engine.service() != Service::Full {
+        if core.now < self.report_at || core.engine.service() != LoadingState::Full {
             return;
         }
         self.report_at = core.now.after(Duration::from_secs(1));
@@ -220,7 +220,7 @@ impl CoreCluster {
             report(CoreEvent::Lost { link, serial: lost.serial }, mesh);
             has_lost = true;
         }
-        has_lost || self.links.has_events() || self.links.has_roomy()
+        has_lost || self.links.has_events() || self.links.has_nonfull()
     }
 
     /// Logs that a circuit breaker has opened or closed.

@@ -33,13 +33,13 @@ use crate::server::glommio_fd;
 use crate::server::links::NewLink;
 use crate::server::node::Node;
 use ringlane_cluster::dialler::{Dial, Dialler, LinkId};
-use ringlane_cluster::governor::{
-    Governor, GovernorEffect, GovernorEvent, GovernorSettings, LogLine,
-};
-use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::handshake::{Caller, HandshakeError, HandshakeRefusal, Party, VERSION};
 use ringlane_cluster::identity::{Identity, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
+use ringlane_cluster::manager::{
+    ClusterManager, LogLine, ManagerEffect, ManagerEvent, ManagerSettings,
+};
+use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_config::ClusterConfig;
 use ringlane_metrics::stats::{ClusterView, GossipBytes};
 use ringlane_types::log_limiter::LogKind;
@@ -54,9 +54,9 @@ const DATAGRAM_BYTES_MAX: usize = 2048;
 /// Maximum connections being dialled at once; further ones wait.
 const DIALS_MAX: u32 = 64;
 /// Maximum incoming handshakes at once; further connections are closed.
-const ANSWERS_MAX: u32 = 256;
+const REPLIES_MAX: u32 = 256;
 /// The same per host, so that one host cannot use them all.
-const ANSWERS_PER_HOST_MAX: u32 = 128;
+const REPLIES_PER_HOST_MAX: u32 = 128;
 /// Pause after a socket has failed.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Longest interval between two checks of the deadlines.
@@ -73,15 +73,15 @@ pub(crate) struct ClusterDriver {
     deadline_moved_sender: LocalSender<()>,
     dialling: Cell<u32>,
     /// Incoming handshakes in progress, by host.
-    answering: RefCell<HashMap<IpAddr, u32>>,
+    replying: RefCell<HashMap<IpAddr, u32>>,
     queue_bytes_max: usize,
     /// Other nodes have copied everything they need from here.
     pub(super) handed_over: Cell<bool>,
 }
 
 struct State {
-    governor: Governor,
-    effects: Vec<GovernorEffect>,
+    manager: ClusterManager,
+    effects: Vec<ManagerEffect>,
     dialler: Dialler,
     node_links: HashMap<NodeKey, NodeLink>,
     /// What each member announced in its last handshake.
@@ -120,7 +120,7 @@ impl ClusterDriver {
             key: config.key.clone().map(Into::into),
             listed: config.listed(),
         });
-        let settings = GovernorSettings {
+        let settings = ManagerSettings {
             membership: config.membership(),
             join_names: config.join_names(),
             ring: config.ring(),
@@ -132,8 +132,12 @@ impl ClusterDriver {
             zone: config.zone.as_str().into(),
             core_count: node.config.core_count(),
         };
-        let mut governor = Governor::new(identity, settings, ringlane_sys::random::random_seed());
-        node.recovered.take().into_iter().for_each(|provenance| governor.restore(provenance));
+        let mut manager =
+            ClusterManager::new(identity, settings, ringlane_sys::random::random_seed());
+        node.recovered
+            .take()
+            .into_iter()
+            .for_each(|recovery_metadata| manager.restore(recovery_metadata));
         let (deadline_moved_sender, deadline_moves) = local_channel::new_bounded(1);
         let driver = Rc::new(Self {
             node,
@@ -141,7 +145,7 @@ impl ClusterDriver {
             party: RefCell::new(party),
             gossip: sockets.gossip.try_clone()?,
             state: RefCell::new(State {
-                governor,
+                manager,
                 effects: Vec::new(),
                 dialler: Dialler::new(key, core_count, ringlane_sys::random::random_seed()),
                 node_links: HashMap::new(),
@@ -151,7 +155,7 @@ impl ClusterDriver {
             }),
             deadline_moved_sender,
             dialling: Cell::new(0),
-            answering: RefCell::new(HashMap::new()),
+            replying: RefCell::new(HashMap::new()),
             queue_bytes_max: config.link_queue_bytes_max as usize,
             handed_over: Cell::new(false),
         });
@@ -159,7 +163,7 @@ impl ClusterDriver {
         let listener = glommio_fd::listener(sockets.listener);
         glommio::spawn_local(driver.clone().accept_links(listener)).detach();
         glommio::spawn_local(driver.clone().run_deadlines(deadline_moves)).detach();
-        driver.event(GovernorEvent::Start);
+        driver.event(ManagerEvent::Start);
         if !config.join_names().is_empty() {
             glommio::spawn_local(names::resolve(driver.clone())).detach();
         }
@@ -177,22 +181,22 @@ impl ClusterDriver {
                     self.deadline_moved();
                 }
                 CoreEvent::Settled { core, epoch } => {
-                    self.event(GovernorEvent::Settled { core: core.into(), epoch });
+                    self.event(ManagerEvent::Settled { core: core.into(), epoch });
                 }
                 CoreEvent::Released { core, epoch } => {
-                    self.event(GovernorEvent::Released { core: core.into(), epoch });
+                    self.event(ManagerEvent::Released { core: core.into(), epoch });
                 }
                 CoreEvent::Asked(core, rates) => {
-                    self.event(GovernorEvent::Asked { core: core.into(), rates: &rates })
+                    self.event(ManagerEvent::Asked { core: core.into(), rates: &rates })
                 }
-                CoreEvent::Hot(point) => self.event(GovernorEvent::Hot(point)),
+                CoreEvent::Hot(point) => self.event(ManagerEvent::Hot(point)),
                 CoreEvent::TombstonesLost(before) => {
-                    self.event(GovernorEvent::TombstonesLost { before })
+                    self.event(ManagerEvent::TombstonesLost { before })
                 }
                 CoreEvent::Replicated(core, replicated) => {
-                    self.event(GovernorEvent::Replicated(core.into(), replicated))
+                    self.event(ManagerEvent::Replicated(core.into(), replicated))
                 }
-                CoreEvent::Flush(flushed) => self.event(GovernorEvent::Flush(flushed)),
+                CoreEvent::Flush(flushed) => self.event(ManagerEvent::Flush(flushed)),
             }
         }
         if self.node.is_leaving() {
@@ -211,8 +215,8 @@ impl ClusterDriver {
     /// The names by which other nodes are to be found, and whether this one has a cluster.
     pub(super) fn join_names(&self) -> (Vec<String>, bool) {
         let state = self.state.borrow();
-        let names = state.governor.join_names().map(str::to_owned).collect();
-        (names, state.governor.view().is_some())
+        let names = state.manager.join_names().map(str::to_owned).collect();
+        (names, state.manager.view().is_some())
     }
 
     /// Whether `party` is still current: this node has the same boot.
@@ -221,38 +225,38 @@ impl ClusterDriver {
     }
 
     fn party(&self) -> Arc<Party> {
-        let affiliation = self.state.borrow().governor.affiliation();
+        let affiliation = self.state.borrow().manager.affiliation();
         Arc::new(Party { affiliation, ..Party::clone(&self.party.borrow()) })
     }
 
     /// Passes an event to the governor and performs its effects.
-    pub(crate) fn event(self: &Rc<Self>, event: GovernorEvent<'_>) {
+    pub(crate) fn event(self: &Rc<Self>, event: ManagerEvent<'_>) {
         let clocks = self.node.clock.reading();
         let now = clocks.time;
         let mut effects = {
             let mut state = self.state.borrow_mut();
             let mut effects = mem::take(&mut state.effects);
-            let before = state.governor.next_deadline();
-            state.governor.set_clocks(clocks);
-            state.governor.handle(event, now, &mut effects);
-            if state.governor.next_deadline() < before || before.is_none() {
+            let before = state.manager.next_deadline();
+            state.manager.set_clocks(clocks);
+            state.manager.handle(event, now, &mut effects);
+            if state.manager.next_deadline() < before || before.is_none() {
                 self.deadline_moved();
             }
             effects
         };
         for effect in effects.drain(..) {
-            self.perform(effect, now);
+            self.execute(effect, now);
         }
         self.state.borrow_mut().effects = effects;
     }
 
-    fn perform(self: &Rc<Self>, effect: GovernorEffect, now: Instant) {
+    fn execute(self: &Rc<Self>, effect: ManagerEffect, now: Instant) {
         match effect {
             _ if self.node.stored.refusal().is_some() => self.node.stop(),
-            GovernorEffect::DataRejected(why) => {
+            ManagerEffect::DataRejected(why) => {
                 self.node.stored.preserve_rejected(&self.node.config, &why);
             }
-            GovernorEffect::Datagram { to, bytes } => {
+            ManagerEffect::Datagram { to, bytes } => {
                 self.state.borrow_mut().gossip.sent += bytes.len() as u64;
                 let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
                 if let Err(error) = self.gossip.send_to_with_flags(&bytes, &to.into(), flags) {
@@ -264,18 +268,18 @@ impl ClusterDriver {
                     );
                 }
             }
-            GovernorEffect::Send { to, bytes } => {
+            ManagerEffect::Send { to, bytes } => {
                 if let Some(link) = self.state.borrow_mut().node_links.get_mut(&to) {
                     link.send(&bytes);
                 }
             }
-            GovernorEffect::AdjustClock(adjustment) => self.node.clock.adjust(adjustment),
-            GovernorEffect::ProbeListener { node, address } => self.probe_listener(node, address),
-            GovernorEffect::Link { node, address, wanted: true, .. } => {
+            ManagerEffect::AdjustClock(adjustment) => self.node.clock.adjust(adjustment),
+            ManagerEffect::ProbeListener { node, address } => self.probe_listener(node, address),
+            ManagerEffect::Link { node, address, wanted: true, .. } => {
                 self.state.borrow_mut().dialler.want(node, address, now);
                 self.deadline_moved();
             }
-            GovernorEffect::Link { node, boot, wanted: false, .. } => {
+            ManagerEffect::Link { node, boot, wanted: false, .. } => {
                 let mut state = self.state.borrow_mut();
                 state.dialler.unwant(node);
                 if state.node_links.get(&node).is_some_and(|link| link.boot <= boot) {
@@ -284,28 +288,28 @@ impl ClusterDriver {
                 drop(state);
                 self.send_to_cores(|| CoreCommand::Unlink(node, boot));
             }
-            GovernorEffect::Notice(notice) => {
-                if let GovernorNotice::Restarted { boot, .. } = notice {
+            ManagerEffect::Notice(notice) => {
+                if let ManagerNotice::Restarted { boot, .. } = notice {
                     // Links of the previous boot would show the others the wrong one.
                     let party = Party { boot, ..Party::clone(&self.party()) };
                     *self.party.borrow_mut() = Arc::new(party);
                     self.state.borrow_mut().node_links.clear();
                 }
-                if let GovernorNotice::ViewChanged(view) = &notice {
-                    self.node.note_quorums(view.roster().quorums);
+                if let ManagerNotice::ViewChanged(view) = &notice {
+                    self.node.record_quorums(view.roster().quorums);
                 }
                 self.send_to_cores(|| CoreCommand::Notice(notice.clone()));
                 self.mesh.notify();
             }
-            GovernorEffect::HandedOver => {
+            ManagerEffect::HandedOver => {
                 self.handed_over.set(true);
                 self.mesh.notify();
             }
-            GovernorEffect::Log(LogLine { warning, kind, source, text }) => {
+            ManagerEffect::Log(LogLine { warning, kind, source, text }) => {
                 let level = if warning { Level::Warn } else { Level::Info };
                 self.node.log(level, kind, source, format_args!("{text}"));
             }
-            GovernorEffect::Superseded { by } => self.node.superseded(by),
+            ManagerEffect::Superseded { by } => self.node.superseded(by),
         }
     }
 
@@ -332,7 +336,7 @@ impl ClusterDriver {
                 Ok((bytes, from)) => {
                     let bytes = &buffer[..bytes];
                     self.state.borrow_mut().gossip.received += bytes.len() as u64;
-                    self.event(GovernorEvent::Datagram { from, bytes });
+                    self.event(ManagerEvent::Datagram { from, bytes });
                     // Receiving does not yield while datagrams are available.
                     take_turns().await;
                 }
@@ -356,8 +360,8 @@ impl ClusterDriver {
                 Ok(stream) => {
                     // A connection that is already closed has no address.
                     let Ok(from) = stream.peer_addr() else { continue };
-                    if self.begin_answer(from.ip()) {
-                        glommio::spawn_local(self.clone().answer(stream, from.ip())).detach();
+                    if self.begin_reply(from.ip()) {
+                        glommio::spawn_local(self.clone().reply(stream, from.ip())).detach();
                     }
                 }
                 Err(error) => {
@@ -374,27 +378,27 @@ impl ClusterDriver {
     }
 
     /// Counts an incoming connection of `host`; false at the limit.
-    fn begin_answer(&self, host: IpAddr) -> bool {
-        let mut answering = self.answering.borrow_mut();
-        let all: u32 = answering.values().sum();
-        let of_host = answering.get(&host).copied().unwrap_or(0);
-        if all >= ANSWERS_MAX || of_host >= ANSWERS_PER_HOST_MAX {
+    fn begin_reply(&self, host: IpAddr) -> bool {
+        let mut replying = self.replying.borrow_mut();
+        let all: u32 = replying.values().sum();
+        let of_host = replying.get(&host).copied().unwrap_or(0);
+        if all >= REPLIES_MAX || of_host >= REPLIES_PER_HOST_MAX {
             return false;
         }
-        answering.insert(host, of_host + 1);
+        replying.insert(host, of_host + 1);
         true
     }
 
     /// Performs the handshake with an incoming connection from `host`.
-    async fn answer(self: Rc<Self>, stream: TcpStream, host: IpAddr) {
+    async fn reply(self: Rc<Self>, stream: TcpStream, host: IpAddr) {
         let party = self.party();
         // The key is not enough, because several clusters may share it.
         let admits = |caller: Caller| {
             let Caller { node, boot, pass } = caller;
-            self.state.borrow().governor.admits_link(node, boot, pass)
+            self.state.borrow().manager.admits_link(node, boot, pass)
         };
-        let outcome = handshake_io::answer(party.clone(), stream, admits).await;
-        match self.answering.borrow_mut().entry(host) {
+        let outcome = handshake_io::reply(party.clone(), stream, admits).await;
+        match self.replying.borrow_mut().entry(host) {
             Entry::Occupied(last) if *last.get() <= 1 => drop(last.remove()),
             entry => drop(entry.and_modify(|count| *count -= 1)),
         }
@@ -409,24 +413,24 @@ impl ClusterDriver {
     }
 
     /// Publishes the members to the cores.
-    fn tell_members(&self) {
+    fn publish_members(&self) {
         let mut state = self.state.borrow_mut();
-        let State { governor, handshake_facts, gossip, .. } = &mut *state;
-        let view = members::view(governor, &self.party.borrow(), handshake_facts);
-        let slot_map = members::slot_map(&self.node, governor, &view);
+        let State { manager, handshake_facts, gossip, .. } = &mut *state;
+        let view = members::view(manager, &self.party.borrow(), handshake_facts);
+        let slot_map = members::slot_map(&self.node, manager, &view);
         self.node.set_members(ClusterView { gossip: *gossip, ..view }, slot_map);
     }
 
     /// Ticks the governor and dials when their deadlines are due.
     async fn run_deadlines(self: Rc<Self>, deadline_moves: LocalReceiver<()>) {
         loop {
-            self.tell_members();
+            self.publish_members();
             let now = self.node.clock.now();
             let deadline = {
                 let state = self.state.borrow();
                 let may_dial = self.dialling.get() < DIALS_MAX;
                 let dialler = may_dial.then(|| state.dialler.next_deadline()).flatten();
-                [state.governor.next_deadline(), dialler].into_iter().flatten().min()
+                [state.manager.next_deadline(), dialler].into_iter().flatten().min()
             };
             let wait =
                 deadline.map_or(DEADLINE_POLL_MAX, |at| at.since(now)).min(DEADLINE_POLL_MAX);
@@ -440,9 +444,9 @@ impl ClusterDriver {
                 or(timer, deadline_moved).await;
             }
             let now = self.node.clock.now();
-            let due = self.state.borrow().governor.next_deadline().is_some_and(|at| at <= now);
+            let due = self.state.borrow().manager.next_deadline().is_some_and(|at| at <= now);
             if due {
-                self.event(GovernorEvent::Tick);
+                self.event(ManagerEvent::Tick);
             }
             self.start_dials(now);
         }
@@ -454,7 +458,7 @@ impl ClusterDriver {
         let driver = self.clone();
         glommio::spawn_local(async move {
             if handshake_io::is_connection_refused(address).await {
-                driver.event(GovernorEvent::ConnectionRefused { node, address });
+                driver.event(ManagerEvent::ConnectionRefused { node, address });
             }
         })
         .detach();
@@ -466,9 +470,9 @@ impl ClusterDriver {
             self.dialling.set(self.dialling.get() + 1);
             let driver = self.clone();
             let task = async move {
-                let link_version = driver.state.borrow().governor.link_version_with(dial.address);
+                let link_version = driver.state.borrow().manager.link_version_with(dial.address);
                 let party = Arc::new(Party { link_version, ..Party::clone(&driver.party()) });
-                let pass = driver.state.borrow().governor.pass_to(dial.address);
+                let pass = driver.state.borrow().manager.pass_to(dial.address);
                 let outcome = handshake_io::dial(party.clone(), &dial, pass).await;
                 driver.dialling.set(driver.dialling.get() - 1);
                 driver.dialled(&dial, &party, outcome);
@@ -501,7 +505,7 @@ impl ClusterDriver {
                 self.warn_once(dial.address.ip(), &error, text);
                 if error.is_refusal() {
                     let (node, address) = (dial.link.peer.node, dial.address);
-                    self.event(GovernorEvent::ConnectionRefused { node, address });
+                    self.event(ManagerEvent::ConnectionRefused { node, address });
                 }
             }
         }
@@ -533,7 +537,7 @@ impl ClusterDriver {
             self.party().frame_bytes_max as usize,
             move |from, bytes| {
                 if let Some(driver) = deliver_to.upgrade() {
-                    driver.event(GovernorEvent::Message { from, bytes });
+                    driver.event(ManagerEvent::Message { from, bytes });
                 }
             },
             move || {
@@ -562,7 +566,7 @@ impl ClusterDriver {
     fn node_link_ended(self: &Rc<Self>, peer: Peer, serial: u64) {
         self.state.borrow_mut().node_links.remove(&peer.node);
         self.lost_node_link(peer, serial);
-        self.event(GovernorEvent::LinkLost { node: peer.node });
+        self.event(ManagerEvent::LinkLost { node: peer.node });
     }
 
     fn lost_node_link(&self, peer: Peer, serial: u64) {

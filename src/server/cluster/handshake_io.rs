@@ -102,7 +102,7 @@ pub(crate) async fn is_connection_refused(address: SocketAddr) -> bool {
 ///
 /// # Errors
 /// If the other side is slow or gone, or one side refuses the other.
-pub(crate) async fn answer(
+pub(crate) async fn reply(
     party: Arc<Party>,
     mut stream: TcpStream,
     admits: impl Fn(Caller) -> bool,

@@ -7,10 +7,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::server::node::Node;
-use ringlane_cluster::governor::{Governor, MemberStatus};
 use ringlane_cluster::handshake::Party;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
+use ringlane_cluster::manager::{ClusterManager, MemberStatus};
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::roster::RosterMember;
 use ringlane_metrics::stats::health::alive_and_needed;
@@ -21,17 +21,17 @@ use ringlane_ring::NODES_MAX;
 /// The members as seen by the governor of node `me`. A node may shake hands before gossip reports
 /// it, so the `handshake_facts` are retained; beyond the size of a ring only those of members are.
 pub(super) fn view(
-    governor: &Governor,
+    manager: &ClusterManager,
     me: &Party,
     handshake_facts: &mut HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
 ) -> ClusterView {
-    let members = governor.members();
+    let members = manager.members();
     if handshake_facts.len() > NODES_MAX {
         handshake_facts.retain(|key, _| members.iter().any(|member| member.key == *key));
     }
-    let Some(view) = governor.view() else {
+    let Some(view) = manager.view() else {
         let shares = vec![0.0; members.len()];
-        let awaits = governor.awaits();
+        let awaits = manager.awaits();
         return ClusterView { shares, members, awaits, ..ClusterView::default() };
     };
     let shares = view.ring().shares();
@@ -53,11 +53,11 @@ pub(super) fn view(
             .collect(),
         members,
         awaits: None,
-        hot_points: governor.hot_points(),
-        hot_keys: governor.hot_keys(),
-        usage: governor.usage().collect(),
-        is_filled: governor.is_filled(),
-        departure: governor.departure(),
+        hot_points: manager.hot_points(),
+        hot_keys: manager.hot_keys(),
+        usage: manager.usage().collect(),
+        is_filled: manager.is_filled(),
+        departure: manager.departure(),
         ..ClusterView::default()
     }
 }
@@ -65,13 +65,13 @@ pub(super) fn view(
 /// What clients of Redis' cluster mode are told of `view`, if `node` takes any and there is a cluster.
 pub(super) fn slot_map(
     node: &Node,
-    governor: &Governor,
+    manager: &ClusterManager,
     view: &ClusterView,
 ) -> Option<Arc<SlotMap>> {
     let settings = node.settings();
     let config = settings.cluster.as_ref().filter(|_| settings.redis_cluster)?;
     let (alive, needed) = alive_and_needed(view, config.replication);
-    let (ring, former) = (governor.view()?, node.slot_map());
+    let (ring, former) = (manager.view()?, node.slot_map());
     Some(SlotMap::of_cluster(view, ring.ring(), &config.node_id, alive >= needed, former))
 }
 

@@ -49,9 +49,9 @@ impl Outgoing {
     #[inline]
     pub(crate) fn ensure_buffer(&mut self, spare: &mut Vec<Vec<u8>>) {
         if self.output.buffer.capacity() == 0
-            && let Some(room) = spare.pop()
+            && let Some(capacity) = spare.pop()
         {
-            self.output.buffer = room;
+            self.output.buffer = capacity;
         }
     }
 

@@ -57,10 +57,10 @@ impl Connection {
         if must_wait || self.life != Life::Open {
             return;
         }
-        let is_new_stranger = self.is_new_stranger();
+        let is_new_unauthenticated = self.is_new_unauthenticated();
         // One with a place in a queue has sent enough to go on with.
         let stalled = self.is_stalled()
-            && (self.pending.len() > pending_bytes_max || is_new_stranger)
+            && (self.pending.len() > pending_bytes_max || is_new_unauthenticated)
             || self.lists.has_place_in_queue()
             || self.lists.contains(List::AwaitingStep)
             || self.lists.contains(List::Throttled);
@@ -89,7 +89,7 @@ impl Connection {
                 self.paced = self.paced.max(2);
                 self.receive.arm_once();
                 net.receive_once(self.fd(), self.token, BULK_HEAD_BYTES);
-            } else if self.paced > 0 || is_new_stranger {
+            } else if self.paced > 0 || is_new_unauthenticated {
                 self.paced = self.paced.saturating_sub(1);
                 self.receive.arm_once();
                 net.receive_once(self.fd(), self.token, PACED_BYTES);

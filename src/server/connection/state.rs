@@ -149,19 +149,19 @@ pub(crate) enum List {
     /// May be able to continue.
     Ready = 2,
     /// Waits for connection memory.
-    AwaitingRoom = 4,
+    AwaitingCapacity = 4,
     /// Waits for shard memory for a long value.
     AwaitingItem = 8,
     /// Holds a long value for another core or node.
     Uploading = 16,
     /// Has received something, and its receive may have missed the end of the stream.
-    Unchecked = 32,
+    EofProbeQueue = 32,
     /// Its transport waits for an expensive step.
     AwaitingStep = 64,
     /// Has sent much, and receives again when it is its turn.
     Paced = 128,
     /// Its upload waits for connection memory.
-    AwaitingUploadRoom = 256,
+    AwaitingUploadCapacity = 256,
     /// Has logged out, and may stay no longer than others who have yet to log in.
     LoggedOut = 512,
     /// Waits for an element, perhaps forever.
@@ -190,7 +190,7 @@ impl Lists {
     /// Whether its input goes on when it is its turn on one of these lists, and not before.
     #[inline]
     pub(crate) fn has_place_in_queue(self) -> bool {
-        self.contains(List::AwaitingItem) || self.contains(List::AwaitingUploadRoom)
+        self.contains(List::AwaitingItem) || self.contains(List::AwaitingUploadCapacity)
     }
 
     /// Enters it. False if it was there already: then its entry stays as it is.

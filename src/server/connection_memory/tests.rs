@@ -14,9 +14,9 @@ fn account() -> (Rc<ConnectionMemory>, Vec<Charge>) {
 fn what_is_short_is_not_counted() {
     let (memory, mut charges) = account();
     for (charge, index) in charges.iter_mut().zip(0..) {
-        memory.settle(index, charge, holding(UNCOUNTED_BYTES, 0));
+        memory.reconcile(index, charge, holding(UNCOUNTED_BYTES, 0));
     }
-    assert_eq!((memory.usage(), memory.restraint()), ((0, 0), 0));
+    assert_eq!((memory.usage(), memory.pressure_level()), ((0, 0), 0));
 }
 
 #[test]
@@ -24,32 +24,32 @@ fn the_more_is_held_the_less_each_may_hold() {
     let (memory, mut charges) = account();
     let mut limits = Vec::new();
     for (charge, index) in charges.iter_mut().zip(0..) {
-        memory.settle(index, charge, holding(100 << 10, 0));
+        memory.reconcile(index, charge, holding(100 << 10, 0));
         limits.push(memory.output_bytes_max());
     }
     assert!(limits.is_sorted_by(|earlier, later| earlier >= later), "{limits:?}");
     assert_eq!((limits[0], limits[99]), (256 << 10, 1 << 10));
     for (charge, index) in charges.iter_mut().zip(0..) {
-        memory.settle(index, charge, holding(0, 0));
+        memory.reconcile(index, charge, holding(0, 0));
     }
-    assert_eq!((memory.usage().0, memory.restraint()), (0, 0));
+    assert_eq!((memory.usage().0, memory.pressure_level()), (0, 0));
     assert!(memory.usage().1 > 8 * MIB && memory.take_freed());
 }
 
 #[test]
 fn one_answer_is_let_go_although_it_does_not_fit() {
     let (memory, mut charges) = account();
-    memory.settle(0, &mut charges[0], holding(9 * MIB, 0));
+    memory.reconcile(0, &mut charges[0], holding(9 * MIB, 0));
     assert!(!memory.reserve(1, &mut charges[1], MIB, Claim::Usual));
     assert!(memory.reserve(1, &mut charges[1], MIB, Claim::Known));
     assert!(!memory.reserve(2, &mut charges[2], MIB, Claim::Known), "one at a time");
     assert!(memory.take_wanted());
     assert!(memory.reserve(1, &mut charges[1], MIB, Claim::Known), "but for its next one");
     memory.take_freed();
-    memory.settle(1, &mut charges[1], holding(MIB, 0));
+    memory.reconcile(1, &mut charges[1], holding(MIB, 0));
     assert!(memory.reserve(3, &mut charges[3], UNCOUNTED_BYTES, Claim::Usual), "short ones go");
     assert!(!memory.reserve(2, &mut charges[2], MIB, Claim::Known), "it is not sent yet");
-    memory.settle(1, &mut charges[1], holding(0, 0));
+    memory.reconcile(1, &mut charges[1], holding(0, 0));
     assert!(memory.take_freed());
     assert!(memory.reserve(2, &mut charges[2], MIB, Claim::Known));
 }
@@ -57,12 +57,12 @@ fn one_answer_is_let_go_although_it_does_not_fit() {
 #[test]
 fn a_line_beyond_the_share_keeps_no_short_answer_waiting() {
     let (memory, mut charges) = account();
-    memory.settle(0, &mut charges[0], holding(7 * MIB, 0));
+    memory.reconcile(0, &mut charges[0], holding(7 * MIB, 0));
     assert!(memory.admits(1, 8 * MIB), "one may be longer than what is left");
-    memory.settle(1, &mut charges[1], holding(8 * MIB, 0));
+    memory.reconcile(1, &mut charges[1], holding(8 * MIB, 0));
     assert!(memory.reserve(2, &mut charges[2], SHORT_BYTES, Claim::Known));
     assert!(!memory.reserve(3, &mut charges[3], MIB, Claim::Known));
-    memory.settle(1, &mut charges[1], holding(0, 0));
+    memory.reconcile(1, &mut charges[1], holding(0, 0));
     assert_eq!((memory.exempt.get(), memory.exempt_bytes.get()), (None, 0));
 }
 
@@ -81,7 +81,7 @@ fn uploads_leave_room_for_answers_and_long_answers_for_short_ones() {
     assert!(!memory.reserve(98, &mut charges[98], 2 * SHORT_BYTES, Claim::Usual));
     assert!(memory.reserve(99, &mut charges[99], SHORT_BYTES, Claim::Known));
     for (charge, index) in charges.iter_mut().zip(0..) {
-        memory.settle(index, charge, Holding::default());
+        memory.reconcile(index, charge, Holding::default());
     }
     assert_eq!((memory.used(), memory.exempt.get()), (0, None));
 }
@@ -89,11 +89,11 @@ fn uploads_leave_room_for_answers_and_long_answers_for_short_ones() {
 #[test]
 fn neither_uploads_nor_long_answers_keep_the_others_waiting() {
     let (memory, mut charges) = account();
-    memory.set_waiters(Waiters { answers: true, uploads: false });
+    memory.set_waiters(Waiters { replies: true, uploads: false });
     assert_eq!(uploads(&memory, &mut charges), 3, "three eighths");
     let (memory, mut charges) = account();
-    memory.set_waiters(Waiters { answers: true, uploads: true });
-    memory.settle(0, &mut charges[0], holding(4 * MIB, 0));
+    memory.set_waiters(Waiters { replies: true, uploads: true });
+    memory.reconcile(0, &mut charges[0], holding(4 * MIB, 0));
     assert!(!memory.reserve(1, &mut charges[1], MIB, Claim::Known), "others were first");
     memory.set_turn(Some(1));
     assert!(memory.reserve(1, &mut charges[1], MIB, Claim::Known), "one gets through");
@@ -105,9 +105,9 @@ fn neither_uploads_nor_long_answers_keep_the_others_waiting() {
 fn whoever_may_exceed_the_share_queues_for_it_again() {
     let (memory, mut charges) = account();
     assert!(memory.admits_upload(0, &mut charges[0], 8 * MIB), "longer than three quarters");
-    memory.settle(0, &mut charges[0], Holding { upload: 8 * MIB, ..Holding::default() });
+    memory.reconcile(0, &mut charges[0], Holding { upload: 8 * MIB, ..Holding::default() });
     assert!(!memory.admits_upload(1, &mut charges[1], 8 * MIB));
-    memory.set_waiters(Waiters { answers: false, uploads: true });
+    memory.set_waiters(Waiters { replies: false, uploads: true });
     assert!(memory.admits_upload(0, &mut charges[0], 8 * MIB), "the same upload");
     memory.end_upload(0, &mut charges[0]);
     assert!(memory.take_freed() && charges[0] == Charge::default());
@@ -119,9 +119,9 @@ fn whoever_may_exceed_the_share_queues_for_it_again() {
 #[test]
 fn a_little_that_is_left_keeps_nobody_waiting() {
     let (memory, mut charges) = account();
-    memory.settle(0, &mut charges[0], holding(8 * MIB, 0));
+    memory.reconcile(0, &mut charges[0], holding(8 * MIB, 0));
     assert!(memory.reserve(1, &mut charges[1], 8 * MIB, Claim::Known));
-    memory.settle(1, &mut charges[1], holding(SHORT_BYTES, 0));
+    memory.reconcile(1, &mut charges[1], holding(SHORT_BYTES, 0));
     assert!(memory.reserve(2, &mut charges[2], 8 * MIB, Claim::Known));
 }
 
@@ -129,7 +129,7 @@ fn a_little_that_is_left_keeps_nobody_waiting() {
 fn what_waits_does_not_keep_itself_waiting() {
     let (memory, mut charges) = account();
     for (charge, index) in charges.iter_mut().zip(0..) {
-        memory.settle(index, charge, Holding { queued: 28 << 10, ..Holding::default() });
+        memory.reconcile(index, charge, Holding { queued: 28 << 10, ..Holding::default() });
     }
     assert!(memory.usage().0 > 7 * MIB / 4);
     assert_eq!(uploads(&memory, &mut charges), 7);
@@ -139,9 +139,9 @@ fn what_waits_does_not_keep_itself_waiting() {
 fn whoever_may_exceed_the_share_waits_for_nobody() {
     let memory = ConnectionMemory::new(80 * MIB, 256 << 10);
     let mut charges = vec![Charge::default(); 100];
-    memory.settle(0, &mut charges[0], holding(75 * MIB, 0));
+    memory.reconcile(0, &mut charges[0], holding(75 * MIB, 0));
     assert!(memory.reserve(1, &mut charges[1], MIB, Claim::Known), "beyond the share");
-    memory.settle(0, &mut charges[0], holding(0, 0));
+    memory.reconcile(0, &mut charges[0], holding(0, 0));
     for (charge, index) in charges[2..6].iter_mut().zip(2..) {
         assert!(memory.reserve(index, charge, MIB, Claim::Known));
     }
@@ -154,18 +154,18 @@ fn whoever_may_exceed_the_share_waits_for_nobody() {
 fn memory_has_ebbed_once_when_little_was_held_for_a_while_after_much() {
     let (memory, mut charges) = account();
     let start = Instant::from_millis(1_700_000_000_000);
-    assert!(!memory.has_ebbed(start));
-    memory.settle(0, &mut charges[0], holding(2 * MIB, 0));
-    memory.settle(0, &mut charges[0], holding(0, 0));
-    assert!(!memory.has_ebbed(start), "it was much in between");
-    assert!(!memory.has_ebbed(start.after(EBB / 2)));
-    memory.settle(0, &mut charges[0], holding(2 * MIB, 0));
-    assert!(!memory.has_ebbed(start.after(EBB)), "it is again");
-    memory.settle(0, &mut charges[0], holding(0, 0));
-    assert!(!memory.has_ebbed(start.after(EBB)));
-    assert!(!memory.has_ebbed(start.after(EBB + EBB / 2)));
-    assert!(memory.has_ebbed(start.after(EBB * 2)));
-    assert!(!memory.has_ebbed(start.after(EBB * 9)), "once");
+    assert!(!memory.should_trim(start));
+    memory.reconcile(0, &mut charges[0], holding(2 * MIB, 0));
+    memory.reconcile(0, &mut charges[0], holding(0, 0));
+    assert!(!memory.should_trim(start), "it was much in between");
+    assert!(!memory.should_trim(start.after(EBB / 2)));
+    memory.reconcile(0, &mut charges[0], holding(2 * MIB, 0));
+    assert!(!memory.should_trim(start.after(EBB)), "it is again");
+    memory.reconcile(0, &mut charges[0], holding(0, 0));
+    assert!(!memory.should_trim(start.after(EBB)));
+    assert!(!memory.should_trim(start.after(EBB + EBB / 2)));
+    assert!(memory.should_trim(start.after(EBB * 2)));
+    assert!(!memory.should_trim(start.after(EBB * 9)), "once");
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn few_long_answers_are_under_way_at_a_time() {
     }
     let first = UNDER_WAY_BYTES / MIB;
     assert_eq!(let_go, first + 1, "one goes in any case");
-    memory.settle(first as u32, &mut charges[first], holding(MIB, 0));
+    memory.reconcile(first as u32, &mut charges[first], holding(MIB, 0));
     assert!(memory.take_freed() && !memory.take_wanted(), "its value is there");
     assert!(memory.reserve(99, &mut charges[99], 9 * MIB, Claim::Known));
     assert!(!memory.reserve(98, &mut charges[98], MIB, Claim::Known));
@@ -192,14 +192,14 @@ fn generous_allowances_leave_half_for_those_that_are_needed() {
     };
     assert_eq!(granted(Claim::Generous), 2);
     assert_eq!(granted(Claim::Usual), 2);
-    assert_eq!(memory.restraint(), 0, "what may come restrains nobody");
+    assert_eq!(memory.pressure_level(), 0, "what may come restrains nobody");
 }
 
 #[test]
 fn whoever_is_refused_although_nothing_is_held_is_tried_again() {
     let (memory, mut charges) = account();
     // They may have left since they were counted.
-    memory.set_waiters(Waiters { answers: false, uploads: true });
+    memory.set_waiters(Waiters { replies: false, uploads: true });
     assert!(!memory.admits_upload(1, &mut charges[1], 8 * MIB));
     assert!(memory.take_freed(), "or it would wait forever");
 }
@@ -208,7 +208,7 @@ fn whoever_is_refused_although_nothing_is_held_is_tried_again() {
 fn whoever_may_exceed_the_share_is_tried_again_when_refused_out_of_turn() {
     let (memory, mut charges) = account();
     assert!(memory.admits_upload(0, &mut charges[0], 9 * MIB));
-    memory.set_waiters(Waiters { answers: false, uploads: true });
+    memory.set_waiters(Waiters { replies: false, uploads: true });
     assert!(!memory.admits_upload(0, &mut charges[0], 10 * MIB));
     assert!(memory.take_freed(), "nobody else can release anything");
     assert!(!memory.admits_upload(1, &mut charges[1], MIB) && !memory.take_freed());
@@ -219,13 +219,13 @@ fn whoever_may_exceed_the_share_is_tried_again_when_refused_out_of_turn() {
 #[test]
 fn the_exemption_passes_on_while_little_is_held_beyond_the_share() {
     let (memory, mut charges) = account();
-    memory.settle(0, &mut charges[0], holding(8 * MIB, 0));
+    memory.reconcile(0, &mut charges[0], holding(8 * MIB, 0));
     assert!(memory.admits(1, 0) && !memory.admits(2, 0));
-    memory.settle(1, &mut charges[1], holding(MIB, 0));
+    memory.reconcile(1, &mut charges[1], holding(MIB, 0));
     memory.take_freed();
     assert!(memory.pass_on_exemption());
     assert!(memory.take_freed() && memory.admits(2, 0));
-    memory.settle(2, &mut charges[2], holding(6 * MIB, 0));
+    memory.reconcile(2, &mut charges[2], holding(6 * MIB, 0));
     assert!(!memory.pass_on_exemption());
     assert!(!memory.admits(3, 0), "or they would wait for each other");
 }
@@ -233,7 +233,7 @@ fn the_exemption_passes_on_while_little_is_held_beyond_the_share() {
 #[test]
 fn a_refused_list_has_stalled_clients_looked_for() {
     let (memory, mut charges) = account();
-    memory.settle(0, &mut charges[0], holding(7 * MIB, 0));
+    memory.reconcile(0, &mut charges[0], holding(7 * MIB, 0));
     assert!(memory.admits_collected(MIB / 2) && !memory.take_wanted());
     assert!(!memory.admits_collected(MIB) && memory.take_wanted());
 }
@@ -241,9 +241,9 @@ fn a_refused_list_has_stalled_clients_looked_for() {
 #[test]
 fn half_of_the_share_is_wanted_for_those_that_wait() {
     let (memory, mut charges) = account();
-    memory.settle(0, &mut charges[0], holding(4 * MIB, 0));
+    memory.reconcile(0, &mut charges[0], holding(4 * MIB, 0));
     assert_eq!(memory.shortage(), 0);
-    memory.settle(1, &mut charges[1], Holding { queued: 2 * MIB, ..Holding::default() });
+    memory.reconcile(1, &mut charges[1], Holding { queued: 2 * MIB, ..Holding::default() });
     assert_eq!(memory.shortage(), 2 * MIB - 2 * UNCOUNTED_BYTES);
 }
 
@@ -252,6 +252,6 @@ fn an_upload_beyond_the_share_leaves_the_others_what_they_may_hold() {
     let (memory, mut charges) = account();
     assert!(memory.admits_upload(0, &mut charges[0], 100 * MIB));
     assert!(memory.admits_excess(MIB), "at once");
-    memory.settle(0, &mut charges[0], Holding { upload: 100 * MIB, ..Holding::default() });
+    memory.reconcile(0, &mut charges[0], Holding { upload: 100 * MIB, ..Holding::default() });
     assert!(memory.admits_excess(MIB) && !memory.admits_excess(17 * MIB));
 }

@@ -18,16 +18,16 @@ use crate::server::mesh::Mesh;
 use ringlane_cluster::link::Peer;
 use ringlane_cluster::message::{WaitNote, Waiter};
 use ringlane_config::Config;
-use ringlane_engine::{PLACE_BYTES, RENEW_EVERY, Transaction, WaitingLists};
+use ringlane_engine::{BlockedClients, PLACE_BYTES, RENEW_EVERY, Transaction};
 use ringlane_protocol::resp::{PopQuery, ProgramQuery, encode_no_list};
 use ringlane_protocol::{ReplyForm, encode};
 use ringlane_sys::net_ring::Token;
 use ringlane_types::ValueType;
-use ringlane_types::call::{Arguments, Function};
-use ringlane_types::data::Data;
+use ringlane_types::call::{Arguments, KeyCommand};
+use ringlane_types::data::EncodedResp;
 use ringlane_types::key::{Database, KeyBuf};
 use ringlane_types::program::{ProgramCall, ProgramKind, StreamReading};
-use ringlane_types::request::{Allowance, Response};
+use ringlane_types::request::{ReplyLimit, Response};
 use ringlane_types::time::Instant;
 
 mod attempts;
@@ -37,7 +37,7 @@ mod queues;
 /// Keys whose times a turn attends to.
 const KEYS_PER_TURN: usize = 64;
 /// An element up to this length is taken without asking for connection memory.
-const SHORT: Allowance = Allowance(UNCOUNTED_BYTES as u32);
+const SHORT: ReplyLimit = ReplyLimit(UNCOUNTED_BYTES as u32);
 /// In a cluster each so many renewals are a round: the copy of the node that lists a client may have missed a write.
 const RENEWALS_PER_ROUND: u32 = 5;
 
@@ -56,7 +56,7 @@ pub(super) struct Waits {
     /// When they are looked at next: for their end, or to renew their places.
     due: BTreeSet<(Instant, u64)>,
     /// Those that wait for this many bytes of connection memory, to take a long element.
-    for_room: BTreeMap<u64, u32>,
+    for_capacity: BTreeMap<u64, u32>,
     queues: queues::Queues,
     /// Questions about keys that a transaction has for a moment. They are asked again once in each turn: as
     /// messages to this core they would keep it from the one that ends the transaction.
@@ -81,7 +81,7 @@ impl Waits {
     pub(super) fn new(config: &Config) -> Self {
         let mut waits = Self::default();
         if config.cluster.is_some() {
-            waits.queues.lists = WaitingLists::in_cluster(config.wait_bytes_max());
+            waits.queues.lists = BlockedClients::in_cluster(config.wait_bytes_max());
         }
         waits
     }
@@ -109,7 +109,7 @@ impl Waits {
 /// What takes elements for a client.
 pub(super) enum Taking {
     /// A function, on one key after the other.
-    Function(Function),
+    Function(KeyCommand),
     /// A program with its arguments, on all keys as one.
     Program(ProgramKind, Database, Vec<u8>),
 }
@@ -172,7 +172,7 @@ struct Waiting {
     /// The last key of the attempt that is under way.
     asked: Option<usize>,
     /// The longest answer that it has room for.
-    allowance: Allowance,
+    reply_limit: ReplyLimit,
     /// Some key has got elements since the first one was asked.
     has_news: bool,
     /// Another client has ended its wait, with an error or not.
@@ -205,10 +205,10 @@ impl CoreState {
     ) {
         let bytes = taking.counted_bytes(&keys);
         if self.waits.bytes + bytes > self.node.config.wait_bytes_max() {
-            return self.answer_data(token, sequence, NO_MEMORY);
+            return self.reply_data(token, sequence, NO_MEMORY);
         }
         self.waits.bytes += bytes;
-        self.memory.note_peak(self.waits.bytes);
+        self.memory.record_peak(self.waits.bytes);
         let connection = self.connection_at(token.index);
         connection.input.await_node();
         assert!(connection.lists.enter(List::Blocked), "a client has one wait at a time");
@@ -228,7 +228,7 @@ impl CoreState {
             due_at: None,
             renewals: 0,
             asked: None,
-            allowance: SHORT,
+            reply_limit: SHORT,
             has_news: false,
             is_unblocked: None,
             is_listed: false,
@@ -254,7 +254,7 @@ impl CoreState {
         let renewal = self.engine.coordinator().map(|_| self.now.after(RENEW_EVERY));
         let due_at = client.until.into_iter().chain(renewal).min();
         for key in client.keys.clone() {
-            self.tell_lister(key, |key| WaitNote::List(waiter, key, awaited), mesh);
+            self.notify_key_owner(key, |key| WaitNote::List(waiter, key, awaited), mesh);
         }
         self.waits.schedule(id, due_at);
         self.allow(id, SHORT);
@@ -263,15 +263,15 @@ impl CoreState {
     /// Handles a message about clients that wait.
     pub(in crate::server) fn on_wait(&mut self, message: WaitMessage, mesh: &mut Mesh) {
         match message {
-            WaitMessage::Pop { waiter, function, key, allowance } => {
-                let Some(outcome) = self.pop(waiter, &key, function, allowance) else {
-                    let again = WaitMessage::Pop { waiter, function, key, allowance };
+            WaitMessage::Pop { waiter, function, key, allowance: reply_limit } => {
+                let Some(outcome) = self.pop(waiter, &key, function, reply_limit) else {
+                    let again = WaitMessage::Pop { waiter, function, key, allowance: reply_limit };
                     return self.waits.postponed.push(again);
                 };
                 mesh.send(waiter.core.into(), CoreMessage::Wait(outcome));
                 self.call_next(&key, mesh);
             }
-            WaitMessage::OverAllowance { id, bytes } => self.await_room(id, bytes),
+            WaitMessage::OverAllowance { id, bytes } => self.await_capacity(id, bytes),
             WaitMessage::Popped { id, element } => self.take_element(id, element.as_deref(), mesh),
             WaitMessage::Note(note) => self.on_wait_note(note, mesh),
         }
@@ -279,7 +279,7 @@ impl CoreState {
 
     /// Does what has become due in this turn for clients that wait. Returns whether work is left for the next one.
     #[inline]
-    pub(in crate::server) fn tell_waiting(
+    pub(in crate::server) fn notify_blocked_clients(
         &mut self,
         mesh: &mut Mesh,
         links: Option<&mut LinkTable>,
@@ -295,13 +295,13 @@ impl CoreState {
         if !self.waits.due.is_empty() {
             self.attend_to_due(mesh);
         }
-        while let Some((&id, &bytes)) = self.waits.for_room.first_key_value()
+        while let Some((&id, &bytes)) = self.waits.for_capacity.first_key_value()
             && self.memory.admits_collected(bytes as usize)
         {
-            self.allow(id, Allowance(bytes));
+            self.allow(id, ReplyLimit(bytes));
             self.attempt(id, 0, mesh);
         }
-        let has_more = self.tell_of_filled(mesh);
+        let has_more = self.notify_ready_keys(mesh);
         if let Some(links) = links {
             self.exchange_wait_notes(mesh, links);
         }
@@ -310,11 +310,11 @@ impl CoreState {
 
     /// Whether there is room by now for a client that waits to take a long element.
     #[inline]
-    pub(super) fn has_room_for_element(&self) -> bool {
+    pub(super) fn has_capacity_for_element(&self) -> bool {
         self.waits
-            .for_room
+            .for_capacity
             .first_key_value()
-            .is_some_and(|(_, bytes)| self.memory.has_room(*bytes as usize))
+            .is_some_and(|(_, bytes)| self.memory.has_capacity(*bytes as usize))
     }
 
     /// Ends waits that are over and renews places, as many as a turn has time for.
@@ -341,44 +341,46 @@ impl CoreState {
     }
 
     /// Ends a wait with this answer, or with nothing.
-    fn end_wait(&mut self, id: u64, answer: Option<&[u8]>, mesh: &mut Mesh) {
+    fn end_wait(&mut self, id: u64, reply: Option<&[u8]>, mesh: &mut Mesh) {
         let is_error = self.waits.clients[&id].is_unblocked == Some(true);
-        let answer = answer.or(is_error.then_some(UNBLOCKED));
-        self.end_wait_with(id, answer.map(|data| Response::Data(Data(data))).as_ref(), mesh);
+        let reply = reply.or(is_error.then_some(UNBLOCKED));
+        self.end_wait_with(id, reply.map(|data| Response::Data(EncodedResp(data))).as_ref(), mesh);
     }
 
     fn end_wait_with(&mut self, id: u64, response: Option<&Response<'_>>, mesh: &mut Mesh) {
         self.waits.schedule(id, None);
         let client = self.waits.clients.remove(&id).expect("it waits");
-        self.memory.note_peak(self.waits.bytes);
+        self.memory.record_peak(self.waits.bytes);
         self.waits.bytes -= client.bytes;
-        self.waits.for_room.remove(&id);
+        self.waits.for_capacity.remove(&id);
         if let Some(connection) = self.connection(client.token) {
             connection.lists.leave(List::Blocked);
             connection.set_collected(0);
         }
-        self.note_keys_of_wait(&client, response.is_some());
+        self.record_keys_of_wait(&client, response.is_some());
         if client.is_listed {
             for key in client.keys {
-                self.tell_lister(key, |key| WaitNote::Forget(client.waiter, key), mesh);
+                self.notify_key_owner(key, |key| WaitNote::Forget(client.waiter, key), mesh);
             }
         }
         let (token, sequence, now) = (client.token, client.sequence, self.now);
         match response {
-            Some(Response::Data(data)) => self.answer_data(token, sequence, data.0),
+            Some(Response::Data(data)) => self.reply_data(token, sequence, data.0),
             Some(other) => {
-                self.finish(token, sequence, &|reply, mut out| encode(reply, other, now, &mut out));
+                self.finish(token, sequence, &|reply_context, mut out| {
+                    encode(reply_context, other, now, &mut out)
+                });
             }
-            None => self.finish(token, sequence, &|reply, mut out| {
-                if let ReplyForm::Resp(form) = reply.form {
+            None => self.finish(token, sequence, &|reply_context, mut out| {
+                if let ReplyForm::Resp(form) = reply_context.form {
                     encode_no_list(form, &mut out);
                 }
             }),
         }
     }
 
-    /// Notes what a wait that ends has read, and what it may have changed if it `has_answer`.
-    fn note_keys_of_wait(&mut self, client: &Waiting, has_answer: bool) {
+    /// Notes what a wait that ends has read, and what it may have changed if it `has_reply`.
+    fn record_keys_of_wait(&mut self, client: &Waiting, has_reply: bool) {
         let Some(connection) = self.connections.named(client.token) else { return };
         let session = &mut connection.session;
         // Pushes overtake its answer, so one about these keys could have come too early.
@@ -386,14 +388,14 @@ impl CoreState {
             client.keys.iter().for_each(|key| self.engine.decline_read(session, &key.bytes));
         }
         match &client.taking {
-            _ if !has_answer => {}
+            _ if !has_reply => {}
             Taking::Function(_) => {
                 let key = client.asked.and_then(|at| client.keys.get(at));
-                self.engine.note_written(session, key.map(KeyBuf::get));
+                self.engine.record_written(session, key.map(KeyBuf::get));
             }
             Taking::Program(kind, database, arguments) => {
                 let call = ProgramCall { kind: *kind, arguments: Arguments(arguments) };
-                self.engine.note_changed_by(session, call, *database);
+                self.engine.record_changed_by(session, call, *database);
             }
         }
     }

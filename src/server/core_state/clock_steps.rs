@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::CoreState;
 use crate::server::sampler::Sampler;
-use ringlane_engine::Service;
+use ringlane_engine::LoadingState;
 use ringlane_types::time::Instant;
 
 impl CoreState {
     /// Makes a standalone node follow its system clock, once it has loaded its data.
-    pub(in crate::server) fn follow_system_clock(&self) {
-        if self.node.config.cluster.is_none() && self.engine.service() == Service::Full {
-            self.node.clock.follow_system_clock();
+    pub(in crate::server) fn track_system_clock(&self) {
+        if self.node.config.cluster.is_none() && self.engine.service() == LoadingState::Full {
+            self.node.clock.track_system_clock();
         }
     }
 
@@ -42,7 +42,7 @@ impl CoreState {
         self.engine.shard.rewind(self.now, now);
         self.paused_until = self.paused_until.before(step);
         self.waits.rewind(step);
-        self.meters.rewind(step);
+        self.rate_limiters.rewind(step);
         self.node.quotas.forgive_rates();
         self.sampler = Sampler::default();
         self.survey = Default::default();

@@ -14,27 +14,28 @@ use crate::server::shared_snapshots::SaveTicket;
 use crate::server::{process_stats, topology};
 use listings::{CONNECTIONS_AT_ONCE, Listed, Listing};
 use ringlane_cluster::version::Version;
-use ringlane_engine::{PrefixCounters, Survey, Transaction};
+use ringlane_engine::{BigKeysReport, PrefixCounters, Transaction};
 use ringlane_metrics::stats::keyspace::KeysTopic;
 use ringlane_metrics::stats::rates::OutcomeHistory;
 use ringlane_metrics::stats::{CoreStats, Snapshot, Topic};
-use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand};
+use ringlane_protocol::admin_command::{AdminCommand, AdminReply};
 use ringlane_protocol::command_stats::{CommandStats, Failure};
 use ringlane_protocol::compact::encode_topology;
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::encode_data;
 use ringlane_protocol::{
-    Output, Reply, ReplyForm, encode_admin, encode_stat, encode_stats_end, encode_stats_text,
+    Output, ReplyContext, ReplyForm, encode_admin, encode_stat, encode_stats_end, encode_stats_text,
 };
 use ringlane_shard::ReassignOutcome;
 use ringlane_sys::net_ring::Token;
 use ringlane_tls::Reload;
 use ringlane_types::call::Arguments;
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::key::Database;
 use ringlane_types::request::{Hit, Response};
 use ringlane_types::time::Instant;
 
+mod big_keys;
 mod channel_queries;
 pub(super) mod clients;
 mod cluster_flush;
@@ -48,7 +49,6 @@ pub(super) mod redis_cluster;
 mod reloads;
 mod resp_queries;
 mod saves;
-mod survey;
 mod users;
 mod walks;
 
@@ -98,7 +98,7 @@ impl PendingCommand {
 /// How the replies of the cores are combined.
 enum Gather {
     /// Answer with this once all have confirmed.
-    Acknowledge(AdminAnswer),
+    Acknowledge(AdminReply),
     Flush(cluster_flush::ClusterFlush),
     Stats(Topic),
     /// INFO with these sections, in Redis' cluster mode or not.
@@ -150,7 +150,7 @@ struct Collected {
     newest: Version,
     stats: Vec<(u32, CoreStats)>,
     prefixes: PrefixCounters,
-    survey: Survey,
+    survey: BigKeysReport,
     subscribers: Vec<usize>,
     is_found: bool,
     reassigned: Option<ReassignOutcome>,
@@ -162,17 +162,18 @@ impl CoreState {
         &mut self,
         index: u32,
         command: AdminCommand<'_>,
-        reply: &Reply<'_>,
+        reply_context: &ReplyContext<'_>,
         mesh: &mut Mesh,
     ) {
-        let pipelined = self.connection_at(index).has_answers();
+        let pipelined = self.connection_at(index).has_replies();
         let plan = match command {
-            AdminCommand::Resp(query) if !reply.form.is_answered() && query.only_reads() => {
+            AdminCommand::Resp(query) if !reply_context.form.has_reply() && query.only_reads() => {
                 CommandPlan::Data(Vec::new())
             }
-            AdminCommand::Resp(query) => self.plan_query(query, index, reply),
+            AdminCommand::Resp(query) => self.plan_query(query, index, reply_context),
             AdminCommand::LogIn { credentials, client_name } => {
-                let Some(plan) = self.plan_login(index, &credentials, client_name, reply.form)
+                let Some(plan) =
+                    self.plan_login(index, &credentials, client_name, reply_context.form)
                 else {
                     return;
                 };
@@ -182,29 +183,35 @@ impl CoreState {
         };
         let plan = match (plan, command) {
             (CommandPlan::ListItems(..), AdminCommand::Dump { keys_only, .. }) if pipelined => {
-                CommandPlan::Answer(AdminAnswer::DumpPipelined { keys_only })
+                CommandPlan::Reply(AdminReply::DumpPipelined { keys_only })
             }
             (plan, _) => plan,
         };
-        self.carry_out(index, plan, reply, mesh);
+        self.carry_out(index, plan, reply_context, mesh);
     }
 
     /// Answers a command by its plan, or begins what that takes.
-    fn carry_out(&mut self, index: u32, plan: CommandPlan, reply: &Reply<'_>, mesh: &mut Mesh) {
+    fn carry_out(
+        &mut self,
+        index: u32,
+        plan: CommandPlan,
+        reply_context: &ReplyContext<'_>,
+        mesh: &mut Mesh,
+    ) {
         let connection = self.connection_at(index);
         connection.session.quantum -= COMMAND_REQUESTS;
         let token = connection.token;
-        let sequence = connection.session.pipeline.reserve(reply);
+        let sequence = connection.session.pipeline.reserve(reply_context);
         match plan {
-            CommandPlan::Answer(answer) => self.finish(token, sequence, &|reply, mut out| {
-                encode_admin(reply, answer, &mut out);
+            CommandPlan::Reply(reply) => self.finish(token, sequence, &|reply_context, mut out| {
+                encode_admin(reply_context, reply, &mut out);
             }),
-            CommandPlan::Topology => self.answer_topology(token, sequence),
+            CommandPlan::Topology => self.reply_topology(token, sequence),
             #[cfg(test)]
-            CommandPlan::Later => self.answer_later(token, sequence),
+            CommandPlan::Later => self.reply_later(token, sequence),
             CommandPlan::Reload(reload) => self.await_reload(token, sequence, reload),
             CommandPlan::Save(ticket) => self.await_save(token, sequence, ticket),
-            CommandPlan::Data(data) => self.answer_data(token, sequence, &data),
+            CommandPlan::Data(data) => self.reply_data(token, sequence, &data),
             CommandPlan::Shared(text) => self.deliver_shared(token, sequence, text),
             CommandPlan::Walk(walk, core) => self.begin_walk(token, sequence, (walk, core), mesh),
             CommandPlan::Stop => {
@@ -219,18 +226,20 @@ impl CoreState {
             CommandPlan::AskOne(kind, query) => {
                 self.ask_all(token, sequence, kind, vec![query], mesh);
             }
-            CommandPlan::Survey(topic) => self.begin_survey(token, sequence, topic, mesh),
+            CommandPlan::Survey(topic) => self.begin_big_keys_scan(token, sequence, topic, mesh),
             CommandPlan::Flush(databases, at) => {
                 connection.input.await_node();
                 self.send_off_flush(ReplyTo { token, sequence }, databases, at, mesh);
             }
             CommandPlan::Swap(databases) => {
                 connection.input.await_node();
-                let client = ReplyTo { token, sequence }.asker(self.engine.config().core);
+                let client = ReplyTo { token, sequence }.requester(self.engine.config().core);
                 let swap = Transaction::swap(client, databases, self.core_count());
                 mesh.send(0, CoreMessage::Transaction(swap));
             }
-            CommandPlan::Wait(query) => self.begin_wait((token, sequence), query, reply.form, mesh),
+            CommandPlan::Wait(query) => {
+                self.begin_wait((token, sequence), query, reply_context.form, mesh)
+            }
             CommandPlan::AwaitReplicas(query) => {
                 self.await_replicas((token, sequence), query, mesh)
             }
@@ -239,7 +248,7 @@ impl CoreState {
                 self.begin_listing(token, sequence, Listed::Items { query, left, bytes: 0 }, mesh);
             }
             CommandPlan::ListConnections => {
-                let listed = Listed::Connections { from: 0, form: reply.form };
+                let listed = Listed::Connections { from: 0, form: reply_context.form };
                 self.begin_listing(token, sequence, listed, mesh);
             }
         }
@@ -273,15 +282,15 @@ impl CoreState {
             for core in (0..cores).filter(|&core| core != here) {
                 mesh.send(core, CoreMessage::Query(number, query.clone()));
             }
-            let reply = self.answer_query(query);
+            let reply = self.reply_to_query(query);
             self.on_reply(here, number, reply, mesh);
         }
     }
 
     /// Answers a command about this core.
-    pub(in crate::server) fn answer_query(&mut self, query: CoreQuery) -> CoreReply {
+    pub(in crate::server) fn reply_to_query(&mut self, query: CoreQuery) -> CoreReply {
         // Whoever has changed a setting and then hears from a core knows that it is in effect there.
-        self.follow_settings();
+        self.poll_settings();
         match query {
             CoreQuery::FollowSettings => CoreReply::Done,
             CoreQuery::Stats => CoreReply::Stats(Box::new(self.stats())),
@@ -290,12 +299,12 @@ impl CoreState {
                 CoreReply::Connections { connections, next }
             }
             CoreQuery::Prefixes => CoreReply::Prefixes(Box::new(
-                self.engine.finishing.prefixes.clone().unwrap_or_default(),
+                self.engine.response_hooks.prefixes.clone().unwrap_or_default(),
             )),
             CoreQuery::Survey(at) => CoreReply::Survey(self.survey.ask(&self.engine, at, self.now)),
             CoreQuery::CountPrefixes(on) => {
                 // What has been counted remains visible.
-                self.engine.finishing.prefixes.get_or_insert_default().switch(on);
+                self.engine.response_hooks.prefixes.get_or_insert_default().switch(on);
                 CoreReply::Done
             }
             CoreQuery::ResetCounters => {
@@ -306,7 +315,7 @@ impl CoreState {
                 self.history = OutcomeHistory::new(self.now.as_secs());
                 self.turns.timer.report = Default::default();
                 self.poll_policy.longest_turn = Duration::ZERO;
-                if let Some(prefixes) = &mut self.engine.finishing.prefixes {
+                if let Some(prefixes) = &mut self.engine.response_hooks.prefixes {
                     prefixes.clear();
                 }
                 self.counters = Default::default();
@@ -361,7 +370,9 @@ impl CoreState {
         reply: CoreReply,
         mesh: &mut Mesh,
     ) {
-        if matches!(reply, CoreReply::Survey(None)) && self.continue_survey(from, number, mesh) {
+        if matches!(reply, CoreReply::Survey(None))
+            && self.continue_big_keys_scan(from, number, mesh)
+        {
             return;
         }
         let command =
@@ -426,15 +437,15 @@ impl CoreState {
             collected;
         stats.sort_by_key(|(core, _)| *core);
         let cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
-        let answer = match kind {
-            Gather::Acknowledge(answer) => answer,
-            Gather::Flush(_) => AdminAnswer::Done,
-            Gather::Reassign => answer_reassign(reassigned),
+        let reply = match kind {
+            Gather::Acknowledge(reply) => reply,
+            Gather::Flush(_) => AdminReply::Done,
+            Gather::Reassign => reply_to_reassign(reassigned),
             Gather::Redirect(redirect) => {
                 return self.begin_redirect(ReplyTo { token, sequence }, &redirect, is_found);
             }
             Gather::Unblock => {
-                return self.answer_data(
+                return self.reply_data(
                     token,
                     sequence,
                     if is_found { b":1\r\n" } else { b":0\r\n" },
@@ -446,81 +457,82 @@ impl CoreState {
             }
             Gather::Prefixes => {
                 let dump = prefixes.dump();
-                let write = |reply: &Reply<'_>, mut out: &mut dyn Output| {
-                    encode_stats_text(reply, &dump, &mut out);
+                let write = |reply_context: &ReplyContext<'_>, mut out: &mut dyn Output| {
+                    encode_stats_text(reply_context, &dump, &mut out);
                 };
                 return self.finish(token, sequence, &write);
             }
             Gather::Stats(topic) => {
-                return self.answer_stats(token, sequence, topic, &cores);
+                return self.reply_to_stats(token, sequence, topic, &cores);
             }
             Gather::Info(sections, redis_cluster) => {
-                let mut answer = Vec::new();
+                let mut reply = Vec::new();
                 with_snapshot(&self.node, self.now, &cores, |snapshot| {
                     let snapshot = &Snapshot { redis_cluster, ..*snapshot };
                     let text =
                         ringlane_metrics::stats::info::render(Arguments(&sections), snapshot);
-                    DataWriter(&mut answer).bytes(text.as_bytes());
+                    DataWriter(&mut reply).bytes(text.as_bytes());
                 });
-                return self.answer_data(token, sequence, &answer);
+                return self.reply_data(token, sequence, &reply);
             }
             Gather::Histograms(names) => {
-                let answer =
-                    ringlane_metrics::stats::latency::histograms(Arguments(&names), &cores);
-                return self.answer_data(token, sequence, &answer);
+                let reply = ringlane_metrics::stats::latency::histograms(Arguments(&names), &cores);
+                return self.reply_data(token, sequence, &reply);
             }
-            Gather::Report(write) => return self.answer_report(token, sequence, write, &cores),
+            Gather::Report(write) => return self.reply_report(token, sequence, write, &cores),
             Gather::Survey(topic, _) => {
-                return self.answer_survey(token, sequence, topic, (&survey, &prefixes));
+                return self.reply_big_keys(token, sequence, topic, (&survey, &prefixes));
             }
             Gather::ItemCount(database) => {
-                let mut answer = Vec::new();
+                let mut reply = Vec::new();
                 let items = |core: &CoreStats| core.database_items[database.index()];
                 let items: u64 = cores.iter().map(items).sum();
-                DataWriter(&mut answer).integer(items as i64);
-                return self.answer_data(token, sequence, &answer);
+                DataWriter(&mut reply).integer(items as i64);
+                return self.reply_data(token, sequence, &reply);
             }
             Gather::Subscribers(names) => {
-                let answer = channel_queries::answer_subscribers(&names, &subscribers);
-                return self.answer_data(token, sequence, &answer);
+                let reply = channel_queries::reply_subscribers(&names, &subscribers);
+                return self.reply_data(token, sequence, &reply);
             }
             Gather::List(_) | Gather::Walk(_) | Gather::Delivery(_) => {
                 unreachable!("they end with their last slice")
             }
         };
-        self.finish(token, sequence, &|reply, mut out| encode_admin(reply, answer, &mut out));
+        self.finish(token, sequence, &|reply_context, mut out| {
+            encode_admin(reply_context, reply, &mut out)
+        });
     }
 
-    fn answer_stats(&mut self, token: Token, sequence: u32, topic: Topic, cores: &[CoreStats]) {
+    fn reply_to_stats(&mut self, token: Token, sequence: u32, topic: Topic, cores: &[CoreStats]) {
         let (node, now) = (self.node.clone(), self.now);
         with_snapshot(&node, now, cores, |snapshot| {
-            self.finish(token, sequence, &|reply, mut out| {
+            self.finish(token, sequence, &|reply_context, mut out| {
                 ringlane_metrics::stats::render(topic, snapshot, &mut |name, value| {
                     let (name, value) = (name.to_string(), value.to_string());
-                    encode_stat(reply, name.as_bytes(), value.as_bytes(), &mut out);
+                    encode_stat(reply_context, name.as_bytes(), value.as_bytes(), &mut out);
                 });
-                encode_stats_end(reply, &mut out);
+                encode_stats_end(reply_context, &mut out);
             });
         });
     }
 
-    pub(super) fn answer_data(&mut self, token: Token, sequence: u32, data: &[u8]) {
+    pub(super) fn reply_data(&mut self, token: Token, sequence: u32, data: &[u8]) {
         let failure = std::cell::Cell::new(Failure::default());
-        self.finish(token, sequence, &|reply, mut out| {
-            if let ReplyForm::Resp(form) = reply.form {
-                failure.set(Failure::of(&reply.form, &Response::Data(Data(data))));
-                encode_data(form, &Data(data), &mut out);
+        self.finish(token, sequence, &|reply_context, mut out| {
+            if let ReplyForm::Resp(form) = reply_context.form {
+                failure.set(Failure::of(&reply_context.form, &Response::Data(EncodedResp(data))));
+                encode_data(form, &EncodedResp(data), &mut out);
             }
         });
         self.engine.commands.end(failure.get());
     }
 
-    fn answer_topology(&mut self, token: Token, sequence: u32) {
+    fn reply_topology(&mut self, token: Token, sequence: u32) {
         let node = self.node.clone();
         let (core, hash_seed) = (self.engine.config().core as u16, self.engine.config().hash_seed);
-        topology::tell(&node, core, hash_seed, |topology| {
-            self.finish(token, sequence, &|reply, mut out| {
-                if let ReplyForm::Compact(form) = reply.form {
+        topology::report(&node, core, hash_seed, |topology| {
+            self.finish(token, sequence, &|reply_context, mut out| {
+                if let ReplyForm::Compact(form) = reply_context.form {
                     encode_topology(form, topology, &mut out);
                 }
             });
@@ -532,12 +544,12 @@ impl CoreState {
         &mut self,
         token: Token,
         sequence: u32,
-        write: &dyn Fn(&Reply<'_>, &mut dyn Output),
+        write: &dyn Fn(&ReplyContext<'_>, &mut dyn Output),
     ) {
         let now = self.now;
-        let write = |reply: &Reply<'_>, out: &mut dyn Output| {
-            if reply.form.is_answered() {
-                write(reply, out);
+        let write = |reply_context: &ReplyContext<'_>, out: &mut dyn Output| {
+            if reply_context.form.has_reply() {
+                write(reply_context, out);
             }
         };
         let Some(connection) = self.connection(token) else { return };
@@ -551,13 +563,13 @@ impl CoreState {
     }
 }
 
-fn answer_reassign(outcome: Option<ReassignOutcome>) -> AdminAnswer {
+fn reply_to_reassign(outcome: Option<ReassignOutcome>) -> AdminReply {
     match outcome {
-        Some(ReassignOutcome::Started) => AdminAnswer::Done,
-        Some(ReassignOutcome::BadClass) => AdminAnswer::ReassignBadClass,
-        Some(ReassignOutcome::Busy) => AdminAnswer::ReassignBusy,
-        Some(ReassignOutcome::Same) => AdminAnswer::ReassignSame,
-        Some(ReassignOutcome::NoSpare) | None => AdminAnswer::ReassignNoSpare,
+        Some(ReassignOutcome::Started) => AdminReply::Done,
+        Some(ReassignOutcome::BadClass) => AdminReply::ReassignBadClass,
+        Some(ReassignOutcome::Busy) => AdminReply::ReassignBusy,
+        Some(ReassignOutcome::Same) => AdminReply::ReassignSame,
+        Some(ReassignOutcome::NoSpare) | None => AdminReply::ReassignNoSpare,
     }
 }
 

@@ -55,7 +55,7 @@ impl CoreState {
             self.layers.postponed.push_back(index);
             self.waiting.has_backlog = true;
         }
-        let is_charged = unread_bytes > UNCOUNTED_BYTES && !connection.is_new_stranger();
+        let is_charged = unread_bytes > UNCOUNTED_BYTES && !connection.is_new_unauthenticated();
         if is_charged && !self.memory.admits_excess(bytes.len()) {
             self.close_for_memory(index);
         }

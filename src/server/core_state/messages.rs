@@ -14,7 +14,7 @@ use crate::server::mesh::Mesh;
 use ringlane_engine::MESSAGES_PER_REQUEST;
 use ringlane_pubsub::slot_of;
 use ringlane_types::channel::Publication;
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::request::Response;
 
@@ -35,11 +35,11 @@ const PUBLICATION_BYTES_MAX: usize = 32 << 20;
 /// subscribers: nobody if they come from another node.
 #[derive(Default)]
 pub(super) struct Publications {
-    waiting: VecDeque<(Asker, Publication)>,
+    waiting: VecDeque<(Requester, Publication)>,
     bytes: usize,
 }
 
-type Asker = Option<(u32, ReplyTo)>;
+type Requester = Option<(u32, ReplyTo)>;
 
 impl Publications {
     fn is_empty(&self) -> bool {
@@ -47,17 +47,18 @@ impl Publications {
     }
 
     /// False if it is dropped.
-    fn push(&mut self, asker: Asker, publication: Publication) -> bool {
-        let has_room = self.waiting.len() < PUBLICATIONS_MAX && self.bytes < PUBLICATION_BYTES_MAX;
-        let is_kept = has_room || asker.is_some();
+    fn push(&mut self, requester: Requester, publication: Publication) -> bool {
+        let has_capacity =
+            self.waiting.len() < PUBLICATIONS_MAX && self.bytes < PUBLICATION_BYTES_MAX;
+        let is_kept = has_capacity || requester.is_some();
         if is_kept {
             self.bytes += publication.bytes();
-            self.waiting.push_back((asker, publication));
+            self.waiting.push_back((requester, publication));
         }
         is_kept
     }
 
-    fn pop(&mut self) -> Option<(Asker, Publication)> {
+    fn pop(&mut self) -> Option<(Requester, Publication)> {
         self.waiting.pop_front().inspect(|(_, publication)| self.bytes -= publication.bytes())
     }
 }
@@ -89,8 +90,8 @@ impl CoreState {
         self.receive_publication(None, publication);
     }
 
-    fn receive_publication(&mut self, asker: Asker, publication: Publication) {
-        if !self.publications.push(asker, publication) {
+    fn receive_publication(&mut self, requester: Requester, publication: Publication) {
+        if !self.publications.push(requester, publication) {
             self.engine.pubsub.counters.messages_dropped += 1;
         }
     }
@@ -110,21 +111,21 @@ impl CoreState {
     fn carry_messages(&mut self, mesh: &mut Mesh) -> bool {
         // Before a subscription is confirmed.
         while let Some((slot, is_wanted)) = self.engine.pubsub.next_change() {
-            mesh.note_interest(slot, is_wanted);
+            mesh.record_interest(slot, is_wanted);
         }
         let mut queued = 0;
         while queued < QUEUED_PER_TURN
-            && let Some((asker, publication)) = self.publications.pop()
+            && let Some((requester, publication)) = self.publications.pop()
         {
             let Publication { kind, .. } = publication;
             let (channel, message) = (publication.channel(), publication.message());
             let receivers = self.engine.pubsub.publish(kind, channel, message);
             queued += 1 + receivers + MESSAGES_PER_REQUEST * self.engine.pubsub.pattern_requests();
-            if let Some((from, to)) = asker {
-                mesh.tell_receivers(from, to, receivers);
+            if let Some((from, to)) = requester {
+                mesh.report_receivers(from, to, receivers);
             }
         }
-        self.tell_of_keys(QUEUED_PER_TURN.saturating_sub(queued), mesh);
+        self.notify_keys(QUEUED_PER_TURN.saturating_sub(queued), mesh);
         self.engine.pubsub.bound_waiting();
         let (mut deliveries, mut bytes) = (0, 0);
         while deliveries < DELIVERIES_PER_TURN
@@ -180,7 +181,7 @@ impl CoreState {
     pub(super) fn count_receivers(&mut self, to: ReplyTo, receivers: u32) {
         let mut count = Vec::new();
         DataWriter(&mut count).integer(receivers.into());
-        self.complete(to, &Response::Data(Data(&count)));
+        self.complete(to, &Response::Data(EncodedResp(&count)));
     }
 
     /// Takes what another core has sent.
@@ -203,7 +204,7 @@ impl CoreState {
             CoreMessage::Redirected { from, to, push } => {
                 self.take_redirected((from, to), &push, mesh)
             }
-            CoreMessage::Flushed(databases) => self.tell_of_flush(databases),
+            CoreMessage::Flushed(databases) => self.notify_flush(databases),
             _ => unreachable!("handled by the worker"),
         }
     }

@@ -33,14 +33,14 @@ impl CoreState {
     /// Follows the shard's changes while a client of any core is told of them. Done before requests are read,
     /// because their clients may know that somebody listens.
     #[inline]
-    pub(in crate::server) fn follow_changes(&mut self, mesh: &Mesh) {
-        let events = self.node.tells_events();
-        self.engine.tells_events = events;
+    pub(in crate::server) fn track_changes(&mut self, mesh: &Mesh) {
+        let events = self.node.reports_events();
+        self.engine.reports_events = events;
         let is_wanted = self.engine.pubsub.trackers() > 0
             || mesh.want_changes(events)
             || self.engine.coordinator().is_some_and(Coordinator::has_trackers);
         if is_wanted != self.engine.shard.is_followed() {
-            self.engine.shard.follow_changes(is_wanted);
+            self.engine.shard.track_changes(is_wanted);
         }
         self.is_held_back = is_wanted && events && mesh.is_behind();
         if self.is_held_back {
@@ -56,7 +56,7 @@ impl CoreState {
 
     /// Has the clients of all cores be told what has changed here.
     #[inline]
-    pub(in crate::server) fn tell_changes(
+    pub(in crate::server) fn notify_changes(
         &mut self,
         mesh: &mut Mesh,
         links: Option<&mut LinkTable>,
@@ -68,7 +68,7 @@ impl CoreState {
 
     /// Has other nodes tell what changes there, and passes that on to the clients of all cores that keep values.
     #[inline]
-    pub(in crate::server) fn follow_other_nodes(&mut self, mesh: &mut Mesh, links: &mut LinkTable) {
+    pub(in crate::server) fn track_other_nodes(&mut self, mesh: &mut Mesh, links: &mut LinkTable) {
         self.engine.ask_for_changes(self.now, links);
         let Some(invalidated) = self.engine.take_invalidated() else { return };
         let (here, tracks) = (self.engine.config().core, self.engine.pubsub.trackers() > 0);
@@ -80,7 +80,7 @@ impl CoreState {
                 mesh.send(core, CoreMessage::Flushed(Databases::NONE));
             }
             for key in &invalidated.keys {
-                mesh.tell_change(core, &ChangedKey { key: key.get(), author: 0, change: None });
+                mesh.notify_change(core, &ChangedKey { key: key.get(), author: 0, change: None });
             }
         }
     }
@@ -88,7 +88,7 @@ impl CoreState {
     #[cold]
     fn spread_changes(&mut self, mesh: &mut Mesh, links: Option<&mut LinkTable>) {
         let is_clustered = links.is_some();
-        let (here, events) = (self.engine.config().core, self.engine.tells_events);
+        let (here, events) = (self.engine.config().core, self.engine.reports_events);
         let cores: Vec<u32> = (0..self.core_count())
             .filter(|core| *core == here || mesh.wants_changes(*core, events))
             .collect();
@@ -98,9 +98,9 @@ impl CoreState {
             ShardChange::Record { key, author, change, .. } => {
                 let key = Key { database: databases.shown(key.database), ..key };
                 let changed = ChangedKey { key, author, change };
-                cores.iter().for_each(|core| mesh.tell_change(*core, &changed));
+                cores.iter().for_each(|core| mesh.notify_change(*core, &changed));
             }
-            ShardChange::Unknown => cores.iter().for_each(|core| mesh.tell_all_changed(*core)),
+            ShardChange::Unknown => cores.iter().for_each(|core| mesh.notify_all_changed(*core)),
             ShardChange::Flush { databases: gone, .. } => {
                 flushed = gone.iter().map(|it| databases.shown(it)).fold(flushed, Databases::with);
             }
@@ -113,7 +113,7 @@ impl CoreState {
     }
 
     /// Has clients forget all values, and tells subscribers which databases were flushed.
-    pub(super) fn tell_of_flush(&mut self, flushed: Databases) {
+    pub(super) fn notify_flush(&mut self, flushed: Databases) {
         let pubsub = &mut self.engine.pubsub;
         pubsub.invalidate_all();
         let Some(channel) = &self.node.config.notifications.change_channel else { return };
@@ -133,19 +133,19 @@ impl CoreState {
     }
 
     /// Tells clients of changed keys, for as long as `budget` requests take.
-    pub(super) fn tell_of_keys(&mut self, budget: u32, mesh: &Mesh) {
-        let (node, mut told) = (self.node.clone(), 0);
+    pub(super) fn notify_keys(&mut self, budget: u32, mesh: &Mesh) {
+        let (node, mut reported) = (self.node.clone(), 0);
         let announcer = Announcer {
             settings: &node.config.notifications,
             events: node.keyspace_events(),
             millis: self.now.as_millis(),
         };
-        let (pubsub, has_events) = (&mut self.engine.pubsub, self.engine.tells_events);
-        while told < budget
+        let (pubsub, has_events) = (&mut self.engine.pubsub, self.engine.reports_events);
+        while reported < budget
             && let Some(keys) = self.changes.front_mut()
         {
             if keys.take_all() {
-                told += pubsub.invalidate_all();
+                reported += pubsub.invalidate_all();
                 if has_events {
                     pubsub.end_listeners();
                     let kind = LogKind::Subscriber;
@@ -160,15 +160,15 @@ impl CoreState {
                 self.changes.pop_front();
                 continue;
             };
-            told += pubsub.invalidate(key.bytes, author);
+            reported += pubsub.invalidate(key.bytes, author);
             if has_events && let Some(change) = change {
-                told += announcer.announce(key, change, pubsub);
+                reported += announcer.announce(key, change, pubsub);
             }
         }
         let is_behind = has_events && self.changes.len() >= LISTS_BEHIND;
         if is_behind != self.is_behind {
             self.is_behind = is_behind;
-            mesh.note_interest(BEHIND_SLOT, is_behind);
+            mesh.record_interest(BEHIND_SLOT, is_behind);
         }
     }
 }
@@ -183,10 +183,10 @@ struct Announcer<'s> {
 impl Announcer<'_> {
     /// Publishes a change to the subscribers of this core. Returns for how many requests that counts.
     fn announce(&self, key: Key<'_>, change: KeyChange, pubsub: &mut PubSub) -> u32 {
-        let mut told = 0;
+        let mut reported = 0;
         let mut publish = |channel: &[u8], message: &[u8]| {
             let receivers = pubsub.publish(ChannelKind::Channel, channel, message);
-            told += 1 + receivers + pubsub.pattern_requests();
+            reported += 1 + receivers + pubsub.pattern_requests();
         };
         let database = key.database.number();
         if let Some(channel) = &self.settings.change_channel {
@@ -204,7 +204,7 @@ impl Announcer<'_> {
                 publish(channel.as_bytes(), &key);
             }
         }
-        told
+        reported
     }
 }
 

@@ -1,6 +1,6 @@
 //! Clients that wait until enough replicas hold what they have written: WAIT.
 //!
-//! The client's core has the owner of each key take a [census](Census), and asks again, less and less often, about
+//! The client's core has the owner of each key take a [census](AckCount), and asks again, less and less often, about
 //! those that too few hold. The answer is the smallest count, less one: Redis does not count the master.
 
 use std::collections::BTreeMap;
@@ -12,9 +12,9 @@ use crate::server::connection::{Life, List};
 use crate::server::core_message::{CensusMessage, CoreMessage};
 use crate::server::links::LinkTable;
 use crate::server::mesh::Mesh;
-use ringlane_cluster::coordinator::Census;
+use ringlane_cluster::coordinator::AckCount;
 use ringlane_cluster::membership::Health;
-use ringlane_engine::CensusAsker;
+use ringlane_engine::AckCountRequester;
 use ringlane_protocol::Decoder;
 use ringlane_protocol::resp::WRITTEN_BYTES_KEPT;
 use ringlane_sys::net_ring::Token;
@@ -57,7 +57,7 @@ struct Waiting {
     sequence: u32,
     query: ReplicaQuery,
     /// What is known of each key.
-    counted: Vec<Census>,
+    counted: Vec<AckCount>,
     /// How many answers are still to come.
     asked: usize,
     since: Instant,
@@ -67,7 +67,7 @@ struct Waiting {
 
 impl Waiting {
     fn replicas(&self) -> u8 {
-        self.counted.iter().map(|census| census.replicas).min().expect("it has a key")
+        self.counted.iter().map(|ack_count| ack_count.replicas).min().expect("it has a key")
     }
 }
 
@@ -84,16 +84,16 @@ impl CoreState {
             Decoder::Resp(decoder) if copies > 1 => decoder.written_keys().distinct(),
             _ => Some(Vec::new()),
         };
-        let mut answer = Vec::new();
+        let mut reply = Vec::new();
         match keys {
-            None => DataWriter(&mut answer).error(&format!(
+            None => DataWriter(&mut reply).error(&format!(
                 "ERR WAIT knows only of writes whose keys have at most {WRITTEN_BYTES_KEPT} bytes"
             )),
             // As in Redis, whoever is there has all of no writes.
             Some(keys) if keys.is_empty() => {
                 let view = self.node.members().unwrap_or_default();
                 let alive = view.ring_nodes.iter().filter(|it| it.health == Health::Alive).count();
-                DataWriter(&mut answer).integer(alive.clamp(1, copies.into()) as i64 - 1);
+                DataWriter(&mut reply).integer(alive.clamp(1, copies.into()) as i64 - 1);
             }
             Some(keys) => {
                 // More than there are would never come. For none, the client is told how many there are.
@@ -104,7 +104,7 @@ impl CoreState {
                 return Ok(ReplicaQuery { keys, wanted, until });
             }
         }
-        Err(answer)
+        Err(reply)
     }
 
     /// Has a client wait.
@@ -122,23 +122,23 @@ impl CoreState {
         while waits.clients.contains_key(&waits.last) {
             waits.last = waits.last.wrapping_add(1);
         }
-        let (id, counted) = (waits.last, vec![Census::default(); query.keys.len()]);
+        let (id, counted) = (waits.last, vec![AckCount::default(); query.keys.len()]);
         let client =
             Waiting { token, sequence, query, counted, asked: 0, since: self.now, ask_at: None };
         waits.clients.insert(id, client);
-        self.ask_for_censuses(id, mesh);
+        self.ask_for_ack_counts(id, mesh);
     }
 
     /// Asks about the keys that too few are known to hold. Returns their number.
-    fn ask_for_censuses(&mut self, wait: u32, mesh: &mut Mesh) -> usize {
+    fn ask_for_ack_counts(&mut self, wait: u32, mesh: &mut Mesh) -> usize {
         let core = self.engine.config().core as u16;
         let Waiting { query, counted, asked, .. } =
             self.replica_waits.clients.get_mut(&wait).expect("it waits");
         for ((key, known), at) in query.keys.iter().zip(counted).zip(0..) {
             if known.replicas < query.wanted {
-                let census = Census { replicas: query.wanted, ..*known };
-                let asker = CensusAsker { core, wait, key: at };
-                let question = CensusMessage::Ask(asker, key.clone(), census);
+                let ack_count = AckCount { replicas: query.wanted, ..*known };
+                let requester = AckCountRequester { core, wait, key: at };
+                let question = CensusMessage::Ask(requester, key.clone(), ack_count);
                 mesh.send(self.engine.core_of(key.get()), CoreMessage::Census(question));
                 *asked += 1;
             }
@@ -147,24 +147,30 @@ impl CoreState {
     }
 
     /// Begins a census of a key of this core, or notes the outcome of one.
-    pub(in crate::server) fn on_census(&mut self, message: CensusMessage, links: &mut LinkTable) {
+    pub(in crate::server) fn on_ack_count(
+        &mut self,
+        message: CensusMessage,
+        links: &mut LinkTable,
+    ) {
         match message {
-            CensusMessage::Ask(asker, key, census) => {
-                self.engine.begin_census((asker, key.get(), census), self.now, links);
+            CensusMessage::Ask(requester, key, ack_count) => {
+                self.engine.begin_ack_count((requester, key.get(), ack_count), self.now, links);
             }
-            CensusMessage::Counted(asker, census) => self.note_census(asker, census),
+            CensusMessage::Counted(requester, ack_count) => {
+                self.record_ack_count(requester, ack_count)
+            }
         }
     }
 
-    fn note_census(&mut self, asker: CensusAsker, census: Census) {
-        let Some(client) = self.replica_waits.clients.get_mut(&asker.wait) else { return };
-        let known = &mut client.counted[asker.key as usize];
-        if census.replicas >= known.replicas {
-            *known = census;
+    fn record_ack_count(&mut self, requester: AckCountRequester, ack_count: AckCount) {
+        let Some(client) = self.replica_waits.clients.get_mut(&requester.wait) else { return };
+        let known = &mut client.counted[requester.key as usize];
+        if ack_count.replicas >= known.replicas {
+            *known = ack_count;
         }
         client.asked -= 1;
         if client.replicas() >= client.query.wanted {
-            self.end_replica_wait(asker.wait, None);
+            self.end_replica_wait(requester.wait, None);
         } else if client.asked == 0 {
             let pause = (self.now.since(client.since) / 4).min(PAUSE_MAX);
             client.ask_at = Some(self.now.after(pause));
@@ -191,7 +197,7 @@ impl CoreState {
         while keys < KEYS_PER_REVIEW
             && let Some((_, id)) = due.next()
         {
-            keys += self.ask_for_censuses(id, mesh);
+            keys += self.ask_for_ack_counts(id, mesh);
         }
     }
 
@@ -210,6 +216,6 @@ impl CoreState {
         }
         let mut count = Vec::new();
         DataWriter(&mut count).integer(client.replicas().saturating_sub(1).into());
-        self.answer_data(client.token, client.sequence, error.unwrap_or(&count));
+        self.reply_data(client.token, client.sequence, error.unwrap_or(&count));
     }
 }

@@ -3,16 +3,16 @@
 use std::rc::Rc;
 
 use super::CoreState;
-use ringlane_engine::AskedKeys;
+use ringlane_engine::HotKeySampler;
 
 impl CoreState {
     /// Takes the settings of the node, if they have changed.
     #[inline]
-    pub(in crate::server) fn follow_settings(&mut self) {
+    pub(in crate::server) fn poll_settings(&mut self) {
         if self.node.settings_news() != self.settings_news {
             self.take_settings();
         }
-        self.engine.follow_scripts();
+        self.engine.poll_busy_scripts();
     }
 
     #[cold]
@@ -28,15 +28,15 @@ impl CoreState {
         engine.shard.set_items_max(new.core_items_max(core));
         engine.shard.set_thresholds(new.thresholds);
         engine.set_default_ttl(new.default_ttl);
-        engine.set_starved(new.starved_bytes.is_some());
+        engine.set_oom(new.starved_bytes.is_some());
         if let Some(scripts) = &self.node.scripts {
             scripts.set_busy_after(new.scripts.busy_after);
-            scripts.set_starved(new.starved_bytes.is_some());
+            scripts.set_oom(new.starved_bytes.is_some());
         }
         let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
         self.limits = Rc::new(new.limits());
         if cluster.hot_keys.window != old.hot_keys.window {
-            engine.asked_keys = AskedKeys::new(cluster.hot_keys.window, &secret);
+            engine.asked_keys = HotKeySampler::new(cluster.hot_keys.window, &secret);
         }
         if let Some(coordinator) = engine.coordinator_mut() {
             coordinator.reconfigure(&cluster.coordinator(core, new.core_count(), secret));

@@ -32,8 +32,8 @@ const LOGGED_EVERY: Duration = Duration::from_secs(10);
 
 /// Observed progress of the connections that hold memory, while others need some.
 #[derive(Default)]
-pub(super) struct Watches {
-    seen: HashMap<u32, Seen>,
+pub(super) struct SlowClientTracker {
+    seen: HashMap<u32, LastProgress>,
     /// When others last needed some.
     wanted: Instant,
     /// Where the next check starts.
@@ -45,7 +45,7 @@ pub(super) struct Watches {
 
 /// A connection's progress, and since when.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct LastProgress {
     generation: u32,
     progress: Progress,
     since: Instant,
@@ -64,14 +64,14 @@ impl CoreState {
     /// Closes connections that hold memory and have stalled, if others need some.
     pub(in crate::server) fn close_stalled(&mut self) {
         if self.is_paused() {
-            return self.watches.seen.clear();
+            return self.slow_clients.seen.clear();
         }
         let is_wanted = self.memory.take_wanted() || self.has_waiting();
         if is_wanted {
-            self.watches.wanted = self.now;
-        } else if self.now.since(self.watches.wanted) > WANTED_FOR {
-            if !self.watches.seen.is_empty() {
-                self.watches.seen.clear();
+            self.slow_clients.wanted = self.now;
+        } else if self.now.since(self.slow_clients.wanted) > WANTED_FOR {
+            if !self.slow_clients.seen.is_empty() {
+                self.slow_clients.seen.clear();
             }
             return;
         }
@@ -96,12 +96,12 @@ impl CoreState {
             connection.abort();
             shortage -= freed;
             closed += 1;
-            self.watches.seen.remove(&index);
+            self.slow_clients.seen.remove(&index);
             self.counters.stalled_kicks += 1;
-            self.watches.unlogged += 1;
+            self.slow_clients.unlogged += 1;
             self.mark_dirty(index);
         }
-        let Watches { unlogged, logged, .. } = &mut self.watches;
+        let SlowClientTracker { unlogged, logged, .. } = &mut self.slow_clients;
         if *unlogged > 0 && self.now.since(*logged) >= LOGGED_EVERY {
             log::warn!(kind = "stalled", count = *unlogged;
                 "out of connection memory, or unread replies hold half of --memory: closed \
@@ -113,24 +113,24 @@ impl CoreState {
 
     /// The stalled connections with the time since when, as far as one check reaches.
     fn look_for_stalled(&mut self, counts_pins: bool) -> Vec<(Instant, u32)> {
-        let Self { connections, watches, now, .. } = self;
+        let Self { connections, slow_clients, now, .. } = self;
         let mut stalled = Vec::new();
         let held =
             |it: &Connection| it.charge.total() + if counts_pins { it.bytes_pinned() } else { 0 };
         let slots = connections.slots();
-        let (mut looks, mut next) = (0, watches.from.min(slots));
+        let (mut looks, mut next) = (0, slow_clients.from.min(slots));
         for _ in 0..slots {
             let index = if next < slots { next } else { 0 };
             next = index + 1;
             let connection = connections.get(index).filter(|it| held(it) > 0);
             let Some((connection, progress)) = connection.and_then(|it| Some((it, progress(it)?)))
             else {
-                watches.seen.remove(&index);
+                slow_clients.seen.remove(&index);
                 continue;
             };
             let generation = connection.token.generation;
-            let fresh = Seen { generation, progress, since: *now };
-            let seen = watches.seen.entry(index).or_insert(fresh);
+            let fresh = LastProgress { generation, progress, since: *now };
+            let seen = slow_clients.seen.entry(index).or_insert(fresh);
             let elapsed = now.since(seen.since);
             let moved = progress.moved.saturating_sub(seen.progress.moved);
             let least = held(connection) as u64 * elapsed.as_secs() / SECONDS_MAX;
@@ -148,7 +148,7 @@ impl CoreState {
                 break;
             }
         }
-        watches.from = next;
+        slow_clients.from = next;
         stalled
     }
 }
@@ -163,7 +163,7 @@ fn progress(connection: &Connection) -> Option<Progress> {
         [List::Throttled, List::Blocked].into_iter().any(|list| connection.lists.contains(list));
     let is_free = !connection.is_stalled() || has_chosen;
     let receives = connection.session.is_receiving_value() || (is_incomplete && is_free);
-    let waits_for_us = connection.lists.contains(List::AwaitingUploadRoom)
+    let waits_for_us = connection.lists.contains(List::AwaitingUploadCapacity)
         || connection.lists.contains(List::AwaitingSync);
     if waits_for_us || connection.is_aborted() || !(connection.out.is_sending() || receives) {
         return None;

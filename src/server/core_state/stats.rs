@@ -66,12 +66,12 @@ impl CoreState {
     }
 
     /// Notes the counters from which windows are computed. Call it several times a second.
-    pub(in crate::server) fn note_outcomes(&mut self) {
+    pub(in crate::server) fn record_outcomes(&mut self) {
         let Counters { collection_hits: hits, collection_misses: misses, .. } =
             *self.engine.shard.counters();
         self.engine.commands.collection_reads = Reads { keys: hits + misses, misses };
-        self.history.note(self.now.as_secs(), &self.engine.commands);
-        if let Some(prefixes) = &mut self.engine.finishing.prefixes {
+        self.history.record(self.now.as_secs(), &self.engine.commands);
+        if let Some(prefixes) = &mut self.engine.response_hooks.prefixes {
             prefixes.advance(self.now.as_secs());
         }
         let gauges = self.engine.shard.gauges();

@@ -26,9 +26,9 @@ impl CoreState {
     /// All answers that are written for a connection have been handed to the net ring: `sent_bytes`, which is 0
     /// for a client that wants none.
     #[inline]
-    pub(in crate::server) fn time_answers(&mut self, index: u32, sent_bytes: usize) {
+    pub(in crate::server) fn time_replies(&mut self, index: u32, sent_bytes: usize) {
         while let Some(connection) = self.connections.get(index)
-            && self.stopwatch.has_answered(index, connection.session.pipeline.answered(), || {
+            && self.stopwatch.has_replied(index, connection.session.pipeline.replied(), || {
                 connection.session.has_transaction() || connection.input == Input::AwaitingNode
             })
         {
@@ -48,7 +48,7 @@ impl CoreState {
     fn log_slow(&mut self, index: u32, mut calls: SlowCalls, sent_bytes: usize) {
         let connection = self.connections.at(index);
         // Whoever has not logged in must not push out the entries of those who have.
-        if self.slow_entries == SLOW_ENTRIES_PER_TURN || connection.is_stranger() {
+        if self.slow_entries == SLOW_ENTRIES_PER_TURN || connection.is_unauthenticated() {
             return;
         }
         self.slow_entries += 1;

@@ -8,7 +8,7 @@ use crate::server::core_message::{CoreMessage, ReplyTo};
 use crate::server::links::LinkTable;
 use crate::server::mesh::Mesh;
 use ringlane_engine::Transaction;
-use ringlane_protocol::{AdminAnswer, encode_admin};
+use ringlane_protocol::{AdminReply, encode_admin};
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
@@ -26,18 +26,19 @@ impl CoreState {
         }
         let ReplyTo { token, sequence } = ReplyTo::of(&transaction.client);
         if transaction.has_all_keys() {
-            let answer =
-                if transaction.has_failed() { AdminAnswer::Unlogged } else { AdminAnswer::Done };
-            return self.finish(token, sequence, &|reply, mut out| {
-                encode_admin(reply, answer, &mut out);
+            let reply =
+                if transaction.has_failed() { AdminReply::Unlogged } else { AdminReply::Done };
+            return self.finish(token, sequence, &|reply_context, mut out| {
+                encode_admin(reply_context, reply, &mut out);
             });
         }
-        if transaction.is_lone() {
+        if transaction.is_continuation() {
             if let Some(connection) = self.connection(token) {
-                connection.session.is_lone_away = false;
+                connection.session.is_continuation_away = false;
             }
             let (to, databases) = (ReplyTo { token, sequence }, *self.engine.databases());
-            return transaction.answer_lone(databases, |answer| self.complete_lone(to, answer));
+            return transaction
+                .reply_continuation(databases, |reply| self.complete_continuation(to, reply));
         }
         if let flushes @ 1.. = transaction.flushes() {
             self.counters.cmd_flush += flushes as u64;
@@ -62,7 +63,7 @@ impl CoreState {
         mesh: &mut Mesh,
     ) {
         let later = (at > self.now).then_some(at);
-        let client = client.asker(self.engine.config().core);
+        let client = client.requester(self.engine.config().core);
         let journal = self.node.journal.as_ref().filter(|_| later.is_none());
         let flush = match journal {
             Some(it) if it.full_disk.admit_flush(databases, it.queue.handed()) => {

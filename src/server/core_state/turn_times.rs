@@ -24,7 +24,7 @@ impl CoreState {
         if is_first {
             self.turns.cpu_time = thread_cpu_time();
             if let Some(overslept) = self.turns.timer.overslept() {
-                self.note_stall(overslept, StallCause::LateWakeUp);
+                self.record_stall(overslept, StallCause::LateWakeUp);
             }
         }
     }
@@ -36,7 +36,7 @@ impl CoreState {
             // That time includes earlier turns, so work is never mistaken for absence.
             let used = thread_cpu_time().saturating_sub(self.turns.cpu_time);
             let was_away = used < Duration::from_micros(length.into()) / 2;
-            self.note_stall(length, if was_away { StallCause::Descheduled } else { work });
+            self.record_stall(length, if was_away { StallCause::Descheduled } else { work });
         }
     }
 
@@ -58,7 +58,7 @@ impl CoreState {
     }
 
     #[cold]
-    fn note_stall(&mut self, micros: u32, cause: StallCause) {
+    fn record_stall(&mut self, micros: u32, cause: StallCause) {
         let stall = self.turns.timer.count_stall(micros, cause, self.node.clock.now());
         self.node.stalls().add(stall);
     }

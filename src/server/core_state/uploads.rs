@@ -26,7 +26,7 @@ impl Connection {
 
 impl CoreState {
     /// Lists a connection that has become the holder of an upload.
-    pub(super) fn note_upload(&mut self, index: u32) {
+    pub(super) fn record_upload(&mut self, index: u32) {
         let connection = self.connection_at(index);
         if !connection.holds_upload() || !connection.lists.enter(List::Uploading) {
             return;
@@ -63,7 +63,7 @@ impl CoreState {
         let connection = self.connections.at(index);
         let has_found = is_freed && self.memory.admits_upload(index, &mut connection.charge, bytes);
         if !has_found {
-            self.waiting.await_upload_room(connection);
+            self.waiting.await_upload_capacity(connection);
         }
         has_found
     }
@@ -91,7 +91,7 @@ impl CoreState {
             let (index, now) = (token.index, self.now);
             let connection = self.connection_at(index);
             let stands = now.since(connection.last_active) >= STANDING_AFTER
-                && !connection.lists.contains(List::AwaitingUploadRoom);
+                && !connection.lists.contains(List::AwaitingUploadCapacity);
             if stands && but != Some(index) {
                 connection.lists.leave(List::Uploading);
                 let held = connection.charge.total();
@@ -111,10 +111,10 @@ impl CoreState {
         outbound: &mut Outbound<'_>,
     ) -> bool {
         let connection = self.connections.at(index);
-        let waits = connection.lists.contains(List::AwaitingUploadRoom)
+        let waits = connection.lists.contains(List::AwaitingUploadCapacity)
             && connection.session.buffered_value_bytes() > 0;
         if waits {
-            connection.lists.leave(List::AwaitingUploadRoom);
+            connection.lists.leave(List::AwaitingUploadCapacity);
             connection.input.release();
             self.refuse_upload(index, outbound);
         }
@@ -134,7 +134,7 @@ impl CoreState {
         let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge, stopwatch };
         engine.refuse_value(session, *now, out, &mut outbox);
         let holding = connection.holding();
-        memory.settle(index, &mut connection.charge, holding);
+        memory.reconcile(index, &mut connection.charge, holding);
         self.attribute_to(None);
         self.mark_dirty(index);
     }

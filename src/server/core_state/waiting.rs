@@ -4,7 +4,7 @@
 //!
 //! A thousand clients may have asked and fallen silent, and each of them keeps its connection memory for a
 //! second before it is closed: whoever comes then must not be behind them all. For long answers see
-//! [`room_queue`]. Of uploads and long lines, the one that has waited longest and the one that came last take
+//! [`capacity_queue`]. Of uploads and long lines, the one that has waited longest and the one that came last take
 //! turns.
 
 use std::collections::VecDeque;
@@ -16,13 +16,13 @@ use super::{CoreState, LONG_LINE_BYTES, QUANTUM_MIN, TURN_REQUESTS};
 use crate::server::connection::{Connection, Input, Life, List};
 use crate::server::connection_memory::Waiters;
 use crate::server::outbound::{ConnectionOutbox, Outbound};
+use capacity_queue::{CapacityQueue, Standing};
 use ringlane_engine::{Awaited, BoundedOutput, WORK_WEIGHT};
 use ringlane_protocol::resp::ends_pause;
 use ringlane_sys::process;
 use ringlane_types::time::Instant;
-use room_queue::{RoomQueue, Standing};
 
-mod room_queue;
+mod capacity_queue;
 
 /// A client that has sent and received this much together goes on reading, as far as one can tell. The kernel
 /// takes less for one that does not.
@@ -36,11 +36,11 @@ pub(super) struct Waiting {
     /// The same, who have asked for little: they come first, since others may have asked for much.
     modest: Vec<u32>,
     /// Those waiting for connection memory for an answer.
-    for_room: RoomQueue,
+    for_capacity: CapacityQueue,
     /// Those waiting for shard memory for a long value, in order.
     for_items: VecDeque<u32>,
     /// Those whose upload or long line waits for connection memory, in order.
-    for_upload_room: VecDeque<u32>,
+    for_upload_capacity: VecDeque<u32>,
     /// Whose turn it is when memory was freed: neither answers nor uploads always come first.
     uploads_first: bool,
     /// Whether it is the turn of the last one among uploads and long lines, not of the first.
@@ -67,17 +67,20 @@ impl Waiting {
     }
 
     /// Lists a connection whose upload or long line waits for connection memory.
-    pub(super) fn await_upload_room(&mut self, connection: &mut Connection) {
+    pub(super) fn await_upload_capacity(&mut self, connection: &mut Connection) {
         connection.input.hold_back();
-        if connection.lists.enter(List::AwaitingUploadRoom) {
-            self.for_upload_room.push_back(connection.token.index);
+        if connection.lists.enter(List::AwaitingUploadCapacity) {
+            self.for_upload_capacity.push_back(connection.token.index);
         }
     }
 
     /// Who waits for connection memory.
     #[inline]
     fn waiters(&self) -> Waiters {
-        Waiters { answers: !self.for_room.is_empty(), uploads: !self.for_upload_room.is_empty() }
+        Waiters {
+            replies: !self.for_capacity.is_empty(),
+            uploads: !self.for_upload_capacity.is_empty(),
+        }
     }
 
     /// Lists a connection that waits for shard memory.
@@ -168,7 +171,7 @@ impl CoreState {
             // Whoever has just got it may have nothing more to say, either.
             self.pass_on_exemption();
         }
-        self.make_room(outbound);
+        self.make_space(outbound);
         // At least one of these goes on in any case: those above may wait for it.
         self.turn_left = self.turn_left.max(QUANTUM_MIN);
         let mut ready = mem::take(&mut self.waiting.ready);
@@ -206,9 +209,9 @@ impl CoreState {
 
     /// Continues allocating shard memory for long values, up to the turn's budget, and resumes
     /// their connections.
-    fn make_room(&mut self, outbound: &mut Outbound<'_>) {
+    fn make_space(&mut self, outbound: &mut Outbound<'_>) {
         while let Some(&index) = self.waiting.for_items.front()
-            && self.engine.room_budget > 0
+            && self.engine.eviction_budget > 0
         {
             if let Some(connection) = self.connections.get_mut(index)
                 && connection.lists.contains(List::AwaitingItem)
@@ -236,13 +239,13 @@ impl CoreState {
     /// Whether some could continue at once.
     pub(in crate::server) fn has_ready(&self) -> bool {
         if self.is_paused() {
-            return self.agenda.has_ready();
+            return self.ready_lists.has_ready();
         }
         self.waiting.has_backlog
             || !self.waiting.ready.is_empty()
             || !self.waiting.modest.is_empty()
-            || self.agenda.has_ready()
-            || self.has_room_for_element()
+            || self.ready_lists.has_ready()
+            || self.has_capacity_for_element()
             || (self.memory.is_freed() && self.has_waiting())
     }
 
@@ -250,22 +253,22 @@ impl CoreState {
     fn admit_waiting(&mut self, outbound: &mut Outbound<'_>) {
         // Wherever they stand in the queue: what they have keeps the others waiting.
         for index in self.memory.privileged().into_iter().flatten() {
-            if self.awaits_room(index) && self.admit(index, outbound) {
-                self.waiting.for_room.remove(index);
+            if self.awaits_capacity(index) && self.admit(index, outbound) {
+                self.waiting.for_capacity.remove(index);
             }
         }
-        while let Some(index) = self.waiting.for_room.next() {
-            let waits = self.awaits_room(index);
+        while let Some(index) = self.waiting.for_capacity.next() {
+            let waits = self.awaits_capacity(index);
             if waits && !self.admit(index, outbound) {
                 return;
             }
-            self.waiting.for_room.pop(waits);
+            self.waiting.for_capacity.pop(waits);
         }
     }
 
-    fn awaits_room(&self, index: u32) -> bool {
+    fn awaits_capacity(&self, index: u32) -> bool {
         self.connections.get(index).is_some_and(|connection| {
-            connection.lists.contains(List::AwaitingRoom) && !connection.is_aborted()
+            connection.lists.contains(List::AwaitingCapacity) && !connection.is_aborted()
         })
     }
 
@@ -274,14 +277,14 @@ impl CoreState {
         self.memory.set_turn(Some(index));
         let awaited = self.resume(index, outbound);
         self.memory.set_turn(None);
-        if awaited == Awaited::Room {
+        if awaited == Awaited::Capacity {
             // Others of its requests may have been answered.
             if self.connection_at(index).has_output() {
                 self.mark_dirty(index);
             }
             return false;
         }
-        self.connection_at(index).lists.leave(List::AwaitingRoom);
+        self.connection_at(index).lists.leave(List::AwaitingCapacity);
         self.list(index);
         self.mark_dirty(index);
         true
@@ -290,26 +293,26 @@ impl CoreState {
     /// Resumes uploads that wait for connection memory, while there is some.
     fn admit_uploads(&mut self, outbound: &mut Outbound<'_>) {
         for index in self.memory.privileged().into_iter().flatten() {
-            let uploads = &mut self.waiting.for_upload_room;
+            let uploads = &mut self.waiting.for_upload_capacity;
             if let Some(at) = uploads.iter().position(|waiting| *waiting == index) {
                 uploads.remove(at);
                 uploads.push_front(index);
                 self.waiting.last_upload_first = false;
             }
         }
-        while !self.waiting.for_upload_room.is_empty() {
+        while !self.waiting.for_upload_capacity.is_empty() {
             if self.turn_left <= 0 {
-                return self.memory.note_freed();
+                return self.memory.record_freed();
             }
             let is_last = self.waiting.last_upload_first;
-            let uploads = &mut self.waiting.for_upload_room;
+            let uploads = &mut self.waiting.for_upload_capacity;
             let index = if is_last { uploads.pop_back() } else { uploads.pop_front() };
             let index = index.expect("there is one");
             let Some(connection) = self.connections.get_mut(index) else { continue };
-            if !connection.lists.contains(List::AwaitingUploadRoom) {
+            if !connection.lists.contains(List::AwaitingUploadCapacity) {
                 continue;
             }
-            connection.lists.leave(List::AwaitingUploadRoom);
+            connection.lists.leave(List::AwaitingUploadCapacity);
             connection.input.release();
             // That nothing has arrived meanwhile was not its client's choice.
             connection.last_active = self.now;
@@ -321,10 +324,10 @@ impl CoreState {
                 self.hold_back_line(index);
                 self.memory.set_turn(None);
             }
-            if self.connection_at(index).lists.contains(List::AwaitingUploadRoom) {
+            if self.connection_at(index).lists.contains(List::AwaitingUploadCapacity) {
                 // It keeps its place.
                 if !is_last {
-                    self.waiting.for_upload_room.rotate_right(1);
+                    self.waiting.for_upload_capacity.rotate_right(1);
                 }
                 return;
             }
@@ -356,13 +359,13 @@ impl CoreState {
         let connection = self.connection_at(index);
         match awaited {
             Awaited::Connection => {}
-            Awaited::Room => {
-                if connection.lists.enter(List::AwaitingRoom) {
+            Awaited::Capacity => {
+                if connection.lists.enter(List::AwaitingCapacity) {
                     // What was reserved for an answer that turned out to be longer is free again.
                     let holding = connection.holding();
-                    memory.settle(index, &mut connection.charge, holding);
+                    memory.reconcile(index, &mut connection.charge, holding);
                     let standing = standing(connection);
-                    self.waiting.for_room.push(index, standing);
+                    self.waiting.for_capacity.push(index, standing);
                 }
             }
             Awaited::Others => self.list(index),
@@ -379,15 +382,15 @@ impl CoreState {
         if connection.is_aborted() {
             return;
         }
-        if (connection.session.pipeline.has_deferred() || connection.session.awaits_room())
-            && !connection.lists.contains(List::AwaitingRoom)
+        if (connection.session.pipeline.has_deferred() || connection.session.awaits_capacity())
+            && !connection.lists.contains(List::AwaitingCapacity)
         {
             self.resume_or_wait(index, outbound);
         }
         let connection = self.connection_at(index);
         let waits_for_send = connection.out.is_sending() && connection.out.is_full();
         let waits = waits_for_send
-            || connection.session.awaits_room()
+            || connection.session.awaits_capacity()
             || connection.lists.has_place_in_queue();
         if connection.input != Input::HeldBack || waits {
             return;

@@ -10,14 +10,14 @@ use crate::server::connection::{Life, List};
 use crate::server::watchers::Watcher;
 use ringlane_engine::WatchedClient;
 use ringlane_protocol::watch::{Stream, WatchFilter};
-use ringlane_protocol::{AdminAnswer, Decoder};
+use ringlane_protocol::{AdminReply, Decoder};
 
 /// Bytes after which no further lines are added to a send.
 const SEND_BYTES: usize = 32 << 10;
 
 /// A core's part in being watched.
 #[derive(Default)]
-pub(super) struct Watching {
+pub(super) struct MonitorClients {
     /// Of the node's watchers, when `all` was copied.
     revision: u64,
     /// In the order of the engine's taps.
@@ -37,18 +37,18 @@ pub(super) struct OwnWatcher {
 
 impl CoreState {
     /// Has a connection be sent what passes `filter`, in place of what it has watched so far.
-    pub(super) fn begin_watch(&mut self, index: u32, filter: Option<WatchFilter>) -> AdminAnswer {
+    pub(super) fn begin_watch(&mut self, index: u32, filter: Option<WatchFilter>) -> AdminReply {
         if !self.node.config.permissions.watch {
-            return AdminAnswer::WatchNotAllowed;
+            return AdminReply::WatchNotAllowed;
         }
-        let Some(mut filter) = filter else { return AdminAnswer::Unknown };
+        let Some(mut filter) = filter else { return AdminReply::Unknown };
         self.end_watch(index);
         let connection = self.connections.at(index);
         let user = connection.session.user();
         filter.hides_channels =
             user.is_some_and(|it| it.rights().check_channel_pattern(b"*").is_err());
         let Some(watcher) = self.node.watchers.add(filter, self.engine.config().core) else {
-            return AdminAnswer::TooManyWatchers;
+            return AdminReply::TooManyWatchers;
         };
         let user = user.map(|user| user.name.clone());
         self.watching.own.push(OwnWatcher { index, watcher, user, events: 0 });
@@ -56,7 +56,7 @@ impl CoreState {
         if let Decoder::Resp(decoder) = &mut connection.session.decoder {
             decoder.begin_monitor();
         }
-        AdminAnswer::Done
+        AdminReply::Done
     }
 
     fn end_watch(&mut self, index: u32) {
@@ -70,7 +70,7 @@ impl CoreState {
 
     /// Learns who watches. Done before requests are read, because their clients may know that somebody does.
     #[inline]
-    pub(in crate::server) fn follow_watchers(&mut self) {
+    pub(in crate::server) fn poll_watchers(&mut self) {
         let revision = self.node.watchers.revision();
         if revision != self.watching.revision || !self.watching.all.is_empty() {
             self.begin_watched_turn(revision);
@@ -86,8 +86,8 @@ impl CoreState {
             self.engine.set_watchers(&filters);
         }
         if let Some(monitor) = self.engine.monitor() {
-            let has_room = watching.all.iter().map(|watcher| watcher.has_room());
-            monitor.begin_turn(self.node.clock.unix_micros(), has_room);
+            let has_capacity = watching.all.iter().map(|watcher| watcher.has_capacity());
+            monitor.begin_turn(self.node.clock.unix_micros(), has_capacity);
         }
     }
 
@@ -117,21 +117,21 @@ impl CoreState {
     }
 
     /// Tells watchers that a connection has opened, or ends for a `reason`.
-    pub(in crate::server) fn show_connection(&mut self, index: u32, reason: Option<&str>) {
+    pub(in crate::server) fn monitor_connection(&mut self, index: u32, reason: Option<&str>) {
         if self.engine.monitor().is_some_and(|monitor| monitor.shows_connections()) {
             self.introduce(index);
-            self.engine.monitor().expect("it is there").show_connection(index, reason);
+            self.engine.monitor().expect("it is there").monitor_connection(index, reason);
         }
     }
 
     /// Tells watchers that a connection is finished.
-    pub(in crate::server) fn show_end(&mut self, index: u32) {
+    pub(in crate::server) fn monitor_disconnect(&mut self, index: u32) {
         let reason = match self.connections.at(index).life {
             _ if self.node.is_stopping() => "shutdown",
             Life::Aborted => "error",
             _ => "normal",
         };
-        self.show_connection(index, Some(reason));
+        self.monitor_connection(index, Some(reason));
     }
 
     /// Forgets a connection that is removed.
@@ -144,7 +144,7 @@ impl CoreState {
 
     /// Hands the lines that were made to their watchers, and writes those that wait for this core's.
     #[inline]
-    pub(in crate::server) fn tell_watchers(&mut self) {
+    pub(in crate::server) fn notify_watchers(&mut self) {
         if !self.watching.all.is_empty() {
             self.hand_over_lines();
             (0..self.watching.own.len()).rev().for_each(|at| self.write_lines(at));
@@ -154,13 +154,13 @@ impl CoreState {
     /// Hands over the lines about connections that the sends of a turn have closed. True if a watcher of this
     /// core needs another turn for them.
     #[inline]
-    pub(in crate::server) fn tell_watchers_late(&mut self) -> bool {
+    pub(in crate::server) fn notify_watchers_late(&mut self) -> bool {
         !self.watching.all.is_empty() && self.hand_over_lines()
     }
 
     #[cold]
     fn hand_over_lines(&mut self) -> bool {
-        self.engine.show_evictions(self.now);
+        self.engine.monitor_evictions(self.now);
         let here = self.engine.config().core;
         let Some(monitor) = self.engine.monitor() else { return false };
         let mut is_any_own = false;
@@ -190,9 +190,9 @@ impl CoreState {
         if is_reset || session.user().map(|user| &user.name) != own.user.as_ref() {
             return self.end_watch(index);
         }
-        let is_amid_answer =
+        let is_amid_reply =
             is_within_list || !session.pipeline.is_empty() || session.has_transaction();
-        if is_amid_answer || out.is_sending() || connection.life != Life::Open {
+        if is_amid_reply || out.is_sending() || connection.life != Life::Open {
             return;
         }
         let before = out.bytes_to_send();

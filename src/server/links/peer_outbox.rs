@@ -23,8 +23,8 @@ impl PeerOutbox for LinkTable {
     }
 
     #[inline]
-    fn takes_long_answer(&mut self, to: Peer) -> bool {
-        LinkTable::takes_long_answer(self, to)
+    fn takes_long_reply(&mut self, to: Peer) -> bool {
+        LinkTable::takes_long_reply(self, to)
     }
 
     #[inline]

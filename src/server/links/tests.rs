@@ -7,7 +7,7 @@ use ringlane_cluster::frame::HEAD_BYTES;
 use ringlane_cluster::handshake::{Handshake, HandshakeStep, Party, VERSION};
 use ringlane_cluster::keys::AuthKey;
 use ringlane_cluster::link::ClientEndpoint;
-use ringlane_cluster::membership::Terms;
+use ringlane_cluster::membership::ClusterFingerprint;
 use ringlane_cluster::message::Message;
 use ringlane_cluster::quorum::Replication;
 use ringlane_ring::RingParameters;
@@ -32,7 +32,11 @@ fn sessions(boot: u64, frame_bytes_max: u32) -> [Box<LinkSession>; 2] {
             clients: ClientEndpoint::default(),
             link_version: VERSION,
             affiliation: Default::default(),
-            terms: Terms::new("test", RingParameters::default(), Replication::default()),
+            terms: ClusterFingerprint::new(
+                "test",
+                RingParameters::default(),
+                Replication::default(),
+            ),
             key: Some(AuthKey::from_file_contents(b"secret").into()),
             listed: None,
         })
@@ -95,9 +99,9 @@ impl Side {
     }
 
     fn say(&mut self, peer: Peer, message: &[u8]) -> bool {
-        let Some(room) = self.links.buffer_for(peer) else { return false };
-        room.extend_from_slice(&(message.len() as u32).to_le_bytes());
-        room.extend_from_slice(message);
+        let Some(capacity) = self.links.buffer_for(peer) else { return false };
+        capacity.extend_from_slice(&(message.len() as u32).to_le_bytes());
+        capacity.extend_from_slice(message);
         true
     }
 
@@ -176,9 +180,9 @@ fn long_and_many_frames_arrive_in_order_through_small_buffers() {
 /// the kernel's buffers fill up.
 fn say_until_full(side: &mut Side, peer: Peer, bytes: usize) -> usize {
     let mut said = 0;
-    while let PeerBuffer::Open(room) = side.links.request_buffer(peer, Class::Request, bytes) {
-        room.extend_from_slice(&(bytes as u32).to_le_bytes());
-        room.resize(room.len() + bytes, 7);
+    while let PeerBuffer::Open(capacity) = side.links.request_buffer(peer, Class::Request, bytes) {
+        capacity.extend_from_slice(&(bytes as u32).to_le_bytes());
+        capacity.resize(capacity.len() + bytes, 7);
         said += 1;
         side.turn();
         assert!(said < 100_000, "no bound");
@@ -194,11 +198,11 @@ fn there_is_no_room_for_a_peer_that_does_not_read_until_it_reads_again() {
     assert!(long > 0, "they have a queue of their own");
     assert_eq!(sides[0].links.counters().waited, 2);
     assert!(sides[0].links.held_bytes() < 2 * (4096 + 200_000), "what waits is bounded");
-    assert!(sides[0].links.next_roomy().is_none());
+    assert!(sides[0].links.next_nonfull().is_none());
     assert!(sides[0].say(peers[0], b"an answer is always taken"));
     until(&mut sides, |sides| sides[1].messages().len() == short + long + 1);
-    assert_eq!(sides[0].links.next_roomy(), Some(peers[0]), "told once");
-    assert!(sides[0].links.next_roomy().is_none());
+    assert_eq!(sides[0].links.next_nonfull(), Some(peers[0]), "told once");
+    assert!(sides[0].links.next_nonfull().is_none());
     assert_eq!(sides[0].links.held_bytes() + sides[1].links.held_bytes(), 0);
 }
 
@@ -222,7 +226,7 @@ fn long_messages() -> [Vec<u8>; 2] {
     request[0] = 6;
     let mut forward = vec![0; 2 << 20];
     forward[0] = 9;
-    assert!(Message::is_forward(&forward) && !Message::is_answer(&request));
+    assert!(Message::is_forward(&forward) && !Message::is_reply(&request));
     [request, forward]
 }
 
@@ -250,7 +254,7 @@ fn what_arrives_in_part_is_bounded_for_all_links_together() {
 fn requests_to_be_coordinated_wait_until_there_is_memory_for_them() {
     let settings = LinkSettings { message_bytes_max: 8 << 20, ..SETTINGS };
     let (mut sides, peers) = linked(settings, 8 << 20);
-    sides[1].links.set_forward_room(0);
+    sides[1].links.set_forward_capacity(0);
     let [request, forward] = long_messages();
     assert!(sides[0].say(peers[0], &forward) && sides[0].say(peers[0], &request));
     until(&mut sides, |sides| sides[1].messages().len() == 1);
@@ -259,7 +263,7 @@ fn requests_to_be_coordinated_wait_until_there_is_memory_for_them() {
     }
     assert!(sides[1].messages() == [&request[..]], "it passes");
     assert!(sides[1].links.held_bytes() <= 128 << 10);
-    sides[1].links.set_forward_room(1 << 20);
+    sides[1].links.set_forward_capacity(1 << 20);
     until(&mut sides, |sides| sides[1].messages().len() == 2);
     assert!(sides[1].messages()[1] == forward);
 }

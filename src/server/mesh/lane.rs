@@ -72,7 +72,7 @@ impl Head {
 /// vector: one that is cleared and resized would be zeroed for every message.
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
-    room: Vec<u8>,
+    capacity: Vec<u8>,
     used: usize,
     /// When it was ready to be passed, if it is timed.
     ready: Option<Instant>,
@@ -88,7 +88,7 @@ impl Buffer {
     }
 
     fn bytes(&self) -> &[u8] {
-        &self.room[..self.used]
+        &self.capacity[..self.used]
     }
 
     /// Appends `bytes` bytes of arbitrary content.
@@ -96,29 +96,29 @@ impl Buffer {
     fn extend(&mut self, bytes: usize) -> &mut [u8] {
         let start = self.used;
         self.used += bytes;
-        if self.used > self.room.len() {
+        if self.used > self.capacity.len() {
             self.grow(start);
         }
-        &mut self.room[start..self.used]
+        &mut self.capacity[start..self.used]
     }
 
     #[cold]
     fn grow(&mut self, start: usize) {
         if self.used > SPARE_BYTES && start <= SPARE_BYTES {
             // For a long message. Memory from the kernel is already zeroed.
-            let mut room = vec![0; self.used];
-            room[..start].copy_from_slice(&self.room[..start]);
-            self.room = room;
+            let mut capacity = vec![0; self.used];
+            capacity[..start].copy_from_slice(&self.capacity[..start]);
+            self.capacity = capacity;
         } else {
-            self.room.resize(self.used.next_power_of_two().max(BUFFER_BYTES), 0);
+            self.capacity.resize(self.used.next_power_of_two().max(BUFFER_BYTES), 0);
         }
     }
 
     /// Empties it and frees capacity beyond [`SPARE_BYTES`].
     fn clear(&mut self) {
         self.used = 0;
-        self.room.truncate(SPARE_BYTES);
-        self.room.shrink_to(SPARE_BYTES);
+        self.capacity.truncate(SPARE_BYTES);
+        self.capacity.shrink_to(SPARE_BYTES);
     }
 }
 
@@ -233,7 +233,7 @@ impl Sender {
             }
             Err(rtrb::PushError::Full(buffer)) => {
                 let next = std::mem::replace(&mut self.staged, buffer);
-                self.spare.extend((!next.room.is_empty()).then_some(next));
+                self.spare.extend((!next.capacity.is_empty()).then_some(next));
             }
         }
     }
@@ -401,8 +401,12 @@ mod tests {
         assert!(sender.publish());
         arrived += take(&mut receiver).len();
         assert_eq!(arrived, BUFFERS * 3);
-        let room = sender.spare.iter().map(|buffer| buffer.room.len()).min();
-        assert!(sender.spare.len() >= SPARE_BUFFERS - 1 && room > Some(0), "{:?}", sender.spare);
+        let capacity = sender.spare.iter().map(|buffer| buffer.capacity.len()).min();
+        assert!(
+            sender.spare.len() >= SPARE_BUFFERS - 1 && capacity > Some(0),
+            "{:?}",
+            sender.spare
+        );
         sender.stage(to(0), 8, |place| place.fill(1));
         sender.publish();
         take(&mut receiver);

@@ -21,7 +21,7 @@ pub struct MessageLane {
     waiting: VecDeque<CoreMessage>,
     incoming: Consumer<CoreMessage>,
     /// The other end may have messages waiting, for which there is room again.
-    has_made_room: bool,
+    has_made_space: bool,
 }
 
 impl MessageLane {
@@ -33,7 +33,7 @@ impl MessageLane {
     }
 
     fn new(outgoing: Producer<CoreMessage>, incoming: Consumer<CoreMessage>) -> Self {
-        Self { outgoing, waiting: VecDeque::new(), incoming, has_made_room: false }
+        Self { outgoing, waiting: VecDeque::new(), incoming, has_made_space: false }
     }
 
     /// Messages that wait for [`MessageLane::publish`], to be added to.
@@ -45,7 +45,7 @@ impl MessageLane {
     /// arrived there, or its own may go on.
     #[inline]
     pub fn publish(&mut self) -> bool {
-        let mut has_news = std::mem::take(&mut self.has_made_room);
+        let mut has_news = std::mem::take(&mut self.has_made_space);
         while let Some(message) = self.waiting.pop_front() {
             if let Err(PushError::Full(message)) = self.outgoing.push(message) {
                 self.waiting.push_front(message);
@@ -74,7 +74,7 @@ impl MessageLane {
         if self.incoming.is_empty() {
             return None;
         }
-        self.has_made_room |= self.incoming.slots() == MESSAGES;
+        self.has_made_space |= self.incoming.slots() == MESSAGES;
         self.incoming.pop().ok()
     }
 }

@@ -49,7 +49,7 @@ impl Node {
     }
 
     /// Shows the quorums of a new roster among the settings. The coordinators take them from the roster itself.
-    pub fn note_quorums(&self, agreed: AgreedQuorums) {
+    pub fn record_quorums(&self, agreed: AgreedQuorums) {
         let settings = self.settings.lock().expect("a panic ends the process");
         let mut new = Config::clone(&settings);
         new.cluster.iter_mut().for_each(|it| it.replication = it.replication.as_agreed(agreed));

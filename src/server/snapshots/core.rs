@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 
 use crate::server::node::Node;
 use loading::Load;
-use ringlane_engine::{Engine, Service};
+use ringlane_engine::{Engine, LoadingState};
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_snapshot::CoreSummary;
 use ringlane_types::time::Instant;
@@ -79,7 +79,7 @@ pub(in crate::server) struct CoreSnapshots {
 
 /// A snapshot under way.
 struct Save {
-    keeper: Sender<Handover>,
+    snapshot_writer: Sender<Handover>,
     batch: Vec<u8>,
     /// Bytes of the deletions in it.
     deletion_bytes: usize,
@@ -119,12 +119,17 @@ impl CoreSnapshots {
 
     fn obey(&mut self, order: Order, engine: &mut Engine, now: Instant) {
         match order {
-            Order::Save(keeper) => {
+            Order::Save(snapshot_writer) => {
                 engine.shard.begin_save();
-                let _ = keeper.send(Handover::Begun(engine.shard.change_count()));
+                let _ = snapshot_writer.send(Handover::Begun(engine.shard.change_count()));
                 let (batch, spare) = (Vec::new(), vec![Vec::new(); BATCHES_AWAY]);
-                self.save =
-                    Some(Save { keeper, batch, deletion_bytes: 0, spare, is_walked: false });
+                self.save = Some(Save {
+                    snapshot_writer,
+                    batch,
+                    deletion_bytes: 0,
+                    spare,
+                    is_walked: false,
+                });
             }
             Order::Written(batch) => {
                 if let Some(save) = &mut self.save {
@@ -132,11 +137,11 @@ impl CoreSnapshots {
                 }
             }
             Order::Close => {
-                self.note_deletions(engine, now);
+                self.record_deletions(engine, now);
                 let core = engine.config().core as usize;
                 if let Some((save, summary)) = self.save.take().zip(engine.end_save()) {
-                    let _ = save.keeper.send(Handover::Batch(core, save.batch));
-                    let _ = save.keeper.send(Handover::Closed(core, Box::new(summary)));
+                    let _ = save.snapshot_writer.send(Handover::Batch(core, save.batch));
+                    let _ = save.snapshot_writer.send(Handover::Closed(core, Box::new(summary)));
                 }
             }
             Order::Abandon => self.abandon(engine),
@@ -151,8 +156,8 @@ impl CoreSnapshots {
             Order::Journal(start) => start.obey(engine, now),
             Order::Forget => engine.forget_loaded(),
             Order::Serve(_waiting) => {
-                engine.shard.show_loaded();
-                engine.set_service(Service::Full);
+                engine.shard.reveal_loaded();
+                engine.set_service(LoadingState::Full);
             }
         }
     }
@@ -163,25 +168,25 @@ impl CoreSnapshots {
     }
 
     /// Adds the deletions of this turn, whether or not the keeper has room.
-    fn note_deletions(&mut self, engine: &mut Engine, now: Instant) {
+    fn record_deletions(&mut self, engine: &mut Engine, now: Instant) {
         let Some(save) = &mut self.save else { return };
         let before = save.batch.len();
-        let noted = engine.shard.save_removals(&mut save.batch, now);
+        let recorded = engine.shard.save_removals(&mut save.batch, now);
         save.deletion_bytes += save.batch.len() - before;
-        if noted.is_err() || save.deletion_bytes > DELETION_BYTES_MAX {
-            let _ = save.keeper.send(Handover::Overrun);
+        if recorded.is_err() || save.deletion_bytes > DELETION_BYTES_MAX {
+            let _ = save.snapshot_writer.send(Handover::Overrun);
             self.abandon(engine);
         }
     }
 
     /// Writes a slice, and hands over a batch that is full. True if there is more to do at once.
     pub(in crate::server) fn advance(&mut self, engine: &mut Engine, now: Instant) -> bool {
-        self.note_deletions(engine, now);
+        self.record_deletions(engine, now);
         let Some(save) = &mut self.save else { return false };
         if !save.is_walked && save.batch.len() < BATCH_BYTES {
             save.is_walked = !engine.save_slice(&mut save.batch, now, self.serves.is_none());
             if save.is_walked {
-                let _ = save.keeper.send(Handover::Walked);
+                let _ = save.snapshot_writer.send(Handover::Walked);
             }
         }
         if save.batch.len() >= BATCH_BYTES
@@ -189,7 +194,8 @@ impl CoreSnapshots {
         {
             let batch = mem::replace(&mut save.batch, empty);
             save.deletion_bytes = 0;
-            let _ = save.keeper.send(Handover::Batch(engine.config().core as usize, batch));
+            let _ =
+                save.snapshot_writer.send(Handover::Batch(engine.config().core as usize, batch));
         }
         !save.is_walked && save.batch.len() < BATCH_BYTES
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::core::{LoadTerms, Order};
 use super::restoring::Restored;
 use super::verdict::{Cause, Omission};
-use super::{Keeper, LOOK_EVERY, shared};
+use super::{LOOK_EVERY, SnapshotWriter, shared};
 use crate::server::node::Node;
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_snapshot::{LoadSelection, LoadVerdict, SavedRecord, SnapshotManifest};
@@ -41,7 +41,7 @@ struct Reading<'a> {
     has_failed: AtomicBool,
 }
 
-impl Keeper {
+impl SnapshotWriter {
     /// Loads the newest snapshot that is sound, if there is one.
     pub(super) fn load(&self, node: &Node) -> Result<Restored, String> {
         let generations = directory::generations(&self.config.directory)?;
@@ -59,7 +59,7 @@ impl Keeper {
             log::warn!(kind = "snapshot"; "{}: skipping that snapshot", omission.text);
             omissions.push(omission);
             self.order_all(node, || Order::Forget);
-            node.recovered.note_partial();
+            node.recovered.record_partial();
         }
         if let Some(advice) = ringlane_sys::snapshot_directory::rdb_advice(&self.config.directory) {
             log::warn!(kind = "snapshot"; "{advice}");
@@ -101,10 +101,10 @@ impl Keeper {
         };
         let tally = self.feed_cores(&reading, now).map_err(unreadable)?;
         let LoadTally { items, expired, left_out, evicted } = tally;
-        manifest.files.iter().for_each(|file| node.recovered.add(&file.summary.provenance));
+        manifest.files.iter().for_each(|file| node.recovered.add(&file.summary.recovery_metadata));
         let left_out = left_out + evicted;
         if left_out > 0 {
-            node.recovered.note_partial();
+            node.recovered.record_partial();
         }
         log::log!(
             if left_out > 0 { log::Level::Warn } else { log::Level::Info },
@@ -151,7 +151,7 @@ impl Keeper {
                         (all.left_out, all.evicted) =
                             (all.left_out + left_out, all.evicted + evicted);
                     }
-                    Err(RecvTimeoutError::Timeout) => reading.tell_progress(&mut logged),
+                    Err(RecvTimeoutError::Timeout) => reading.report_progress(&mut logged),
                     Err(RecvTimeoutError::Disconnected) => break,
                 }
             }
@@ -167,7 +167,7 @@ impl Keeper {
 }
 
 impl Reading<'_> {
-    fn tell_progress(&self, logged: &mut Instant) {
+    fn report_progress(&self, logged: &mut Instant) {
         let all = self.manifest.total(|file| file.bytes).max(1);
         let read = self.bytes_read.load(Relaxed);
         let percent = (read * 100 / all).min(100) as u8;
@@ -212,7 +212,7 @@ impl Reading<'_> {
             match self.selection.judge(file, number, &record) {
                 LoadVerdict::Take(database) => record.key.database = database,
                 LoadVerdict::Void => return,
-                LoadVerdict::NoRoom(database) => {
+                LoadVerdict::NoSpace(database) => {
                     let is_item = record.item.is_some_and(|item| item.is_first);
                     self.left_out.fetch_add(is_item.into(), Relaxed);
                     // It may begin a collection anew, of which parts were taken.

@@ -11,8 +11,8 @@ use super::core::{JournalStart, Order};
 use super::restoring::Restored;
 use super::saving::Unsaved;
 use super::verdict::{Cause, Omission};
-use super::{Keeper, directory, pending_flush, shared};
-use crate::server::journal::{JournalKeeper, Unsettled};
+use super::{SnapshotWriter, directory, pending_flush, shared};
+use crate::server::journal::{JournalHandle, Unsettled};
 use crate::server::node::Node;
 use ringlane_journal::{
     JournalBase, JournalFault, JournalLayout, JournalRecord, JournalRecovery, JournalReplay,
@@ -38,7 +38,7 @@ pub(super) struct Replayed {
     surplus: Databases,
 }
 
-impl Keeper {
+impl SnapshotWriter {
     /// Plans the replay and notes what it cannot restore. Drops a snapshot that precedes a hole.
     fn plan_replay(
         &self,
@@ -123,7 +123,7 @@ impl Keeper {
         let horizon = recovery.since().filter(|_| is_partial).unwrap_or_default();
         node.recovered.renew(replay.marks.values(), horizon);
         if has_left_out || recovery.fault.is_some() {
-            node.recovered.note_partial();
+            node.recovered.record_partial();
         }
         let base_bytes = loaded.map_or(0, |manifest| manifest.total(|file| file.bytes));
         Ok(Some(Replayed { tally, directory, recovery, replay, base_bytes, has_left_out, surplus }))
@@ -140,7 +140,7 @@ impl Keeper {
     ) -> Result<(), String> {
         let Replayed { directory, recovery, replay, base_bytes, has_left_out, surplus, .. } =
             replayed;
-        self.journal = Some(JournalKeeper::start(node, directory, &recovery, base_bytes)?);
+        self.journal = Some(JournalHandle::start(node, directory, &recovery, base_bytes)?);
         self.begin_journals(node, Some(replay), has_left_out, surplus);
         if recovery.fault.is_some() {
             shared(node).request();
@@ -159,7 +159,7 @@ impl Keeper {
         let newest = directory::generations(&self.config.directory)?.pop();
         let manifest = newest.and_then(|generation| generation.manifest().ok());
         let base_bytes = manifest.map_or(0, |manifest| manifest.total(|file| file.bytes));
-        self.journal = Some(JournalKeeper::start(node, directory, &recovery, base_bytes)?);
+        self.journal = Some(JournalHandle::start(node, directory, &recovery, base_bytes)?);
         // An earlier process may have left some out.
         self.begin_journals(node, None, true, Databases::NONE);
         Ok(())
@@ -197,7 +197,7 @@ impl Keeper {
         let summaries = loaded.iter().flat_map(|it| &it.files).map(|file| &file.summary);
         let first = summaries.clone().next();
         let layout = first.map(|it| JournalLayout { shown: it.shown, flush_due: it.flush_due });
-        let marks = (0..).zip(summaries.map(|summary| summary.provenance.clone()));
+        let marks = (0..).zip(summaries.map(|summary| summary.recovery_metadata.clone()));
         let base = (layout.unwrap_or_default(), marks.collect());
         let (report, reports) = mpsc::channel();
         let begin = |core| {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::Keeper;
+use super::SnapshotWriter;
 use super::verdict::{Cause, Omission};
 use crate::server::node::Node;
 use ringlane_metrics::stats::persistence::LoadTally;
@@ -20,7 +20,7 @@ pub(super) struct Restored {
     pub(super) omissions: Vec<Omission>,
 }
 
-impl Keeper {
+impl SnapshotWriter {
     /// Fills the cores from the disk and opens the log.
     ///
     /// # Errors

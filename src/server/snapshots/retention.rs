@@ -23,7 +23,7 @@ impl Retention {
     }
 
     /// Notes that the node has written the snapshot at `path`.
-    pub(super) fn note_written(&mut self, path: &Path) {
+    pub(super) fn record_written(&mut self, path: &Path) {
         self.written.retain(|it| it.path.exists());
         self.written.extend(Generation::at(path.to_owned()));
     }

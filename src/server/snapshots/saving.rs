@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use super::core::{Handover, Order, emptied};
-use super::{Keeper, LOOK_EVERY, pending_flush, shared};
+use super::{LOOK_EVERY, SnapshotWriter, pending_flush, shared};
 use crate::server::node::Node;
 use ringlane_config::size::Size;
 use ringlane_snapshot::{BatchWriter, CoreFile, SnapshotManifest, SnapshotOrigin};
@@ -34,7 +34,7 @@ impl From<io::Error> for Unsaved {
     }
 }
 
-impl Keeper {
+impl SnapshotWriter {
     /// Takes a snapshot, and removes those that are no longer kept. A failure leaves everything as it was.
     pub(super) fn save(
         &mut self,
@@ -60,7 +60,7 @@ impl Keeper {
             node.clock.now().since(manifest.begun).as_secs_f64(),
             path.display()
         );
-        self.retention.note_written(&path);
+        self.retention.record_written(&path);
         let _files = node.stored.lock_files();
         if let Err(why) = self.retention.prune(node, &self.directory, self.config.keep as usize) {
             log::warn!(kind = "snapshot"; "{why}");

@@ -21,7 +21,7 @@ pub(super) enum Cause {
     /// The limits are lower than those with which it was written.
     LowerLimits,
     /// There was no room, although the limits are not known to be lower.
-    NoRoom,
+    NoSpace,
     /// The node is expected to run without it.
     Unwanted,
 }
@@ -60,7 +60,7 @@ impl Omission {
             }
             Some(_) if is_eviction => return None,
             None if left_out == 0 => Cause::Unwanted,
-            _ => Cause::NoRoom,
+            _ => Cause::NoSpace,
         };
         Some(Self { cause, text })
     }
@@ -78,7 +78,7 @@ impl Omission {
             Cause::Damage => (is_durable && is_alone, "restore a backup"),
             Cause::Skipped => (false, "move that snapshot elsewhere"),
             Cause::LowerLimits => (is_durable, "raise that limit"),
-            Cause::NoRoom => (protects_items && is_alone, "raise that limit"),
+            Cause::NoSpace => (protects_items && is_alone, "raise that limit"),
             Cause::Unwanted => return Ok(()),
         };
         if config.snapshots.as_ref().is_some_and(|it| it.is_strict) {

@@ -15,7 +15,7 @@ const GOODBYE: u8 = 4;
 /// Payloads of the records of a write, in turn.
 const PAYLOAD_BYTES: [usize; 5] = [1, 61, 3, 255, 7];
 /// After this many records with data the server has something to say.
-const NOTED_RECORDS: u32 = 50;
+const CHANGED_RECORDS: u32 = 50;
 
 /// One end of a scrambled connection.
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ impl Layer for Scrambler {
                 DATA if self.is_open() => {
                     input.extend_from_slice(payload);
                     self.records += 1;
-                    if self.is_server && self.records.is_multiple_of(NOTED_RECORDS) {
+                    if self.is_server && self.records.is_multiple_of(CHANGED_RECORDS) {
                         self.record(NOTE, b"unasked");
                     }
                 }
@@ -102,10 +102,10 @@ impl Layer for Scrambler {
         progress
     }
 
-    fn send(&mut self, answers: &[&[u8]], wire: &mut Vec<u8>) {
-        let answers = answers.concat();
-        assert!(answers.is_empty() || self.is_open(), "nothing is said before the handshake");
-        let mut rest = &answers[..];
+    fn send(&mut self, replies: &[&[u8]], wire: &mut Vec<u8>) {
+        let replies = replies.concat();
+        assert!(replies.is_empty() || self.is_open(), "nothing is said before the handshake");
+        let mut rest = &replies[..];
         for payload_bytes in PAYLOAD_BYTES.into_iter().cycle() {
             if rest.is_empty() {
                 break;

@@ -100,12 +100,12 @@ impl Client {
         Ok(bytes)
     }
 
-    fn expect(&mut self, answer: &[u8]) {
-        while self.received.len() < answer.len() {
+    fn expect(&mut self, reply: &[u8]) {
+        while self.received.len() < reply.len() {
             assert!(self.receive(), "closed after {} bytes", self.received.len());
         }
-        let answered: Vec<u8> = self.received.drain(..answer.len()).collect();
-        assert!(answered == answer, "{} bytes that differ", answer.len());
+        let replied: Vec<u8> = self.received.drain(..reply.len()).collect();
+        assert!(replied == reply, "{} bytes that differ", reply.len());
     }
 }
 
@@ -229,10 +229,10 @@ fn who_does_not_speak_the_layer_is_closed() {
     let mut stream = TcpStream::connect(server.address).expect("the server listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
     stream.write_all(&b"get a\r\n".repeat(100)).expect("a socket");
-    let mut answer = Vec::new();
-    match stream.read_to_end(&mut answer) {
+    let mut reply = Vec::new();
+    match stream.read_to_end(&mut reply) {
         Err(error) if error.kind() != ErrorKind::ConnectionReset => panic!("{error}"),
-        _ => assert!(answer.len() < 10, "nothing but a goodbye: {answer:?}"),
+        _ => assert!(reply.len() < 10, "nothing but a goodbye: {reply:?}"),
     }
     server.stop();
 }

@@ -9,10 +9,10 @@ use super::holder::Holder;
 use super::reinserting::ReadOutcome;
 use super::unusable;
 use crate::server::node::Node;
-use ringlane_cluster::provenance::Provenance;
+use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster::version::Version;
 use ringlane_engine::Engine;
-use ringlane_shard::{DatabaseNotes, LastingMemory, LoadOutcome, Region};
+use ringlane_shard::{DatabaseNotes, LoadOutcome, PersistentMemory, Region};
 use ringlane_snapshot::{MEMORY_HEADER_BYTES_MAX, MemoryUse, RunMark};
 use ringlane_sys::mapping::MappedFile;
 use ringlane_sys::prefault::{self, Prefaulter};
@@ -31,7 +31,7 @@ pub(in crate::server) struct WarmMemory {
     /// Unless all cores take theirs over, none does.
     pub(super) needs_all: bool,
     /// That of what a cluster's node has held, unless a snapshot or log has the same records.
-    pub(super) provenance: Option<Provenance>,
+    pub(super) recovery_metadata: Option<RecoveryMetadata>,
     /// No snapshot or log holds the items of the last process.
     pub(super) is_only_copy: bool,
     pub(super) read: Arc<ReadOutcome>,
@@ -50,7 +50,7 @@ pub(super) struct Trial {
 /// What the cores report, and the header that waits to be written.
 pub(super) struct State {
     pub(super) header: Vec<u8>,
-    pub(super) header_room: Region,
+    pub(super) header_space: Region,
     pub(super) tally: Tally,
 }
 
@@ -68,11 +68,11 @@ pub(super) struct Tally {
 pub(in crate::server) struct CoreMemory {
     shared: Arc<WarmMemory>,
     /// Until the shard has it.
-    memory: Option<LastingMemory>,
+    memory: Option<PersistentMemory>,
     /// Records of an old memory.
     batches: Option<Receiver<Vec<u8>>>,
     /// In a cluster, that of the items which the shard has taken over.
-    provenance: Vec<u8>,
+    recovery_metadata: Vec<u8>,
 }
 
 impl WarmMemory {
@@ -91,28 +91,30 @@ impl WarmMemory {
 
     /// Lets the next process use the memory. Due when all is loaded, before the node serves.
     pub(in crate::server) fn seal(&self) {
-        let State { header, header_room, .. } = &mut *self.state();
-        header_room[..header.len()].copy_from_slice(header);
+        let State { header, header_space, .. } = &mut *self.state();
+        header_space[..header.len()].copy_from_slice(header);
     }
 
     /// Notes that the node has stopped with its last snapshot, so that this and a log which has not failed are level with
     /// the memory.
-    pub(in crate::server) fn note_saved(&self, node: &Node) {
+    pub(in crate::server) fn record_saved(&self, node: &Node) {
         if node.journal.as_ref().is_none_or(|journal| !journal.is_failing()) {
             super::marks::write(&node.config, self.mark, true);
         }
     }
 
     /// The provenance of what is left to a cluster's node that has lost some cores, or all.
-    fn remaining(&self, node: &Node) -> Option<Provenance> {
+    fn remaining(&self, node: &Node) -> Option<RecoveryMetadata> {
         let Tally { lost_cores, lost_tombstone, .. } = self.state().tally;
-        let mut provenance = self.provenance.clone().filter(|_| lost_cores > 0)?;
-        provenance.lose_core(Version(lost_tombstone), node.config.cluster.as_ref()?.replication);
+        let mut recovery_metadata = self.recovery_metadata.clone().filter(|_| lost_cores > 0)?;
+        recovery_metadata
+            .lose_core(Version(lost_tombstone), node.config.cluster.as_ref()?.replication);
         if !self.is_inherited() {
             // No record is left that could have missed a deletion.
-            provenance.current_until = provenance.current_until.max(provenance.horizon);
+            recovery_metadata.current_until =
+                recovery_metadata.current_until.max(recovery_metadata.horizon);
         }
-        Some(provenance)
+        Some(recovery_metadata)
     }
 
     /// Replaces the old memory after a trial.
@@ -141,7 +143,7 @@ impl WarmMemory {
     }
 
     fn unseal(&self) {
-        self.state().header_room[..MEMORY_HEADER_BYTES_MAX].fill(0);
+        self.state().header_space[..MEMORY_HEADER_BYTES_MAX].fill(0);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -171,13 +173,13 @@ impl CoreMemory {
     /// The parts of all cores, each with the `batches` that it is sent, if any are.
     pub(super) fn of(
         shared: &Arc<WarmMemory>,
-        cores: Vec<LastingMemory>,
+        cores: Vec<PersistentMemory>,
         batches: Vec<Receiver<Vec<u8>>>,
     ) -> Vec<Self> {
         let mut batches = batches.into_iter();
-        let part = |memory: LastingMemory| Self {
+        let part = |memory: PersistentMemory| Self {
             shared: shared.clone(),
-            provenance: memory.provenance().to_vec(),
+            recovery_metadata: memory.recovery_metadata().to_vec(),
             memory: Some(memory),
             batches: batches.next(),
         };
@@ -199,7 +201,7 @@ impl CoreMemory {
         };
         match engine.shard.move_into(memory, is_wanted, node.clock.now(), discard) {
             // Nothing says which cluster its records are of.
-            Ok(()) if is_wanted && is_member && self.provenance.is_empty() => {
+            Ok(()) if is_wanted && is_member && self.recovery_metadata.is_empty() => {
                 engine.forget_loaded()
             }
             Ok(()) => return self.shared.state().tally.kept_cores += usize::from(is_wanted),
@@ -222,8 +224,8 @@ impl CoreMemory {
             let now = node.clock.now();
             engine
                 .shard
-                .load_records(&batch, now, |it| left_out += u64::from(it == LoadOutcome::NoRoom));
-            prefaulter.note_used(engine.shard.touched_bytes(), now);
+                .load_records(&batch, now, |it| left_out += u64::from(it == LoadOutcome::NoSpace));
+            prefaulter.record_used(engine.shard.touched_bytes(), now);
         }
         let now = node.clock.now();
         if shared.used.is_some() && !engine.shard.has_tombstones() {
@@ -238,14 +240,14 @@ impl CoreMemory {
         let remaining = shared.remaining(node);
         if shared.is_inherited() {
             engine.take_notes(&shared.notes, now);
-            let mut provenance = self.provenance;
+            let mut recovery_metadata = self.recovery_metadata;
             if let Some(remaining) = remaining {
-                provenance.clear();
-                remaining.write(&mut provenance);
-                engine.shard.keep_provenance(&provenance);
+                recovery_metadata.clear();
+                remaining.write(&mut recovery_metadata);
+                engine.shard.keep_recovery_metadata(&recovery_metadata);
             }
             if engine.shard.has_tombstones() {
-                node.recovered.add(&provenance);
+                node.recovered.add(&recovery_metadata);
             }
         } else {
             shared.unseal();

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 
-use ringlane_shard::{LastingMemory, Remains};
+use ringlane_shard::{PersistentMemory, RecoveredItems};
 use ringlane_snapshot::SavedRecord;
 use ringlane_sys::mapping::MappedFile;
 use ringlane_sys::prefault;
@@ -27,7 +27,7 @@ const BATCHES_WAITING: usize = 8;
 pub(super) struct Reinsertion {
     /// The file, if it is freed while it is read.
     pub(super) consumed: Option<MappedFile>,
-    pub(super) cores: Vec<LastingMemory>,
+    pub(super) cores: Vec<PersistentMemory>,
     pub(super) places: DatabaseMap,
     /// Those of the new process.
     pub(super) databases: u32,
@@ -74,7 +74,7 @@ impl Reinsertion {
             }
         };
         for (core, memory) in self.cores.into_iter().enumerate() {
-            match Remains::of(memory) {
+            match RecoveredItems::of(memory) {
                 Ok(remains) => {
                     self.outcome.is_any_read.store(true, Ordering::Relaxed);
                     remains.drain(self.now, &mut route, |page| {

@@ -82,8 +82,8 @@ pub(super) fn set_aside(
     let Holder::Directory { file, .. } = holder else {
         return Err(format!("{reason}: {remedy}, or stop the service to discard that memory"));
     };
-    let room = holder.free_bytes().map(|free| free + holder.unpublished_bytes());
-    if room.is_some_and(|room| room < super::needed_bytes(config)) {
+    let capacity = holder.free_bytes().map(|free| free + holder.unpublished_bytes());
+    if capacity.is_some_and(|capacity| capacity < super::needed_bytes(config)) {
         return Err(format!("{reason}: {remedy}, or move or remove that file"));
     }
     if !config.allows_partial_load {

@@ -2,7 +2,7 @@
 
 use super::{OUTPUT_BUFFERS_KEPT_LONG, Worker};
 use crate::server::core_state::CoreState;
-use crate::server::gathering::Effort;
+use crate::server::wakeup_coalescing::Effort;
 use ringlane_metrics::latency::StallCause;
 
 impl Worker {
@@ -12,30 +12,30 @@ impl Worker {
         self.core.begin_rare_part();
         self.core.close_idle();
         self.core.find_ended_waits();
-        self.core.close_strangers();
+        self.core.close_unauthenticated();
         self.core.count_admin_refusals();
-        self.core.note_outcomes();
-        self.core.answer_reloads();
-        self.core.answer_saves();
+        self.core.record_outcomes();
+        self.core.reply_to_reloads();
+        self.core.reply_to_saves();
         self.pin.iter_mut().for_each(|pin| pin.review());
-        self.follow_memory();
+        self.poll_persistent_memory();
         self.publish_changes();
         self.core.close_stalled();
         let core = &mut self.core;
-        let missed = core.unchecked.missed_ends(&mut core.connections, core.now);
+        let missed = core.eof_probes.eof_probe(&mut core.connections, core.now);
         missed.cancelled.into_iter().for_each(|token| self.net.cancel_receive(token));
         for token in missed.gone {
             core.connections.at(token.index).abort();
             core.mark_dirty(token.index);
         }
-        if self.core.memory.has_ebbed(self.core.now) || self.core.engine.pubsub.has_ebbed() {
+        if self.core.memory.should_trim(self.core.now) || self.core.engine.pubsub.should_trim() {
             self.core.spare_outputs.truncate(OUTPUT_BUFFERS_KEPT_LONG);
             self.prefaulter.trim_heap();
         }
         self.acceptors.resume(&mut self.net, self.core.now);
         if self.doorbell == 0 {
             self.core.node.log_withheld();
-            self.core.follow_system_clock();
+            self.core.track_system_clock();
         }
         let core = &mut self.core;
         core.edge_stats.stale_completions = self.net.stale_completions();
@@ -50,7 +50,11 @@ impl Worker {
         }
         let CoreState { now, poll_policy, engine, .. } = &self.core;
         let shared_requests = engine.traffic.forwarded + engine.traffic.served;
-        self.gathering.review(Effort { at: *now, busy: poll_policy.busy(), shared_requests });
+        self.wakeup_coalescing.review(Effort {
+            at: *now,
+            busy: poll_policy.busy(),
+            shared_requests,
+        });
         self.mesh.take_queue_times(&mut self.core.turns.timer.report.mesh_queue);
         self.core.end_part(StallCause::Maintenance);
     }

@@ -16,10 +16,10 @@ impl Worker {
         if self.net.queue.has_work() {
             return self.submit();
         }
-        if !self.core.agenda.deferred.is_empty() {
+        if !self.core.ready_lists.deferred.is_empty() {
             self.sleep(WaitLimit::Until(DEFERRAL));
             if !self.net.queue.has_work() && !self.mesh.has_arrivals() {
-                self.core.agenda.end_deferrals(&mut self.core.connections);
+                self.core.ready_lists.end_deferrals(&mut self.core.connections);
             }
             return;
         }
@@ -42,9 +42,9 @@ impl Worker {
             return;
         }
         let active = self.core.poll_policy.active_connections(self.core.now);
-        let since = self.sleep(self.gathering.wait_limit(active));
+        let since = self.sleep(self.wakeup_coalescing.wait_limit(active));
         let slept = self.core.node.clock.micros().wrapping_sub(since);
-        self.core.poll_policy.note_slept(Duration::from_micros(slept.into()), limit);
+        self.core.poll_policy.record_slept(Duration::from_micros(slept.into()), limit);
     }
 
     /// Polls for work for up to `limit`. True if some has arrived.
@@ -64,7 +64,7 @@ impl Worker {
             }
             polled = self.core.node.clock.uptime() - since;
         }
-        self.core.poll_policy.note_polled(polled, arrived);
+        self.core.poll_policy.record_polled(polled, arrived);
         arrived
     }
 

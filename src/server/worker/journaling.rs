@@ -115,7 +115,7 @@ impl Worker {
         if let Some(position) = until.take_if(|_| is_failing) {
             sending.give_up(synced, core);
             if std::mem::replace(given_up, position) != position {
-                close_unanswered(core);
+                close_without_reply(core);
             }
         }
         sending.release(synced, until, core, net);
@@ -134,7 +134,7 @@ impl Worker {
 
 /// Closes the connections that have answers to come: their clients cannot be told what has become of them.
 #[cold]
-fn close_unanswered(core: &mut CoreState) {
+fn close_without_reply(core: &mut CoreState) {
     for index in 0..core.connections.slots() {
         if let Some(connection) = core.connections.get_mut(index)
             && (connection.has_output()

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::Worker;
 use crate::server::snapshots::CoreSnapshots;
-use ringlane_engine::Service;
+use ringlane_engine::LoadingState;
 
 impl Worker {
     /// Tells the keeper how much has changed, which may make a snapshot due.
@@ -23,7 +23,7 @@ impl Worker {
         }
         self.minds_snapshots = false;
         let Some(snapshots) = snapshots else { return false };
-        let is_loading = |worker: &Self| worker.core.engine.service() != Service::Full;
+        let is_loading = |worker: &Self| worker.core.engine.service() != LoadingState::Full;
         let was_loading = is_loading(self);
         let saves = snapshots.take_orders(&mut self.core.engine, self.core.now);
         if was_loading && !is_loading(self) {

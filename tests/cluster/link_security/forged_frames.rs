@@ -149,8 +149,8 @@ fn an_outsider_is_told_little_and_nobody_is_called_because_of_him() {
             }
         });
     }
-    let answered = outsider.drain();
-    assert!(answered <= outsider.sent, "{answered} bytes for {}", outsider.sent);
+    let replied = outsider.drain();
+    assert!(replied <= outsider.sent, "{replied} bytes for {}", outsider.sent);
     std::thread::sleep(Duration::from_secs(2));
     assert!(third.accept().is_err(), "somebody was called");
     assert_eq!(node.client().ask("get a"), "END");

@@ -92,9 +92,9 @@ impl Speaker {
             Protocol::Meta => {
                 let line = format!("ms {key} {} c\r\n", value.len());
                 self.send(&[line.as_bytes(), value, b"\r\n"])?;
-                let answer = self.line()?;
-                let token = answer.strip_prefix("HD c").and_then(|token| token.parse().ok());
-                token.map(Some).ok_or_else(|| format!("stored: {answer:?}"))
+                let reply = self.line()?;
+                let token = reply.strip_prefix("HD c").and_then(|token| token.parse().ok());
+                token.map(Some).ok_or_else(|| format!("stored: {reply:?}"))
             }
             Protocol::Classic => {
                 let head = classic(0x01, key, 8, value.len());
@@ -234,9 +234,9 @@ impl Speaker {
         loop {
             let decoded = ResponseFrame::decode(&self.received);
             if let Some((response, length)) = decoded.map_err(|error| format!("{error:?}"))? {
-                let answer = (response.status, response.version, response.value.to_vec());
+                let reply = (response.status, response.version, response.value.to_vec());
                 self.received.drain(..length);
-                return Ok(answer);
+                return Ok(reply);
             }
             self.more()?;
         }
@@ -312,6 +312,6 @@ fn classic(opcode: u8, key: &str, extras: u8, value_bytes: usize) -> Vec<u8> {
     head
 }
 
-fn expect(answer: &str, wanted: &str) -> Result<(), String> {
-    if answer == wanted { Ok(()) } else { Err(format!("{answer:?} instead of {wanted:?}")) }
+fn expect(reply: &str, wanted: &str) -> Result<(), String> {
+    if reply == wanted { Ok(()) } else { Err(format!("{reply:?} instead of {wanted:?}")) }
 }

@@ -30,9 +30,9 @@ pub(super) fn circles(sources: &[Source], breaches: &mut Vec<String>) {
     }
     for (root, imports) in &crates {
         for ((parent, from), to) in tied(imports) {
-            let room = [&[format!("{root}src")], &parent[..]].concat().join("/");
+            let capacity = [&[format!("{root}src")], &parent[..]].concat().join("/");
             let what = "import each other, or by way of others";
-            breaches.push(format!("{room}:0: {from} and {to} {what}"));
+            breaches.push(format!("{capacity}:0: {from} and {to} {what}"));
         }
     }
 }

@@ -128,28 +128,28 @@ impl Host {
         self.root.join(STATE).exists()
     }
 
-    pub fn tune(&self, arguments: &str) -> Told {
+    pub fn tune(&self, arguments: &str) -> ToolOutput {
         let output =
             tool().env("TUNE_ROOT", &self.root).args(arguments.split_whitespace()).output();
-        Told::new(arguments, output.expect("bash starts"))
+        ToolOutput::new(arguments, output.expect("bash starts"))
     }
 
     /// What would be changed, as paths from the root of the host.
     pub fn wishes(&self, arguments: &str) -> Vec<String> {
-        let told = self.tune(arguments);
+        let reported = self.tune(arguments);
         let wish = |line: &str| line.strip_prefix("change   ").map(str::to_owned);
-        told.out.lines().filter_map(wish).collect()
+        reported.out.lines().filter_map(wish).collect()
     }
 }
 
 /// What a run of the tool said and how it ended.
-pub struct Told {
+pub struct ToolOutput {
     pub out: String,
     pub error: String,
     pub code: i32,
 }
 
-impl Told {
+impl ToolOutput {
     pub fn new(arguments: &str, output: Output) -> Self {
         let text = |bytes| String::from_utf8(bytes).expect("messages in UTF-8");
         let (out, error) = (text(output.stdout), text(output.stderr));

@@ -19,8 +19,8 @@ fn big_keys_and_prefixes_are_for_who_may_read_all_keys() {
             let request =
                 format!("GET /{topic} HTTP/1.0\r\nAuthorization: Bearer watcher:secret\r\n\r\n");
             stream.write_all(request.as_bytes()).expect("it reads");
-            let answer = std::io::read_to_string(stream).expect("an answer");
-            assert_eq!(&answer[9..12], if may { "200" } else { "403" }, "{rules}");
+            let reply = std::io::read_to_string(stream).expect("an answer");
+            assert_eq!(&reply[9..12], if may { "200" } else { "403" }, "{rules}");
         }
     }
 }
@@ -46,9 +46,9 @@ fn pages_and_commands_need_a_user_with_their_right() {
         ("Basic cm9vdDpzZWNyZXQ=", "200"),
     ] {
         for page in ["GET /metrics", "HEAD /stats", "GET /stats/hotkeys"] {
-            let answer = ask(page, login);
-            assert_eq!(&answer[9..12], status, "{page} as {login}");
-            assert_eq!(answer.contains("WWW-Authenticate: Basic"), status == "401");
+            let reply = ask(page, login);
+            assert_eq!(&reply[9..12], status, "{page} as {login}");
+            assert_eq!(reply.contains("WWW-Authenticate: Basic"), status == "401");
         }
         let health = ask("GET /health", login);
         assert_eq!((&health[9..12], health.contains("members")), ("200", status == "200"));

@@ -42,10 +42,10 @@ fn every_compact_command_needs_its_category_and_its_key() {
             let mut requests = Vec::new();
             Frame { value: &value, ..Frame::new(Opcode::Hello, 0) }.encode(&mut requests);
             compact_request(spec, key, &mut requests);
-            let told = scene.talk(&requests);
-            let (_, welcome_bytes) = ResponseFrame::decode(&told).unwrap().unwrap();
-            let (answer, _) = ResponseFrame::decode(&told[welcome_bytes..]).unwrap().unwrap();
-            answer.status == Status::NotAllowed
+            let reported = scene.talk(&requests);
+            let (_, welcome_bytes) = ResponseFrame::decode(&reported).unwrap().unwrap();
+            let (reply, _) = ResponseFrame::decode(&reported[welcome_bytes..]).unwrap().unwrap();
+            reply.status == Status::NotAllowed
         };
         if spec.kind != Kind::Node {
             check(&spec.command, is_refused);
@@ -68,9 +68,9 @@ fn every_classic_command_on_keys_needs_its_category_and_its_key() {
     let [scene, _other] = Scene::cluster(&[]);
     let is_refused = |user: &str, request: Vec<u8>| {
         let login = packet(SASL_AUTH, 0, b"PLAIN", &format!("\0{user}\0secret"));
-        let told = scene.talk(&[login, request, packet(NOOP, 0, b"", "")].concat());
-        let answer = &told[24 + usize::from(told[11])..];
-        answer[1] != NOOP && answer[7] == 0x20
+        let reported = scene.talk(&[login, request, packet(NOOP, 0, b"", "")].concat());
+        let reply = &reported[24 + usize::from(reported[11])..];
+        reply[1] != NOOP && reply[7] == 0x20
     };
     for (command, opcodes, extras_bytes, value) in [
         (Get, &[GET, GETQ, GETK, GETKQ][..], 0, ""),

@@ -47,9 +47,9 @@ impl Console {
 
     /// The status and the body for `USER:PASSWORD`.
     fn ask(&self, login: &str, line: &str) -> (u16, String) {
-        let answer = self.raw(line, &fields(login));
-        let (_, body) = answer.split_once("\r\n\r\n").expect("a head");
-        (answer[9..12].parse().expect("a status"), body.trim_end().into())
+        let reply = self.raw(line, &fields(login));
+        let (_, body) = reply.split_once("\r\n\r\n").expect("a head");
+        (reply[9..12].parse().expect("a status"), body.trim_end().into())
     }
 
     fn json(&self, user: &str, line: &str) -> Value {
@@ -114,8 +114,8 @@ fn the_page_is_for_anybody_and_all_data_for_users_with_the_right_to_stats() {
     }
     for line in DATA_PAGES.map(|page| format!("GET {page}")) {
         // Not Basic, for which the browser would open its own dialog.
-        let answer = console.raw(&line, "Ringlane-Console: 1\r\n");
-        assert!(answer.contains(" 401 ") && answer.contains("Authenticate: Bearer"), "{answer}");
+        let reply = console.raw(&line, "Ringlane-Console: 1\r\n");
+        assert!(reply.contains(" 401 ") && reply.contains("Authenticate: Bearer"), "{reply}");
         assert_eq!(console.ask("root:wrong", &line), (401, "wrong user or password".into()));
         let lacks = "user shop lacks a right: this needs the rule +stats";
         assert_eq!(console.ask("shop:secret", &line), (403, lacks.into()));
@@ -249,9 +249,9 @@ fn another_site_cannot_borrow_a_login() {
         ("POST /key?key=own", "405"),
         ("OPTIONS /key?key=own", "405"),
     ] {
-        let answer = console.raw(line, borrowed);
-        assert_eq!(&answer[9..12], status, "{line}");
-        assert!(!answer.contains("Access-Control"), "{answer}");
+        let reply = console.raw(line, borrowed);
+        assert_eq!(&reply[9..12], status, "{line}");
+        assert!(!reply.contains("Access-Control"), "{reply}");
     }
     assert_eq!(console.0.redis("root", "EXISTS own"), ":1");
 }
@@ -259,10 +259,10 @@ fn another_site_cannot_borrow_a_login() {
 #[test]
 fn requests_that_wait_for_a_core_do_not_keep_out_a_health_check() {
     let console = Console::start();
-    let (mut pauser, mut answers) =
+    let (mut pauser, mut replies) =
         (console.0.send(&commands("AUTH root secret, CLIENT PAUSE 10000")), [0; 10]);
-    pauser.read_exact(&mut answers).expect("two answers");
-    assert_eq!(&answers, b"+OK\r\n+OK\r\n");
+    pauser.read_exact(&mut replies).expect("two answers");
+    assert_eq!(&replies, b"+OK\r\n+OK\r\n");
     let send = |_| console.send("GET /key?key=own", &fields("root:secret"));
     let mut waiting: Vec<_> = (0..30).map(send).collect();
     assert!(soon(|| console.stat("curr_connections") > 30));
@@ -270,9 +270,9 @@ fn requests_that_wait_for_a_core_do_not_keep_out_a_health_check() {
     assert!(console.raw("GET /health", "").starts_with("HTTP/1.1 200"));
     let newest = waiting.last().expect("forty of them");
     newest.set_nonblocking(true).expect("a socket");
-    let unanswered = newest.peek(&mut [0]).map_err(|error| error.kind());
+    let awaiting_reply = newest.peek(&mut [0]).map_err(|error| error.kind());
     assert_eq!(
-        unanswered,
+        awaiting_reply,
         Err(std::io::ErrorKind::WouldBlock),
         "the check has not waited for them"
     );

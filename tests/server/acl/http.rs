@@ -11,12 +11,8 @@ fn statuses(port: u16, requests: &[(&str, &str)]) -> Vec<u16> {
         stream.write_all(request.as_bytes()).expect("it reads");
     }
     stream.shutdown(Shutdown::Write).expect("it is connected");
-    let answers = std::io::read_to_string(stream).expect("answers and their end");
-    answers
-        .split("HTTP/1.1 ")
-        .skip(1)
-        .map(|answer| answer[..3].parse().expect("a status"))
-        .collect()
+    let replies = std::io::read_to_string(stream).expect("answers and their end");
+    replies.split("HTTP/1.1 ").skip(1).map(|reply| reply[..3].parse().expect("a status")).collect()
 }
 
 #[test]
@@ -36,16 +32,16 @@ fn every_request_needs_its_user_its_category_and_its_key() {
             for (user, key, is_refused) in cases(command.spec()) {
                 let (login, line) =
                     (format!("{user}:secret"), format!("{method} /cache/{key}{end}"));
-                let told = statuses(port, &[(&login, &line)]);
-                assert_eq!(told == [403], is_refused, "{user}, {line}: {told:?}");
-                assert!(told.len() == 1 && told != [401], "{user}, {line}: {told:?}");
+                let reported = statuses(port, &[(&login, &line)]);
+                assert_eq!(reported == [403], is_refused, "{user}, {line}: {reported:?}");
+                assert!(reported.len() == 1 && reported != [401], "{user}, {line}: {reported:?}");
             }
         }
         // As a proxy would send them.
         let logins =
             ["", "root:secret", "shop:secret", "root:wrong", "root:secret", "", "idle:secret"];
-        let told = statuses(port, &logins.map(|login| (login, "PUT /cache/other")));
-        assert_eq!(told, [401, 204, 403, 401, 204, 401, 403]);
+        let reported = statuses(port, &logins.map(|login| (login, "PUT /cache/other")));
+        assert_eq!(reported, [401, 204, 403, 401, 204, 401, 403]);
     }
 }
 
@@ -64,8 +60,8 @@ fn each_operation_of_a_batch_needs_its_own_right() {
             body.len()
         );
         stream.write_all(request.as_bytes()).expect("it reads");
-        let answer = std::io::read_to_string(stream).expect("an answer and its end");
-        serde_json::from_str::<Value>(answer.split_once("\r\n\r\n").expect("a head").1)
+        let reply = std::io::read_to_string(stream).expect("an answer and its end");
+        serde_json::from_str::<Value>(reply.split_once("\r\n\r\n").expect("a head").1)
             .expect("JSON")
     };
     for command in [Get, Set, Delete] {
@@ -75,8 +71,9 @@ fn each_operation_of_a_batch_needs_its_own_right() {
                 operation["value"] = "1".into();
             }
             let page = ask(user, &[&operation; 2]);
-            let told = [0, 1].map(|at| page["results"][at]["status"].as_u64().expect("a status"));
-            assert_eq!(told.map(|status| status == 403), [is_refused; 2], "{user}: {page}");
+            let reported =
+                [0, 1].map(|at| page["results"][at]["status"].as_u64().expect("a status"));
+            assert_eq!(reported.map(|status| status == 403), [is_refused; 2], "{user}: {page}");
         }
     }
     let set = |key| json!({ "op": "set", "key": key, "value": "1" });

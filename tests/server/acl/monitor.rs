@@ -9,10 +9,10 @@ use super::{DENIED, Scene, commands, set};
 struct Watcher(Lines<BufReader<TcpStream>>, TcpStream);
 
 impl Watcher {
-    fn new(scene: &Scene, request: &[u8], answers: [&str; 2]) -> Self {
+    fn new(scene: &Scene, request: &[u8], replies: [&str; 2]) -> Self {
         let stream = scene.send(request);
         let mut watcher = Self(BufReader::new(stream.try_clone().expect("open")).lines(), stream);
-        assert_eq!([watcher.line(), watcher.line()], answers);
+        assert_eq!([watcher.line(), watcher.line()], replies);
         watcher
     }
 
@@ -119,8 +119,8 @@ fn a_login_by_sasl_is_not_shown_and_ends_nothing() {
     let scene = Scene::start(&[]);
     let mut monitor = Watcher::redis(&scene, "root", "MONITOR");
     let header = [0x80, 0x21, 0, 5, 0, 0, 0, 0, 0, 0, 0, 17];
-    let answer = scene.talk(&[&header[..], &[0; 12], b"PLAIN\0root\0secret"].concat());
-    assert!(answer.ends_with(b"Authenticated"), "{answer:?}");
+    let reply = scene.talk(&[&header[..], &[0; 12], b"PLAIN\0root\0secret"].concat());
+    assert!(reply.ends_with(b"Authenticated"), "{reply:?}");
     scene.text("root", "get end\r\n");
     assert!(monitor.commands().is_empty());
 }

@@ -46,7 +46,7 @@ impl Guest {
 }
 
 /// The sum of a statistic over the cores.
-fn figure(scene: &Scene, name: &str) -> u64 {
+fn stat(scene: &Scene, name: &str) -> u64 {
     let stats = scene.text("root", "stats cores\r\n");
     let value = |line: &str| line.split_once(&format!(":{name} "))?.1.parse::<u64>().ok();
     stats.lines().filter_map(value).sum()
@@ -67,7 +67,7 @@ fn an_address_has_so_many_connections_and_so_many_that_have_not_logged_in() {
     first.iter_mut().for_each(|guest| assert_eq!(guest.ask("AUTH root secret"), "+OK"));
     let _others = [(); 2].map(|()| Guest::logged_in(&scene, "root"));
     assert_eq!(Guest::connect(&scene).line(), REFUSED);
-    assert_eq!(figure(&scene, "quota_refusals"), 2);
+    assert_eq!(stat(&scene, "quota_refusals"), 2);
     drop(first);
     assert!(soon(|| Guest::connect(&scene).ask("AUTH root secret") == "+OK"));
 }
@@ -95,7 +95,7 @@ fn an_address_has_so_many_requests_in_flight_and_one_for_each_connection() {
     far.0.signal("STOP");
     guests.iter_mut().for_each(|guest| guest.send(&gets));
     std::thread::sleep(Duration::from_millis(200));
-    let begun = figure(&near, "requests");
+    let begun = stat(&near, "requests");
     far.0.signal("CONT");
     // Those before the first key of the other node have been answered.
     assert!(begun < 60, "{begun} requests were begun");
@@ -120,9 +120,9 @@ fn a_user_is_held_to_its_rate_on_all_connections_together_and_loses_nothing() {
     let scene = Scene::start(&["--address-requests", "1"]);
     add_user(&scene, "rate=1000");
     let (begun, long) = (Instant::now(), "v".repeat(100_000));
-    let repeated = |user: &str, lines: &str, answers: &str, times| {
-        let told = scene.redis(user, &vec![lines; times].join(", "));
-        assert_eq!(told, vec![answers; times].join(" "));
+    let repeated = |user: &str, lines: &str, replies: &str, times| {
+        let reported = scene.redis(user, &vec![lines; times].join(", "));
+        assert_eq!(reported, vec![replies; times].join(" "));
     };
     std::thread::scope(|scope| {
         scope.spawn(|| repeated("new", "PING", "+PONG", 300));
@@ -137,7 +137,7 @@ fn a_user_is_held_to_its_rate_on_all_connections_together_and_loses_nothing() {
         "1,120 requests in {:?}",
         begun.elapsed()
     );
-    assert!(figure(&scene, "quota_waits") > 0);
+    assert!(stat(&scene, "quota_waits") > 0);
 }
 
 #[test]
@@ -147,8 +147,9 @@ fn transactions_and_their_keys_count_towards_the_rate() {
     let keys: String = (0..100).map(|key| format!(" {key}")).collect();
     for (command, times) in [("DEL a b c d".into(), 150), (format!("DEL{keys}"), 7)] {
         let begun = Instant::now();
-        let told = scene.redis("new", &vec![format!("MULTI, {command}, EXEC"); times].join(", "));
-        assert_eq!(told.matches("*1 :0").count(), times);
+        let reported =
+            scene.redis("new", &vec![format!("MULTI, {command}, EXEC"); times].join(", "));
+        assert_eq!(reported.matches("*1 :0").count(), times);
         assert!(begun.elapsed() > Duration::from_millis(450), "{command}: {:?}", begun.elapsed());
     }
 }

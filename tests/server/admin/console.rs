@@ -38,8 +38,8 @@ fn every_page_of_json_names_its_schema() {
 fn the_console_comes_with_rules_for_browsers() {
     let node = Node::start();
     for (path, media_type) in [("/", "text/html"), ("/console/main.js", "text/javascript")] {
-        let answer = node.raw(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes());
-        let (head, _) = answer.split_once("\r\n\r\n").expect("a head");
+        let reply = node.raw(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes());
+        let (head, _) = reply.split_once("\r\n\r\n").expect("a head");
         for part in
             ["200 OK", media_type, "default-src 'none'", "frame-ancestors 'none'", "nosniff"]
         {
@@ -57,8 +57,8 @@ fn a_node_without_users_shows_no_keys_and_deletes_none() {
     assert_eq!(node.json("/whoami")["user"], Value::Null);
     for line in ["GET /key?key=key", "DELETE /key?key=key", "GET /keys"] {
         let request = format!("{line} HTTP/1.0\r\nHost: localhost\r\nRinglane-Console: 1\r\n\r\n");
-        let answer = node.raw(request.as_bytes());
-        assert!(answer.starts_with("HTTP/1.1 403") && answer.contains("--auth-file"), "{answer}");
+        let reply = node.raw(request.as_bytes());
+        assert!(reply.starts_with("HTTP/1.1 403") && reply.contains("--auth-file"), "{reply}");
     }
     assert!(node.server.connect().fetch("key").is_some());
 }

@@ -10,17 +10,17 @@ use super::Node;
 /// Sends a command of Redis and reads its answer; strings that are no numbers stay strings.
 pub fn redis(client: &mut Client, command: &str) -> Value {
     client.send(&resp::command(&command.split(' ').collect::<Vec<_>>()));
-    redis_answer(client)
+    redis_reply(client)
 }
 
-pub fn redis_answer(client: &mut Client) -> Value {
+pub fn redis_reply(client: &mut Client) -> Value {
     let line = client.line();
     match (&line[..1], line[1..].parse::<i64>()) {
         ("$", Ok(-1)) => Value::Null,
         ("$", Ok(bytes)) => {
             String::from_utf8_lossy(&client.take(bytes as usize + 2)[..bytes as usize]).into()
         }
-        ("*", Ok(count)) => (0..count).map(|_| redis_answer(client)).collect(),
+        ("*", Ok(count)) => (0..count).map(|_| redis_reply(client)).collect(),
         (":", Ok(number)) => number.into(),
         _ => line.into(),
     }
@@ -32,7 +32,7 @@ pub fn json(node: &Node, path: &str) -> Value {
     serde_json::from_str(&body).expect("JSON")
 }
 
-fn figure(node: &Node, name: &str) -> u64 {
+fn stat(node: &Node, name: &str) -> u64 {
     let stats = node.server.connect().stats_of("latency");
     stats.get(name).unwrap_or_else(|| panic!("no {name} in {stats:?}")).parse().expect("a number")
 }
@@ -53,10 +53,10 @@ fn every_call_is_timed_once_whichever_core_has_its_key() {
         redis(&mut other, command);
     }
     assert_eq!(redis(&mut other, "BLPOP nothing 0.01"), Value::Array(Vec::new()));
-    let calls = |command: &str| figure(&node, &format!("{command}:calls"));
+    let calls = |command: &str| stat(&node, &format!("{command}:calls"));
     assert_eq!(["text:set", "text:delete", "text:get"].map(calls), [101, 100, 200]);
     assert_eq!(["redis:ping", "redis:mget", "redis:exec", "redis:dbsize"].map(calls), [1; 4]);
-    assert!(calls("5m") >= 405 && figure(&node, "untimed_calls") == 0);
+    assert!(calls("5m") >= 405 && stat(&node, "untimed_calls") == 0);
     assert!(!text.stats_of("latency").contains_key("redis:blpop:calls"), "it is meant to wait");
 
     let metrics = node.metrics();
@@ -88,7 +88,7 @@ pub fn hold_up(node: &Node, client: &mut Client, command: &str) -> u64 {
     node.server.wait_for("the command to arrive", |_| received() > before);
     std::thread::sleep(Duration::from_millis(100));
     assert_eq!(redis(&mut operator, "CLIENT UNPAUSE"), "+OK");
-    redis_answer(client);
+    redis_reply(client);
     begun.elapsed().as_micros() as u64
 }
 
@@ -97,7 +97,7 @@ fn a_call_that_waits_takes_that_long_and_no_longer_than_its_client_saw() {
     let node = Node::start();
     let mut client = node.server.connect();
     let seen = hold_up(&node, &mut client, "GET key");
-    let took = figure(&node, "redis:get:max_us");
+    let took = stat(&node, "redis:get:max_us");
     assert!((100_000..=seen + 1).contains(&took), "{took} µs of {seen}");
     let bound = (took + 1).next_power_of_two();
     let histogram = serde_json::json!(["get", ["calls", 1, "histogram_usec", [bound, 1]]]);
@@ -123,5 +123,5 @@ fn the_time_in_which_a_client_sends_a_value_is_not_the_nodes() {
     client.send(&[&[b'v'; 50_000], b"\r\n".as_slice()].concat());
     assert_eq!(client.line(), "STORED");
     let most = resumed.elapsed().as_micros() as u64 + 1;
-    assert!(figure(&node, "text:set:max_us") <= most);
+    assert!(stat(&node, "text:set:max_us") <= most);
 }

@@ -66,8 +66,8 @@ impl Prometheus {
         let mut client = Client::new(socket);
         // This version has no chunks.
         client.send(format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n").as_bytes());
-        let answer = String::from_utf8(client.rest()).expect("text");
-        let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
+        let reply = String::from_utf8(client.rest()).expect("text");
+        let body = reply.split_once("\r\n\r\n").map_or("", |(_, body)| body);
         serde_json::from_str::<Value>(body).unwrap_or_default()["data"].take()
     }
 

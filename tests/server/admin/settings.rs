@@ -10,8 +10,8 @@ use super::*;
 
 impl Node {
     fn patch_with(&self, field: &str, body: &[u8]) -> (u16, String) {
-        let answer = http::ask(&mut Client::new(self.connect()), "PATCH /config", field, body);
-        (answer.status, String::from_utf8(answer.body).expect("text"))
+        let reply = http::ask(&mut Client::new(self.connect()), "PATCH /config", field, body);
+        (reply.status, String::from_utf8(reply.body).expect("text"))
     }
 
     /// Changes settings, and returns which have changed.

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::Node;
 use super::latency::{json, redis};
 
-fn figure(server: &Server, name: &str) -> u64 {
+fn stat(server: &Server, name: &str) -> u64 {
     server.connect().stats_of("latency").get(name).map_or(0, |it| it.parse().expect("a number"))
 }
 
@@ -23,14 +23,14 @@ fn a_node_that_was_stopped_knows_for_how_long_and_why() {
     std::thread::sleep(Duration::from_millis(1000));
     node.server.signal("CONT");
     // Its timers were due a quarter of a second after the stop at the latest.
-    node.server.wait_for("the stall", |server| figure(server, "longest_stall:us") >= 700_000);
+    node.server.wait_for("the stall", |server| stat(server, "longest_stall:us") >= 700_000);
     let page = json(&node, "/latency");
     let cause = page["longest_stall"]["cause"].as_str().expect("a cause");
     assert!(["late-wake-up", "descheduled"].contains(&cause), "{page}");
     assert!(page["stalls"][cause].as_u64() > Some(0), "{page}");
     let longest = node.metrics()[&format!("ringlane_longest_stall_seconds{{cause=\"{cause}\"}}")];
-    assert!(longest >= 0.7 && figure(&node.server, "asleep_us") >= 2_000_000);
-    node.server.wait_for("the lag", |server| figure(server, "loop_lag:max_us") >= 700_000);
+    assert!(longest >= 0.7 && stat(&node.server, "asleep_us") >= 2_000_000);
+    node.server.wait_for("the lag", |server| stat(server, "loop_lag:max_us") >= 700_000);
 
     let latest = redis(&mut client, "LATENCY LATEST");
     let event = latest.as_array().and_then(|all| all.iter().find(|it| it[0] == cause));
@@ -57,7 +57,7 @@ fn turns_and_the_queues_between_cores_and_nodes_are_timed() {
         node.server.wait_for(name, |server| {
             let mut client = server.connect();
             (0..20).for_each(|number| drop(client.ask(&format!("mg key{number}"))));
-            figure(server, &format!("{name}:max_us")) > 0
+            stat(server, &format!("{name}:max_us")) > 0
         });
         assert!(node.metrics()[&format!("ringlane_{name}_duration_seconds_count")] > 0.0);
     }

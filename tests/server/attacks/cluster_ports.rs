@@ -51,7 +51,7 @@ fn socket(scene: &Scene) -> UdpSocket {
 fn datagrams(scene: &Scene, noise: &mut Noise) {
     let socket = socket(scene);
     socket.set_nonblocking(true).expect("a socket");
-    let (mut sent, mut answered) = (0, 0);
+    let (mut sent, mut replied) = (0, 0);
     let mut chunk = [0; 65536];
     let begun = Instant::now();
     for round in 0..20_000u64 {
@@ -65,7 +65,7 @@ fn datagrams(scene: &Scene, noise: &mut Noise) {
         };
         sent += socket.send(&bytes).unwrap_or(0);
         while let Ok(length) = socket.recv(&mut chunk) {
-            answered += length;
+            replied += length;
         }
         if begun.elapsed() > Duration::from_secs(2) {
             break;
@@ -73,9 +73,9 @@ fn datagrams(scene: &Scene, noise: &mut Noise) {
     }
     sleep(Duration::from_millis(200));
     while let Ok(length) = socket.recv(&mut chunk) {
-        answered += length;
+        replied += length;
     }
-    assert!(answered <= sent, "{answered} bytes answer {sent}");
+    assert!(replied <= sent, "{replied} bytes answer {sent}");
 }
 
 fn streams(scene: &Scene, noise: &mut Noise) {

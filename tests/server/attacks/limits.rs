@@ -27,9 +27,9 @@ fn crowd(scene: &Scene, _: &mut Noise) {
         // Each is served or told why not.
         let (mut served, mut refused) = (0, 0);
         for stream in &mut streams {
-            let mut answer = [0; 256];
-            match stream.read(&mut answer) {
-                Ok(bytes) if answer[..bytes].starts_with(b"VALUE") => served += 1,
+            let mut reply = [0; 256];
+            match stream.read(&mut reply) {
+                Ok(bytes) if reply[..bytes].starts_with(b"VALUE") => served += 1,
                 _ => refused += 1,
             }
         }
@@ -50,15 +50,15 @@ fn out_of_files(scene: &Scene, _: &mut Noise) {
     assert!(used < took / 2 || !judges(), "{used:?} of CPU in {took:?} while no file is free");
     drop(streams);
     // There is room again.
-    let answered = || {
+    let replied = || {
         let mut stream = scene.connect(0);
         stream.set_read_timeout(Some(Duration::from_secs(1))).expect("a timeout");
         let _ = stream.write_all(b"mn\r\n");
-        let mut answer = [0; 4];
-        stream.read_exact(&mut answer).is_ok() && &answer == b"MN\r\n"
+        let mut reply = [0; 4];
+        stream.read_exact(&mut reply).is_ok() && &reply == b"MN\r\n"
     };
     let begun = Instant::now();
-    while !answered() {
+    while !replied() {
         assert!(begun.elapsed() < Duration::from_secs(20), "nobody is accepted any more");
     }
 }
@@ -77,11 +77,11 @@ fn slow_admin(scene: &Scene, _: &mut Noise) {
         let mut stream = TcpStream::connect(scene.admin).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(2))).ok()?;
         stream.write_all(b"GET /health HTTP/1.1\r\nConnection: close\r\n\r\n").ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        answer.starts_with("HTTP/1.1 200").then_some(())
+        let mut reply = String::new();
+        stream.read_to_string(&mut reply).ok()?;
+        reply.starts_with("HTTP/1.1 200").then_some(())
     };
     let checks = 50;
-    let answered = (0..checks).filter(|_| healthy().is_some()).count();
-    assert!(answered * 100 >= checks * 98, "{answered} of {checks} health checks are answered");
+    let replied = (0..checks).filter(|_| healthy().is_some()).count();
+    assert!(replied * 100 >= checks * 98, "{replied} of {checks} health checks are answered");
 }

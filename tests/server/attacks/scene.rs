@@ -93,7 +93,7 @@ pub struct Scene {
 
 /// What an attack did to the bystander and to memory.
 #[derive(Debug)]
-pub struct Figures {
+pub struct Stats {
     p50: Duration,
     p99: Duration,
     max: Duration,
@@ -106,7 +106,7 @@ pub struct Figures {
     took: Duration,
 }
 
-impl std::fmt::Display for Figures {
+impl std::fmt::Display for Stats {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let millis = |time: Duration| time.as_secs_f64() * 1e3;
         write!(
@@ -297,7 +297,7 @@ impl Scene {
     }
 
     /// Runs an attack with a bystander at its side, then looks at what is left. Fails by panic.
-    pub fn suffer(&mut self, attack: &Attack, noise: &mut Noise) -> Figures {
+    pub fn suffer(&mut self, attack: &Attack, noise: &mut Noise) -> Stats {
         let forgotten = &self.is_forgotten;
         let mut bystander = Bystander::new(self);
         let before = self.level();
@@ -324,7 +324,7 @@ impl Scene {
             resume_unwind(panic);
         }
         self.server.assert_alive();
-        let figures = Figures {
+        let stats = Stats {
             p50: permille(&waits.waits, 500),
             p99: permille(&waits.waits, 990),
             max: permille(&waits.waits, 1000),
@@ -334,15 +334,15 @@ impl Scene {
             peak_bytes: self.server.peak_rss_bytes(),
             took,
         };
-        self.check(&before, &figures);
+        self.check(&before, &stats);
         drop(bystander);
-        figures
+        stats
     }
 
-    fn check(&mut self, before: &Level, figures: &Figures) {
+    fn check(&mut self, before: &Level, stats: &Stats) {
         let left = |after: &Level| {
-            let figures = |level: &Level| (level.descriptors.len(), level.connections);
-            figures(after) != figures(before)
+            let stats = |level: &Level| (level.descriptors.len(), level.connections);
+            stats(after) != stats(before)
         };
         // Against the empty server: one attack after the other may not leave a bit more each.
         let grown = |after: &Level| {
@@ -358,7 +358,7 @@ impl Scene {
         if left(&after) {
             let connections = self.server.connect().stats_of("conns");
             panic!(
-                "{} connections and {} descriptors have become {} and {}; {figures}; {:?}; \
+                "{} connections and {} descriptors have become {} and {}; {stats}; {:?}; \
                  {connections:?}",
                 before.connections,
                 before.descriptors.len(),
@@ -369,30 +369,30 @@ impl Scene {
         }
         assert!(
             !grown(&after),
-            "{} MiB and {} for items have become {}; {figures}",
+            "{} MiB and {} for items have become {}; {stats}",
             self.fixed_bytes >> 20,
             after.touched >> 20,
             after.rss >> 20
         );
         let logged = after.log.saturating_sub(before.log);
-        assert!(logged <= LOG_BYTES_MAX, "{logged} bytes were logged; {figures}");
+        assert!(logged <= LOG_BYTES_MAX, "{logged} bytes were logged; {stats}");
         if self.is_forgotten.swap(false, Ordering::Relaxed) {
             self.store();
         }
         let mut client = Client::new(TcpStream::connect(self.core(0)).expect("it accepts"));
         for (key, bytes) in self.holdings() {
             let found = client.fetch(&key);
-            assert!(found.is_some(), "{key} is gone; {figures}");
-            assert!(found == Some(value_of(&key, bytes)), "{key} has changed; {figures}");
+            assert!(found.is_some(), "{key} is gone; {stats}");
+            assert!(found == Some(value_of(&key, bytes)), "{key} has changed; {stats}");
         }
         if judges() {
             let stated = self.fixed_bytes + MEMORY_BYTES + WAITING_BYTES_MAX + UNSTATED_BYTES_MAX;
-            let peak = figures.peak_bytes;
-            assert!(peak <= stated, "{} MiB at most; {figures}", stated >> 20);
+            let peak = stats.peak_bytes;
+            assert!(peak <= stated, "{} MiB at most; {stats}", stated >> 20);
         }
-        assert!(figures.max <= HANG, "the server hangs; {figures}");
+        assert!(stats.max <= HANG, "the server hangs; {stats}");
         if let Some(p99_max) = p99_max() {
-            assert!(figures.p99 <= p99_max, "{p99_max:?} at most; {figures}");
+            assert!(stats.p99 <= p99_max, "{p99_max:?} at most; {stats}");
         }
     }
 

@@ -22,7 +22,7 @@ pub fn push(stream: &mut TcpStream, bytes: &[u8]) -> usize {
 }
 
 /// Sends `bytes` again and again for so long, and throws answers away as they come. Then goes on to
-/// read until all that was sent as a whole is answered, which `answer_ends` counts in a chunk; how
+/// read until all that was sent as a whole is answered, which `reply_ends` counts in a chunk; how
 /// many answers there were.
 pub fn pour(stream: &mut TcpStream, bytes: &[u8], span: Duration) -> u64 {
     stream.set_nonblocking(true).expect("a socket");

@@ -109,7 +109,7 @@ impl<'s> Collector<'s> {
     /// The first line of the answer.
     fn ask(&mut self, words: &[&[u8]]) -> String {
         self.client.send(&command(words));
-        self.shared.answers.fetch_add(1, Ordering::Relaxed);
+        self.shared.replies.fetch_add(1, Ordering::Relaxed);
         self.client.line()
     }
 

@@ -217,7 +217,7 @@ impl Entry {
             None => self.candidates = vec![None],
         }
         self.token = Token::Unknown;
-        self.note(|| "flush_all".to_owned());
+        self.record(|| "flush_all".to_owned());
     }
 
     fn add(&mut self, candidate: Option<Held>) {
@@ -227,7 +227,7 @@ impl Entry {
         assert!(self.candidates.len() <= CANDIDATES_MAX, "the model does not know much");
     }
 
-    fn note(&mut self, what: impl FnOnce() -> String) {
+    fn record(&mut self, what: impl FnOnce() -> String) {
         if self.history.len() == HISTORY {
             self.history.remove(0);
         }
@@ -243,7 +243,7 @@ impl Entry {
         }
         self.token = Token::Unknown;
         self.rests_until = Some(span.received);
-        self.note(|| format!("{kind:?} lost by a reset"));
+        self.record(|| format!("{kind:?} lost by a reset"));
     }
 
     /// The states that a request of this span may have met.
@@ -274,7 +274,7 @@ impl Entry {
 
     /// Takes in an answer; what is wrong with it if nothing explains it. With `evicts` any item may
     /// have gone before.
-    pub fn answered(
+    pub fn replied(
         &mut self,
         key: u32,
         kind: Kind,
@@ -311,7 +311,7 @@ impl Entry {
                 Token::Unknown => Token::Unknown,
             },
         };
-        self.note(|| format!("{kind:?}: {outcome:?}"));
+        self.record(|| format!("{kind:?}: {outcome:?}"));
         Ok(())
     }
 }
@@ -416,9 +416,10 @@ pub fn flags_of(version: u32) -> u32 {
 fn agrees(expected: &Outcome, outcome: &Outcome) -> bool {
     match (expected, outcome) {
         (_, Outcome::Silent) => true,
-        (Outcome::Found { flags, value, .. }, Outcome::Found { flags: told, value: got, .. }) => {
-            flags == told && (value == got || is_number(value) && trimmed(got) == &value[..])
-        }
+        (
+            Outcome::Found { flags, value, .. },
+            Outcome::Found { flags: reported, value: got, .. },
+        ) => flags == reported && (value == got || is_number(value) && trimmed(got) == &value[..]),
         _ => expected == outcome,
     }
 }
@@ -487,7 +488,7 @@ mod tests {
         let mut entry = Entry::default();
         for piece in [FIRST, SECOND] {
             let stored = (Kind::Set(piece, ttl), Outcome::Stored);
-            entry.answered(KEY, stored.0, &stored.1, span(begin, 0), false).expect("a store");
+            entry.replied(KEY, stored.0, &stored.1, span(begin, 0), false).expect("a store");
         }
         entry
     }
@@ -496,49 +497,49 @@ mod tests {
     fn only_the_last_acknowledged_value_is_right() {
         let begin = Instant::now();
         let asked = span(begin, 1);
-        let told = |outcome: Outcome, evicts| {
-            rewritten(0, begin).answered(KEY, Kind::Get, &outcome, asked, evicts)
+        let reported = |outcome: Outcome, evicts| {
+            rewritten(0, begin).replied(KEY, Kind::Get, &outcome, asked, evicts)
         };
         for evicts in [false, true] {
-            assert_eq!(told(found(SECOND, bytes(KEY, SECOND)), evicts), Ok(()));
-            let stale = told(found(FIRST, bytes(KEY, FIRST)), evicts);
+            assert_eq!(reported(found(SECOND, bytes(KEY, SECOND)), evicts), Ok(()));
+            let stale = reported(found(FIRST, bytes(KEY, FIRST)), evicts);
             assert!(stale.is_err_and(|why| why.contains("key 0x7, version 1")));
-            let foreign = told(found(SECOND, bytes(9, SECOND)), evicts);
+            let foreign = reported(found(SECOND, bytes(9, SECOND)), evicts);
             assert!(foreign.is_err_and(|why| why.contains("key 0x9, version 2")));
             let mut zeroed = bytes(KEY, SECOND);
             zeroed[40..].fill(0);
-            let zeroed = told(found(SECOND, zeroed), evicts);
+            let zeroed = reported(found(SECOND, zeroed), evicts);
             assert!(zeroed.is_err_and(|why| why.contains("from 40 on, where 60 zeros")));
-            let cut = told(found(SECOND, bytes(KEY, SECOND)[..99].to_vec()), evicts);
+            let cut = reported(found(SECOND, bytes(KEY, SECOND)[..99].to_vec()), evicts);
             assert!(cut.is_err_and(|why| why.contains("99 bytes instead of 100")));
         }
-        assert!(told(Outcome::Missed, false).is_err());
-        assert_eq!(told(Outcome::Missed, true), Ok(()));
+        assert!(reported(Outcome::Missed, false).is_err());
+        assert_eq!(reported(Outcome::Missed, true), Ok(()));
     }
 
     #[test]
     fn what_was_evicted_does_not_come_back() {
         let begin = Instant::now();
         let mut entry = rewritten(0, begin);
-        entry.answered(KEY, Kind::Get, &Outcome::Missed, span(begin, 1), true).expect("evicted");
+        entry.replied(KEY, Kind::Get, &Outcome::Missed, span(begin, 1), true).expect("evicted");
         let back = found(SECOND, bytes(KEY, SECOND));
-        assert!(entry.answered(KEY, Kind::Get, &back, span(begin, 2), true).is_err());
+        assert!(entry.replied(KEY, Kind::Get, &back, span(begin, 2), true).is_err());
     }
 
     #[test]
     fn a_deadline_is_kept_as_well_as_it_can_be_told() {
         let begin = Instant::now();
-        let told = |outcome: &Outcome, seconds| {
-            rewritten(10, begin).answered(KEY, Kind::Get, outcome, span(begin, seconds), false)
+        let reported = |outcome: &Outcome, seconds| {
+            rewritten(10, begin).replied(KEY, Kind::Get, outcome, span(begin, seconds), false)
         };
         let value = found(SECOND, bytes(KEY, SECOND));
-        assert!(told(&value, 8).is_ok() && told(&Outcome::Missed, 8).is_err());
-        assert!(told(&value, 10).is_ok() && told(&Outcome::Missed, 10).is_ok());
-        assert!(told(&value, 12).is_err() && told(&Outcome::Missed, 12).is_ok());
+        assert!(reported(&value, 8).is_ok() && reported(&Outcome::Missed, 8).is_err());
+        assert!(reported(&value, 10).is_ok() && reported(&Outcome::Missed, 10).is_ok());
+        assert!(reported(&value, 12).is_err() && reported(&Outcome::Missed, 12).is_ok());
     }
 
     #[test]
-    fn a_lost_request_has_been_performed_or_not() {
+    fn a_lost_request_has_been_executed_or_not() {
         let begin = Instant::now();
         for (outcome, fine) in [
             (found(FIRST, bytes(KEY, FIRST)), false),
@@ -547,8 +548,8 @@ mod tests {
         ] {
             let mut entry = rewritten(0, begin);
             entry.lose(KEY, Kind::Delete, span(begin, 1), false);
-            let answered = entry.answered(KEY, Kind::Get, &outcome, span(begin, 5), false);
-            assert_eq!(answered.is_ok(), fine, "{outcome:?}");
+            let replied = entry.replied(KEY, Kind::Get, &outcome, span(begin, 5), false);
+            assert_eq!(replied.is_ok(), fine, "{outcome:?}");
         }
     }
 
@@ -560,8 +561,8 @@ mod tests {
         if let Outcome::Found { token, .. } = &mut value {
             *token = Some(5);
         }
-        entry.answered(KEY, Kind::Gets, &value, span(begin, 1), false).expect("the value");
-        let exists = entry.clone().answered(
+        entry.replied(KEY, Kind::Gets, &value, span(begin, 1), false).expect("the value");
+        let exists = entry.clone().replied(
             KEY,
             Kind::Cas(5, FIRST, 0),
             &Outcome::Exists,
@@ -570,8 +571,8 @@ mod tests {
         );
         assert!(exists.is_err(), "nothing has changed since");
         let swap = Kind::Cas(5, FIRST, 0);
-        entry.answered(KEY, swap, &Outcome::Stored, span(begin, 2), false).expect("it is valid");
-        assert!(entry.answered(KEY, swap, &Outcome::Stored, span(begin, 3), false).is_err());
-        entry.answered(KEY, swap, &Outcome::Exists, span(begin, 3), false).expect("it is stale");
+        entry.replied(KEY, swap, &Outcome::Stored, span(begin, 2), false).expect("it is valid");
+        assert!(entry.replied(KEY, swap, &Outcome::Stored, span(begin, 3), false).is_err());
+        entry.replied(KEY, swap, &Outcome::Exists, span(begin, 3), false).expect("it is stale");
     }
 }

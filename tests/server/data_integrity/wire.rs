@@ -55,10 +55,10 @@ impl Protocol {
     /// Reads the answer to a request of this kind.
     pub fn decode(self, pipe: &mut Pipe, name: &str, kind: Kind) -> Outcome {
         match self {
-            Protocol::Text => text_answer(pipe, name, kind),
-            Protocol::Meta => meta_answer(pipe, kind),
-            Protocol::Classic => classic_answer(pipe, kind),
-            Protocol::Compact => compact_answer(pipe, kind),
+            Protocol::Text => text_reply(pipe, name, kind),
+            Protocol::Meta => meta_reply(pipe, kind),
+            Protocol::Classic => classic_reply(pipe, kind),
+            Protocol::Compact => compact_reply(pipe, kind),
         }
     }
 
@@ -138,7 +138,7 @@ fn word(line: &str) -> Outcome {
     }
 }
 
-fn text_answer(pipe: &mut Pipe, name: &str, kind: Kind) -> Outcome {
+fn text_reply(pipe: &mut Pipe, name: &str, kind: Kind) -> Outcome {
     let line = pipe.line();
     if !matches!(kind, Kind::Get | Kind::Gets | Kind::GetAndTouch(_)) {
         return word(&line);
@@ -185,7 +185,7 @@ fn meta(key: u32, name: &str, kind: Kind, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn meta_answer(pipe: &mut Pipe, kind: Kind) -> Outcome {
+fn meta_reply(pipe: &mut Pipe, kind: Kind) -> Outcome {
     let line = pipe.line();
     let mut words = line.split(' ');
     let reads = matches!(kind, Kind::Get | Kind::Gets | Kind::GetAndTouch(_));
@@ -199,12 +199,12 @@ fn meta_answer(pipe: &mut Pipe, kind: Kind) -> Outcome {
             if !reads {
                 return word(&String::from_utf8_lossy(&value));
             }
-            let figure = |letter: char| {
+            let stat = |letter: char| {
                 let mut words = line.split(' ').skip(2);
                 words.find_map(|word| word.strip_prefix(letter)).map(|n| n.parse::<u64>())
             };
-            let flags = figure('f').and_then(Result::ok).expect("flags were asked for") as u32;
-            let token = figure('c').map(|token| token.expect("a token"));
+            let flags = stat('f').and_then(Result::ok).expect("flags were asked for") as u32;
+            let token = stat('c').map(|token| token.expect("a token"));
             Outcome::Found { flags, token, value }
         }
         ("HD", Kind::Touch(_) | Kind::Delete) => Outcome::Done,
@@ -266,7 +266,7 @@ fn classic(key: u32, name: &str, kind: Kind, out: &mut Vec<u8>) {
     }
 }
 
-fn classic_answer(pipe: &mut Pipe, kind: Kind) -> Outcome {
+fn classic_reply(pipe: &mut Pipe, kind: Kind) -> Outcome {
     let header = pipe.take(24);
     let number = |from: usize, bytes: usize| {
         header[from..from + bytes].iter().fold(0u64, |sum, &byte| sum << 8 | u64::from(byte))
@@ -350,7 +350,7 @@ fn compact_response(pipe: &mut Pipe) -> (Status, u32, Option<u64>, Vec<u8>, u32)
     }
 }
 
-fn compact_answer(pipe: &mut Pipe, kind: Kind) -> Outcome {
+fn compact_reply(pipe: &mut Pipe, kind: Kind) -> Outcome {
     let (status, flags, token, value, _) = compact_response(pipe);
     let reads = matches!(kind, Kind::Get | Kind::Gets | Kind::GetAndTouch(_));
     let counts = matches!(kind, Kind::Increment(_) | Kind::Decrement(_));

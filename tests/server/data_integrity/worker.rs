@@ -52,7 +52,7 @@ pub struct Shared {
     pub evicts: bool,
     /// Whether there is anything besides bursts.
     pub changes: bool,
-    pub answers: AtomicU64,
+    pub replies: AtomicU64,
     pub resets: AtomicU64,
 }
 
@@ -311,7 +311,7 @@ impl<'s> Worker<'s> {
             });
             self.lose(pipe, &requests);
         } else {
-            self.perform(pipe, &requests);
+            self.execute(pipe, &requests);
         }
     }
 
@@ -324,7 +324,7 @@ impl<'s> Worker<'s> {
         bytes
     }
 
-    fn perform(&mut self, pipe: usize, requests: &[Request]) {
+    fn execute(&mut self, pipe: usize, requests: &[Request]) {
         let bytes = self.encoded(self.pipes[pipe].0, requests);
         let sent = Instant::now();
         self.pipes[pipe].1.queue(&bytes);
@@ -350,9 +350,9 @@ impl<'s> Worker<'s> {
 
     fn take_in(&mut self, pipe: usize, index: u32, kind: Kind, outcome: &Outcome, span: Span) {
         let (key, evicts) = (self.key(index), self.shared.evicts);
-        let answered = self.table[index as usize].answered(key, kind, outcome, span, evicts);
-        self.shared.answers.fetch_add(1, Ordering::Relaxed);
-        if let Err(wrong) = answered {
+        let replied = self.table[index as usize].replied(key, kind, outcome, span, evicts);
+        self.shared.replies.fetch_add(1, Ordering::Relaxed);
+        if let Err(wrong) = replied {
             let (protocol, name) = (self.pipes[pipe].0, self.name(index));
             panic!("{name} (key {key:#x}) over {protocol:?}, connection {pipe}: {wrong}");
         }
@@ -465,7 +465,7 @@ impl<'s> Worker<'s> {
             let kind = Kind::Get;
             let requests: Vec<Request> =
                 now.iter().map(|&index| Request { index, kind, quiet: false }).collect();
-            self.perform(pipe, &requests);
+            self.execute(pipe, &requests);
         }
     }
 }

@@ -159,11 +159,11 @@ fn commands_of_the_classic_binary_protocol_are_short_turns_at_their_largest() {
         ("flood of INCREMENTQ", flood(opcode::INCREMENTQ, &by_one), 0),
     ];
     let server = measured(&["-m", "64", "-I", "30m"]);
-    for (command, requests, answer_bytes) in rows {
+    for (command, requests, reply_bytes) in rows {
         let longest = longest_turn(&server, |client| {
             client.send(&requests);
             client.send(&noop);
-            assert_eq!(read_to(client, &done), answer_bytes, "{command}");
+            assert_eq!(read_to(client, &done), reply_bytes, "{command}");
         });
         judge(&format!("classic: {command}"), longest);
     }
@@ -239,12 +239,12 @@ fn each_command_of_the_compact_protocol_is_short_turns_at_its_largest() {
     Frame::new(Opcode::Noop, u32::MAX).encode(&mut noop);
     let mut too_long = Vec::new();
     for row in OPCODES {
-        let (requests, answer_bytes) = frames(row.opcode);
+        let (requests, reply_bytes) = frames(row.opcode);
         let longest = longest_turn(&server, |client| {
             client.send(&requests);
             client.send(&noop);
             let received = read_to(client, &noop);
-            assert_eq!(received, answer_bytes.unwrap_or(received), "{}", row.command.name);
+            assert_eq!(received, reply_bytes.unwrap_or(received), "{}", row.command.name);
         });
         if !is_short(&format!("compact: {}", row.command.name), longest) {
             too_long.push((row.command.name, longest));

@@ -24,7 +24,7 @@ fn a_value_comes_in_chunks_and_a_refused_one_is_dropped() {
     for (key, (bytes, chunk_bytes)) in sizes.repeat(3).into_iter().enumerate() {
         let value = noise.bytes(bytes);
         http.send(&in_chunks(&format!("PUT /cache/{key}"), "", &value, chunk_bytes));
-        assert_eq!(read_answer(&mut http, true).status, 204);
+        assert_eq!(read_reply(&mut http, true).status, 204);
         assert!(text.fetch(&key.to_string()) == Some(value), "{key}");
     }
     // What is dropped looks like requests.
@@ -35,7 +35,7 @@ fn a_value_comes_in_chunks_and_a_refused_one_is_dropped() {
         ("PUT /cache/1", long.len(), 413, false),
     ] {
         http.send(&in_chunks(line, "", &long, chunk_bytes));
-        assert_eq!(read_answer(&mut http, true).status, status);
+        assert_eq!(read_reply(&mut http, true).status, status);
         assert_eq!(ask(&mut http, "HEAD /cache/2", "", b"").status, 200);
         assert_eq!(text.fetch("1").is_some(), is_kept, "{status}");
     }
@@ -51,10 +51,10 @@ fn a_value_of_json_comes_back_as_what_it_was() {
         let item = json!({ "value": value, "ttl": 1000.0 });
         let written = ask_json(&mut http, &format!("PUT /cache/{key}"), &item).json();
         assert_eq!((&written["replicas"], &written["nodesUpdated"]), (&json!(1), &json!(1)));
-        let answer = ask(&mut http, &format!("GET /cache/{key}"), ACCEPT, b"");
-        let found = answer.json();
+        let reply = ask(&mut http, &format!("GET /cache/{key}"), ACCEPT, b"");
+        let found = reply.json();
         assert!(found["value"] == *value && found["version"] == written["version"], "{key}");
-        assert_eq!(answer.field("ETag"), Some(&*found["version"].to_string()));
+        assert_eq!(reply.field("ETag"), Some(&*found["version"].to_string()));
         assert!(found["ttl"].as_u64().is_some_and(|left| (900..=1000).contains(&left)));
         let stored = value.as_str().map_or(value.to_string(), str::to_owned);
         assert!(text.fetch(&key.to_string()) == Some(stored.into()));
@@ -70,7 +70,7 @@ fn a_value_of_json_comes_back_as_what_it_was() {
 }
 
 #[test]
-fn a_batch_is_performed_in_order_on_all_cores_or_not_at_all() {
+fn a_batch_is_executed_in_order_on_all_cores_or_not_at_all() {
     let (server, port) = start(&["-I", "1k"]);
     let mut http = connect(port);
     let of_key = |number: usize| {
@@ -98,8 +98,8 @@ fn a_batch_is_performed_in_order_on_all_cores_or_not_at_all() {
     let results = batch(&mut http, &[over.clone(), over, long, outdated]);
     assert_eq!(results.iter().map(|it| &it["status"]).collect::<Vec<_>>(), [200, 412, 413, 412]);
     for operations in [json!([set, { "op": "get" }]), json!(vec![set; 1001])] {
-        let answer = ask_json(&mut http, "POST /cache/batch", &json!({ "operations": operations }));
-        assert_eq!(answer.status, 400);
+        let reply = ask_json(&mut http, "POST /cache/batch", &json!({ "operations": operations }));
+        assert_eq!(reply.status, 400);
     }
     assert_eq!(server.connect().fetch("a"), Some(b"2".into()));
     assert!(batch(&mut http, &[]).is_empty());
@@ -117,7 +117,7 @@ fn a_batch_ends_with_the_connection_where_there_are_no_chunks() {
             "Connection: {wish}\r\nContent-Type: application/json\r\nContent-Length: {length}"
         );
         http.send(format!("POST /cache/batch HTTP/{version}\r\n{fields}\r\n\r\n{body}").as_bytes());
-        assert_eq!(read_answer(&mut http, false).field("Connection"), Some("close"));
+        assert_eq!(read_reply(&mut http, false).field("Connection"), Some("close"));
         let page: Value = serde_json::from_slice(&http.rest()).expect("JSON and no more");
         assert_eq!(page["results"][99]["status"], 404);
     }
@@ -134,7 +134,7 @@ fn values_of_a_batch_wait_in_their_shards_until_the_client_reads() {
             json!({ "operations": vec![json!({ "op": "get", "key": key }); 1000] }).to_string();
         let fields = "Content-Type: application/json\r\n";
         http.send(&in_chunks("POST /cache/batch", fields, body.as_bytes(), 4096));
-        assert_eq!(read_answer(&mut http, false).status, 200);
+        assert_eq!(read_reply(&mut http, false).status, 200);
         // Each of these takes the cores through some turns.
         let read = (0..50).map(|_| server.stat("get_hits") - before).max();
         assert!(read < Some(12), "{read:?} values have been copied");

@@ -110,7 +110,7 @@ impl Description {
     }
 
     /// Checks an exchange against the description of its operation.
-    fn check(&mut self, (line, fields, body): (&str, &str, &str), answer: &Answer) {
+    fn check(&mut self, (line, fields, body): (&str, &str, &str), reply: &HttpResponse) {
         let (method, target) = line.split_once(' ').expect("two words");
         let template = match target.split('?').next().expect("a path") {
             path if self.root["paths"].get(path).is_some() => path,
@@ -118,21 +118,21 @@ impl Description {
             _ => "/cache/{key}",
         };
         let path = &self.root["paths"][template];
-        let (operation, status) = (&path[method.to_lowercase()], answer.status.to_string());
+        let (operation, status) = (&path[method.to_lowercase()], reply.status.to_string());
         let described =
             operation["responses"].get(&status).or(operation["responses"].get("default"));
         let described = self.resolve(described.unwrap_or_else(|| panic!("{line}: {status}")));
-        for name in answer.field_names().filter(|name| !COMMON.contains(name)) {
+        for name in reply.field_names().filter(|name| !COMMON.contains(name)) {
             assert!(described["headers"].get(name).is_some(), "{line}: {status} has {name}");
         }
-        if let Some(media_type) = answer.field("Content-Type").filter(|_| method != "HEAD") {
+        if let Some(media_type) = reply.field("Content-Type").filter(|_| method != "HEAD") {
             let content = &described["content"][media_type.split(';').next().expect("a type")];
             assert!(content.is_object(), "{line}: {status} is {media_type}");
             let fits =
-                media_type != "application/json" || self.fits(&answer.json(), &content["schema"]);
-            assert!(fits, "{line}: {}", answer.json());
+                media_type != "application/json" || self.fits(&reply.json(), &content["schema"]);
+            assert!(fits, "{line}: {}", reply.json());
         }
-        if fields.contains(JSON) && answer.status == 200 {
+        if fields.contains(JSON) && reply.status == 200 {
             let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
             assert!(self.fits(&serde_json::from_str(body).expect("JSON"), schema), "{body}");
         }
@@ -140,7 +140,7 @@ impl Description {
         let is_used = |name: &String| {
             target.contains(&format!("{name}=")) || fields.contains(&format!("{name}:"))
         };
-        seen.retain(|name| answer.status != 400 && is_used(name));
+        seen.retain(|name| reply.status != 400 && is_used(name));
         let id = operation["operationId"].to_string();
         self.seen.extend(seen.into_iter().chain([status]).map(|what| (id.clone(), what)));
     }
@@ -176,8 +176,8 @@ fn the_server_does_what_it_describes() {
     let known = ask(&mut http, "PUT /cache/known", "", b"value");
     let mut exchange = |line: &str, fields: &str, body: &str| {
         let fields = fields.trim().replace("TAG", known.field("ETag").expect("a token"));
-        let answer = ask(&mut http, line, &fields, body.as_bytes());
-        description.check((line, &fields, body), &answer);
+        let reply = ask(&mut http, line, &fields, body.as_bytes());
+        description.check((line, &fields, body), &reply);
     };
     for accept in ["", "Accept: application/json"] {
         for (line, field, body) in REQUESTS {
@@ -196,6 +196,6 @@ fn the_server_does_what_it_describes() {
     let long = json!({ "value": "v".repeat(300_000) }).to_string();
     ["PUT /cache/a", "POST /cache/batch"].iter().for_each(|line| exchange(line, JSON, &long));
     http.send(&in_chunks("PUT /cache/a", "", &vec![0; 3 << 19], 1 << 16));
-    description.check(("PUT /cache/a", "", ""), &read_answer(&mut http, true));
+    description.check(("PUT /cache/a", "", ""), &read_reply(&mut http, true));
     description.assert_all_seen();
 }

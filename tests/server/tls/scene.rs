@@ -65,20 +65,20 @@ impl TlsClient {
         Self(StreamOwned::new(connection, socket(port)))
     }
 
-    fn ask(&mut self, request: &[u8], answer_bytes: usize) -> io::Result<Vec<u8>> {
+    fn ask(&mut self, request: &[u8], reply_bytes: usize) -> io::Result<Vec<u8>> {
         self.0.write_all(request)?;
-        let mut answer = vec![0; answer_bytes];
-        self.0.read_exact(&mut answer).map(|()| answer)
+        let mut reply = vec![0; reply_bytes];
+        self.0.read_exact(&mut reply).map(|()| reply)
     }
 
     #[track_caller]
     pub fn expect(&mut self, request: impl AsRef<[u8]>, expected: impl AsRef<[u8]>) {
-        let answer = self.ask(request.as_ref(), expected.as_ref().len()).expect("an answer");
-        assert!(answer == expected.as_ref(), "{}", answer[..answer.len().min(99)].escape_ascii());
+        let reply = self.ask(request.as_ref(), expected.as_ref().len()).expect("an answer");
+        assert!(reply == expected.as_ref(), "{}", reply[..reply.len().min(99)].escape_ascii());
     }
 
     pub fn is_served(&mut self) -> bool {
-        self.ask(b"mn\r\n", 4).is_ok_and(|answer| answer == b"MN\r\n")
+        self.ask(b"mn\r\n", 4).is_ok_and(|reply| reply == b"MN\r\n")
     }
 
     #[track_caller]

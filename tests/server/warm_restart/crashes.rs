@@ -66,8 +66,8 @@ fn write(mut client: Client, possible: &mut [Vec<Content>], random: &mut Noise) 
         }
         client.try_send(&commands);
         for number in keys {
-            let Some(answer) = client.line_if_open() else { return };
-            assert!(!answer.starts_with('-'), "{answer}");
+            let Some(reply) = client.line_if_open() else { return };
+            assert!(!reply.starts_with('-'), "{reply}");
             possible[number].remove(0);
         }
     }

@@ -14,8 +14,8 @@ fn a_transaction_that_finds_an_expired_collection_on_its_way_up_ends() {
         converse(&server, &[(&format!("SADD set{round} a"), ":1")]);
         assert_eq!(redis(&mut client, &format!("PEXPIRE set{round} 5")), ":1");
         std::thread::sleep(Duration::from_millis(10));
-        let answer = redis(&mut client, &format!("RENAME set{round} other{round}"));
-        assert!(answer.starts_with("-ERR no such key"), "{answer}");
+        let reply = redis(&mut client, &format!("RENAME set{round} other{round}"));
+        assert!(reply.starts_with("-ERR no such key"), "{reply}");
     }
     converse(&server, &[("SET last 1", "+OK")]);
     scene.cut_power(server);

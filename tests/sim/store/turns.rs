@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use ringlane_cluster::store::ReplicaStore;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::data::NextPart;
-use ringlane_types::request::{Allowance, Operation, Request, Response};
+use ringlane_types::request::{Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
 use super::{Kind, SimStore};
@@ -27,7 +27,7 @@ pub struct Turns {
     /// How long the journal was after the last turn.
     entries: usize,
     /// For [`Sabotage::RereadParts`]: each ticket with its command, and the parts so far.
-    tickets: Vec<(NextPart, Function, Vec<u8>, usize)>,
+    tickets: Vec<(NextPart, KeyCommand, Vec<u8>, usize)>,
 }
 
 impl SimStore {
@@ -62,7 +62,7 @@ impl SimStore {
     pub fn take_journal(&mut self, now: Instant) -> Option<Journal> {
         let mut journal = self.journal.take()?;
         if let Kind::Shard(shard) = &mut self.kind
-            && shard.is_lasting()
+            && shard.is_persistent()
             && journal.0.len() >= self.turns.entries
         {
             if !shard.has_backlogs() {
@@ -79,9 +79,9 @@ impl SimStore {
         Some(journal)
     }
 
-    /// Has a new shard take over what is in `journal`, and write its own log from now on; in memory of `lasting` bytes,
+    /// Has a new shard take over what is in `journal`, and write its own log from now on; in memory of `persistent` bytes,
     /// if that is to outlive it. Returns whether it has taken over the memory.
-    pub fn load_shard(&mut self, journal: &Journal, lasting: Option<u64>, now: Instant) -> bool {
+    pub fn load_shard(&mut self, journal: &Journal, persistent: Option<u64>, now: Instant) -> bool {
         let Kind::Shard(shard) = &mut self.kind else { unreachable!("collections take shards") };
         let saved = journal.saved();
         let left = match saved.last() {
@@ -89,7 +89,7 @@ impl SimStore {
             _ => None,
         };
         let is_warm = left.is_some();
-        if let Some(memory) = left.or_else(|| lasting.map(disk::new_memory)) {
+        if let Some(memory) = left.or_else(|| persistent.map(disk::new_memory)) {
             shard.move_into(memory, is_warm, now, |_| {}).expect("it was between two changes");
             while shard.maintain(now, 1024) {}
         }
@@ -112,14 +112,19 @@ impl SimStore {
     ) {
         let (start, key) = (response.len(), request.full_key());
         // The rest of a long answer is of an earlier version.
-        if !matches!(request.operation, Operation::Call(it) if it.function == Function::ReadOn) {
+        if !matches!(request.operation, Operation::Call(it) if it.function == KeyCommand::ContinueReply)
+        {
             self.watch.allow(Some(key));
         }
         let Operation::Call(call) = request.operation else {
             return self.with(|store| store.execute(request, version, now, response));
         };
-        assert!(call.function == Function::ReadOn || !self.is_busy(key), "{key:?} is busy");
-        if self.sabotage != Some(Sabotage::RereadParts) || call.allowance != Allowance::IN_PARTS {
+        assert!(
+            call.function == KeyCommand::ContinueReply || !self.is_busy(key),
+            "{key:?} is busy"
+        );
+        if self.sabotage != Some(Sabotage::RereadParts) || call.reply_limit != ReplyLimit::IN_PARTS
+        {
             return self.with(|store| store.execute(request, version, now, response));
         }
         // The command is performed anew for each part, and those before it are skipped.
@@ -137,7 +142,7 @@ impl SimStore {
                 return;
             };
             let Some((_, Some(next))) = data.part().filter(|it| !it.0.0.is_empty()) else { return };
-            asked = (Function::ReadOn, next.arguments());
+            asked = (KeyCommand::ContinueReply, next.arguments());
             if skipped == given {
                 self.turns.tickets.push((next, function, arguments.clone(), given + 1));
             }

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 use rand::RngExt;
-use ringlane_types::data::{Data, DataItem};
+use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
-use ringlane_types::transaction::{TransactionOutcome, answers_in};
+use ringlane_types::transaction::{TransactionOutcome, replies_in};
 
 use super::{Asked, Owned, Workload};
 use crate::checks::Counter;
-use crate::node::Answer;
+use crate::node::Reply;
 
 mod commands;
 
@@ -220,23 +220,23 @@ impl Workload {
     pub(super) fn check_commands(
         &mut self,
         commands: &[Command],
-        answer: &Answer,
+        reply: &Reply,
         times: (Instant, Instant),
     ) -> Result<(), String> {
-        let Answer::Data(data) = answer else { return Err(format!("it was answered {answer:?}")) };
+        let Reply::Data(data) = reply else { return Err(format!("it was answered {reply:?}")) };
         if let [command] = commands {
             return self.check_command(command, Some(data), times);
         }
-        let answers = match TransactionOutcome::of(&Response::Data(Data(data))) {
-            Some(TransactionOutcome::Performed(answers)) => answers,
+        let replies = match TransactionOutcome::of(&Response::Data(EncodedResp(data))) {
+            Some(TransactionOutcome::Executed(replies)) => replies,
             _ => {
                 self.undone += u64::from(data.starts_with(b"-"));
                 return commands.iter().try_for_each(|it| self.check_command(it, None, times));
             }
         };
         self.transactions += 1;
-        for (command, answer) in commands.iter().zip(answers_in(answers)) {
-            let Ok(Response::Data(data)) = answer else { return Err(format!("{answer:?}")) };
+        for (command, reply) in commands.iter().zip(replies_in(replies)) {
+            let Ok(Response::Data(data)) = reply else { return Err(format!("{reply:?}")) };
             self.check_command(command, Some(data.0), times)?;
         }
         Ok(())
@@ -253,7 +253,7 @@ impl Workload {
         if let Some(error) = data.filter(|data| data.starts_with(b"-")) {
             return Err(String::from_utf8_lossy(error).into());
         }
-        let integer = match data.and_then(|data| Data(data).next()) {
+        let integer = match data.and_then(|data| EncodedResp(data).next()) {
             Some(DataItem::Integer(number)) => Some(number as u64),
             _ => None,
         };

@@ -1,15 +1,17 @@
 //! Transactions that count on two keys and store a third, which others set and read meanwhile.
 
 use rand::RngExt;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::request::Response;
 use ringlane_types::time::{Deadline, Instant};
-use ringlane_types::transaction::{Role, Seen, TransactionOutcome, TransactionStep, answers_in};
+use ringlane_types::transaction::{
+    Role, TransactionOutcome, TransactionStep, WatchedState, replies_in,
+};
 
 use super::{Asked, Kind, Owned, Workload};
-use crate::node::Answer;
+use crate::node::Reply;
 
 /// The two counters and the register of a number: all have one hash tag.
 fn keys_of(number: u32) -> [String; 3] {
@@ -30,7 +32,8 @@ impl Owned {
     /// The steps of a transaction on the keys of `number`, which stores `self.value`.
     pub fn steps(&self, number: u32, token: Option<u64>, databases: u8) -> Vec<u8> {
         let [first, second, register] = keys_of(number);
-        let condition = token.map(|token| Role::Condition(Seen::Item(token, Deadline::NEVER)));
+        let condition =
+            token.map(|token| Role::Condition(WatchedState::Item(token, Deadline::NEVER)));
         let condition = condition.map(|role| (role, &first, Kind::Get));
         let commands =
             [(&first, Kind::Increment), (&register, Kind::Set), (&second, Kind::Increment)];
@@ -91,14 +94,14 @@ impl Workload {
     pub(super) fn check_transaction(
         &mut self,
         &Counting { number, write, base }: &Counting,
-        answer: &Answer,
+        reply: &Reply,
         (began, now): (Instant, Instant),
     ) -> Result<(), String> {
         let [first, second, register] = keys_of(number);
         let register = self.registers.get_mut(&register).expect("asked");
-        let Answer::Data(data) = answer else { return Err(format!("it was answered {answer:?}")) };
-        let answers = match TransactionOutcome::of(&Response::Data(Data(data))) {
-            Some(TransactionOutcome::Performed(answers)) => answers,
+        let Reply::Data(data) = reply else { return Err(format!("it was answered {reply:?}")) };
+        let replies = match TransactionOutcome::of(&Response::Data(EncodedResp(data))) {
+            Some(TransactionOutcome::Executed(replies)) => replies,
             Some(TransactionOutcome::Changed) if base.is_some() => {
                 register.withdraw(write);
                 return Ok(());
@@ -110,10 +113,10 @@ impl Workload {
             }
             outcome => return Err(format!("its outcome is {outcome:?}")),
         };
-        let answers: Vec<_> = answers_in(answers).flatten().collect();
-        let [Response::Number(one), Response::Stored { .. }, Response::Number(other)] = answers[..]
+        let replies: Vec<_> = replies_in(replies).flatten().collect();
+        let [Response::Number(one), Response::Stored { .. }, Response::Number(other)] = replies[..]
         else {
-            return Err(format!("its answers are {answers:?}"));
+            return Err(format!("its answers are {replies:?}"));
         };
         let pair = (one.value, other.value);
         register.acknowledge(write, now);

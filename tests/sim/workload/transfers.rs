@@ -4,15 +4,15 @@
 //! so that half of a transaction can be overwritten. An audit reads all keys in one transaction.
 
 use rand::RngExt;
-use ringlane_types::call::{Arguments, Function};
-use ringlane_types::data::Data;
+use ringlane_types::call::{Arguments, KeyCommand};
+use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::program::{ProgramCall, ProgramKind};
 use ringlane_types::request::Response;
-use ringlane_types::transaction::{Role, TransactionOutcome, TransactionStep, answers_in};
+use ringlane_types::transaction::{Role, TransactionOutcome, TransactionStep, replies_in};
 
 use super::{Asked, Command, Kind, Owned, Workload, numbers_in};
-use crate::node::Answer;
+use crate::node::Reply;
 
 /// The keys of a group: lists, or two debit counters and two credit counters.
 const KEYS: usize = 4;
@@ -64,7 +64,7 @@ impl Workload {
             (3..6, false) => (Transfer::Write, plain(from, Kind::AddZero)),
             (3..6, true) => {
                 let rotate = self.list_move(&plain(from, Kind::Get), &plain(from, Kind::Get));
-                let trim = call(from, Function::LTrim, arguments(&[b"0", b"-1"]));
+                let trim = call(from, KeyCommand::LTrim, arguments(&[b"0", b"-1"]));
                 let marker = Command::Add(key(from), vec![JOBS[1]]).owned();
                 let unmark = Command::Remove(key(from), vec![JOBS[1]]).owned();
                 (Transfer::Write, [rotate, trim, marker, unmark][to].clone())
@@ -85,7 +85,7 @@ impl Workload {
         let [source, target] = [from, to].map(|it| it.place(self.databases).bytes);
         let list = arguments(&[&source, &target, b"LEFT", b"RIGHT"]);
         let value = ProgramCall { kind: ProgramKind::LMove, arguments: Arguments(&list) }.to_step();
-        let kind = Kind::Call(Function::Program);
+        let kind = Kind::Call(KeyCommand::Program);
         self.transaction(vec![Owned { key: from.key.clone(), value, kind }])
     }
 
@@ -97,24 +97,24 @@ impl Workload {
             let request = step.request(&key, &HashSecret::of_seed(0));
             TransactionStep { role: Role::Command, request }.write(&mut value);
         }
-        Owned { key: steps[0].key.clone(), value, kind: Kind::Call(Function::Transaction) }
+        Owned { key: steps[0].key.clone(), value, kind: Kind::Call(KeyCommand::Transaction) }
     }
 
-    /// Checks the invariant if `answer` is the reply to an audit.
+    /// Checks the invariant if `reply` is the reply to an audit.
     pub(super) fn check_transfer(
         &mut self,
         transfer: Transfer,
-        answer: &Answer,
+        reply: &Reply,
     ) -> Result<(), String> {
-        let outcome = match answer {
-            Answer::Data(data) => TransactionOutcome::of(&Response::Data(Data(data))),
+        let outcome = match reply {
+            Reply::Data(data) => TransactionOutcome::of(&Response::Data(EncodedResp(data))),
             _ => None,
         };
         match (transfer, outcome) {
             (Transfer::Fill(group), _) => _ = self.filled.insert(group, true),
-            (Transfer::Audit(group), Some(TransactionOutcome::Performed(replies))) => {
+            (Transfer::Audit(group), Some(TransactionOutcome::Executed(replies))) => {
                 self.transactions += 1;
-                let replies = Vec::from_iter(answers_in(replies).flatten().take(KEYS));
+                let replies = Vec::from_iter(replies_in(replies).flatten().take(KEYS));
                 assert_eq!(replies.len(), KEYS);
                 return match self.has_collections {
                     true => audit_lists(group, &replies),

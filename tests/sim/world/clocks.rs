@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::RngExt;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::governor::GovernorEvent;
+use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::quorum::Replication;
 use ringlane_types::key::Databases;
 use ringlane_types::request::Operation;
@@ -13,7 +13,7 @@ use ringlane_types::time::Deadline;
 
 use super::World;
 use super::copies::{KEYS, SEEKER};
-use crate::node::Answer;
+use crate::node::Reply;
 use crate::options::Options;
 use crate::workload::{Kind, Owned};
 
@@ -41,16 +41,17 @@ impl World {
     /// Executes `SET NX PX` through node `at`.
     fn try_lock(&mut self, at: usize) -> Result<bool, String> {
         self.requests += 1;
-        let asker = ClientRef { core: SEEKER, generation: self.requests, ..ClientRef::default() };
+        let requester =
+            ClientRef { core: SEEKER, generation: self.requests, ..ClientRef::default() };
         let owned = Owned { key: "lock-0".into(), value: Vec::new(), kind: Kind::Add };
         let (key, secret) = (owned.place(1), self.nodes[at].hash_secret.clone());
         let mut request = owned.request(&key, &secret);
         let Operation::Store(store) = &mut request.operation else { unreachable!("it is an add") };
         store.deadline = Deadline::at(self.nodes[at].time(self.now).after(LOCK_TTL));
         self.sought = None;
-        self.hand(at, asker, &request);
+        self.hand(at, requester, &request);
         self.wait_for("a reply", |world| world.sought.is_some())?;
-        Ok(matches!(self.sought, Some((_, Answer::Stored))))
+        Ok(matches!(self.sought, Some((_, Reply::Stored))))
     }
 
     /// Clients of all nodes compete for a lock, while clocks step and nodes restart.
@@ -110,7 +111,7 @@ impl World {
         let now = self.nodes[at].time(self.now);
         let versions = self.nodes[at].cores.iter_mut().map(|it| it.coordinator.next_version(now));
         let flushed = Flushed::of(Databases::ALL, versions.max().expect("a node has cores"));
-        self.tell(at, GovernorEvent::Flush(flushed));
+        self.report(at, ManagerEvent::Flush(flushed));
         if has_barriers { self.run_barrier(at, flushed) } else { Ok(()) }
     }
 
@@ -136,7 +137,7 @@ impl World {
             world.pass(Duration::from_secs(5))?;
             let found =
                 [world.seek(writer, old, Kind::Get)?, world.seek(writer, old + 1, Kind::Get)?];
-            if stored != Answer::Stored || !matches!(found, [Answer::Miss, Answer::Hit(..)]) {
+            if stored != Reply::Stored || !matches!(found, [Reply::Miss, Reply::Hit(..)]) {
                 return Err(format!("the writes before and after a flush read {found:?}"));
             }
         }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use rand::RngExt;
 use ringlane_cluster::coordinator::ClientRef;
-use ringlane_cluster::governor::GovernorEvent;
 use ringlane_cluster::identity::{Boot, NodeKey};
+use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::quorum::Replication;
 
 use super::World;
-use crate::node::Answer;
+use crate::node::Reply;
 use crate::options::{Options, Sabotage};
 use crate::workload::{Kind, Owned};
 
@@ -56,7 +56,7 @@ impl World {
         world.start_node(world.nodes.len());
         world.all_are_found_until_healthy("while one joins")?;
         let leaver = world.random.random_range(0..world.nodes.len());
-        world.tell(leaver, GovernorEvent::Leave);
+        world.report(leaver, ManagerEvent::Leave);
         world.all_are_found_until_healthy("while one leaves")?;
         Ok(world.found)
     }
@@ -119,10 +119,10 @@ impl World {
             let at =
                 (stopped + world.random.random_range(1..world.nodes.len())) % world.nodes.len();
             let (number, asked) = (world.random.random_range(0..KEYS), world.now);
-            let answer = world.seek(at, number, Kind::Get)?;
+            let reply = world.seek(at, number, Kind::Get)?;
             let waited = world.now.since(asked);
-            if !matches!(answer, Answer::Hit(..)) || waited > LATE_FRAMES_WITHIN {
-                return Err(format!("n{at} answers {answer:?} to {number} after {waited:?}"));
+            if !matches!(reply, Reply::Hit(..)) || waited > LATE_FRAMES_WITHIN {
+                return Err(format!("n{at} answers {reply:?} to {number} after {waited:?}"));
             }
             world.pass(Duration::from_millis(5))?;
             reads += 1;
@@ -142,7 +142,7 @@ impl World {
         world.wait_for("the members", |world| world.is_healthy())?;
         for number in 0..KEYS {
             let at = world.random.random_range(0..world.nodes.len());
-            if world.seek(at, number, Kind::Set)? != Answer::Stored {
+            if world.seek(at, number, Kind::Set)? != Reply::Stored {
                 return Err(format!("key {number} is not stored"));
             }
         }
@@ -178,7 +178,7 @@ impl World {
     /// Whether all others know that this boot of a node is gone.
     pub(super) fn is_dead(&self, key: NodeKey, boot: Boot) -> bool {
         self.nodes.iter().filter(|node| node.running).all(|node| {
-            let members = node.governor.members();
+            let members = node.manager.members();
             let lost = members.iter().find(|member| member.key == key && member.boot == boot);
             lost.is_none_or(|member| member.health == Health::Dead)
         })
@@ -205,12 +205,12 @@ impl World {
                     break;
                 }
                 match self.seek(at, number, Kind::Get)? {
-                    Answer::Hit(value, _) if value == number.to_string().into_bytes() => {
+                    Reply::Hit(value, _) if value == number.to_string().into_bytes() => {
                         self.found += 1;
                     }
                     // It has left.
-                    Answer::Unclear if !self.nodes[at].running => {}
-                    answer => return Err(format!("n{at} answers {answer:?} to {number} {when}")),
+                    Reply::Unclear if !self.nodes[at].running => {}
+                    reply => return Err(format!("n{at} answers {reply:?} to {number} {when}")),
                 }
             }
         }
@@ -218,7 +218,7 @@ impl World {
     }
 
     /// What node `at` answers, as soon as it is no error.
-    pub(super) fn seek(&mut self, at: usize, number: u32, kind: Kind) -> Result<Answer, String> {
+    pub(super) fn seek(&mut self, at: usize, number: u32, kind: Kind) -> Result<Reply, String> {
         self.seek_up_to(TRIES, at, number, kind)
     }
 
@@ -229,32 +229,32 @@ impl World {
         at: usize,
         number: u32,
         kind: Kind,
-    ) -> Result<Answer, String> {
+    ) -> Result<Reply, String> {
         for _ in 0..tries {
             if !self.nodes[at].running {
                 break;
             }
             self.requests += 1;
             let generation = self.requests;
-            let asker = ClientRef { core: SEEKER, generation, ..ClientRef::default() };
+            let requester = ClientRef { core: SEEKER, generation, ..ClientRef::default() };
             let value = number.to_string().into_bytes();
             let owned = Owned { key: format!("key-{number}"), value, kind };
             let secret = self.nodes[at].hash_secret.clone();
             let key = owned.place(self.options.databases);
             self.sought = None;
-            self.hand(at, asker, &owned.request(&key, &secret));
-            while self.sought.as_ref().is_none_or(|(answered, _)| *answered != generation) {
+            self.hand(at, requester, &owned.request(&key, &secret));
+            while self.sought.as_ref().is_none_or(|(replied, _)| *replied != generation) {
                 if !self.nodes[at].running {
-                    return Ok(Answer::Unclear);
+                    return Ok(Reply::Unclear);
                 }
                 self.pass(Duration::from_millis(1))?;
             }
-            let (_, answer) = self.sought.take().expect("just seen");
-            if answer != Answer::Unclear {
-                return Ok(answer);
+            let (_, reply) = self.sought.take().expect("just seen");
+            if reply != Reply::Unclear {
+                return Ok(reply);
             }
             self.pass(Duration::from_millis(50))?;
         }
-        Ok(Answer::Unclear)
+        Ok(Reply::Unclear)
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rand::RngExt;
 use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::governor::GovernorEvent;
 use ringlane_cluster::link::Peer;
+use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::message::{Message, Messages, NodeMessage, OperationId};
 use ringlane_cluster::record::Record;
 use ringlane_cluster::version::Version;
@@ -18,18 +18,18 @@ use crate::node::Node;
 impl World {
     /// Has a node ask for any quorums, possible or not.
     fn ask_for_quorums(&mut self, at: usize) {
-        let known = self.nodes[at].governor.roster().map_or(0, |roster| roster.quorums.number);
-        self.figures.quorum_changes = self.figures.quorum_changes.max(known);
+        let known = self.nodes[at].manager.roster().map_or(0, |roster| roster.quorums.number);
+        self.stats.quorum_changes = self.stats.quorum_changes.max(known);
         let replicas = self.options.replication.replicas();
         let [write, read] = [(); 2].map(|()| self.random.random_range(0..=replicas));
         self.trace(|| format!("n{at} asks for quorums of {write} and {read}"));
-        self.tell(at, GovernorEvent::SetQuorums(write, read));
+        self.report(at, ManagerEvent::SetQuorums(write, read));
     }
 
     fn crash_and_restart(&mut self, at: usize) {
         self.trace(|| format!("n{at} crashes"));
-        self.figures.crashes += 1;
-        self.figures.crashes_beyond += u64::from(!self.is_healthy());
+        self.stats.crashes += 1;
+        self.stats.crashes_beyond += u64::from(!self.is_healthy());
         self.end(at);
         self.tear_journals(at);
         // Long enough to be replaced, if nodes are.
@@ -71,29 +71,29 @@ impl World {
             8 => {
                 let millis = self.random.random_range(100..12_000);
                 self.trace(|| format!("n{at} stops for {millis} ms"));
-                self.figures.pauses += 1;
+                self.stats.pauses += 1;
                 self.nodes[at].stopped_until = self.now.after(Duration::from_millis(millis));
             }
             9 if count < self.options.nodes + 2 && self.is_healthy() => {
-                self.figures.joins += 1;
+                self.stats.joins += 1;
                 self.start_node(count);
             }
             10 if self.is_healthy() => {
                 // At least as many nodes as there are copies stay.
-                let stays = |node: &Node| node.running && !node.told_to_leave;
+                let stays = |node: &Node| node.running && !node.asked_to_leave;
                 let staying = self.nodes.iter().filter(|node| stays(node)).count();
                 if staying > self.options.replication.replicas().into() && stays(&self.nodes[at]) {
                     self.trace(|| format!("n{at} leaves"));
-                    self.nodes[at].told_to_leave = true;
-                    self.tell(at, GovernorEvent::Leave);
+                    self.nodes[at].asked_to_leave = true;
+                    self.report(at, ManagerEvent::Leave);
                 }
             }
             11 if self.is_healthy() => match self.random.random_range(0..5) {
-                weight @ 1..4 => self.tell(at, GovernorEvent::SetWeight(weight)),
+                weight @ 1..4 => self.report(at, ManagerEvent::SetWeight(weight)),
                 _ => {
                     self.trace(|| format!("n{at} is promoted"));
-                    self.figures.promotions += 1;
-                    self.tell(at, GovernorEvent::Promote);
+                    self.stats.promotions += 1;
+                    self.report(at, ManagerEvent::Promote);
                 }
             },
             12 => {
@@ -107,7 +107,7 @@ impl World {
             self.flush_another(at);
         }
         if self.options.forgets_early && self.nodes[at].running {
-            self.tell(at, GovernorEvent::TombstonesLost { before: self.now });
+            self.report(at, ManagerEvent::TombstonesLost { before: self.now });
         }
         if self.options.lies {
             self.lie(at, (at + 1) % count);
@@ -128,7 +128,7 @@ impl World {
             return;
         }
         self.trace(|| format!("n{at} flushes a database"));
-        self.figures.flushes += 1;
+        self.stats.flushes += 1;
         let last = Databases::only(Database::all().last().expect("there are 16"));
         let mut flushed = Flushed::NOTHING;
         self.on(at, |node, now, linked, wants| {
@@ -138,7 +138,7 @@ impl World {
                     coordinator.flush(&flushed, turn);
                     coordinator.announce_flush(flushed, turn);
                 });
-                node.on_governor(GovernorEvent::Flush(flushed), now, linked, wants);
+                node.on_manager(ManagerEvent::Flush(flushed), now, linked, wants);
             }
         });
     }
@@ -146,7 +146,7 @@ impl World {
     /// Node `from` tells node `to` of a flush, a write, a promise and a deletion of another time.
     fn lie(&mut self, from: usize, to: usize) {
         let liar = &self.nodes[from];
-        let Some(roster) = liar.governor.roster() else { return };
+        let Some(roster) = liar.manager.roster() else { return };
         let (stamp, epoch) = (roster.digest(), roster.epoch);
         if from == to || !self.nodes[to].running || self.nodes[to].stopped_until > self.now {
             return;
@@ -169,8 +169,8 @@ impl World {
         NodeMessage::Status { stamp, epoch, settled: 0, flushed, hot: &[] }.write(&mut status);
         let liar = Peer { node: liar.key(), core: 0 };
         self.on(to, |node, now, linked, wants| {
-            let event = GovernorEvent::Message { from: liar.node, bytes: &status };
-            node.on_governor(event, now, linked, wants);
+            let event = ManagerEvent::Message { from: liar.node, bytes: &status };
+            node.on_manager(event, now, linked, wants);
             for core in 0..node.cores.len() as u16 {
                 node.on_core(core, now, linked, wants, |coordinator, turn| {
                     for message in Messages::new(&body).flatten() {
@@ -189,7 +189,7 @@ impl World {
         let one_way = self.random.random_range(0..3) == 0;
         self.trace(|| format!("{apart:?} are cut off, one way: {one_way}"));
         self.network.partition(&apart, count, one_way);
-        self.figures.partitions += 1;
+        self.stats.partitions += 1;
         self.network.refusing = self.random.random_range(0..4) == 0;
         if self.network.refusing {
             self.trace(|| "connections across the cut are refused".into());
@@ -229,7 +229,7 @@ impl World {
                 self.schedule(at, delay, Happening::LinkDown { node, boot, lost: true });
                 let delay = Duration::from_millis(self.random.random_range(50..1000));
                 self.schedule(at, delay, Happening::LinkUp { node, boot });
-                self.figures.resets += 1;
+                self.stats.resets += 1;
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use ringlane_cluster::governor::GovernorEvent;
+use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::record::RetentionTimes;
 use ringlane_cluster::store::ReplicaStore;
@@ -12,7 +12,7 @@ use ringlane_types::time::Instant;
 
 use super::World;
 use super::copies::KEYS;
-use crate::node::Answer;
+use crate::node::Reply;
 use crate::options::{Options, Sabotage};
 use crate::workload::Kind;
 
@@ -37,7 +37,7 @@ impl World {
         let options = Options { replication: Replication::default(), ..strict(seed, 3, sabotage) };
         let mut world = Self::with_copies(seed, options)?;
         let drained = world.random.random_range(0..3);
-        world.tell(drained, GovernorEvent::Leave);
+        world.report(drained, ManagerEvent::Leave);
         world.wait_for("the drain", |world| !world.nodes[drained].running)?;
         world.all_are_found("after the drain")
     }
@@ -46,21 +46,21 @@ impl World {
     pub fn read_in_a_minority(seed: u64) -> Result<(), String> {
         let mut world = Self::with_copies(seed, strict(seed, 3, None))?;
         world.network.partition(&[0], 3, false);
-        world.expect(1, Kind::Delete, "to the majority", |answer| *answer == Answer::Deleted)?;
-        if world.seek(0, 0, Kind::Get)? != Answer::Unclear {
+        world.expect(1, Kind::Delete, "to the majority", |reply| *reply == Reply::Deleted)?;
+        if world.seek(0, 0, Kind::Get)? != Reply::Unclear {
             return Err("the minority answers without a quorum".into());
         }
         world.consistency = Consistency::Stale;
-        world.expect(0, Kind::Get, "in the minority", |answer| *answer == Answer::Stale)?;
-        world.expect(1, Kind::Get, "in the majority", |answer| *answer == Answer::Miss)?;
-        if world.seek(0, 0, Kind::Set)? != Answer::Unclear {
+        world.expect(0, Kind::Get, "in the minority", |reply| *reply == Reply::Stale)?;
+        world.expect(1, Kind::Get, "in the majority", |reply| *reply == Reply::Miss)?;
+        if world.seek(0, 0, Kind::Set)? != Reply::Unclear {
             return Err("the minority writes".into());
         }
         world.network.heal();
         world.wait_for("the reunion", |world| world.is_healthy())?;
         world.pass(Duration::from_secs(10))?;
         world.consistency = Consistency::One;
-        world.expect(0, Kind::Get, "after the reunion", |answer| *answer == Answer::Miss)
+        world.expect(0, Kind::Get, "after the reunion", |reply| *reply == Reply::Miss)
     }
 
     /// A node misses deletions whose hints and tombstones are then lost: it does not bring the keys back.
@@ -74,13 +74,13 @@ impl World {
         let count = world.nodes.len();
         world.network.partition(&[0], count, false);
         world.pass(Duration::from_secs(10))?;
-        world.expect(1, Kind::Delete, "to the majority", |answer| *answer == Answer::Deleted)?;
+        world.expect(1, Kind::Delete, "to the majority", |reply| *reply == Reply::Deleted)?;
         world.pass(Duration::from_secs(6))?;
         for at in 1..count {
             let now = world.nodes[at].time(world.now);
             world.nodes[at].cores.iter_mut().for_each(|core| core.store.clear());
             if sabotage != Some(Sabotage::HideLostTombstones) {
-                world.tell(at, GovernorEvent::TombstonesLost { before: now });
+                world.report(at, ManagerEvent::TombstonesLost { before: now });
             }
         }
         world.pass(Duration::from_secs(10))?;
@@ -93,7 +93,7 @@ impl World {
         world.network.heal();
         world.wait_for("the reunion", |world| world.is_healthy())?;
         world.pass(Duration::from_secs(10))?;
-        world.expect(0, Kind::Get, "after the reunion", |answer| *answer == Answer::Miss)
+        world.expect(0, Kind::Get, "after the reunion", |reply| *reply == Reply::Miss)
     }
 
     /// A node stops: sets through all others are acknowledged long before it is declared dead.
@@ -102,10 +102,10 @@ impl World {
         world.nodes[0].stopped_until = world.now.after(Duration::from_secs(60));
         for number in 0..KEYS {
             let (at, asked) = (world.random.random_range(1..5), world.now);
-            let answer = world.seek(at, number, Kind::Set)?;
+            let reply = world.seek(at, number, Kind::Set)?;
             let waited = world.now.since(asked);
-            if answer != Answer::Stored || waited > Duration::from_secs(1) {
-                return Err(format!("n{at} answers {answer:?} to {number} after {waited:?}"));
+            if reply != Reply::Stored || waited > Duration::from_secs(1) {
+                return Err(format!("n{at} answers {reply:?} to {number} after {waited:?}"));
             }
         }
         Ok(())
@@ -118,10 +118,10 @@ impl World {
             let (stopped, asked) = (number as usize % 3, world.now);
             let at = (stopped + 1) % world.nodes.len();
             world.nodes[stopped].stopped_until = asked.after(Duration::from_secs(2));
-            let answer = world.seek(at, number, Kind::Delete)?;
+            let reply = world.seek(at, number, Kind::Delete)?;
             let waited = world.now.since(asked);
-            if answer != Answer::Deleted || waited > Duration::from_secs(1) {
-                return Err(format!("n{at} answers {answer:?} to {number} after {waited:?}"));
+            if reply != Reply::Deleted || waited > Duration::from_secs(1) {
+                return Err(format!("n{at} answers {reply:?} to {number} after {waited:?}"));
             }
             world.seek(at, number, Kind::Set)?;
             world.pass(Duration::from_secs(5))?;
@@ -150,15 +150,15 @@ impl World {
         if world.record_count() > 0 {
             return Err("tombstones stay that all replicas have".into());
         }
-        world.expect(1, Kind::Set, "to all", |answer| *answer == Answer::Stored)?;
+        world.expect(1, Kind::Set, "to all", |reply| *reply == Reply::Stored)?;
         world.pass(Duration::from_secs(1))?;
         // Nothing reaches its cores, which gossip does not notice.
         world.nodes[0].is_deaf = true;
-        world.expect(1, Kind::Delete, "to two", |answer| *answer == Answer::Deleted)?;
+        world.expect(1, Kind::Delete, "to two", |reply| *reply == Reply::Deleted)?;
         world.pass_reporting(Duration::from_secs(10))?;
         world.nodes[0].is_deaf = false;
         world.pass_reporting(tombstone - hint + minute)?;
-        world.expect(0, Kind::Get, "after missing deletions", |answer| *answer == Answer::Miss)
+        world.expect(0, Kind::Get, "after missing deletions", |reply| *reply == Reply::Miss)
     }
 
     /// Nodes learn at different moments that the cluster has been calm for long enough. Those that still have a
@@ -171,11 +171,11 @@ impl World {
         let now = world.nodes[0].time(world.now);
         for core in 0..world.nodes[0].cores.len() {
             let replicated = world.nodes[0].cores[core].coordinator.replicated(now);
-            world.tell(0, GovernorEvent::Replicated(core, replicated));
+            world.report(0, ManagerEvent::Replicated(core, replicated));
         }
         world.pass(Duration::from_secs(5))?;
         world.pass_reporting(hint - minute)?;
-        world.expect(1, Kind::Delete, "to all", |answer| *answer == Answer::Deleted)?;
+        world.expect(1, Kind::Delete, "to all", |reply| *reply == Reply::Deleted)?;
         world.pass_reporting(tombstone - hint + 4 * minute)?;
         match world.record_count() {
             0 => Ok(()),
@@ -194,7 +194,7 @@ impl World {
                     if self.options.sabotage == Some(Sabotage::HideMissedReplicas) {
                         replicated.since = Instant::default();
                     }
-                    self.tell(at, GovernorEvent::Replicated(core, replicated));
+                    self.report(at, ManagerEvent::Replicated(core, replicated));
                 }
             }
             self.pass(Duration::from_secs(1))?;
@@ -208,12 +208,12 @@ impl World {
         at: usize,
         kind: Kind,
         when: &str,
-        is_right: impl Fn(&Answer) -> bool,
+        is_right: impl Fn(&Reply) -> bool,
     ) -> Result<(), String> {
         for number in 0..KEYS {
-            let answer = self.seek(at, number, kind)?;
-            if !is_right(&answer) {
-                return Err(format!("n{at} answers {answer:?} to {kind:?} {number} {when}"));
+            let reply = self.seek(at, number, kind)?;
+            if !is_right(&reply) {
+                return Err(format!("n{at} answers {reply:?} to {kind:?} {number} {when}"));
             }
         }
         Ok(())

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::SliceRandom;
-use ringlane_cluster::governor::GovernorEvent;
+use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::quorum::Replication;
 
 use super::World;
-use crate::node::Answer;
+use crate::node::Reply;
 use crate::options::Options;
 use crate::workload::Kind;
 
@@ -39,7 +39,7 @@ impl World {
         let mut order = Vec::from_iter(0..nodes);
         order.shuffle(&mut world.random);
         let (minority, majority) = order.split_at(nodes / 2);
-        let roster = world.nodes[0].governor.roster().cloned();
+        let roster = world.nodes[0].manager.roster().cloned();
         world.trace(|| format!("{minority:?} are cut off"));
         world.network.partition(minority, nodes, false);
         if is_patient {
@@ -60,7 +60,7 @@ impl World {
             if !world.store_keys(minority[0], number..number + 1)?.is_empty() {
                 return Err("the minority has acknowledged a write".into());
             }
-            let mut rosters = minority.iter().filter_map(|at| world.nodes[*at].governor.roster());
+            let mut rosters = minority.iter().filter_map(|at| world.nodes[*at].manager.roster());
             if let Some(decided) = rosters.find(|it| Some(*it) != roster.as_ref()) {
                 return Err(format!("the minority has decided {decided}"));
             }
@@ -79,7 +79,7 @@ impl World {
         if self.random.random() {
             for &at in subset {
                 self.nodes[at].returns = true;
-                self.tell(at, GovernorEvent::Leave);
+                self.report(at, ManagerEvent::Leave);
             }
             self.pass(Duration::from_secs(3))?;
         }
@@ -102,7 +102,7 @@ impl World {
     pub(super) fn store_keys(&mut self, at: usize, keys: Range<u32>) -> Result<Vec<u32>, String> {
         let mut stored = Vec::new();
         for number in keys {
-            if self.seek_up_to(1, at, number, Kind::Set)? == Answer::Stored {
+            if self.seek_up_to(1, at, number, Kind::Set)? == Reply::Stored {
                 stored.push(number);
             }
         }
@@ -119,8 +119,8 @@ impl World {
         assert!(!keys.is_empty(), "the scenario has stored keys");
         for &number in keys {
             match self.seek(at, number, Kind::Get)? {
-                Answer::Hit(..) if exist => {}
-                Answer::Miss if !exist => {}
+                Reply::Hit(..) if exist => {}
+                Reply::Miss if !exist => {}
                 reply => return Err(format!("n{at} replies {reply:?} for key {number}")),
             }
         }

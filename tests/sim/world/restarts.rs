@@ -5,10 +5,10 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::governor::GovernorEvent;
-use ringlane_cluster::provenance::Provenance;
+use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::record::RetentionTimes;
+use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster::store::ReplicaStore;
 use ringlane_cluster::version::Version;
 use ringlane_types::key::Databases;
@@ -17,7 +17,7 @@ use super::World;
 use super::copies::KEYS;
 use crate::agenda::Happening;
 use crate::journal::{Entry, Journal};
-use crate::node::Answer;
+use crate::node::Reply;
 use crate::options::{Options, Sabotage};
 use crate::workload::Kind;
 
@@ -51,26 +51,26 @@ impl World {
     fn lose_core(&mut self, at: usize) {
         let core = self.random.random_range(0..self.nodes[at].cores.len());
         let Some(journal) = &mut self.nodes[at].cores[core].store.journal else { return };
-        let mut provenance = journal.provenance();
+        let mut recovery_metadata = journal.recovery_metadata();
         if self.options.sabotage != Some(Sabotage::HideLostCores) {
             let (newest, replication) = (journal.newest_tombstone(), self.options.replication);
-            provenance.iter_mut().for_each(|it| it.lose_core(newest, replication));
+            recovery_metadata.iter_mut().for_each(|it| it.lose_core(newest, replication));
         }
-        journal.0 = provenance.into_iter().map(|it| Entry::Mark(Box::new(it))).collect();
+        journal.0 = recovery_metadata.into_iter().map(|it| Entry::Mark(Box::new(it))).collect();
     }
 
     /// Whether the cluster would come back whole. That takes most of the nodes that `--join` lists; and where tombstones
     /// are lost, the data of too many might have to be dropped.
     pub(super) fn may_stop_all(&self) -> bool {
         let listed = &self.nodes[..self.options.nodes];
-        let staying = listed.iter().filter(|node| !node.told_to_leave).count();
+        let staying = listed.iter().filter(|node| !node.asked_to_leave).count();
         2 * staying > listed.len() && !self.options.forgets_early && self.is_healthy()
     }
 
     /// All nodes end at once, and start again within seconds of each other, or much later.
     pub(super) fn cut_power(&mut self) {
         self.trace(|| "the power fails".into());
-        self.figures.power_cuts += 1;
+        self.stats.power_cuts += 1;
         for at in 0..self.nodes.len() {
             let away_max = [2000, 2000, 25_000][self.random.random_range(0..3)];
             self.restart(at, away_max);
@@ -83,11 +83,11 @@ impl World {
     /// All nodes are told to leave at once. The first are back before the last have ended.
     pub(super) fn restart_all(&mut self) {
         self.trace(|| "all are restarted".into());
-        self.figures.power_cuts += 1;
+        self.stats.power_cuts += 1;
         for at in 0..self.nodes.len() {
             if self.nodes[at].running {
-                (self.nodes[at].returns, self.nodes[at].told_to_leave) = (true, true);
-                self.tell(at, GovernorEvent::Leave);
+                (self.nodes[at].returns, self.nodes[at].asked_to_leave) = (true, true);
+                self.report(at, ManagerEvent::Leave);
                 let after = Duration::from_millis(self.random.random_range(1..3000));
                 self.schedule(at, after, Happening::TimeUp);
             }
@@ -106,31 +106,36 @@ impl World {
     /// Node `at`, which is about to start, loads what its former process has left.
     pub(super) fn load(&mut self, at: usize, mut journals: Vec<Journal>) {
         let (sabotage, now) = (self.options.sabotage, self.nodes[at].time(self.now));
-        let marks = journals.iter().map(Journal::provenance);
-        let mut provenance = marks.reduce(|all, mark| all?.and(&mark?)).flatten();
-        match (&mut provenance, sabotage) {
+        let marks = journals.iter().map(Journal::recovery_metadata);
+        let mut recovery_metadata = marks.reduce(|all, mark| all?.and(&mark?)).flatten();
+        match (&mut recovery_metadata, sabotage) {
             (None, _) => journals.clear(),
             (Some(it), Some(Sabotage::TrustOldData)) => it.current_until = now,
             (Some(it), Some(Sabotage::ForgetMembers)) => it.members.clear(),
             _ => {}
         }
         journals.resize(self.nodes[at].cores.len(), Journal::default());
-        self.trace(|| format!("n{at} loads {provenance:?}"));
-        self.figures.restored += u64::from(provenance.is_some());
-        let lasting = self.options.keeps_memory.then(|| self.options.shard_bytes());
+        self.trace(|| format!("n{at} loads {recovery_metadata:?}"));
+        self.stats.restored += u64::from(recovery_metadata.is_some());
+        let persistent = self.options.keeps_memory.then(|| self.options.shard_bytes());
         for (core, journal) in self.nodes[at].cores.iter_mut().zip(&journals) {
-            let is_warm = self.options.collections && core.store.load_shard(journal, lasting, now);
-            self.figures.warm_starts += u64::from(is_warm);
+            let is_warm =
+                self.options.collections && core.store.load_shard(journal, persistent, now);
+            self.stats.warm_starts += u64::from(is_warm);
         }
         self.on(at, |node, world_time, linked, wants| {
             for (core, journal) in (0..).zip(journals) {
                 node.on_core(core, world_time, linked, wants, |coordinator, turn| {
                     journal.replay(turn.store, now);
-                    provenance.iter().for_each(|provenance| coordinator.restore(provenance, turn));
+                    recovery_metadata
+                        .iter()
+                        .for_each(|recovery_metadata| coordinator.restore(recovery_metadata, turn));
                     turn.store.journal = Some(journal);
                 });
             }
-            provenance.into_iter().for_each(|provenance| node.governor.restore(provenance));
+            recovery_metadata
+                .into_iter()
+                .for_each(|recovery_metadata| node.manager.restore(recovery_metadata));
         });
     }
 
@@ -248,7 +253,7 @@ impl World {
         world.wait_for("the members", |world| world.is_healthy())?;
         world.pass(Duration::from_secs(5))?;
         for (at, number) in (0..2).flat_map(|at| (0..KEYS / 2).map(move |number| (at, number))) {
-            if world.seek(at, number, Kind::Get)? != Answer::Miss {
+            if world.seek(at, number, Kind::Get)? != Reply::Miss {
                 return Err(format!("n{at} does not miss {number}"));
             }
         }
@@ -274,7 +279,7 @@ impl World {
             self.end(at);
             return Ok(());
         }
-        self.tell(at, GovernorEvent::Leave);
+        self.report(at, ManagerEvent::Leave);
         self.wait_for("a node to leave", |world| !world.nodes[at].running)
     }
 
@@ -282,8 +287,8 @@ impl World {
         let at = self.nodes.iter().position(|node| node.running).expect("one is left");
         for number in numbers {
             match self.seek(at, number, Kind::Delete)? {
-                Answer::Deleted | Answer::NotFound => {}
-                answer => return Err(format!("n{at} answers {answer:?} to deleting {number}")),
+                Reply::Deleted | Reply::NotFound => {}
+                reply => return Err(format!("n{at} answers {reply:?} to deleting {number}")),
             }
         }
         Ok(())
@@ -291,7 +296,7 @@ impl World {
 
     fn flush_all(&mut self, at: usize) {
         let version = Version::at(self.nodes[at].time(self.now));
-        self.tell(at, GovernorEvent::Flush(Flushed::of(Databases::ALL, version)));
+        self.report(at, ManagerEvent::Flush(Flushed::of(Databases::ALL, version)));
     }
 
     /// The nodes that run, which hold nothing but tombstones, run out of memory for them.
@@ -299,15 +304,15 @@ impl World {
         for at in 1..self.nodes.len() {
             let before = self.nodes[at].time(self.now);
             self.nodes[at].cores.iter_mut().for_each(|core| core.store.clear());
-            self.tell(at, GovernorEvent::TombstonesLost { before });
+            self.report(at, ManagerEvent::TombstonesLost { before });
         }
     }
 
-    fn change_marks(&mut self, at: usize, change: impl Fn(&mut Provenance)) {
+    fn change_marks(&mut self, at: usize, change: impl Fn(&mut RecoveryMetadata)) {
         let journals = self.nodes[at].cores.iter_mut().flat_map(|core| &mut core.store.journal);
         for entry in journals.flat_map(|journal| &mut journal.0) {
-            if let Entry::Mark(provenance) = entry {
-                change(provenance);
+            if let Entry::Mark(recovery_metadata) = entry {
+                change(recovery_metadata);
             }
         }
     }
@@ -317,7 +322,7 @@ impl World {
         let last = self.nodes.iter().enumerate().max_by_key(|(_, node)| node.boot);
         let last = last.expect("there are nodes").0;
         for number in 0..deleted {
-            if let Answer::Hit(..) = self.seek(last, number, Kind::Get)? {
+            if let Reply::Hit(..) = self.seek(last, number, Kind::Get)? {
                 return Err(format!("n{last} finds {number} at once {when}"));
             }
         }
@@ -329,9 +334,9 @@ impl World {
     fn expect_deleted(&mut self, at: usize, deleted: u32, when: &str) -> Result<(), String> {
         for number in 0..KEYS {
             match self.seek(at, number, Kind::Get)? {
-                Answer::Miss if number < deleted => {}
-                Answer::Hit(..) if number >= deleted => {}
-                answer => return Err(format!("n{at} answers {answer:?} to {number} {when}")),
+                Reply::Miss if number < deleted => {}
+                Reply::Hit(..) if number >= deleted => {}
+                reply => return Err(format!("n{at} answers {reply:?} to {number} {when}")),
             }
         }
         Ok(())

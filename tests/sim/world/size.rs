@@ -90,7 +90,7 @@ impl World {
     }
 
     fn standing(&self) -> (Instant, u64, u64) {
-        let epochs = self.nodes.iter().filter_map(|node| Some(node.governor.roster()?.epoch));
-        (self.now, epochs.max().unwrap_or(0), self.figures.governor_bytes)
+        let epochs = self.nodes.iter().filter_map(|node| Some(node.manager.roster()?.epoch));
+        (self.now, epochs.max().unwrap_or(0), self.stats.manager_bytes)
     }
 }

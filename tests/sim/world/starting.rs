@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use rand::RngExt;
 use ringlane_cluster::coordinator::{CoordinatorSettings, LEASE_MAX, LeaseSettings};
-use ringlane_cluster::governor::{GovernorEvent, GovernorSettings};
 use ringlane_cluster::identity::Boot;
-use ringlane_cluster::membership::{MembershipSettings, Terms};
+use ringlane_cluster::manager::{ManagerEvent, ManagerSettings};
+use ringlane_cluster::membership::{ClusterFingerprint, MembershipSettings};
 use ringlane_cluster::record::RetentionTimes;
 use ringlane_ring::RingParameters;
 use ringlane_types::hash::HashSecret;
@@ -40,7 +40,8 @@ impl World {
             points_per_weight: 8,
             replicas: replication.replicas(),
         };
-        let mut membership = MembershipSettings::new(Terms::new("sim", ring, replication));
+        let mut membership =
+            MembershipSettings::new(ClusterFingerprint::new("sim", ring, replication));
         membership.join = self.join_of(at).into_iter().map(address).collect();
         membership.forget_after = self.deployment.forget_after.unwrap_or(Duration::from_secs(3600));
         let skew = self.options.skew_max;
@@ -59,7 +60,7 @@ impl World {
             address: address(number),
             skew,
             core_count: self.options.cores,
-            governor: GovernorSettings {
+            manager: ManagerSettings {
                 membership,
                 join_names: Vec::new(),
                 ring,
@@ -97,13 +98,14 @@ impl World {
         if self.options.keeps_data {
             self.load(at, journals);
         }
-        self.tell(at, GovernorEvent::Start);
+        self.report(at, ManagerEvent::Start);
     }
 
     fn join_of(&self, at: usize) -> Vec<u8> {
         // A node joins only through its own `--join`, so operators keep a member in that list.
-        let stays =
-            |other: &usize| self.nodes.get(*other).is_none_or(|it| !it.told_to_leave || it.returns);
+        let stays = |other: &usize| {
+            self.nodes.get(*other).is_none_or(|it| !it.asked_to_leave || it.returns)
+        };
         let has_member = (0..self.options.nodes).any(|other| other != at && stays(&other));
         let listed = if has_member { self.options.nodes } else { self.nodes.len().max(1) };
         let all = || (1..=listed as u8).collect();
@@ -111,8 +113,8 @@ impl World {
     }
 
     fn zone_of(&self, at: usize) -> Box<str> {
-        let is_told = self.options.sabotage != Some(Sabotage::HideZones);
-        let zone = at.checked_rem(self.options.zones).filter(|_| is_told);
+        let is_reported = self.options.sabotage != Some(Sabotage::HideZones);
+        let zone = at.checked_rem(self.options.zones).filter(|_| is_reported);
         zone.map_or_else(Box::default, |zone| format!("zone {zone}").into())
     }
 

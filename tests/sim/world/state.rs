@@ -24,7 +24,7 @@ impl World {
         members.iter().filter(|node| node.running).all(|node| {
             node.stopped_until <= self.now
                 && !node.returns
-                && node.governor.roster().is_some_and(|roster| {
+                && node.manager.roster().is_some_and(|roster| {
                     let is_placed = |node: &&Node| {
                         let member = roster.member(node.key());
                         member.is_some_and(|member| member.boot == node.boot && member.weight > 0)
@@ -32,7 +32,7 @@ impl World {
                     roster.members().len() == members.len()
                         && members.iter().all(|other| is_placed(other) == other.running)
                         && node
-                            .governor
+                            .manager
                             .members()
                             .iter()
                             .filter(|member| member.weight.is_some_and(|weight| weight > 0))
@@ -48,9 +48,9 @@ impl World {
                 .nodes
                 .iter()
                 .map(|node| {
-                    let epoch = node.governor.roster().map_or(0, |roster| roster.epoch);
+                    let epoch = node.manager.roster().map_or(0, |roster| roster.epoch);
                     let settled: Vec<(u64, Health)> = node
-                        .governor
+                        .manager
                         .members()
                         .iter()
                         .map(|member| (member.settled, member.health))
@@ -117,14 +117,14 @@ impl World {
             running.iter().flat_map(|node| &node.cores).for_each(|it| it.store.check_invariants());
         }
         for name in Vec::from_iter(self.workload.collections.keys().cloned()) {
-            let (show, mut copies) = (Command::Show(name.clone()).owned(), Vec::new());
-            let key = show.place(self.options.databases);
+            let (visit, mut copies) = (Command::Show(name.clone()).owned(), Vec::new());
+            let key = visit.place(self.options.databases);
             let placed = key.get().placed_as(self.options.pinned);
             for index in view.ring().replicas(view.ring().point_of(placed)).iter() {
                 let member = view.member(*index).key;
                 let node =
                     self.nodes.iter_mut().find(|node| node.key() == member).expect("a member");
-                let (request, mut found) = (show.request(&key, &node.hash_secret), Vec::new());
+                let (request, mut found) = (visit.request(&key, &node.hash_secret), Vec::new());
                 let core = usize::from(node.facts().core_of(placed));
                 node.cores[core].store.execute(&request, Version::NONE, self.now, &mut found);
                 let Ok(Response::Data(data)) = codec::decode_response(&found) else {
@@ -140,20 +140,20 @@ impl World {
     pub(super) fn count(&mut self, at: usize) {
         for core in &self.nodes[at].cores {
             let counters = core.coordinator.counters();
-            self.figures.repairs += counters.read_repairs;
-            self.figures.retries += counters.write_retries;
-            self.figures.collections_copied += counters.collections_copied;
-            self.figures.sliced += counters.sliced;
-            self.figures.recovered += counters.transactions_recovered;
-            self.figures.rolled_back += counters.transactions_rolled_back;
-            self.figures.filled += counters.filled_records;
-            self.figures.forwarded += counters.forwarded;
-            self.figures.hedged += counters.hedged;
-            self.figures.leased_reads += counters.leased_reads;
-            self.figures.leases_revoked += counters.leases_revoked;
-            self.figures.congested += counters.congested;
-            self.figures.versions_refused += counters.versions_refused;
-            self.figures.hints += core.coordinator.hints().0.handed_over;
+            self.stats.repairs += counters.read_repairs;
+            self.stats.retries += counters.write_retries;
+            self.stats.collections_copied += counters.collections_copied;
+            self.stats.sliced += counters.sliced;
+            self.stats.recovered += counters.transactions_recovered;
+            self.stats.rolled_back += counters.transactions_rolled_back;
+            self.stats.filled += counters.filled_records;
+            self.stats.forwarded += counters.forwarded;
+            self.stats.hedged += counters.hedged;
+            self.stats.leased_reads += counters.leased_reads;
+            self.stats.leases_revoked += counters.leases_revoked;
+            self.stats.congested += counters.congested;
+            self.stats.versions_refused += counters.versions_refused;
+            self.stats.hints += core.coordinator.hints().0.handed_over;
         }
     }
 
@@ -163,11 +163,11 @@ impl World {
                 self.count(at);
             }
         }
-        self.figures.acknowledged = self.workload.acknowledged;
-        self.figures.transactions = self.workload.transactions;
-        self.figures.unclear = self.workload.unclear;
-        self.figures.undone = self.workload.undone;
-        self.figures.lost = self.network.lost;
-        self.figures.duplicated = self.network.duplicated;
+        self.stats.acknowledged = self.workload.acknowledged;
+        self.stats.transactions = self.workload.transactions;
+        self.stats.unclear = self.workload.unclear;
+        self.stats.undone = self.workload.undone;
+        self.stats.lost = self.network.lost;
+        self.stats.duplicated = self.network.duplicated;
     }
 }

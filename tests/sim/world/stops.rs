@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use ringlane_cluster::governor::GovernorEvent;
+use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::quorum::Replication;
 
 use super::World;
-use crate::node::{Answer, Node};
+use crate::node::{Node, Reply};
 use crate::options::Options;
 use crate::workload::Kind;
 
@@ -24,36 +24,36 @@ impl World {
     /// Whether node `at` is stopping and may exit before the transfers have finished.
     pub(super) fn is_released(&mut self, at: usize) -> bool {
         let node = &mut self.nodes[at];
-        if !(self.options.stops_early && node.running && node.told_to_leave) {
+        if !(self.options.stops_early && node.running && node.asked_to_leave) {
             return false;
         }
         let mut is_released = true;
         for core in 0..node.cores.len() {
             let (epoch, now) = (node.cores[core].coordinator.released_epoch(), node.time(self.now));
-            node.governor.handle(GovernorEvent::Released { core, epoch }, now, &mut Vec::new());
+            node.manager.handle(ManagerEvent::Released { core, epoch }, now, &mut Vec::new());
             is_released &= epoch.is_some();
         }
-        if !is_released || node.governor.is_needed() {
+        if !is_released || node.manager.is_needed() {
             return false;
         }
         // An exit that another node does not hear of is a crash for that node.
-        let members = node.governor.members();
+        let members = node.manager.members();
         let is_heard = |key| members.iter().any(|it| it.key == key && it.health == Health::Alive);
-        let roster = node.governor.roster().cloned().expect("a released node has a roster");
+        let roster = node.manager.roster().cloned().expect("a released node has a roster");
         let running = self.nodes.iter().filter(|other| other.running).map(Node::key);
         running.chain(roster.members().iter().map(|member| member.key)).all(is_heard)
     }
 
     fn begin_stop(&mut self, at: usize) {
         self.trace(|| format!("n{at} is stopped"));
-        self.nodes[at].told_to_leave = true;
-        self.tell(at, GovernorEvent::Leave);
+        self.nodes[at].asked_to_leave = true;
+        self.report(at, ManagerEvent::Leave);
     }
 
     /// Stops a node in any state of the cluster, if enough others stay.
     pub(super) fn stop_any_node(&mut self) {
         let at = self.random.random_range(0..self.nodes.len());
-        let stays = |node: &Node| node.running && !node.told_to_leave && node.view.is_some();
+        let stays = |node: &Node| node.running && !node.asked_to_leave && node.view.is_some();
         let staying = self.nodes.iter().filter(|node| stays(node)).count();
         if staying > self.options.replication.replicas().into() && stays(&self.nodes[at]) {
             self.begin_stop(at);
@@ -78,7 +78,7 @@ impl World {
         // Node 0 misses writes, and neither hints nor anti-entropy repair that.
         world.nodes[0].is_deaf = w == 2 && n == 3;
         for number in KEYS {
-            assert_eq!(world.seek(3, number, Kind::Set)?, Answer::Stored);
+            assert_eq!(world.seek(3, number, Kind::Set)?, Reply::Stored);
         }
         world.pass(Duration::from_secs(6))?;
         world.nodes[0].is_deaf = false;
@@ -119,12 +119,12 @@ impl World {
     fn read_every_key(&mut self) -> Result<(), String> {
         for number in KEYS {
             let asked = self.now;
-            let answer = self.seek(1 + number as usize % 2, number, Kind::Get)?;
+            let reply = self.seek(1 + number as usize % 2, number, Kind::Get)?;
             let waited = self.now.since(asked);
             let is_right =
-                matches!(&answer, Answer::Hit(it, _) if *it == number.to_string().as_bytes());
+                matches!(&reply, Reply::Hit(it, _) if *it == number.to_string().as_bytes());
             if !is_right || waited >= Duration::from_secs(5) {
-                return Err(format!("key {number} is {answer:?} after {waited:?}"));
+                return Err(format!("key {number} is {reply:?} after {waited:?}"));
             }
         }
         Ok(())
@@ -174,7 +174,7 @@ fn reads_work_after_forget_with_a_read_quorum_of_one() -> Result<(), String> {
         world.end(3);
         world.nodes[3].leaving = true;
         world.wait_for("the death", |world| world.is_dead(key, boot))?;
-        world.tell(0, GovernorEvent::Forget(key));
+        world.report(0, ManagerEvent::Forget(key));
         world.wait_for("the transfers", World::is_healthy)?;
         world.all_are_found("after forget")?;
     }

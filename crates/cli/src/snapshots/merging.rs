@@ -19,7 +19,7 @@ pub(super) fn merge(directory: &Path, sources: Vec<Generation>) -> Result<String
     let (mut builder, now) = (SnapshotBuilder::new(directory)?, wall_time());
     let mut choice = MergeChoice::new(sources.iter().all(|(_, it)| !it.origin.node.is_empty()));
     read_all(&sources, now, |place, record| {
-        choice.note(place, record);
+        choice.record(place, record);
         Ok(())
     })?;
     read_all(&sources, now, |place, record| match choice.keeps(place, record, now) {
@@ -35,7 +35,7 @@ pub(super) fn merge(directory: &Path, sources: Vec<Generation>) -> Result<String
 fn read_all(
     sources: &[(Generation, SnapshotManifest)],
     now: Instant,
-    mut show: impl FnMut(RecordPlace, &SavedRecord<'_>) -> Result<(), String>,
+    mut render: impl FnMut(RecordPlace, &SavedRecord<'_>) -> Result<(), String>,
 ) -> Result<(), String> {
     for (from, (generation, manifest)) in sources.iter().enumerate() {
         let selection = LoadSelection::new(manifest, u64::MAX, Database::COUNT_MAX as u8, now);
@@ -51,7 +51,7 @@ fn read_all(
                     if let Some(item) = &mut record.item {
                         item.deadline = item.deadline.min(flush_due[database.index()]);
                     }
-                    outcome = show((from, number), &record);
+                    outcome = render((from, number), &record);
                 }
             };
             generation.read(manifest, file, |_| true, take)?;

@@ -117,9 +117,9 @@ impl<'a> Loader<'a> {
 
 fn fetch(url: &str, agent: &ureq::Agent, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
     let url = url.replace("{key}", &percent_encode(key, ENCODED).to_string());
-    let mut answer = agent.get(url).call().map_err(|error| error.to_string())?;
-    let value = answer.body_mut().with_config().limit(VALUE_BYTES_MAX).read_to_vec();
-    match answer.status().as_u16() {
+    let mut reply = agent.get(url).call().map_err(|error| error.to_string())?;
+    let value = reply.body_mut().with_config().limit(VALUE_BYTES_MAX).read_to_vec();
+    match reply.status().as_u16() {
         200 => value.map(Some).map_err(|error| error.to_string()),
         404 | 410 => Ok(None),
         status => Err(format!("status {status}")),

@@ -10,7 +10,7 @@ use base64ct::{Base64, Encoding};
 use percent_encoding::percent_decode_str;
 
 use super::{Fate, Item, Transfer, unreadable, wall_time};
-use crate::asking::{Port, Wire, read_bytes, read_line, send, text};
+use crate::client::{Port, Wire, read_bytes, read_line, send, text};
 use ringlane_types::ValueType;
 use ringlane_types::key::{Database, KeyBuf};
 use ringlane_types::time::{Deadline, Instant};

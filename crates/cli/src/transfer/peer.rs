@@ -6,8 +6,8 @@
 use std::io::{self, ErrorKind};
 
 use super::{EXPIRING_FIELDS, Fate, Item, Transfer, database, unreadable, wall_time};
-use crate::asking::resp::{self, Pipelined};
-use crate::asking::{Port, RedisAnswer, Wire};
+use crate::client::resp::{self, Pipelined};
+use crate::client::{Port, RedisReply, Wire};
 use ringlane_protocol::resp::restored;
 use ringlane_types::ValueType;
 use ringlane_types::key::{Database, KeyBuf};
@@ -74,22 +74,22 @@ fn counts_expiring_fields(part: &str) -> bool {
 }
 
 /// An answer that is no error.
-fn demand(wire: &mut Wire, words: &[&[u8]]) -> io::Result<RedisAnswer> {
+fn demand(wire: &mut Wire, words: &[&[u8]]) -> io::Result<RedisReply> {
     match resp::ask(wire, words)? {
-        RedisAnswer::Error(why) => Err(io::Error::other(why)),
-        answer => Ok(answer),
+        RedisReply::Error(why) => Err(io::Error::other(why)),
+        reply => Ok(reply),
     }
 }
 
-fn strings(answer: &RedisAnswer) -> impl Iterator<Item = Vec<u8>> {
-    answer.list().iter().map(|string| string.bytes().to_vec())
+fn strings(reply: &RedisReply) -> impl Iterator<Item = Vec<u8>> {
+    reply.list().iter().map(|string| string.bytes().to_vec())
 }
 
 impl Peer {
     /// Some keys; `cursor` moves on.
     fn scan(&mut self, cursor: &mut Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
-        let answer = demand(&mut self.wire, &[b"SCAN", cursor, b"COUNT", b"500"])?;
-        let [next, keys] = answer.list() else { return Err(ErrorKind::InvalidData.into()) };
+        let reply = demand(&mut self.wire, &[b"SCAN", cursor, b"COUNT", b"500"])?;
+        let [next, keys] = reply.list() else { return Err(ErrorKind::InvalidData.into()) };
         *cursor = next.bytes().into();
         Ok(strings(keys).collect())
     }
@@ -97,13 +97,13 @@ impl Peer {
     fn items(&mut self, keys: &[Vec<u8>]) -> io::Result<Vec<Result<Item, Fate>>> {
         let (mut commands, mut items, mut asked) = (Pipelined::default(), Vec::new(), Vec::new());
         keys.iter().for_each(|key| commands.push(&[b"TYPE", key]));
-        for (key, answer) in keys.iter().zip(commands.ask(&mut self.wire)?) {
+        for (key, reply) in keys.iter().zip(commands.ask(&mut self.wire)?) {
             let mut types = ValueType::ALL.iter().filter(|it| **it != ValueType::Stream);
-            let Some(&value_type) = types.find(|it| it.name() == answer.text()) else {
-                items.push(Err(match answer {
-                    RedisAnswer::Error(why) => Fate::LeftOut(why),
-                    _ if answer.bytes() == b"none" => Fate::Gone,
-                    _ => Fate::LeftOut(format!("the type {} is not transferred", answer.text())),
+            let Some(&value_type) = types.find(|it| it.name() == reply.text()) else {
+                items.push(Err(match reply {
+                    RedisReply::Error(why) => Fate::LeftOut(why),
+                    _ if reply.bytes() == b"none" => Fate::Gone,
+                    _ => Fate::LeftOut(format!("the type {} is not transferred", reply.text())),
                 }));
                 continue;
             };
@@ -125,19 +125,19 @@ impl Peer {
         }
         // Before the question, so that no item lives longer here.
         let now = wall_time();
-        for ((key, value_type), answers) in
+        for ((key, value_type), replies) in
             asked.into_iter().zip(commands.ask(&mut self.wire)?.chunks(4))
         {
-            let (value, ttl) = match answers[3].list() {
+            let (value, ttl) = match replies[3].list() {
                 [value, ttl] => (value, ttl),
-                _ => (&answers[3], &RedisAnswer::Nothing),
+                _ => (&replies[3], &RedisReply::Nothing),
             };
             items.push(match value {
-                RedisAnswer::Error(_) if value_type != ValueType::String => {
+                RedisReply::Error(_) if value_type != ValueType::String => {
                     self.paged(key, value_type)?
                 }
-                RedisAnswer::Error(why) => Err(Fate::LeftOut(why.clone())),
-                RedisAnswer::Bytes(value) => {
+                RedisReply::Error(why) => Err(Fate::LeftOut(why.clone())),
+                RedisReply::Bytes(value) => {
                     self.item(key, value_type, vec![value.clone()], (ttl, now))
                 }
                 _ => self.item(key, value_type, strings(value).collect(), (ttl, now)),
@@ -160,7 +160,7 @@ impl Peer {
         let head = [b"HPTTL", &hash.key.bytes[..], b"FIELDS", count.as_bytes()];
         let fields = hash.strings.iter().step_by(2).map(Vec::as_slice);
         let ttls = resp::ask(&mut self.wire, &head.into_iter().chain(fields).collect::<Vec<_>>())?;
-        Ok(ttls.list().is_empty() || ttls.list().iter().any(|ttl| *ttl != RedisAnswer::Number(-1)))
+        Ok(ttls.list().is_empty() || ttls.list().iter().any(|ttl| *ttl != RedisReply::Number(-1)))
     }
 
     fn paged(&mut self, key: &[u8], value_type: ValueType) -> io::Result<Result<Item, Fate>> {
@@ -175,10 +175,10 @@ impl Peer {
                 ValueType::Hash => &[b"HSCAN", key, &cursor, b"COUNT", count.as_bytes()],
                 _ => &[b"ZSCAN", key, &cursor, b"COUNT", count.as_bytes()],
             };
-            let answer = resp::ask(&mut self.wire, words)?;
-            let (page, is_last) = match (&answer, answer.list()) {
-                (RedisAnswer::Error(why), _) => break Some(why.clone()),
-                (_, page) if value_type == ValueType::List => (&answer, page.len() < PAGE),
+            let reply = resp::ask(&mut self.wire, words)?;
+            let (page, is_last) = match (&reply, reply.list()) {
+                (RedisReply::Error(why), _) => break Some(why.clone()),
+                (_, page) if value_type == ValueType::List => (&reply, page.len() < PAGE),
                 (_, [next, page]) => {
                     cursor = next.bytes().into();
                     (page, cursor == b"0")
@@ -207,12 +207,12 @@ impl Peer {
         key: &[u8],
         value_type: ValueType,
         mut strings: Vec<Vec<u8>>,
-        (ttl, now): (&RedisAnswer, Instant),
+        (ttl, now): (&RedisReply, Instant),
     ) -> Result<Item, Fate> {
         let senseless = || Fate::LeftOut("the reply is malformed".into());
         let deadline = match *ttl {
-            RedisAnswer::Number(-1) => Deadline::NEVER,
-            RedisAnswer::Number(millis @ 1..) => Deadline::from_ttl_millis(millis as u64, now),
+            RedisReply::Number(-1) => Deadline::NEVER,
+            RedisReply::Number(millis @ 1..) => Deadline::from_ttl_millis(millis as u64, now),
             _ => return Err(Fate::Gone),
         };
         let mut flags = 0;

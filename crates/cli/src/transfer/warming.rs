@@ -5,8 +5,8 @@ use std::io;
 use clap::Args;
 
 use super::{Destination, Fate, Item, SourceArguments, wall_time};
-use crate::asking::resp::{self, Pipelined};
-use crate::asking::{Port, RedisAnswer, Wire};
+use crate::client::resp::{self, Pipelined};
+use crate::client::{Port, RedisReply, Wire};
 use crate::dialling::Dialling;
 use ringlane_protocol::resp::dumped;
 use ringlane_types::ValueType;
@@ -40,8 +40,7 @@ pub(crate) fn warm(arguments: &WarmArguments) -> Result<String, String> {
     let port = Port::Client(&arguments.address, &arguments.dialling);
     let mut warming = Warming { port, wires: Default::default() };
     // Better found out before the source is troubled.
-    if let RedisAnswer::Error(why) =
-        warming.with(Database::FIRST, |it| resp::ask(it, &[b"PING"]))?
+    if let RedisReply::Error(why) = warming.with(Database::FIRST, |it| resp::ask(it, &[b"PING"]))?
         && why.starts_with("LOADING")
     {
         return Err(format!("{port} is loading a snapshot: try again when /health says ok"));
@@ -59,7 +58,7 @@ impl Warming<'_> {
     ) -> Result<T, String> {
         let (port, kept) = (self.port, &mut self.wires[database.index()]);
         let open = || resp::open(port, database.number());
-        crate::asking::exchange(port, kept, open, ask).map_err(|error| error.0)
+        crate::client::exchange(port, kept, open, ask).map_err(|error| error.0)
     }
 }
 
@@ -79,8 +78,8 @@ impl Destination for Warming<'_> {
     }
 
     fn has(&mut self, key: &KeyBuf) -> Result<bool, String> {
-        let answer = self.with(key.database, |wire| resp::ask(wire, &[b"EXISTS", &key.bytes]))?;
-        Ok(answer == RedisAnswer::Number(1))
+        let reply = self.with(key.database, |wire| resp::ask(wire, &[b"EXISTS", &key.bytes]))?;
+        Ok(reply == RedisReply::Number(1))
     }
 }
 
@@ -114,10 +113,10 @@ fn add_collection(wire: &mut Wire, item: &Item) -> io::Result<Fate> {
     commands.push(&[b"WATCH", key]);
     commands.push(&[b"EXISTS", key]);
     match commands.ask(wire)?.as_slice() {
-        [_, RedisAnswer::Error(why), _] | [_, _, RedisAnswer::Error(why)] => {
+        [_, RedisReply::Error(why), _] | [_, _, RedisReply::Error(why)] => {
             return Ok(Fate::LeftOut(why.clone()));
         }
-        [_, _, RedisAnswer::Number(0)] => {}
+        [_, _, RedisReply::Number(0)] => {}
         _ => return Ok(Fate::Present),
     }
     let name: &[u8] = match item.value_type {
@@ -141,10 +140,10 @@ fn add_collection(wire: &mut Wire, item: &Item) -> io::Result<Fate> {
     }
     millis_left(item).iter().for_each(|left| commands.push(&[b"PEXPIRE", key, left.as_bytes()]));
     commands.push(&[b"EXEC"]);
-    let mut answers = commands.ask(wire)?;
-    let last = answers.pop().expect("that to EXEC");
-    let is_error = |answer: &&RedisAnswer| matches!(answer, RedisAnswer::Error(_));
-    let Some(RedisAnswer::Error(why)) = answers.iter().chain(last.list()).find(is_error) else {
+    let mut replies = commands.ask(wire)?;
+    let last = replies.pop().expect("that to EXEC");
+    let is_error = |reply: &&RedisReply| matches!(reply, RedisReply::Error(_));
+    let Some(RedisReply::Error(why)) = replies.iter().chain(last.list()).find(is_error) else {
         return Ok(fate_of(last));
     };
     if !last.list().is_empty() {
@@ -154,11 +153,11 @@ fn add_collection(wire: &mut Wire, item: &Item) -> io::Result<Fate> {
     Ok(Fate::LeftOut(why.clone()))
 }
 
-fn fate_of(answer: RedisAnswer) -> Fate {
-    match answer {
-        RedisAnswer::Nothing => Fate::Present,
-        RedisAnswer::Error(why) if why.starts_with("BUSYKEY") => Fate::Present,
-        RedisAnswer::Error(why) => Fate::LeftOut(why),
+fn fate_of(reply: RedisReply) -> Fate {
+    match reply {
+        RedisReply::Nothing => Fate::Present,
+        RedisReply::Error(why) if why.starts_with("BUSYKEY") => Fate::Present,
+        RedisReply::Error(why) => Fate::LeftOut(why),
         _ => Fate::Stored,
     }
 }

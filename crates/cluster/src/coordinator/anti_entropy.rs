@@ -46,7 +46,7 @@ const LISTING_BYTES: usize = 256 << 10;
 /// Bytes of records sent in one step.
 const SEND_BYTES: usize = 256 << 10;
 /// Rounds of others answered at a time; further ones are ignored and will be started again later.
-const ANSWERS_MAX: usize = 8;
+const REPLIES_MAX: usize = 8;
 
 const _: () = {
     assert!(SEGMENTS == u64::BITS as usize, "differing segments are the bits of a number");
@@ -92,7 +92,7 @@ struct Listed {
 
 /// A round started by another core.
 #[derive(Debug)]
-struct AnswerRound {
+struct ReplyRound {
     number: u64,
     scope: Scope,
     theirs: [u64; SEGMENTS],
@@ -108,7 +108,7 @@ struct AnswerRound {
 #[derive(Debug, Default)]
 pub(super) struct AntiEntropy {
     round: Option<Round>,
-    answers: Vec<AnswerRound>,
+    replies: Vec<ReplyRound>,
     rounds: u64,
     /// Whom the last round was with, to continue with the next.
     last: Option<Peer>,
@@ -133,7 +133,7 @@ impl AntiEntropy {
     /// When something is to be done next.
     fn next_deadline(&self) -> Instant {
         let adds = |round: &Round| !matches!(round.phase, Phase::Waiting);
-        if !self.answers.is_empty() || self.round.as_ref().is_some_and(adds) {
+        if !self.replies.is_empty() || self.round.as_ref().is_some_and(adds) {
             return self.step_at;
         }
         self.round.as_ref().map_or(self.next_at, |round| round.until)
@@ -153,7 +153,7 @@ impl AntiEntropy {
     /// Ends all comparisons: the view has changed.
     pub(super) fn stop(&mut self, shared: &mut Shared<'_>) {
         self.round = None;
-        self.answers.clear();
+        self.replies.clear();
         self.set_timer(shared);
     }
 
@@ -177,7 +177,7 @@ impl AntiEntropy {
             None if self.next_at <= turn.now => self.begin_round(shared, turn.now),
             None => {}
         }
-        self.answers.retain_mut(|answer| answer.until > turn.now && !answer.advance(shared, turn));
+        self.replies.retain_mut(|reply| reply.until > turn.now && !reply.advance(shared, turn));
         self.set_timer(shared);
     }
 
@@ -301,11 +301,11 @@ impl AntiEntropy {
         let Some(facts) = shared.topology.facts(from.node) else { return };
         let (mut theirs, mut reader) = ([0; SEGMENTS], Reader::new(segments));
         let whole = theirs.iter_mut().all(|digest| reader.u64().map(|n| *digest = n).is_ok());
-        self.answers.retain(|answer| answer.scope.with != from);
-        if !agrees || !whole || self.answers.len() >= ANSWERS_MAX {
+        self.replies.retain(|reply| reply.scope.with != from);
+        if !agrees || !whole || self.replies.len() >= REPLIES_MAX {
             return;
         }
-        self.answers.push(AnswerRound {
+        self.replies.push(ReplyRound {
             number: round,
             scope: Scope { with: from, boot: facts.boot, stamp, cutoff, horizon },
             theirs,
@@ -342,7 +342,7 @@ impl AntiEntropy {
     }
 }
 
-impl AnswerRound {
+impl ReplyRound {
     /// Continues answering; true when that is done.
     fn advance<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -475,7 +475,7 @@ fn reconcile<S: ReplicaStore, O: Effects>(
         let mut keys = Vec::new();
         for (key, _) in listed.versions.iter() {
             // A full store would only exchange one loss for another.
-            if turn.store.has_room() || turn.held(key).is_some() {
+            if turn.store.has_capacity() || turn.held(key).is_some() {
                 keys.put_key(key);
             }
         }

@@ -19,8 +19,10 @@ use super::super::message::{CollectionMessage, IntentMessage, Message};
 use super::super::record::Record;
 use super::super::store::{Merged, ReplicaStore};
 use super::super::version::Version;
-use super::duties::Duties;
-use super::leads::{ASK_AGAIN_AFTER, CatchUp, Lead, PATIENCE, RUNNING_MAX, Staging, URGENT_MAX};
+use super::background_tasks::BackgroundTasks;
+use super::catch_up_queue::{
+    ASK_AGAIN_AFTER, CatchUp, CatchUpTarget, PATIENCE, RUNNING_MAX, Staging, URGENT_MAX,
+};
 use super::operation::Operation;
 use super::phase::Phase;
 use super::range_transfer::Arrival;
@@ -60,7 +62,7 @@ impl Coordinator {
             Ok(message) => message,
             Err(_) => return self.counters.malformed += 1,
         };
-        let is_answered = |it: &CatchUp| {
+        let has_reply = |it: &CatchUp| {
             it.lead.source == from
                 && match message {
                     CollectionMessage::Piece { ticket, piece, .. } => {
@@ -70,7 +72,7 @@ impl Coordinator {
                     CollectionMessage::Want { .. } => false,
                 }
         };
-        let Some(at) = self.catch_ups.running.iter().position(is_answered) else { return };
+        let Some(at) = self.catch_ups.running.iter().position(has_reply) else { return };
         let mut catch_up = self.catch_ups.running.swap_remove(at);
         catch_up.heard_at = turn.now;
         self.counters.caught_up_bytes += bytes.len() as u64;
@@ -190,7 +192,7 @@ impl Coordinator {
             resting.truncate(4 * URGENT_MAX);
             resting.push_back((key.clone(), turn.now.after(REST)));
         }
-        let Duties { transfers, mut shared, .. } = self.duties();
+        let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
         let arrival = Arrival { key: key.get(), bytes, ended: is_stored.then_some(lead) };
         transfers.on_arrival(arrival, &mut shared, turn);
         if lead.is_urgent && !matches!(next, Next::Piece) {
@@ -259,7 +261,7 @@ impl Coordinator {
     }
 
     /// Replicas whose newer version has arrived have answered. They are asked again if it is not on its way any more.
-    pub(super) fn note_arrivals<S: ReplicaStore, O: Effects>(
+    pub(super) fn record_arrivals<S: ReplicaStore, O: Effects>(
         &self,
         key: Key<'_>,
         replicas: &mut Replicas<Version>,
@@ -268,7 +270,7 @@ impl Coordinator {
         for replica in replicas.iter_mut() {
             let State::Arriving(version) = replica.state else { continue };
             if turn.held_version(key) >= version {
-                replica.state = State::Answered(version);
+                replica.state = State::Replied(version);
             } else if !self.catch_ups.has(key) {
                 replica.state = State::Unasked;
             }
@@ -279,10 +281,10 @@ impl Coordinator {
     pub(super) fn await_arrival(
         &mut self,
         key: Key<'_>,
-        lead: Lead,
+        lead: CatchUpTarget,
         now: Instant,
     ) -> State<Version> {
-        self.duties().shared.catch_up(key, lead, now);
+        self.background_tasks().shared.catch_up(key, lead, now);
         match self.catch_ups.has(key) {
             true => State::Arriving(lead.version),
             false if self.catch_ups.is_resting(key, now) => State::Failed,
@@ -291,7 +293,7 @@ impl Coordinator {
     }
 
     /// Large collections that this core is catching up with, and the bytes of the amendments that it keeps.
-    pub fn catch_up_figures(&self) -> (usize, usize) {
+    pub fn catch_up_stats(&self) -> (usize, usize) {
         (self.catch_ups.len(), self.history.bytes())
     }
 }

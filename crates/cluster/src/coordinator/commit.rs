@@ -110,7 +110,7 @@ impl Coordinator {
         let is_hidden = keys.any(|(key, known)| {
             if tag.hides(known) {
                 let hash = KeyHash::of_key(key, &self.settings.hash_secret);
-                self.evidence.note(hash, known, Some(from.node));
+                self.evidence.record(hash, known, Some(from.node));
             }
             let stored = turn.held_version(key);
             known < stored && tag.hides(stored)
@@ -141,7 +141,7 @@ impl Coordinator {
             return false;
         }
         if base == held {
-            self.note_sighting(key, held, from);
+            self.record_sighting(key, held, from);
         } else if base > held {
             self.doubt(point);
         }
@@ -241,7 +241,7 @@ impl Coordinator {
         // A warm restart must find the record and its intent, or neither. A hold ensures that too.
         let is_slice = !self.holding.is_active();
         if is_slice {
-            turn.store.note_slice(SliceMark::Begins);
+            turn.store.record_slice(SliceMark::Begins);
         }
         let mut undo = UndoRecord::keep(task.key.get(), turn.store, turn.now);
         let is_written = self.apply(task, Some(task.prior.version()), task.version, turn);
@@ -258,7 +258,7 @@ impl Coordinator {
             undo.release(turn.store);
         }
         if is_slice {
-            turn.store.note_slice(SliceMark::Ends);
+            turn.store.record_slice(SliceMark::Ends);
         }
         task.needs_decided_keys |= !is_written;
         is_written
@@ -311,7 +311,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         intent.witnesses.retain(|(node, _)| *node != self.topology.me);
-        if self.vouched.provenance.is_some() {
+        if self.watermark.recovery_metadata.is_some() {
             intent.persist(turn.store, self.settings.pinned, turn.now);
         }
         // A sliced transaction can end after its tag has come into doubt.
@@ -350,7 +350,7 @@ impl Coordinator {
             let intent = self.close_intent(point, version, turn).expect("it is undecided");
             self.record_decision(&intent, Decision::Committed);
             if self.do_replicas_keep_intents() {
-                self.evidence.note(self.hash(intent.first_key()), version, None);
+                self.evidence.record(self.hash(intent.first_key()), version, None);
             }
             let is_awaited = intent.needs_staging || self.do_replicas_keep_intents();
             if is_awaited && intent.coordinator == self.topology.me {
@@ -427,10 +427,7 @@ impl Coordinator {
             // The reply to a repeated write says nothing about the earlier one.
             let has_not_applied = |node| {
                 !write.sent_again
-                    && matches!(
-                        write.replicas.answer_of(node),
-                        Some(Ack::Conflict | Ack::Unreached)
-                    )
+                    && matches!(write.replicas.reply_of(node), Some(Ack::Conflict | Ack::Unreached))
             };
             intent.witnesses.retain(|(node, _)| !has_not_applied(*node));
             self.doubt(point);
@@ -440,14 +437,14 @@ impl Coordinator {
 
     /// The next step of a write whose intent is in doubt or has aborted; `None` for other writes.
     #[inline]
-    pub(super) fn follow_decision(&mut self, operation: &mut Operation) -> Option<Step> {
+    pub(super) fn apply_decision(&mut self, operation: &mut Operation) -> Option<Step> {
         let Operation { task, phase: Phase::Writing(write) } = operation else { return None };
         match task.decision() {
             Decision::Unneeded => None,
             Decision::Committed => {
                 // A replica that refused the intent accepts the committed transaction.
-                for replica in write.replicas.iter_mut().filter(|_| !task.answered) {
-                    if replica.state == State::Answered(Ack::Conflict) {
+                for replica in write.replicas.iter_mut().filter(|_| !task.replied) {
+                    if replica.state == State::Replied(Ack::Conflict) {
                         replica.state = State::Unasked;
                     }
                 }

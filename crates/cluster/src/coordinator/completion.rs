@@ -44,10 +44,10 @@ impl Coordinator {
                 return Step::End(if tried { Ending::Uncertain } else { Ending::Busy });
             }
             Phase::Writing(_) => return self.give_up_write(operation, turn),
-            Phase::Performing => unreachable!("only its slices act on it"),
+            Phase::Executing => unreachable!("only its slices act on it"),
             Phase::Fetching(fetch) => fetch.needed(),
             // An intent has kept this node's own record from counting.
-            Phase::Reading(read) if read.replicas.answered() >= read.needed().into() => {
+            Phase::Reading(read) if read.replicas.replied() >= read.needed().into() => {
                 return Step::End(Ending::Short { needed: read.needed, reached: read.needed - 1 });
             }
             Phase::Reading(read) => read.needed(),
@@ -66,8 +66,8 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let Operation { task, phase } = operation;
-        assert!(!matches!(ending, Ending::Answered) || task.answered);
-        assert!(!task.answered || !matches!(ending, Ending::Performed | Ending::Busy));
+        assert!(!matches!(ending, Ending::Replied) || task.replied);
+        assert!(!task.replied || !matches!(ending, Ending::Executed | Ending::Busy));
         let ending = match ending {
             // Whether a read took place matters to nobody.
             Ending::Uncertain
@@ -77,21 +77,21 @@ impl Coordinator {
                 let needed = self.needed(task.asked.kind, task.asked.consistency);
                 Ending::Short { needed, reached: 0 }
             }
-            Ending::Short { .. } if self.read_stale(task, turn) => Ending::Performed,
+            Ending::Short { .. } if self.read_stale(task, turn) => Ending::Executed,
             ending => ending,
         };
         if let Phase::Writing(write) = phase {
-            self.note_missed_replicas(task, write, turn);
+            self.record_missed_replicas(task, write, turn);
             if matches!(ending, Ending::Short { .. } | Ending::Uncertain) {
                 self.end_attempt(task, write);
             }
         }
-        if task.answered {
+        if task.replied {
             return;
         }
         match ending {
-            Ending::Answered => unreachable!("it has been answered"),
-            Ending::Performed => self.answer(task, turn),
+            Ending::Replied => unreachable!("it has been answered"),
+            Ending::Executed => self.reply(task, turn),
             Ending::Short { needed, reached } => {
                 self.counters.quorum_failures += 1;
                 // What a peer reports may be anything.
@@ -112,43 +112,43 @@ impl Coordinator {
                 let Origin::Node(peer, asked) = task.asked.origin else {
                     unreachable!("only another node fixes a version");
                 };
-                task.set_answered();
+                task.set_replied();
                 self.reply_forward(peer, asked, ForwardOutcome::Outdated, task.version, b"", turn);
             }
             Ending::NotBegun => match task.asked.origin {
                 Origin::Client(_) => unreachable!("a client's request is not sent back"),
                 Origin::Node(peer, asked) => {
-                    task.set_answered();
+                    task.set_replied();
                     let outcome = ForwardOutcome::NotBegun;
                     self.reply_forward(peer, asked, outcome, task.version, b"", turn);
                 }
                 Origin::Message(peer) => {
-                    task.set_answered();
+                    task.set_replied();
                     self.reply_other_view(peer, &task.request, turn);
                 }
             },
         }
-        assert!(task.answered, "whoever waits for an operation is answered when it ends");
+        assert!(task.replied, "whoever waits for an operation is answered when it ends");
     }
 
     /// Answers with the operation's response.
-    pub(super) fn answer<S: ReplicaStore, O: Effects>(
+    pub(super) fn reply<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
     ) {
-        task.set_answered();
+        task.set_replied();
         match task.asked.origin {
-            Origin::Client(asker) => match codec::over_allowance(&task.response) {
-                Some(value_bytes) => self.put_off(asker, task, value_bytes, turn),
+            Origin::Client(requester) => match codec::reply_too_large(&task.response) {
+                Some(value_bytes) => self.put_off(requester, task, value_bytes, turn),
                 None => {
-                    self.note_performed(task, task.version);
-                    self.pass_on(asker, task.key.get(), &task.response, turn);
+                    self.record_executed(task, task.version);
+                    self.pass_on(requester, task.key.get(), &task.response, turn);
                 }
             },
             Origin::Node(peer, asked) => {
                 let Task { version, response, .. } = &*task;
-                self.reply_forward(peer, asked, ForwardOutcome::Answered, *version, response, turn);
+                self.reply_forward(peer, asked, ForwardOutcome::Replied, *version, response, turn);
             }
             Origin::Message(_) => unreachable!("a message is not performed but resumed"),
         }
@@ -163,9 +163,11 @@ impl Coordinator {
         outcome: ForwardOutcome,
         turn: &mut Turn<'_, S, O>,
     ) {
-        task.set_answered();
+        task.set_replied();
         match task.asked.origin {
-            Origin::Client(asker) => self.tell(asker, task.key.get(), response, turn),
+            Origin::Client(requester) => {
+                self.reply_to_client(requester, task.key.get(), response, turn)
+            }
             Origin::Node(peer, asked) => {
                 self.reply_forward(peer, asked, outcome, task.version, b"", turn);
             }
@@ -176,50 +178,50 @@ impl Coordinator {
     }
 
     /// Answers a client, whose next request for the same key may then start.
-    fn tell<S: ReplicaStore, O: Effects>(
+    fn reply_to_client<S: ReplicaStore, O: Effects>(
         &mut self,
-        asker: ClientRef,
+        requester: ClientRef,
         key: Key<'_>,
         response: &Response<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        turn.effects.answer(asker, response);
-        self.leave_queue(asker, key);
+        turn.effects.reply(requester, response);
+        self.leave_queue(requester, key);
     }
 
-    /// Like [`Coordinator::tell`], with a response encoded by the codec.
+    /// Like [`Coordinator::report`], with a response encoded by the codec.
     pub(super) fn pass_on<S: ReplicaStore, O: Effects>(
         &mut self,
-        asker: ClientRef,
+        requester: ClientRef,
         key: Key<'_>,
         response: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) {
-        turn.effects.pass_on(asker, response);
-        self.leave_queue(asker, key);
+        turn.effects.pass_on(requester, response);
+        self.leave_queue(requester, key);
     }
 
     /// Returns a client's read to the core that has the connection: its value exceeds its
     /// allowance, so it has not been performed. It comes again when there is room for that much.
     pub(super) fn put_off<S: ReplicaStore, O: Effects>(
         &mut self,
-        asker: ClientRef,
+        requester: ClientRef,
         task: &Task,
         value_bytes: u32,
         turn: &mut Turn<'_, S, O>,
     ) {
-        assert!(value_bytes > task.allowance().0, "it is put off for its length only");
+        assert!(value_bytes > task.reply_limit().0, "it is put off for its length only");
         let mut request = codec::decode_request(&task.request).expect("encoded by this core");
         request.hash = self.hash(request.full_key());
-        let mut told = vec![0; codec::encoded_request_bytes(&request)];
-        codec::encode_request(&request, &mut told);
-        let response = Response::OverAllowance { value_bytes, request: &told };
-        self.tell(asker, task.key.get(), &response, turn);
+        let mut reported = vec![0; codec::encoded_request_bytes(&request)];
+        codec::encode_request(&request, &mut reported);
+        let response = Response::ReplyTooLarge { value_bytes, request: &reported };
+        self.reply_to_client(requester, task.key.get(), &response, turn);
     }
 
-    pub(super) fn leave_queue(&mut self, asker: ClientRef, key: Key<'_>) {
+    pub(super) fn leave_queue(&mut self, requester: ClientRef, key: Key<'_>) {
         if !self.key_queues.is_empty() {
-            self.key_queues.leave(QueueKey::of(asker, self.hash(key)), asker.sequence);
+            self.key_queues.leave(QueueKey::of(requester, self.hash(key)), requester.sequence);
         }
     }
 }

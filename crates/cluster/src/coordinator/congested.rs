@@ -14,13 +14,13 @@ use std::time::Duration;
 use super::super::link::Peer;
 use super::super::message::OperationId;
 use super::super::store::ReplicaStore;
-use super::operation::{self, Asked, Kind, Operation, Origin, Step, Task};
+use super::operation::{self, Kind, Operation, Origin, RequestInfo, Step, Task};
 use super::phase::{Congested, Phase};
 use super::replicas::{Replica, Replicas, State};
 use super::{Coordinator, Effects, Turn};
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::key::Key;
-use ringlane_types::request::{Allowance, Consistency, Operation as Command, Request};
+use ringlane_types::request::{Consistency, Operation as Command, ReplyLimit, Request};
 use ringlane_types::time::Instant;
 
 /// A peer that is silent for this long, or for this part of the operation timeout if that is more,
@@ -33,11 +33,11 @@ const _: () = assert!(SILENT_PART > 1, "a peer is silent before the operation is
 /// Which operations wait for room on which peer's link, in their order. Those that have ended
 /// meanwhile are skipped when it is their turn.
 #[derive(Debug)]
-pub(super) struct RoomQueues {
+pub(super) struct CapacityQueues {
     by_peer: HashMap<Peer, VecDeque<OperationId>, ahash::RandomState>,
 }
 
-impl RoomQueues {
+impl CapacityQueues {
     /// No operation waits.
     pub(super) fn new(hasher: ahash::RandomState) -> Self {
         Self { by_peer: HashMap::with_hasher(hasher) }
@@ -69,17 +69,17 @@ impl Coordinator {
         peer: Peer,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let Some(mut waiting) = self.room_queues.by_peer.remove(&peer) else { return };
+        let Some(mut waiting) = self.capacity_queues.by_peer.remove(&peer) else { return };
         assert!(!waiting.is_empty(), "a queue ends with its last operation");
         while let Some(id) = waiting.pop_front() {
             self.with(id, turn, |this, operation, turn| this.try_again(operation, peer, turn));
-            if self.room_queues.by_peer.contains_key(&peer) {
+            if self.capacity_queues.by_peer.contains_key(&peer) {
                 // No room again. Those behind it keep their places.
                 break;
             }
         }
         if !waiting.is_empty() {
-            self.room_queues.by_peer.entry(peer).or_default().extend(waiting);
+            self.capacity_queues.by_peer.entry(peer).or_default().extend(waiting);
         }
         self.begin_queued(turn);
     }
@@ -93,9 +93,9 @@ impl Coordinator {
         if let Phase::Congested(Congested { with, .. }) = operation.phase
             && with == peer
         {
-            let answers = !matches!(operation.task.asked.origin, Origin::Client(_));
-            if answers && !turn.effects.takes_long_answer(peer) {
-                self.wait_for_room(peer, operation.task.id);
+            let replies = !matches!(operation.task.asked.origin, Origin::Client(_));
+            if replies && !turn.effects.takes_long_reply(peer) {
+                self.wait_for_capacity(peer, operation.task.id);
                 return Step::Wait;
             }
             return Step::Route;
@@ -112,10 +112,10 @@ impl Coordinator {
     }
 
     /// Operation `id` is to be retried when there is room on the link with `peer`.
-    pub(super) fn wait_for_room(&mut self, peer: Peer, id: OperationId) {
+    pub(super) fn wait_for_capacity(&mut self, peer: Peer, id: OperationId) {
         assert!(peer.node != self.topology.me, "there is always room for the own store");
         self.counters.congested += 1;
-        let waiting = self.room_queues.by_peer.entry(peer).or_default();
+        let waiting = self.capacity_queues.by_peer.entry(peer).or_default();
         if waiting.len() > 64 + 2 * self.operations.len() {
             // Drop those that have ended.
             waiting.retain(|id| self.operations.get(*id).is_some());
@@ -125,8 +125,8 @@ impl Coordinator {
 
     /// Links that operations wait for are gone: the operations look for another way at their next
     /// check.
-    pub(super) fn no_room_any_more(&mut self, gone: impl Fn(Peer) -> bool) {
-        for (peer, waiting) in self.room_queues.by_peer.extract_if(|peer, _| gone(*peer)) {
+    pub(super) fn no_space_left(&mut self, gone: impl Fn(Peer) -> bool) {
+        for (peer, waiting) in self.capacity_queues.by_peer.extract_if(|peer, _| gone(*peer)) {
             for id in waiting {
                 let Some(operation) = self.operations.get_mut(id) else { continue };
                 match operation.phase {
@@ -143,7 +143,7 @@ impl Coordinator {
 
     /// Whether an operation of `origin` that holds `bytes` is too much beside those in progress.
     /// Short ones are bounded by the number of operations. What other nodes forward waits there
-    /// while there is no room, see [`Coordinator::forward_room`].
+    /// while there is no room, see [`Coordinator::forward_capacity`].
     pub(super) fn holds_too_much(&self, origin: Origin, bytes: usize) -> bool {
         let forwarded = self.operations.forwarded_bytes();
         assert!(forwarded <= self.operations.held_bytes(), "what others forwarded is held, too");
@@ -156,46 +156,46 @@ impl Coordinator {
 
     /// Whether `request` has to wait for room for its answer on the link with `peer`. Requests with
     /// short answers wait, too, if they would overtake others.
-    pub(super) fn answer_must_wait<S: ReplicaStore, O: Effects>(
+    pub(super) fn reply_must_wait<S: ReplicaStore, O: Effects>(
         &self,
         peer: Peer,
         request: &Request<'_>,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        let allowance = match &request.operation {
+        let reply_limit = match &request.operation {
             Command::Get(get) if get.omits_value => return false,
-            Command::Get(get) => get.allowance,
-            Command::Call(call) if call.allowance.has_time() => {
-                return !turn.effects.takes_long_answer(peer);
+            Command::Get(get) => get.reply_limit,
+            Command::Call(call) if call.reply_limit.has_time() => {
+                return !turn.effects.takes_long_reply(peer);
             }
-            _ => Allowance::FULL,
+            _ => ReplyLimit::FULL,
         };
-        allowance.0 as usize > self.settings.long_bytes
-            && !turn.effects.takes_long_answer(peer)
+        reply_limit.0 as usize > self.settings.long_bytes
+            && !turn.effects.takes_long_reply(peer)
             && turn.held(request.full_key()).is_some_and(|held| {
                 let bytes = held.value_bytes;
-                bytes > self.settings.long_bytes && bytes <= allowance.0 as usize
+                bytes > self.settings.long_bytes && bytes <= reply_limit.0 as usize
             })
     }
 
     /// Makes the operation wait for room for its request, or its answer, to `peer`.
     pub(super) fn congest(&mut self, operation: &mut Operation, peer: Peer) -> Step {
-        assert!(!operation.task.answered, "nobody waits for room to no end");
+        assert!(!operation.task.replied, "nobody waits for room to no end");
         operation.phase = Phase::Congested(Congested { with: peer, stamp: self.topology.stamp() });
-        self.wait_for_room(peer, operation.task.id);
+        self.wait_for_capacity(peer, operation.task.id);
         Step::Wait
     }
 
     /// Makes a message that asks for the record of `key` wait until there is room for the answer.
     /// True if it waits, or was answered otherwise.
-    pub(super) fn waits_for_room<S: ReplicaStore, O: Effects>(
+    pub(super) fn waits_for_capacity<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
         key: Key<'_>,
         bytes: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        if turn.effects.takes_long_answer(from) || !self.is_long_here(key, turn) {
+        if turn.effects.takes_long_reply(from) || !self.is_long_here(key, turn) {
             return false;
         }
         let first = |this: &mut Self, operation: &mut Operation, _: &mut Turn<'_, S, O>| {
@@ -218,7 +218,7 @@ impl Coordinator {
         if self.holds_too_much(Origin::Message(from), key.len() + bytes.len()) {
             return self.reply_not_ready(from, bytes, turn);
         }
-        let asked = Asked {
+        let asked = RequestInfo {
             origin: Origin::Message(from),
             kind: Kind::Read,
             consistency: Consistency::Configured,
@@ -305,7 +305,7 @@ impl Coordinator {
         }
         let moving = self.topology.peers.is_moving(to, now.before(self.silent_after()));
         let shut = !self.topology.peers.may_be_asked(node, now);
-        if shut && task.answered {
+        if shut && task.replied {
             // Nobody waits any more, so a hint is just as good.
             self.hint_write(node, task, turn);
             return Some(State::Failed);

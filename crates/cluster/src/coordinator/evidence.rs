@@ -22,7 +22,7 @@ pub(super) struct Evidence(VecDeque<(u64, Sighting)>);
 
 impl Evidence {
     /// Notes that `holder` has `version` of a key; without a holder, that the version has committed.
-    pub(super) fn note(&mut self, key: KeyHash, version: Version, holder: Option<NodeKey>) {
+    pub(super) fn record(&mut self, key: KeyHash, version: Version, holder: Option<NodeKey>) {
         if self.0.len() == SIGHTINGS_MAX {
             self.0.pop_front();
         }

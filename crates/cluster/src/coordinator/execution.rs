@@ -2,7 +2,7 @@
 
 use super::operation::Task;
 use super::{Coordinator, Effects, Turn};
-use crate::amendment::Draft;
+use crate::delta::Draft;
 use crate::record::Record;
 use crate::store::ReplicaStore;
 use crate::version::Version;

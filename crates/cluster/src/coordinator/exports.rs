@@ -5,8 +5,8 @@ use super::super::message::CollectionMessage;
 use super::super::record::{Record, RecordBuf};
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
+use super::catch_up_queue::PATIENCE;
 use super::commit::Clearance;
-use super::leads::PATIENCE;
 use super::{Coordinator, Effects, Timer, Turn};
 use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::time::Instant;
@@ -14,18 +14,18 @@ use ringlane_types::time::Instant;
 /// Collections that are sent at a time. Who asks for a further one asks again.
 const EXPORTS_MAX: usize = 8;
 /// Amendments in one answer: repeating them takes a part of a turn.
-const AMENDMENTS_MAX: usize = 256;
+const DELTAS_MAX: usize = 256;
 /// The history has this part of the memory for operations, and all of it while a collection is sent: its receiver
 /// will need all that happens meanwhile.
 const HISTORY_PART: usize = 8;
 
 /// Who has asked, under which ticket.
-type Asker = (Peer, u64);
+type Requester = (Peer, u64);
 
 /// A collection that is being sent.
 #[derive(Debug)]
 struct Export {
-    asker: Asker,
+    requester: Requester,
     key: KeyBuf,
     /// The store's number for it.
     number: u64,
@@ -54,18 +54,19 @@ impl Coordinator {
     /// Sends a further piece of an export. False if the request is the first of its ticket.
     fn continue_export<S: ReplicaStore, O: Effects>(
         &mut self,
-        asker: Asker,
+        requester: Requester,
         piece: u32,
         key: Key<'_>,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        let is_replaced =
-            |it: &mut Export| it.asker.0 == asker.0 && it.asker.1 < asker.1 && it.key.get() == key;
+        let is_replaced = |it: &mut Export| {
+            it.requester.0 == requester.0 && it.requester.1 < requester.1 && it.key.get() == key
+        };
         let replaced = self.exports.running.extract_if(.., is_replaced);
         replaced.for_each(|export| turn.store.abandon(export.number));
-        match self.exports.running.iter().position(|it| it.asker == asker) {
+        match self.exports.running.iter().position(|it| it.requester == requester) {
             Some(at) => self.send_piece(at, piece, turn),
-            None if piece > 0 => send_records(asker, true, b"", turn),
+            None if piece > 0 => send_records(requester, true, b"", turn),
             None => return false,
         }
         true
@@ -74,19 +75,19 @@ impl Coordinator {
     /// Sends a piece of exactly `version` of a large collection, for a replica to stage.
     pub(super) fn send_staged<S: ReplicaStore, O: Effects>(
         &mut self,
-        asker: Asker,
+        requester: Requester,
         piece: u32,
         key: Key<'_>,
         version: Version,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if self.continue_export(asker, piece, key, turn) {
+        if self.continue_export(requester, piece, key, turn) {
             return;
         }
         let record = self.attempts.replicate(key, turn.store, turn.now);
         match record.filter(|record| record.version == version && record.is_large()) {
-            Some(record) => self.begin_export(asker, key, RecordBuf::copied(&record), turn),
-            None => send_records(asker, false, b"", turn),
+            Some(record) => self.begin_export(requester, key, RecordBuf::copied(&record), turn),
+            None => send_records(requester, false, b"", turn),
         }
     }
 
@@ -94,13 +95,13 @@ impl Coordinator {
     /// of a copy.
     pub(super) fn send_wanted<S: ReplicaStore, O: Effects>(
         &mut self,
-        asker: Asker,
+        requester: Requester,
         piece: u32,
         (key, held): (Key<'_>, Version),
         message: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) {
-        if self.continue_export(asker, piece, key, turn) {
+        if self.continue_export(requester, piece, key, turn) {
             return;
         }
         // The amendments before an intent are sent at once: the intent may need them to commit.
@@ -111,7 +112,7 @@ impl Coordinator {
             && (self.history.between(key, held, stored).and_then(|mut all| all.next()))
                 .is_some_and(|first| !self.is_undecided(point, first.version));
         if !has_decided_part
-            && self.clear_message(asker.0, message, [(key, held)], turn) != Clearance::Proceed
+            && self.clear_message(requester.0, message, [(key, held)], turn) != Clearance::Proceed
         {
             return;
         }
@@ -126,33 +127,33 @@ impl Coordinator {
                 let record = RecordBuf::copied(&record);
                 // Who holds nothing, or cannot use amendments, is not sent the whole life of the collection.
                 let is_amendable = held != Version::NONE;
-                let Some(amendments) =
+                let Some(deltas) =
                     self.history.between(key, held, record.version()).filter(|_| is_amendable)
                 else {
-                    return self.begin_export(asker, key, record, turn);
+                    return self.begin_export(requester, key, record, turn);
                 };
-                for (count, amendment) in amendments.enumerate() {
+                for (count, delta) in deltas.enumerate() {
                     // As a short message it is not overtaken by the writes that follow it.
-                    let bytes = records.len() + amendment.value_bytes();
-                    has_more = count == AMENDMENTS_MAX
-                        || self.is_undecided(point, amendment.version)
+                    let bytes = records.len() + delta.value_bytes();
+                    has_more = count == DELTAS_MAX
+                        || self.is_undecided(point, delta.version)
                         || count > 0 && bytes > self.settings.long_bytes * 7 / 8;
                     if has_more {
                         break;
                     }
-                    CollectionMessage::add_record(&amendment, &mut records);
+                    CollectionMessage::add_record(&delta, &mut records);
                 }
             }
         }
         if has_more && self.exports.needs_history_until > turn.now {
             self.exports.needs_history_until = turn.now.after(PATIENCE);
         }
-        send_records(asker, has_more, &records, turn);
+        send_records(requester, has_more, &records, turn);
     }
 
     fn begin_export<S: ReplicaStore, O: Effects>(
         &mut self,
-        asker: Asker,
+        requester: Requester,
         key: Key<'_>,
         record: RecordBuf,
         turn: &mut Turn<'_, S, O>,
@@ -162,7 +163,7 @@ impl Coordinator {
             && let Some(number) = turn.store.begin_export(key, turn.now)
         {
             let (key, content, asked_at) = (key.into(), Vec::new(), turn.now);
-            running.push(Export { asker, key, number, record, pieces: 0, content, asked_at });
+            running.push(Export { requester, key, number, record, pieces: 0, content, asked_at });
             self.timers.bring_forward(Timer::CatchUps, turn.now.after(PATIENCE));
             self.send_piece(self.exports.running.len() - 1, 0, turn);
         }
@@ -176,7 +177,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let export = &mut self.exports.running[at];
-        let ((to, ticket), mut is_last) = (export.asker, false);
+        let ((to, ticket), mut is_last) = (export.requester, false);
         if piece == export.pieces {
             export.content.clear();
             let bytes = 2 * self.settings.long_bytes;
@@ -213,7 +214,7 @@ impl Coordinator {
 }
 
 fn send_records<S, O: Effects>(
-    (to, ticket): Asker,
+    (to, ticket): Requester,
     has_more: bool,
     records: &[u8],
     turn: &mut Turn<'_, S, O>,

@@ -170,15 +170,15 @@ impl Coordinator {
         flushed: &Flushed,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if { self.vouched.flushed }.add(flushed) {
-            self.settle_hold(turn);
+        if { self.watermark.flushed }.add(flushed) {
+            self.resolve_tag_lock(turn);
         }
         self.clock.pass(flushed.newest());
         for (databases, version) in flushed.iter() {
             turn.store.flush(databases, version);
         }
         self.flushed = self.flushed.max(flushed.newest());
-        self.vouched.flushed.add(flushed);
+        self.watermark.flushed.add(flushed);
         self.forget_copies();
     }
 

@@ -20,7 +20,7 @@ use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Forwarded, Phase};
 use super::{CHECK_EVERY, ClientRef, Coordinator, Effects, Members, Turn};
 use ringlane_types::codec;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::request::{Delete, Operation as Command, Response};
 use ringlane_types::time::Instant;
 
@@ -47,14 +47,14 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
         let task = &mut operation.task;
-        let Origin::Client(asker) = task.asked.origin else {
+        let Origin::Client(requester) = task.asked.origin else {
             // One hop only: the sender's view and ours differ, and it must decide again.
             return Step::End(Ending::NotBegun);
         };
-        assert!(!task.answered, "what nobody waits for is not forwarded");
+        assert!(!task.replied, "what nobody waits for is not forwarded");
         let hot = self.count_hot(task, turn.now);
-        if hot && self.answer_by_copy(asker, task, turn) {
-            return Step::End(Ending::Answered);
+        if hot && self.reply_by_copy(requester, task, turn) {
+            return Step::End(Ending::Replied);
         }
         let mut members = members;
         let spread;
@@ -62,7 +62,7 @@ impl Coordinator {
             if task.asked.kind.may_change() {
                 self.prepare_write(task, turn.now);
             } else if task.asked.kind != Kind::Scan {
-                spread = self.spreading.order(members, task.asked.point, turn.now);
+                spread = self.replica_selector.order(members, task.asked.point, turn.now);
                 members = &spread;
             }
         }
@@ -80,7 +80,7 @@ impl Coordinator {
     /// A write of a key with several replicas is about to be forwarded. A short set or delete gets its version.
     fn prepare_write(&mut self, task: &mut Task, now: Instant) {
         if !self.settings.replication.is_strict() {
-            self.spreading.note_write(task.asked.point, now);
+            self.replica_selector.record_write(task.asked.point, now);
         }
         // Only a member has versions that no other node has, and only a short write stays in order on its link.
         let is_fixed = task.versioning == Versioning::Open
@@ -155,9 +155,9 @@ impl Coordinator {
     }
 
     /// Answers a plain read of a hot key from a copy, if there is one.
-    fn answer_by_copy<S: ReplicaStore, O: Effects>(
+    fn reply_by_copy<S: ReplicaStore, O: Effects>(
         &mut self,
-        asker: ClientRef,
+        requester: ClientRef,
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
@@ -165,30 +165,30 @@ impl Coordinator {
             return false;
         }
         assert!(!self.settings.replication.is_strict(), "strict clusters never use copies");
-        let allowance = task.allowance();
+        let reply_limit = task.reply_limit();
         let Some(copy) = self.hot_keys.copy(task.key.get(), turn.now) else { return false };
-        task.set_answered();
-        if allowance.is_limited()
+        task.set_replied();
+        if reply_limit.is_limited()
             && let Ok(Response::Hit(hit)) = codec::decode_response(copy)
             && let value_bytes = hit.value.len() as u32
-            && value_bytes > allowance.0
+            && value_bytes > reply_limit.0
         {
-            self.put_off(asker, task, value_bytes, turn);
+            self.put_off(requester, task, value_bytes, turn);
             return true;
         }
-        turn.effects.pass_on(asker, copy);
-        self.leave_queue(asker, task.key.get());
+        turn.effects.pass_on(requester, copy);
+        self.leave_queue(requester, task.key.get());
         true
     }
 
     /// Keeps the answer to a plain read of a hot key.
-    fn keep_copy(&mut self, task: &Task, read: &Forwarded, answer: &[u8], now: Instant) {
-        assert!(task.answered, "the requester comes first");
+    fn keep_copy(&mut self, task: &Task, read: &Forwarded, reply: &[u8], now: Instant) {
+        assert!(task.replied, "the requester comes first");
         if read.hot
             && self.may_be_copied(task)
             && !self.hot_keys.may_be_outdated(task.key.get(), read.sent_at)
         {
-            self.hot_keys.keep(task.key.get(), answer, now);
+            self.hot_keys.keep(task.key.get(), reply, now);
         }
     }
 
@@ -286,7 +286,7 @@ impl Coordinator {
             return true;
         }
         if now.since(sent_at) >= CHECK_EVERY {
-            self.topology.peers.note_if_silent(to, sent_at, now);
+            self.topology.peers.record_if_silent(to, sent_at, now);
         }
         let is_stalled = |node| self.topology.is_stalled(node, task.key.get(), now);
         let is_ready = |&(node, boot): &_| {
@@ -323,13 +323,13 @@ impl Coordinator {
             if id != task.round_id() || !forwarded.is_asked(from.node) {
                 return Step::Wait;
             }
-            let Origin::Client(asker) = task.asked.origin else {
+            let Origin::Client(requester) = task.asked.origin else {
                 unreachable!("only requests of clients are forwarded");
             };
             let is_observed = this.clock.observe(version, turn.now).is_ok();
             if task.asked.kind.may_change() {
                 // A read concurrent with the write may have left a copy of the former value.
-                task.keys().for_each(|key| this.hot_keys.note_written(key, turn.now));
+                task.keys().for_each(|key| this.hot_keys.record_written(key, turn.now));
             }
             if outcome == ForwardOutcome::NotBegun && task.asked.kind.may_change() {
                 // A blind write that a new view interrupted has left a record there. The next
@@ -342,34 +342,34 @@ impl Coordinator {
                     task.versioning = Versioning::ByCoordinator;
                 }
             }
-            if outcome != ForwardOutcome::Answered {
+            if outcome != ForwardOutcome::Replied {
                 return this.forward_refused(from, operation, outcome, turn);
             }
             match codec::decode_response(bytes) {
-                Ok(Response::OverAllowance { value_bytes, .. })
-                    if value_bytes > task.allowance().0 =>
+                Ok(Response::ReplyTooLarge { value_bytes, .. })
+                    if value_bytes > task.reply_limit().0 =>
                 {
-                    task.set_answered();
-                    this.put_off(asker, task, value_bytes, turn);
-                    Step::End(Ending::Answered)
+                    task.set_replied();
+                    this.put_off(requester, task, value_bytes, turn);
+                    Step::End(Ending::Replied)
                 }
                 // No correct peer reports a value within the allowance as over it.
-                Ok(Response::OverAllowance { .. }) | Err(_) => {
+                Ok(Response::ReplyTooLarge { .. }) | Err(_) => {
                     this.counters.malformed += 1;
                     Step::End(Ending::Uncertain)
                 }
                 Ok(Response::Data(data)) if data.part().is_some() => {
-                    task.set_answered();
-                    this.note_performed(task, version);
-                    this.pass_on(asker, task.key.get(), &held_by(from, data), turn);
-                    Step::End(Ending::Answered)
+                    task.set_replied();
+                    this.record_executed(task, version);
+                    this.pass_on(requester, task.key.get(), &held_by(from, data), turn);
+                    Step::End(Ending::Replied)
                 }
                 Ok(_) => {
-                    task.set_answered();
-                    this.note_performed(task, version);
-                    this.pass_on(asker, task.key.get(), bytes, turn);
+                    task.set_replied();
+                    this.record_executed(task, version);
+                    this.pass_on(requester, task.key.get(), bytes, turn);
                     this.keep_copy(task, forwarded, bytes, turn.now);
-                    Step::End(Ending::Answered)
+                    Step::End(Ending::Replied)
                 }
             }
         });
@@ -395,7 +395,7 @@ impl Coordinator {
             return Step::Wait;
         }
         match outcome {
-            ForwardOutcome::Answered => unreachable!("it was performed"),
+            ForwardOutcome::Replied => unreachable!("it was performed"),
             ForwardOutcome::QuorumNotReached { needed, reached } => {
                 Step::End(Ending::Short { needed, reached })
             }
@@ -427,8 +427,11 @@ fn is_plain_delete(task: &Task) -> bool {
 
 /// The encoded response with a part that has come from `holder`, and says so.
 #[cold]
-fn held_by(holder: Peer, part: Data<'_>) -> Vec<u8> {
+fn held_by(holder: Peer, part: EncodedResp<'_>) -> Vec<u8> {
     let mut response = Vec::new();
-    codec::append_response(&Response::Data(Data(&part.held_by(holder.node.0))), &mut response);
+    codec::append_response(
+        &Response::Data(EncodedResp(&part.held_by(holder.node.0))),
+        &mut response,
+    );
     response
 }

@@ -67,7 +67,7 @@ impl Coordinator {
         let asked = task.asked;
         self.settings.replication.replicas() > 1
             && !asked.kind.may_change()
-            && !matches!(asked.kind, Kind::Scan | Kind::ReadOn)
+            && !matches!(asked.kind, Kind::Scan | Kind::ContinueReply)
             && !matches!(asked.origin, Origin::Message(_))
     }
 
@@ -191,7 +191,7 @@ impl Coordinator {
         let peers = &mut self.topology.peers;
         let is_late = now.since(since) >= peers.hedge_after(peer.node);
         if is_late {
-            peers.note_late(peer, since, now);
+            peers.record_late(peer, since, now);
         }
         is_late
     }

@@ -25,8 +25,8 @@ pub(super) struct QueueKey {
 }
 
 impl QueueKey {
-    pub(super) fn of(asker: ClientRef, key: KeyHash) -> Self {
-        let ClientRef { core, connection, generation, sequence: _ } = asker;
+    pub(super) fn of(requester: ClientRef, key: KeyHash) -> Self {
+        let ClientRef { core, connection, generation, sequence: _ } = requester;
         Self { core, connection, generation, key: key.to_bits() }
     }
 }

@@ -111,12 +111,14 @@ impl Coordinator {
     }
 
     /// Answers a client's read from a lease, if there is one; asks for one if that is worth it.
-    pub(super) fn answer_by_lease<S: ReplicaStore, O: Effects>(
+    pub(super) fn reply_by_lease<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        let Origin::Client(asker) = task.asked.origin else { unreachable!("only clients queue") };
+        let Origin::Client(requester) = task.asked.origin else {
+            unreachable!("only clients queue")
+        };
         let (key, now, settings) = (task.key.get(), turn.now, self.settings.leases);
         if !self.hot_keys.count(key, now) {
             return false;
@@ -136,7 +138,7 @@ impl Coordinator {
             }
         }
         if turn.effects.present_time(now) >= lease.until
-            || lease.record.value_bytes() > task.allowance().0 as usize
+            || lease.record.value_bytes() > task.reply_limit().0 as usize
         {
             return false;
         }
@@ -145,10 +147,10 @@ impl Coordinator {
         if task.asked.kind == Kind::LeaseRead && !suits_meta_get(task, &mut response) {
             return false;
         }
-        turn.effects.answer(asker, &response);
+        turn.effects.reply(requester, &response);
         self.counters.leased_reads += 1;
-        self.leave_queue(asker, key);
-        task.set_answered();
+        self.leave_queue(requester, key);
+        task.set_replied();
         true
     }
 

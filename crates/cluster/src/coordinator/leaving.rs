@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::duties::Duties;
+use super::background_tasks::BackgroundTasks;
 use super::shared::Shared;
 use super::topology::Topology;
 use super::{Coordinator, Effects, Timer, Turn};
@@ -79,7 +79,7 @@ impl Coordinator {
             return;
         }
         let mut leaving = self.leaving.take().expect("only a stopping core sets the timer");
-        leaving.advance(&mut self.duties().shared, turn);
+        leaving.advance(&mut self.background_tasks().shared, turn);
         self.leaving = Some(leaving);
     }
 
@@ -119,7 +119,7 @@ impl Coordinator {
                 }
             }
             LeaveMessage::Release { stamp, synced_since } => {
-                let Duties { transfers, mut shared, .. } = self.duties();
+                let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
                 let is_released = transfers.release(from, synced_since, &mut shared, turn);
                 let (settled, is_synced) = (transfers.settled(), synced_since.is_some());
                 let reply = LeaveMessage::ReleaseReply { stamp, settled, is_synced, is_released };

@@ -34,7 +34,7 @@ impl Coordinator {
     ) -> Step {
         let task = &mut operation.task;
         match (task.asked.origin, holder_of(task)) {
-            (Origin::Node(peer, _), _) if !turn.effects.takes_long_answer(peer) => {
+            (Origin::Node(peer, _), _) if !turn.effects.takes_long_reply(peer) => {
                 self.congest(operation, peer)
             }
             (Origin::Client(_), Some(holder)) => {
@@ -51,7 +51,7 @@ impl Coordinator {
             }
             _ => {
                 self.execute(task, Version::NONE, turn);
-                Step::End(Ending::Performed)
+                Step::End(Ending::Executed)
             }
         }
     }

@@ -1,7 +1,7 @@
 //! What a core does while members are missing that the cluster cannot do without.
 
 use super::operation::Ending;
-use crate::governor_notice::Attendance;
+use crate::manager_notice::Attendance;
 use crate::quorum::Replication;
 use ringlane_types::time::Instant;
 

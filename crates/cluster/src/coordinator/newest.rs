@@ -121,8 +121,9 @@ mod tests {
             let next = position.cursor as usize + 10;
             let part = position.cursor as usize..next.min(used.len());
             // A store that counts steps of 300 ms back from now.
-            let told = |used: Instant| used.before(Duration::from_millis(now.as_millis() % 300));
-            shown.extend(part.filter(|record| position.shows(told(used[*record]))));
+            let reported =
+                |used: Instant| used.before(Duration::from_millis(now.as_millis() % 300));
+            shown.extend(part.filter(|record| position.shows(reported(used[*record]))));
             cursor = position.after((next < used.len()).then_some(next as u64));
             now = now.after(Duration::from_millis(100));
             meddle(used, now);

@@ -3,71 +3,71 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::super::governor_notice::GovernorNotice;
 use super::super::identity::{Boot, NodeKey};
 use super::super::link::LinkEvent;
+use super::super::manager_notice::ManagerNotice;
 use super::super::store::ReplicaStore;
 use super::super::timescale::LEAD_MILLIS_MAX;
 use super::super::version::TieBreaker;
 use super::super::view::View;
-use super::duties::Duties;
-use super::old_data::Vouched;
+use super::background_tasks::BackgroundTasks;
+use super::old_data::FreshnessWatermark;
 use super::operation::{Ending, Progress, Step};
 use super::phase::Phase;
 use super::topology::Meeting;
 use super::{Coordinator, Effects, Timer, Turn};
-use crate::provenance::Provenance;
+use crate::recovery_metadata::RecoveryMetadata;
 use ringlane_types::time::Instant;
 
 impl Coordinator {
     /// Handles a notice of the governor to all cores of the node.
     pub fn notice<S: ReplicaStore, O: Effects>(
         &mut self,
-        notice: GovernorNotice,
+        notice: ManagerNotice,
         turn: &mut Turn<'_, S, O>,
     ) {
         match notice {
-            GovernorNotice::ViewChanged(view) => self.view_changed(view, turn),
-            GovernorNotice::Liveness { node, boot, alive } => {
-                self.liveness(node, boot, alive, turn)
-            }
-            GovernorNotice::Swept(epoch) => {
+            ManagerNotice::ViewChanged(view) => self.view_changed(view, turn),
+            ManagerNotice::Liveness { node, boot, alive } => self.liveness(node, boot, alive, turn),
+            ManagerNotice::Swept(epoch) => {
                 if self.view().is_some_and(|view| view.epoch() == epoch) {
                     turn.store.hold_tombstones(None);
                     self.topology.minority.since = None;
                 }
             }
-            GovernorNotice::Rebalanced(epoch) => {
+            ManagerNotice::Rebalanced(epoch) => {
                 if self.view().is_some_and(|view| view.epoch() == epoch) {
-                    let Duties { transfers, mut shared, .. } = self.duties();
+                    let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
                     transfers.begin_sweep(&mut shared);
                 }
             }
-            GovernorNotice::Leaving { is_cluster_stopping } => {
+            ManagerNotice::Leaving { is_cluster_stopping } => {
                 self.begin_leaving(turn.now);
-                let Duties { transfers, mut shared, .. } = self.duties();
+                let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
                 transfers.on_cluster_stopping(is_cluster_stopping, &mut shared, turn);
             }
-            GovernorNotice::Forgotten(forgotten) => {
-                let Duties { transfers, mut shared, .. } = self.duties();
+            ManagerNotice::Forgotten(forgotten) => {
+                let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
                 transfers.on_forgotten(forgotten, &mut shared, turn);
             }
-            GovernorNotice::Replicated(replicated) => self.release_tombstones(replicated, turn),
-            GovernorNotice::Shortfall(shortfall) => {
+            ManagerNotice::Replicated(replicated) => self.release_tombstones(replicated, turn),
+            ManagerNotice::Shortfall(shortfall) => {
                 self.topology.minority.update(shortfall, self.settings.replication, turn.now);
                 turn.store.hold_tombstones(self.topology.minority.since);
             }
-            GovernorNotice::Redundant => {
-                self.settle_hold(turn);
+            ManagerNotice::Redundant => {
+                self.resolve_tag_lock(turn);
                 self.drop_intents(turn);
                 turn.store.clear();
-                self.vouched = Vouched::default();
-                let Duties { transfers, mut shared, .. } = self.duties();
+                self.watermark = FreshnessWatermark::default();
+                let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
                 transfers.abandon(&mut shared, turn);
             }
-            GovernorNotice::Vouched(provenance) => self.vouched.provenance = Some(provenance),
-            GovernorNotice::Flushed(flushed) => self.flush(&flushed, turn),
-            GovernorNotice::Restarted { boot, kept } => self.restart(boot, kept.as_deref(), turn),
+            ManagerNotice::FreshnessWatermark(recovery_metadata) => {
+                self.watermark.recovery_metadata = Some(recovery_metadata)
+            }
+            ManagerNotice::Flushed(flushed) => self.flush(&flushed, turn),
+            ManagerNotice::Restarted { boot, kept } => self.restart(boot, kept.as_deref(), turn),
         }
     }
 
@@ -79,7 +79,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
-        self.settle_hold(turn);
+        self.resolve_tag_lock(turn);
         self.lose_track(None, turn.effects);
         // Former holders of a range hear of no more deletions, and are copied from for as long as it takes. So is
         // the data that a member has brought.
@@ -91,12 +91,12 @@ impl Coordinator {
             self.clock.set_tie_breaker(TieBreaker::of_slot(member.slot));
         }
         self.settings.replication = self.settings.replication.as_agreed(view.roster().quorums);
-        self.spreading.on_view(&view);
+        self.replica_selector.on_view(&view);
         self.leases.end_all();
         self.grants.on_view();
         topology.set_view(view);
         self.restart_recoveries();
-        let Duties { transfers, anti_entropy, mut shared, .. } = self.duties();
+        let BackgroundTasks { transfers, anti_entropy, mut shared, .. } = self.background_tasks();
         anti_entropy.stop(&mut shared);
         transfers.on_view(&mut shared, turn);
         self.recheck(|operation| !matches!(operation.phase, Phase::Forwarded(_)), turn);
@@ -112,7 +112,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         self.topology.peers.liveness(node, boot, alive, turn.now);
-        let Duties { transfers, mut shared, .. } = self.duties();
+        let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
         transfers.on_liveness(&mut shared, turn);
         if alive {
             self.timers.bring_forward(Timer::Hints, turn.now);
@@ -150,7 +150,7 @@ impl Coordinator {
                 if self.topology.meet(peer.node, facts) == Meeting::Restarted {
                     self.intents.drop_messages_of(peer.node);
                     self.holding.forget(peer.node);
-                    self.no_room_any_more(|waited_for| waited_for.node == peer.node);
+                    self.no_space_left(|waited_for| waited_for.node == peer.node);
                     self.topology.peers.link(peer.node, false, turn.now);
                     self.node_went(peer.node, turn);
                     self.begin_queued(turn);
@@ -161,7 +161,7 @@ impl Coordinator {
             }
             LinkEvent::Down { peer, boot } => {
                 let Some(left) = self.topology.link_down(peer.node, boot) else { return };
-                self.no_room_any_more(|waited_for| waited_for == peer);
+                self.no_space_left(|waited_for| waited_for == peer);
                 if left == 0 {
                     self.intents.drop_messages_of(peer.node);
                     self.holding.forget(peer.node);
@@ -178,11 +178,11 @@ impl Coordinator {
     fn restart<S: ReplicaStore, O: Effects>(
         &mut self,
         boot: Boot,
-        kept: Option<&Provenance>,
+        kept: Option<&RecoveryMetadata>,
         turn: &mut Turn<'_, S, O>,
     ) {
         if kept.is_some() {
-            self.settle_hold(turn);
+            self.resolve_tag_lock(turn);
         } else {
             self.abandon_hold(turn);
             turn.store.clear();
@@ -201,8 +201,8 @@ impl Coordinator {
         self.counters = former.counters;
         self.operations = former.operations;
         assert!(self.view().is_none(), "a new boot is a member of nothing yet");
-        if let Some(provenance) = kept {
-            self.restore(provenance, turn);
+        if let Some(recovery_metadata) = kept {
+            self.restore(recovery_metadata, turn);
         }
     }
 }

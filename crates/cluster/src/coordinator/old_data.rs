@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::super::flushed::Flushed;
-use super::super::provenance::Provenance;
+use super::super::recovery_metadata::RecoveryMetadata;
 use super::super::roster::MemberData;
 use super::super::store::ReplicaStore;
 use super::super::view::View;
@@ -12,9 +12,9 @@ use ringlane_types::time::Instant;
 
 /// What a core knows of the origin of its records.
 #[derive(Debug, Default)]
-pub(super) struct Vouched {
+pub(super) struct FreshnessWatermark {
     /// By the governor's last word, or as it was loaded.
-    pub provenance: Option<Arc<Provenance>>,
+    pub recovery_metadata: Option<Arc<RecoveryMetadata>>,
     /// The governor hears of flushes later than the cores.
     pub flushed: Flushed,
 }
@@ -23,27 +23,28 @@ impl Coordinator {
     /// The store has been filled with data of this provenance. Comes before all notices.
     pub fn restore<S: ReplicaStore, O: Effects>(
         &mut self,
-        provenance: &Provenance,
+        recovery_metadata: &RecoveryMetadata,
         turn: &mut Turn<'_, S, O>,
     ) {
         assert!(self.view().is_none(), "data is loaded before the node is a member");
-        self.clock.pass(provenance.version_bound());
-        for (databases, version) in provenance.flushed.iter() {
+        self.clock.pass(recovery_metadata.version_bound());
+        for (databases, version) in recovery_metadata.flushed.iter() {
             turn.store.flush(databases, version);
         }
         turn.store.hold_tombstones(Some(turn.now));
-        self.vouched.provenance = Some(Arc::new(provenance.clone()));
+        self.watermark.recovery_metadata = Some(Arc::new(recovery_metadata.clone()));
         self.load_intents(turn);
     }
 
     /// What is to be saved with the records of a store that lacks tombstones before `horizon`. `None` if this node
     /// keeps no data, or has none.
-    pub fn provenance(&self, horizon: Instant) -> Option<Provenance> {
-        let mut provenance = Provenance::clone(self.vouched.provenance.as_ref()?);
-        provenance.horizon = provenance.horizon.max(horizon);
-        provenance.flushed.add(&self.vouched.flushed);
-        provenance.newest = provenance.newest.max(self.clock.newest());
-        Some(provenance)
+    pub fn recovery_metadata(&self, horizon: Instant) -> Option<RecoveryMetadata> {
+        let mut recovery_metadata =
+            RecoveryMetadata::clone(self.watermark.recovery_metadata.as_ref()?);
+        recovery_metadata.horizon = recovery_metadata.horizon.max(horizon);
+        recovery_metadata.flushed.add(&self.watermark.flushed);
+        recovery_metadata.newest = recovery_metadata.newest.max(self.clock.newest());
+        Some(recovery_metadata)
     }
 
     /// Has the store keep what members with old data must be told, as `view` is about to take effect.

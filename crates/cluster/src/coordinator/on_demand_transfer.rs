@@ -94,7 +94,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
         let task = &operation.task;
-        assert!(!task.answered, "what nobody waits for is not fetched");
+        assert!(!task.replied, "what nobody waits for is not fetched");
         let Some(transfer) = self.topology.pending_transfer(task.asked.point, task.fetched_epoch)
         else {
             return self.end_fetch(task);
@@ -105,7 +105,7 @@ impl Coordinator {
         let member = |node: &ringlane_ring::NodeIndex| {
             let member = transfer.before.member(*node);
             let copied = transfer.sources[node.0 as usize] == Source::Copied;
-            let state = if copied { State::Answered(Version::NONE) } else { State::Unasked };
+            let state = if copied { State::Replied(Version::NONE) } else { State::Unasked };
             Replica { node: member.key, boot: member.boot, state }
         };
         operation.phase = Phase::Fetching(Fetch {
@@ -161,7 +161,7 @@ impl Coordinator {
         // Old data may hold a deleted key, so whoever lives is waited for, also before there is a link with it.
         let transfer = self.topology.pending_transfer(task.asked.point, task.fetched_epoch);
         let lives = |holder: &Replica<Version>| {
-            !matches!(holder.state, State::Answered(_))
+            !matches!(holder.state, State::Replied(_))
                 && !self.transfers.is_dead((holder.node, holder.boot), &self.topology, now)
         };
         let is_awaited =
@@ -177,7 +177,7 @@ impl Coordinator {
     /// Everything that the former holders had is here.
     fn end_fetch(&mut self, task: &Task) -> Step {
         if self.topology.pending_transfer(task.asked.point, 0).is_some() {
-            self.transfers.note_fetched(self.hash(task.key.get()));
+            self.transfers.record_fetched(self.hash(task.key.get()));
         }
         Step::Coordinate
     }

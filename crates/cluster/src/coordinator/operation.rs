@@ -12,11 +12,11 @@ use super::ClientRef;
 use super::phase::Phase;
 use super::transaction_keys::{Decision, Transaction};
 use ringlane_ring::Point;
-use ringlane_types::call::Function;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::codec;
 use ringlane_types::command::Access;
 use ringlane_types::key::{Database, Databases, Key, KeyBuf};
-use ringlane_types::request::{Allowance, Consistency, Operation as Command, Request};
+use ringlane_types::request::{Consistency, Operation as Command, ReplyLimit, Request};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::steps_of;
 
@@ -48,9 +48,9 @@ pub(super) enum Kind {
     /// A step through a collection, whose cursor means something on one replica only: the first that is there.
     Scan,
     /// Asks for the next part of an answer, which one node has.
-    ReadOn,
+    ContinueReply,
     /// Asks how many replicas hold the record.
-    Census,
+    AckCount,
     /// Replaces the record, whatever it was: a plain set.
     Overwrite,
     /// Its result depends on the current record.
@@ -64,12 +64,14 @@ impl Kind {
             Access::Write => Self::Change,
             Access::Read | Access::None => match command {
                 Command::Get(get) if get.is_plain() => Self::PlainGet,
-                Command::Call(call) if call.function == Function::Census => Self::Census,
-                Command::Call(call) if call.function == Function::ReadOn => Self::ReadOn,
+                Command::Call(call) if call.function == KeyCommand::AckCount => Self::AckCount,
+                Command::Call(call) if call.function == KeyCommand::ContinueReply => {
+                    Self::ContinueReply
+                }
                 Command::Call(call)
                     if matches!(
                         call.function,
-                        Function::SScan | Function::HScan | Function::ZScan
+                        KeyCommand::SScan | KeyCommand::HScan | KeyCommand::ZScan
                     ) =>
                 {
                     Self::Scan
@@ -87,7 +89,7 @@ impl Kind {
 
 /// What an operation is to do, and for whom.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asked {
+pub(super) struct RequestInfo {
     pub origin: Origin,
     pub kind: Kind,
     pub consistency: Consistency,
@@ -136,9 +138,9 @@ pub(super) struct Task {
     pub id: OperationId,
     /// How often it has begun to ask replicas something else.
     round: u32,
-    pub asked: Asked,
+    pub asked: RequestInfo,
     /// Whoever asked has been answered; the rest is for the replicas.
-    pub answered: bool,
+    pub replied: bool,
     /// It is listed among those that wait for a hold.
     pub is_parked: bool,
     /// It has changed nothing on top of an intent, so it must run again after the decision.
@@ -163,7 +165,7 @@ pub(super) struct Task {
 
 impl Task {
     /// A task without key and request. `buffers` are empty; their capacity is used again.
-    fn new(id: OperationId, asked: Asked, buffers: Buffers) -> Self {
+    fn new(id: OperationId, asked: RequestInfo, buffers: Buffers) -> Self {
         let Buffers { key, request, response, prior } = buffers;
         assert!(key.bytes.is_empty() && request.is_empty() && response.is_empty());
         assert!(prior.version() == Version::NONE && prior.value_bytes() == 0);
@@ -171,7 +173,7 @@ impl Task {
             id,
             round: 0,
             asked,
-            answered: false,
+            replied: false,
             is_parked: false,
             needs_decided_keys: false,
             version: Version::NONE,
@@ -273,16 +275,16 @@ impl Task {
     }
 
     /// Whoever asked is being answered, which happens once.
-    pub(super) fn set_answered(&mut self) {
-        assert!(!self.answered, "a request is answered once");
-        self.answered = true;
+    pub(super) fn set_replied(&mut self) {
+        assert!(!self.replied, "a request is answered once");
+        self.replied = true;
     }
 
     /// How long a value the requester can take.
-    pub(super) fn allowance(&self) -> Allowance {
+    pub(super) fn reply_limit(&self) -> ReplyLimit {
         let request = codec::decode_request(&self.request).ok();
-        let allowance = request.and_then(|mut request| request.operation.allowance().copied());
-        allowance.unwrap_or(Allowance::FULL)
+        let reply_limit = request.and_then(|mut request| request.operation.reply_limit().copied());
+        reply_limit.unwrap_or(ReplyLimit::FULL)
     }
 
     /// The requester has been answered: what was kept for that is no longer needed.
@@ -318,7 +320,7 @@ pub(super) enum Step {
     /// It asks replicas what they hold, and what they promise.
     Read,
     /// The newest record is here: the request is performed on it.
-    Perform,
+    Execute,
     /// It ends.
     End(Ending),
 }
@@ -327,9 +329,9 @@ pub(super) enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     /// Whoever asked has been answered.
-    Answered,
+    Replied,
     /// It was performed, and its response is the answer.
-    Performed,
+    Executed,
     /// Too few replicas took part.
     Short { needed: u8, reached: u8 },
     /// It may have been performed or not.
@@ -358,13 +360,13 @@ pub(super) struct Operation {
 
 impl Operation {
     /// An operation in new memory.
-    pub(super) fn new(id: OperationId, asked: Asked) -> Self {
+    pub(super) fn new(id: OperationId, asked: RequestInfo) -> Self {
         Self { task: Task::new(id, asked, Buffers::default()), phase: Phase::Waiting }
     }
 
     /// Becomes another operation, which has nothing of this one but the capacity of its buffers.
     /// Both fields are replaced as a whole; one by one, since a phase is large and most are small.
-    pub(super) fn renew(&mut self, id: OperationId, asked: Asked) {
+    pub(super) fn renew(&mut self, id: OperationId, asked: RequestInfo) {
         self.task = Task::new(id, asked, self.task.take_buffers());
         self.phase = Phase::Waiting;
     }
@@ -384,7 +386,7 @@ impl Operation {
             Phase::Fetching(fetch) => fetch.holders.has_asked(node),
             Phase::Reading(read) => read.replicas.has_asked(node),
             Phase::Writing(write) => write.replicas.has_asked(node),
-            Phase::Waiting | Phase::Queued | Phase::Performing => false,
+            Phase::Waiting | Phase::Queued | Phase::Executing => false,
         }
     }
 
@@ -421,8 +423,8 @@ impl Operation {
     /// How many replicas have taken part in its current phase.
     pub(super) fn reached(&self) -> usize {
         match &self.phase {
-            Phase::Fetching(fetch) => fetch.holders.answered(),
-            Phase::Reading(read) => read.replicas.answered(),
+            Phase::Fetching(fetch) => fetch.holders.replied(),
+            Phase::Reading(read) => read.replicas.replied(),
             Phase::Writing(write) => write.applied(),
             _ => 0,
         }

@@ -10,7 +10,7 @@
 //! asserted: an operation that is forgotten would be a slot lost for good.
 
 use super::super::message::OperationId;
-use super::operation::{Asked, Operation, Origin, Progress};
+use super::operation::{Operation, Origin, Progress, RequestInfo};
 use super::phase::Phase;
 
 /// Ended operations kept for the next ones, with up to four times
@@ -84,7 +84,7 @@ impl Operations {
     }
 
     /// Begins an operation, and lends it. `None` when the table is full.
-    pub(super) fn begin(&mut self, asked: Asked) -> Option<Box<Operation>> {
+    pub(super) fn begin(&mut self, asked: RequestInfo) -> Option<Box<Operation>> {
         if self.is_full() {
             return None;
         }
@@ -149,7 +149,7 @@ impl Operations {
         match progress {
             Progress::Waits => slot.operation = Some(operation),
             Progress::Ended => {
-                assert!(operation.task.answered, "nobody is left waiting");
+                assert!(operation.task.replied, "nobody is left waiting");
                 operation.task.clear();
                 if self.spare.len() < SPARE_MAX {
                     self.spare.push(operation);
@@ -206,7 +206,7 @@ mod tests {
     use ringlane_types::request::Consistency;
     use ringlane_types::time::Instant;
 
-    const ASKED: Asked = Asked {
+    const ASKED: RequestInfo = RequestInfo {
         origin: Origin::Message(Peer { node: NodeKey(0), core: 0 }),
         kind: Kind::Read,
         consistency: Consistency::Configured,
@@ -223,7 +223,7 @@ mod tests {
         operations.give_back(operation, Progress::Waits);
         let mut operation = operations.lend(first).unwrap();
         assert!(operations.lend(first).is_none(), "it is lent once");
-        operation.task.set_answered();
+        operation.task.set_replied();
         operations.give_back(operation, Progress::Ended);
         let operation = operations.begin(ASKED).unwrap();
         let second = operation.task.id;
@@ -242,7 +242,7 @@ mod tests {
         for buffer in [&mut task.request, &mut task.response] {
             buffer.extend_from_slice(b"former");
         }
-        (task.answered, task.version, task.fetched_epoch) = (true, Version(7), 3);
+        (task.replied, task.version, task.fetched_epoch) = (true, Version(7), 3);
         task.prior.set(&crate::record::Record::deleted(Version(6)));
         operation.phase = Phase::Queued;
         operations.give_back(operation, Progress::Ended);

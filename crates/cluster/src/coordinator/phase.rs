@@ -24,7 +24,7 @@ pub(super) enum Phase {
     /// Asks replicas what they know.
     Reading(Read),
     /// It is a transaction between two slices of its steps, and holds its tag.
-    Performing,
+    Executing,
     /// Has changed the key here and sends the write to the replicas.
     Writing(Write),
     /// Another node's core works on it.
@@ -112,7 +112,7 @@ impl Fetch {
         let waits = |state: &State<Version>| {
             matches!(state, State::Asked(_) | State::Congested | State::Arriving(_))
         };
-        self.holders.answered() >= self.needed as usize
+        self.holders.replied() >= self.needed as usize
             || !is_strict && self.holders.count(waits) == 0
     }
 }
@@ -139,21 +139,21 @@ impl Read {
     /// How many replicas must answer before it can end.
     pub(super) fn needed(&self) -> u8 {
         match self.searches_since {
-            Some(_) => self.needed.max(self.replicas.answered() as u8 + 1),
+            Some(_) => self.needed.max(self.replicas.replied() as u8 + 1),
             None => self.needed,
         }
     }
 
     /// Whether enough replicas have answered.
     pub(super) fn is_complete(&self) -> bool {
-        self.replicas.answered() >= self.needed as usize
+        self.replicas.replied() >= self.needed as usize
     }
 
     /// Whether it has to be repeated although enough have answered, when version `held` is here.
     pub(super) fn is_outdated(&self, held: Version) -> bool {
         // A write was undone here, and replicas were asked only for anything newer than it; or one
         // of them has promised another node a newer version.
-        let newer = |state: &State<Version>| matches!(state, State::Answered(v) if *v > held);
+        let newer = |state: &State<Version>| matches!(state, State::Replied(v) if *v > held);
         // A record that arrived in between was not requested for this write.
         let passed = self.promise != Version::NONE && held >= self.promise;
         passed || self.replicas.count(newer) > 0
@@ -216,18 +216,18 @@ impl Write {
     }
 
     fn count(&self, ack: Ack) -> usize {
-        self.replicas.count(|state| *state == State::Answered(ack))
+        self.replicas.count(|state| *state == State::Replied(ack))
     }
 
-    /// What follows from the answers so far; `answered`: nobody waits for it any more.
-    pub(super) fn verdict(&self, answered: bool) -> Verdict {
+    /// What follows from the answers so far; `replied`: nobody waits for it any more.
+    pub(super) fn verdict(&self, replied: bool) -> Verdict {
         let (applied, needed) = (self.applied(), self.needed as usize);
-        let open = |state: &State<Ack>| !matches!(state, State::Answered(_) | State::Failed);
+        let open = |state: &State<Ack>| !matches!(state, State::Replied(_) | State::Failed);
         let open = self.replicas.count(open);
-        if open > 0 && (answered || applied + open >= needed) {
+        if open > 0 && (replied || applied + open >= needed) {
             return Verdict::Wait;
         }
-        if answered {
+        if replied {
             return Verdict::Done;
         }
         assert!(applied < needed, "an acknowledged write has been answered");

@@ -76,9 +76,9 @@ impl Coordinator {
                     self.coordinate(&mut operation, &members, turn)
                 }
                 Step::Read => self.read_again(&mut operation, turn),
-                Step::Perform => {
+                Step::Execute => {
                     let members = members_of(&operation.phase);
-                    self.perform(&mut operation, &members, turn)
+                    self.execute_write(&mut operation, &members, turn)
                 }
                 Step::End(ending) => {
                     self.end(&mut operation, ending, turn);
@@ -87,11 +87,11 @@ impl Coordinator {
             };
         };
         let writes = matches!(operation.phase, Phase::Writing(_));
-        let goes_on = progress == Progress::Waits && operation.task.answered;
+        let goes_on = progress == Progress::Waits && operation.task.replied;
         assert!(writes || !goes_on, "only a write outlives its answer");
         if self.settings.replication.replicas() > 1 {
             let awaited = operation.awaited().filter(|_| progress == Progress::Waits);
-            self.spreading.recount(&mut operation.task.counted, awaited);
+            self.replica_selector.recount(&mut operation.task.counted, awaited);
         }
         self.review_reservation(&operation);
         self.operations.give_back(operation, progress);
@@ -183,21 +183,21 @@ impl Coordinator {
                 if may_wait && *its_stamp == stamp { Step::Wait } else { Step::Route }
             }
             Phase::Reading(read) if self.is_impatient(task, turn.now) => {
-                let (needed, reached) = (read.needed(), read.replicas.answered() as u8);
+                let (needed, reached) = (read.needed(), read.replicas.replied() as u8);
                 Step::End(Ending::Short { needed, reached })
             }
             Phase::Fetching(fetch) if fetch.stamp == stamp => {
-                self.note_arrivals(task.key.get(), &mut fetch.holders, turn);
+                self.record_arrivals(task.key.get(), &mut fetch.holders, turn);
                 self.check_replicas(task, &mut fetch.holders, false, turn);
                 self.fetch(operation, turn)
             }
             Phase::Reading(read) if read.stamp == stamp => {
-                self.note_arrivals(task.key.get(), &mut read.replicas, turn);
+                self.record_arrivals(task.key.get(), &mut read.replicas, turn);
                 self.check_replicas(task, &mut read.replicas, false, turn);
                 self.read(operation, REPLICAS_MAX, turn)
             }
             Phase::Fetching(_) | Phase::Reading(_) => Step::Route,
-            Phase::Performing => unreachable!("only its slices act on it"),
+            Phase::Executing => unreachable!("only its slices act on it"),
             Phase::Writing(_) => self.check_write(operation, turn),
         }
     }

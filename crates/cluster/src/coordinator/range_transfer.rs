@@ -16,7 +16,7 @@ use super::super::message::{Message, Messages, NodeMessage};
 use super::super::roster::RosterMember;
 use super::super::store::{Merged, ReplicaStore, Scanned};
 use super::super::view::{RangeTransfer, Source};
-use super::leads::{ASK_AGAIN_AFTER, Lead};
+use super::catch_up_queue::{ASK_AGAIN_AFTER, CatchUpTarget};
 use super::shared::Shared;
 use super::topology::Topology;
 use super::{Effects, Timer, Turn};
@@ -180,7 +180,7 @@ impl RangeTransfers {
     }
 
     /// The key with this hash has been fetched from enough of its former holders.
-    pub(super) fn note_fetched(&mut self, key: KeyHash) {
+    pub(super) fn record_fetched(&mut self, key: KeyHash) {
         // The latest are kept: a transaction waits until all its keys are among them.
         if self.fetched.len() == FETCHED_MAX {
             self.fetched.clear();
@@ -201,7 +201,7 @@ impl RangeTransfers {
         self.synced_cores.clear();
         shared.timers.set(Timer::Sweep, None);
         self.fetched.clear();
-        self.note_gone_sources(shared, turn.now);
+        self.record_gone_sources(shared, turn.now);
         self.finish(shared, turn);
     }
 
@@ -211,7 +211,7 @@ impl RangeTransfers {
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        self.note_gone_sources(shared, turn.now);
+        self.record_gone_sources(shared, turn.now);
         self.finish(shared, turn);
     }
 
@@ -237,7 +237,7 @@ impl RangeTransfers {
         turn: &mut Turn<'_, S, O>,
     ) {
         if shared.timers.is_due(Timer::LostSources, turn.now) {
-            self.note_gone_sources(shared, turn.now);
+            self.record_gone_sources(shared, turn.now);
             self.finish(shared, turn);
         }
         if shared.timers.is_due(Timer::Pulls, turn.now) {
@@ -256,7 +256,7 @@ impl RangeTransfers {
     /// waited for until it would be forgotten: it may have been cut off, and have left at the
     /// moment of its return, with the only copy of writes it acknowledged meanwhile.
     /// A node that has synced its records, or that an operator has forgotten, is not waited for.
-    fn note_gone_sources(&mut self, shared: &mut Shared<'_>, now: Instant) {
+    fn record_gone_sources(&mut self, shared: &mut Shared<'_>, now: Instant) {
         shared.timers.set(Timer::LostSources, None);
         // Writes to a range without its last holder would later overwrite that holder's records.
         if self.is_cluster_stopping {
@@ -437,7 +437,7 @@ impl RangeTransfers {
                 shared.counters.malformed += 1;
                 return;
             };
-            let lead = Lead::of(from, record.version);
+            let lead = CatchUpTarget::of(from, record.version);
             if shared.merge(key, &record, lead, turn) == Some(Merged::Behind) {
                 awaited.push((key.into(), record.version));
             }

@@ -21,8 +21,8 @@ use super::super::link::Peer;
 use super::super::message::{Message, OperationId, ReadOutcome};
 use super::super::store::{Merged, ReplicaStore};
 use super::super::version::Version;
+use super::catch_up_queue::CatchUpTarget;
 use super::congested::Sent;
-use super::leads::Lead;
 use super::operation::{Ending, Kind, Operation, Step, Task};
 use super::phase::{Phase, Read};
 use super::replicas::{Replica, Replicas, State};
@@ -44,7 +44,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
         assert!(needed >= 1, "a quorum is never empty");
-        assert!(!operation.task.answered, "what nobody waits for is not read");
+        assert!(!operation.task.replied, "what nobody waits for is not read");
         assert!(self.topology.is_among(members), "a replica reads for itself");
         let task = &mut operation.task;
         task.begin_round();
@@ -58,13 +58,13 @@ impl Coordinator {
         let known = turn.held_version(task.key.get());
         assert!(promise == Version::NONE || promise > known, "what is promised is yet to come");
         let state =
-            |node| if node == self.topology.me { State::Answered(known) } else { State::Unasked };
+            |node| if node == self.topology.me { State::Replied(known) } else { State::Unasked };
         let replicas = Replicas::new(members.iter().copied(), state);
         let present = self.topology.present(members);
         if present < needed as usize {
             return Step::End(Ending::Short { needed, reached: present as u8 });
         }
-        assert!(replicas.answered() == 1 && replicas.asked() == 0, "this node knows what it holds");
+        assert!(replicas.replied() == 1 && replicas.asked() == 0, "this node knows what it holds");
         let stamp = self.topology.stamp();
         let searches_since = None;
         operation.phase =
@@ -113,7 +113,7 @@ impl Coordinator {
             unreachable!("the caller has seen its phase");
         };
         let wanted = read.needed as usize + more;
-        let mut under_way = read.replicas.answered() + read.replicas.asked();
+        let mut under_way = read.replicas.replied() + read.replicas.asked();
         for stalled in [false, true] {
             if under_way >= wanted {
                 break;
@@ -148,7 +148,7 @@ impl Coordinator {
                 }
             }
         }
-        assert!(read.replicas.answered() >= 1, "this node has answered itself");
+        assert!(read.replicas.replied() >= 1, "this node has answered itself");
         if read.is_complete() { self.end_read(operation, turn) } else { Step::Wait }
     }
 
@@ -163,7 +163,7 @@ impl Coordinator {
         };
         assert!(read.is_complete(), "a read ends with a quorum");
         let promised = self.settings.replication.reads_for(task.asked.consistency);
-        assert!(read.replicas.answered() >= promised as usize, "answered by a read quorum");
+        assert!(read.replicas.replied() >= promised as usize, "answered by a read quorum");
         let held = turn.held_version(task.key.get());
         let guarded = read.promise != Version::NONE;
         assert!(guarded == self.is_guarded(task.asked.kind));
@@ -177,7 +177,7 @@ impl Coordinator {
         if read.is_outdated(held) || promised_since {
             return Step::Read;
         }
-        if task.asked.kind == Kind::Census {
+        if task.asked.kind == Kind::AckCount {
             return self.count_replicas(operation, held, turn);
         }
         let matters = task.asked.kind != Kind::Overwrite;
@@ -198,7 +198,7 @@ impl Coordinator {
         if transaction.is_none() {
             self.repair(task.key.get(), read, held, turn);
         }
-        Step::Perform
+        Step::Execute
     }
 
     /// Whether a replica that has not answered yet may have a copy of `key`. One that is silent is not
@@ -224,7 +224,7 @@ impl Coordinator {
         };
         read.replicas.iter().any(|&Replica { node, boot, state }| {
             // One that has just been heard of will have a link in a moment.
-            !matches!(state, State::Answered(_) | State::Failed)
+            !matches!(state, State::Replied(_) | State::Failed)
                 && peers.is_alive(node, boot)
                 && peers.breaker(node, now) != Some(BreakerState::Open)
                 && (is_patient && !was_awaited(node)
@@ -283,23 +283,25 @@ impl Coordinator {
                 if self.clock.observe(record.version, turn.now).is_err() {
                     return State::Failed;
                 }
-                self.note_sighting(key, record.version, from);
+                self.record_sighting(key, record.version, from);
                 match turn.store.merge(key, &record, turn.now) {
                     Merged::Stored | Merged::Same | Merged::Older(_) => {
-                        State::Answered(record.version)
+                        State::Replied(record.version)
                     }
                     Merged::TooLarge | Merged::NoMemory => State::Failed,
-                    Merged::Behind => {
-                        self.await_arrival(key, Lead::urgent(from, record.version), turn.now)
-                    }
+                    Merged::Behind => self.await_arrival(
+                        key,
+                        CatchUpTarget::urgent(from, record.version),
+                        turn.now,
+                    ),
                 }
             }
-            ReadOutcome::Same => State::Answered(known),
-            ReadOutcome::Nothing => State::Answered(Version::NONE),
+            ReadOutcome::Same => State::Replied(known),
+            ReadOutcome::Nothing => State::Replied(Version::NONE),
             ReadOutcome::NotReady | ReadOutcome::OtherView(_) => State::Unasked,
             ReadOutcome::Older(version) | ReadOutcome::Promised(version) => {
                 match self.clock.observe(version, turn.now) {
-                    Ok(()) => State::Answered(version),
+                    Ok(()) => State::Replied(version),
                     Err(_) => State::Failed,
                 }
             }
@@ -315,12 +317,12 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         for replica in read.replicas.iter() {
-            let State::Answered(version) = replica.state else { continue };
+            let State::Replied(version) = replica.state else { continue };
             assert!(version <= newest, "the newest is here when a read ends");
             if replica.node == self.topology.me || version == newest {
                 continue;
             }
-            if self.duties().shared.send_record(replica.node, key, turn) {
+            if self.background_tasks().shared.send_record(replica.node, key, turn) {
                 self.counters.read_repairs += 1;
             }
         }

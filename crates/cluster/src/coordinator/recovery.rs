@@ -14,11 +14,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::catch_up_queue::{CatchUpTarget, PATIENCE, Staging};
 use super::intents::{Intent, TagIntents};
-use super::leads::{Lead, PATIENCE, Staging};
 use super::transaction_keys::Decision;
 use super::{CHECK_EVERY, Coordinator, Effects, Timer, Turn};
-use crate::amendment::Draft;
+use crate::delta::Draft;
 use crate::identity::{Boot, NodeKey};
 use crate::link::Peer;
 use crate::message::{Entry, IntentMessage, ReplicaReport};
@@ -248,7 +248,7 @@ impl Coordinator {
     fn unflushed_bases(&self, tag: &TagIntents) -> BTreeMap<KeyBuf, Version> {
         let mut bases = tag.bases();
         for (key, base) in &mut bases {
-            if *base <= self.vouched.flushed.upto(key.database) {
+            if *base <= self.watermark.flushed.upto(key.database) {
                 *base = Version::NONE;
             }
         }
@@ -375,10 +375,10 @@ impl Coordinator {
             }
         }
         if is_ready {
-            turn.store.note_slice(SliceMark::Begins);
+            turn.store.record_slice(SliceMark::Begins);
             plan.into_iter().for_each(|(key, it)| self.replace(point, key, it, turn));
             self.close_aborted(point, &intents, &tally, turn);
-            turn.store.note_slice(SliceMark::Ends);
+            turn.store.record_slice(SliceMark::Ends);
         }
         false
     }
@@ -416,7 +416,12 @@ impl Coordinator {
             return true;
         }
         if let Some(source) = self.topology.peer(node, key.get()) {
-            self.begin_staging(key.get(), Lead::urgent(source, version), Staging::Base, turn);
+            self.begin_staging(
+                key.get(),
+                CatchUpTarget::urgent(source, version),
+                Staging::Base,
+                turn,
+            );
         }
         self.catch_ups.is_resting(key.get(), turn.now)
     }

@@ -5,9 +5,9 @@ use super::super::message::{Message, NodeMessage, OperationId, ReadOutcome, Writ
 use super::super::record::Record;
 use super::super::store::{Merged, ReplicaStore};
 use super::super::version::Version;
+use super::background_tasks::BackgroundTasks;
+use super::catch_up_queue::CatchUpTarget;
 use super::commit::Clearance;
-use super::duties::Duties;
-use super::leads::Lead;
 use super::range_source::Wanted;
 use super::range_transfer::Part;
 use super::{Coordinator, Effects, Turn};
@@ -29,7 +29,7 @@ impl Coordinator {
                 if self.is_in_view(from, stamp, bytes, turn)
                     && !self.waits_for_fetch(from, key, bytes, turn)
                     && (matches!(message, Message::Write { .. })
-                        || !self.waits_for_room(from, key, bytes, turn))
+                        || !self.waits_for_capacity(from, key, bytes, turn))
                 {
                     self.act(from, bytes, message, turn);
                 }
@@ -46,7 +46,7 @@ impl Coordinator {
                         Message::ReadReply { operation, outcome }.write(out);
                     }
                 } else if !self.waits_for_fetch(from, key, bytes, turn)
-                    && !self.waits_for_room(from, key, bytes, turn)
+                    && !self.waits_for_capacity(from, key, bytes, turn)
                 {
                     self.act(from, bytes, message, turn);
                 }
@@ -56,10 +56,11 @@ impl Coordinator {
                 if !self.intents.is_empty()
                     && self.would_bury_intent(from, (key, record.version), turn) => {}
             Message::Merge { ticket, key, record } => {
-                let lead = Lead { hint: ticket, ..Lead::of(from, record.version) };
-                let merged = self.duties().shared.merge(key, &record, lead, turn);
+                let lead =
+                    CatchUpTarget { hint: ticket, ..CatchUpTarget::of(from, record.version) };
+                let merged = self.background_tasks().shared.merge(key, &record, lead, turn);
                 if matches!(merged, Some(Merged::Stored | Merged::Behind)) {
-                    self.note_sighting(key, record.version, from);
+                    self.record_sighting(key, record.version, from);
                 }
                 if ticket != 0
                     && merged.is_some_and(|merged| merged != Merged::Behind)
@@ -90,7 +91,8 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let is_leased = self.grants.delay_transfer(None, turn.now);
-        let Duties { transfers, range_source, anti_entropy, mut shared } = self.duties();
+        let BackgroundTasks { transfers, range_source, anti_entropy, mut shared } =
+            self.background_tasks();
         let shared = &mut shared;
         match *message {
             // It asks again.
@@ -344,7 +346,11 @@ impl Coordinator {
             }
             Merged::Stored | Merged::Same => WriteOutcome::Applied,
             Merged::Behind => {
-                self.duties().shared.catch_up(key, Lead::urgent(from, record.version), now);
+                self.background_tasks().shared.catch_up(
+                    key,
+                    CatchUpTarget::urgent(from, record.version),
+                    now,
+                );
                 WriteOutcome::Behind
             }
             Merged::Older(version) => {
@@ -376,7 +382,7 @@ impl Coordinator {
             Message::ReadReply { operation: asked, outcome }.write(out);
         }
         if let ReadOutcome::Older(_) = outcome {
-            self.note_sighting(key, known, to);
+            self.record_sighting(key, known, to);
         }
     }
 

@@ -16,7 +16,7 @@ pub(super) enum State<A> {
     /// To be asked when there is room on its link.
     Congested,
     /// It answered.
-    Answered(A),
+    Replied(A),
     /// It answered with a version of a large collection, which counts when that is here.
     Arriving(A),
     /// It cannot take part: it is away, or out of memory.
@@ -73,7 +73,7 @@ impl<A: Copy> Replicas<A> {
 
     /// Sets the state of one that has not answered.
     pub(super) fn set(&mut self, at: usize, state: State<A>) {
-        assert!(!matches!(self.list[at].state, State::Answered(_)), "an answer stands");
+        assert!(!matches!(self.list[at].state, State::Replied(_)), "an answer stands");
         self.list[at].state = state;
     }
 
@@ -91,15 +91,15 @@ impl<A: Copy> Replicas<A> {
     }
 
     /// How many have answered.
-    pub(super) fn answered(&self) -> usize {
-        self.count(|state| matches!(state, State::Answered(_)))
+    pub(super) fn replied(&self) -> usize {
+        self.count(|state| matches!(state, State::Replied(_)))
     }
 
     /// What `node` has answered.
-    pub(super) fn answer_of(&self, node: NodeKey) -> Option<A> {
+    pub(super) fn reply_of(&self, node: NodeKey) -> Option<A> {
         let replica = self.list.iter().find(|replica| replica.node == node)?;
         match replica.state {
-            State::Answered(answer) => Some(answer),
+            State::Replied(reply) => Some(reply),
             _ => None,
         }
     }

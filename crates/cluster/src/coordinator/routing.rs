@@ -13,8 +13,8 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        if self.may_be_leased(&operation.task) && self.answer_by_lease(&mut operation.task, turn) {
-            return Step::End(Ending::Answered);
+        if self.may_be_leased(&operation.task) && self.reply_by_lease(&mut operation.task, turn) {
+            return Step::End(Ending::Replied);
         }
         self.route(operation, turn)
     }
@@ -25,7 +25,7 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        assert!(!operation.task.answered, "what nobody waits for is not started again");
+        assert!(!operation.task.replied, "what nobody waits for is not started again");
         operation.phase = Phase::Waiting;
         if self.topology.placement.is_none() {
             // Without a view no key can be located. A client's request waits a little, since a
@@ -35,7 +35,7 @@ impl Coordinator {
                 Origin::Node(..) | Origin::Message(_) => Step::End(Ending::NotBegun),
             };
         }
-        if operation.task.asked.kind == Kind::ReadOn {
+        if operation.task.asked.kind == Kind::ContinueReply {
             return self.read_on(operation, turn);
         }
         if operation.task.is_bounded_for_another_node() && operation.task.has_begun_round() {
@@ -73,11 +73,11 @@ impl Coordinator {
             Origin::Client(_) => self.counters.coordinated += 1,
             Origin::Node(..) => self.counters.served += 1,
             Origin::Message(from) => {
-                task.set_answered();
+                task.set_replied();
                 if !task.request.is_empty() {
                     self.resume(from, &task.request, turn);
                 }
-                return Step::End(Ending::Answered);
+                return Step::End(Ending::Replied);
             }
         }
         if !self.topology.is_among(members) {
@@ -101,7 +101,7 @@ impl Coordinator {
             if reads == 1 {
                 return self.begin_read(operation, members, reads, turn);
             }
-            let members = self.spreading.order(members, task.asked.point, turn.now);
+            let members = self.replica_selector.order(members, task.asked.point, turn.now);
             return self.begin_read(operation, &members, reads, turn);
         }
         // A delete that is repeated has been to the first replica.
@@ -130,6 +130,6 @@ impl Coordinator {
             }
             return self.begin_read(operation, members, needed, turn);
         }
-        self.perform(operation, members, turn)
+        self.execute_write(operation, members, turn)
     }
 }

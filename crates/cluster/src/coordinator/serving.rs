@@ -4,9 +4,9 @@ use super::super::link::Peer;
 use super::super::message::{Forward, ForwardOutcome, Message, OperationId};
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
-use super::operation::{Asked, Ending, Kind, Origin, Step, Versioning};
+use super::operation::{Ending, Kind, Origin, RequestInfo, Step, Versioning};
 use super::{Coordinator, Effects, Turn};
-use ringlane_types::call::Function;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::codec;
 use ringlane_types::request::{Body, Operation as Command, Request, Store};
 use ringlane_types::transaction::{TransactionStep, steps_of};
@@ -29,13 +29,13 @@ impl Coordinator {
             Ok(request) if !is_sendable(&request.operation) => {
                 self.reply_not_begun(from, asked, turn);
             }
-            Ok(request) if alone && is_answered_at_once(&request.operation) => {
+            Ok(request) if alone && replies_at_once(&request.operation) => {
                 // Another node hashes with another seed.
                 request.hash = self.hash(request.full_key());
-                if self.answer_must_wait(from, request, turn) {
+                if self.reply_must_wait(from, request, turn) {
                     return self.begin_forwarded(from, forward, request, true, turn);
                 }
-                self.answer_as_sole_replica(from, asked, request, turn);
+                self.reply_as_sole_replica(from, asked, request, turn);
             }
             Ok(request) => self.begin_forwarded(from, forward, request, false, turn),
             Err(_) => self.reply_not_begun(from, asked, turn),
@@ -51,7 +51,7 @@ impl Coordinator {
         waits: bool,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let asked = Asked {
+        let asked = RequestInfo {
             origin: Origin::Node(from, forward.operation),
             kind: Kind::of(&request.operation),
             consistency: forward.consistency,
@@ -76,7 +76,7 @@ impl Coordinator {
     }
 
     /// Answers another node's request for a key that no other node holds: no operation is needed.
-    fn answer_as_sole_replica<S: ReplicaStore, O: Effects>(
+    fn reply_as_sole_replica<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
         asked: OperationId,
@@ -93,7 +93,7 @@ impl Coordinator {
         };
         // Without a link for the answer the requester would not learn of it, so nothing is done.
         if let Some(out) = turn.effects.buffer_for(from) {
-            Message::write_answer(asked, version, out, |out| {
+            Message::write_reply(asked, version, out, |out| {
                 turn.store.execute(request, version, turn.now, out);
             });
         }
@@ -126,8 +126,8 @@ impl Coordinator {
 }
 
 /// Whether the only replica needs no operation for it.
-fn is_answered_at_once(command: &Command<'_>) -> bool {
-    !matches!(command, Command::Call(call) if call.allowance.has_time() || steps_of(command).is_some())
+fn replies_at_once(command: &Command<'_>) -> bool {
+    !matches!(command, Command::Call(call) if call.reply_limit.has_time() || steps_of(command).is_some())
 }
 
 /// Whether a request has a meaning outside the process it was made in.
@@ -135,7 +135,7 @@ fn is_sendable(command: &Command<'_>) -> bool {
     match command {
         Command::Store(Store { value: Body::Staged(_), .. }) => false,
         // The blocks of a copy are believed as they are.
-        Command::Call(call) if call.function == Function::CopyIn => false,
+        Command::Call(call) if call.function == KeyCommand::CopyIn => false,
         _ => steps_of(command).is_none_or(|steps| {
             TransactionStep::read_all(steps).flatten().all(|it| is_sendable(&it.request.operation))
         }),

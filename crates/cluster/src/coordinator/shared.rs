@@ -8,10 +8,10 @@ use super::super::message::Message;
 use super::super::record::Record;
 use super::super::store::{Merged, ReplicaStore};
 use super::super::version::VersionClock;
-use super::attempts::Attempts;
+use super::catch_up_queue::{CatchUpTarget, CatchUps};
 use super::intents::Intents;
-use super::leads::{CatchUps, Lead};
 use super::topology::Topology;
+use super::unconfirmed_writes::UnconfirmedWrites;
 use super::{CoordinatorCounters, CoordinatorSettings, Effects, Timer, Timers, Turn};
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
@@ -20,7 +20,7 @@ use ringlane_types::time::Instant;
 pub(super) struct Shared<'c> {
     pub settings: &'c CoordinatorSettings,
     pub topology: &'c mut Topology,
-    pub attempts: &'c mut Attempts,
+    pub attempts: &'c mut UnconfirmedWrites,
     pub intents: &'c Intents,
     pub catch_ups: &'c mut CatchUps,
     pub clock: &'c mut VersionClock,
@@ -53,7 +53,7 @@ impl Shared<'_> {
         &mut self,
         key: Key<'_>,
         record: &Record<'_>,
-        lead: Lead,
+        lead: CatchUpTarget,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Merged> {
         self.clock.observe(record.version, turn.now).ok()?;
@@ -66,7 +66,7 @@ impl Shared<'_> {
 
     /// Has a newer version of a large collection fetched.
     #[cold]
-    pub(super) fn catch_up(&mut self, key: Key<'_>, lead: Lead, now: Instant) {
+    pub(super) fn catch_up(&mut self, key: Key<'_>, lead: CatchUpTarget, now: Instant) {
         self.catch_ups.follow(key, lead, now);
         self.timers.bring_forward(Timer::CatchUps, now);
     }

@@ -4,7 +4,7 @@
 //! imports it beside its present record, and stores it together with the transaction's other keys.
 //! A rollback stages the records that it restores in the same way.
 
-use super::leads::{CatchUp, CatchUps, Lead, StagedCopy, Staging};
+use super::catch_up_queue::{CatchUp, CatchUpTarget, CatchUps, StagedCopy, Staging};
 use super::{Coordinator, Effects, Turn};
 use crate::link::Peer;
 use crate::record::{Record, RecordBuf};
@@ -37,7 +37,12 @@ impl Coordinator {
         if self.catch_ups.staged.iter().any(|copy| copy.is_of(key, version)) {
             return true;
         }
-        self.begin_staging(key, Lead::urgent(source, version), Staging::Result(version), turn);
+        self.begin_staging(
+            key,
+            CatchUpTarget::urgent(source, version),
+            Staging::Result(version),
+            turn,
+        );
         false
     }
 
@@ -45,7 +50,7 @@ impl Coordinator {
     pub(super) fn begin_staging<S: ReplicaStore, O>(
         &mut self,
         key: Key<'_>,
-        lead: Lead,
+        lead: CatchUpTarget,
         staging: Staging,
         turn: &mut Turn<'_, S, O>,
     ) {
@@ -53,7 +58,7 @@ impl Coordinator {
         let is_other = |it: &mut CatchUp| it.key.get() == key && it.stages != Some(staging);
         let replaced = self.catch_ups.running.extract_if(.., is_other);
         replaced.filter_map(|it| it.import).for_each(|import| turn.store.abandon(import));
-        self.duties().shared.catch_up(key, lead, turn.now);
+        self.background_tasks().shared.catch_up(key, lead, turn.now);
         if let Some(catch_up) = self.catch_ups.running.iter_mut().find(|it| it.key.get() == key) {
             catch_up.stages = Some(staging);
         }

@@ -33,7 +33,7 @@ impl Coordinator {
         for asked in
             [Some(forwarded.to), forwarded.hedge].into_iter().flatten().filter(|_| gives_up)
         {
-            self.topology.peers.note_if_silent(asked, forwarded.sent_at, now);
+            self.topology.peers.record_if_silent(asked, forwarded.sent_at, now);
         }
         gives_up
     }
@@ -57,7 +57,7 @@ impl Coordinator {
         }
         let mut request = codec::decode_request(&task.request).expect("checked at first");
         if let Origin::Node(peer, _) = task.asked.origin
-            && self.answer_must_wait(peer, &request, turn)
+            && self.reply_must_wait(peer, &request, turn)
         {
             return false;
         }
@@ -83,5 +83,7 @@ impl Coordinator {
 
 fn accepts_stale(task: &Task) -> bool {
     let kind = task.asked.kind;
-    task.asked.consistency == Consistency::Stale && !kind.may_change() && kind != Kind::ReadOn
+    task.asked.consistency == Consistency::Stale
+        && !kind.may_change()
+        && kind != Kind::ContinueReply
 }

@@ -2,10 +2,10 @@
 
 use super::congested::SILENT_AFTER;
 use super::*;
-use crate::governor_notice::GovernorNotice;
 use crate::hot_keys::HotKeySettings;
 use crate::identity::Identity;
 use crate::link::{LinkEvent, PeerFacts};
+use crate::manager_notice::ManagerNotice;
 use crate::map_store::MapStore;
 use crate::message::{Forward, ForwardOutcome, Messages, ReadOutcome, WriteOutcome};
 use crate::quorum::Replication;
@@ -33,7 +33,7 @@ const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 #[derive(Default)]
 struct Said {
     messages: Vec<u8>,
-    answers: Vec<(ClientRef, String)>,
+    replies: Vec<(ClientRef, String)>,
     /// Of answers without a quorum: how many replicas were needed, and how many reached.
     short: Vec<(u8, u8)>,
     /// Reads that came back: how long the value is, and the request.
@@ -56,12 +56,12 @@ impl Effects for Said {
         self.buffer_for(to).map_or(PeerBuffer::Unlinked, PeerBuffer::Open)
     }
 
-    fn takes_long_answer(&mut self, _to: Peer) -> bool {
+    fn takes_long_reply(&mut self, _to: Peer) -> bool {
         !self.full
     }
 
-    fn answer(&mut self, asker: ClientRef, response: &Response<'_>) {
-        if let Response::OverAllowance { value_bytes, request } = response {
+    fn reply(&mut self, requester: ClientRef, response: &Response<'_>) {
+        if let Response::ReplyTooLarge { value_bytes, request } = response {
             return self.put_off.push((*value_bytes, request.to_vec()));
         }
         if let Response::QuorumNotReached { needed, reached } = response {
@@ -71,7 +71,7 @@ impl Effects for Said {
             Response::Hit(hit) => String::from_utf8_lossy(&hit.value.to_vec()).into_owned(),
             other => format!("{other:?}").split(' ').next().unwrap_or_default().to_owned(),
         };
-        self.answers.push((asker, shown));
+        self.replies.push((requester, shown));
     }
 
     fn ranges_complete(&mut self, _epoch: u64) {}
@@ -155,11 +155,11 @@ impl Bench {
 
     fn ask(&mut self, connection: u32, sequence: u32, key: &str, operation: Command<'_>) -> Said {
         let key = key.as_bytes();
-        let asker = ClientRef { connection, sequence, ..ClientRef::default() };
+        let requester = ClientRef { connection, sequence, ..ClientRef::default() };
         let request = Request { key, hash: KeyHash::of(key, &HashSecret::of_seed(0)), operation };
         self.with(|coordinator, turn| {
             let point = coordinator.point_of(key.into());
-            coordinator.request(asker, Consistency::Configured, point, &request, turn);
+            coordinator.request(requester, Consistency::Configured, point, &request, turn);
         })
     }
 
@@ -209,7 +209,7 @@ impl Bench {
     /// What follows from a reply of whichever node a read has chosen.
     fn hear_from_the_asked(&mut self, message: &Message<'_>) -> Said {
         let mut said = self.others.clone().into_iter().map(|node| self.hear_from(node, message));
-        said.find(|said| !said.messages.is_empty() || !said.answers.is_empty())
+        said.find(|said| !said.messages.is_empty() || !said.replies.is_empty())
             .expect("one was asked")
     }
 
@@ -235,8 +235,8 @@ impl Said {
         Message::read(message).expect("understood")
     }
 
-    fn answers(&self) -> Vec<&str> {
-        self.answers.iter().map(|(_, answer)| &answer[..]).collect()
+    fn replies(&self) -> Vec<&str> {
+        self.replies.iter().map(|(_, reply)| &reply[..]).collect()
     }
 }
 
@@ -261,7 +261,7 @@ fn waits_for_the_removed(replication: Replication) -> [bool; 2] {
         coordinator.liveness(dead, Boot(1), false, turn);
         coordinator.view_changed(view.clone(), turn);
         for node in others {
-            let Duties { transfers, mut shared, .. } = coordinator.duties();
+            let BackgroundTasks { transfers, mut shared, .. } = coordinator.background_tasks();
             transfers.on_copied(node, Boot(1), view.epoch(), &mut shared, turn);
         }
     });
@@ -304,7 +304,7 @@ fn former_holders_of_one_view_do_not_answer_for_those_of_another() {
     assert_eq!(epoch, roster.epoch - 2);
     let others = [bench.others[0], bench.others[1]];
     bench.with(|coordinator, turn| {
-        let Duties { transfers, mut shared, .. } = coordinator.duties();
+        let BackgroundTasks { transfers, mut shared, .. } = coordinator.background_tasks();
         for node in others {
             transfers.on_copied(node, Boot(1), epoch, &mut shared, turn);
         }
@@ -340,7 +340,7 @@ fn what_a_node_keeps_alone_is_answered_to_others_at_once_and_only_in_the_same_vi
     let stamp = bench.view.stamp();
     assert_eq!(bench.forwarded(stamp ^ 1, set(b"v")).0, ForwardOutcome::NotBegun);
     let (outcome, response) = bench.forwarded(stamp, get());
-    assert_eq!(outcome, ForwardOutcome::Answered);
+    assert_eq!(outcome, ForwardOutcome::Replied);
     assert!(matches!(codec::decode_response(&response), Ok(Response::Miss)));
     let (_, response) = bench.forwarded(stamp, set(b"v"));
     assert!(matches!(codec::decode_response(&response), Ok(Response::Stored { .. })));
@@ -357,7 +357,7 @@ fn a_write_begun_elsewhere_before_gets_a_newer_version_here() {
     let mut bench = Bench::new(1);
     let stamp = bench.view.stamp();
     bench.after = Version::at(NOW.after(Duration::from_secs(2)));
-    assert_eq!(bench.forwarded(stamp, set(b"v")).0, ForwardOutcome::Answered);
+    assert_eq!(bench.forwarded(stamp, set(b"v")).0, ForwardOutcome::Replied);
     let held = bench.store.read(b"k".into(), NOW).expect("it was set").version;
     assert!(held > bench.after);
     bench.after = Version::at(NOW.after(Duration::from_secs(60)));
@@ -371,8 +371,8 @@ fn a_forwarded_request_says_nothing_of_the_secret_hash() {
     for command in [get(), set(b"v")] {
         let said = bench.ask(1, 0, &key, command);
         let Message::Forward(forward) = said.first() else { panic!("{:?}", said.first()) };
-        let told = codec::decode_request(forward.request).expect("whole");
-        assert_eq!((told.key, told.hash), (key.as_bytes(), KeyHash::default()));
+        let reported = codec::decode_request(forward.request).expect("whole");
+        assert_eq!((reported.key, reported.hash), (key.as_bytes(), KeyHash::default()));
     }
 }
 
@@ -384,30 +384,30 @@ fn no_copy_of_a_hot_key_outlives_a_write_that_was_acknowledged_here() {
         Message::Forward(forward) => forward.operation,
         other => panic!("{other:?}"),
     };
-    let answer = |bench: &mut Bench, operation, response: &Response<'_>| {
+    let reply = |bench: &mut Bench, operation, response: &Response<'_>| {
         let mut bytes = vec![0; codec::encoded_response_bytes(response)];
         codec::encode_response(response, &mut bytes);
-        let (outcome, version) = (ForwardOutcome::Answered, Version::NONE);
+        let (outcome, version) = (ForwardOutcome::Replied, Version::NONE);
         let response = &bytes[..];
         bench.hear(&Message::ForwardReply { operation, outcome, version, response })
     };
     for _ in 0..HotKeySettings::default().threshold {
         let asked = forwarded(&bench.ask(1, 0, &key, get()));
-        answer(&mut bench, asked, &Response::Miss);
+        reply(&mut bench, asked, &Response::Miss);
     }
-    assert_eq!(bench.ask(1, 0, &key, get()).answers(), ["Miss"], "hot, and answered by a copy");
+    assert_eq!(bench.ask(1, 0, &key, get()).replies(), ["Miss"], "hot, and answered by a copy");
 
     bench.now = NOW.after(HotKeySettings::default().cache_age_max);
     let read = forwarded(&bench.ask(1, 0, &key, get()));
     let written = forwarded(&bench.ask(2, 0, &key, set(b"v")));
-    answer(&mut bench, read, &Response::Miss);
-    assert_eq!(bench.ask(1, 0, &key, get()).answers(), ["Miss"], "not acknowledged yet");
-    answer(&mut bench, written, &Response::Stored { cas: 1, value_bytes: 1 });
+    reply(&mut bench, read, &Response::Miss);
+    assert_eq!(bench.ask(1, 0, &key, get()).replies(), ["Miss"], "not acknowledged yet");
+    reply(&mut bench, written, &Response::Stored { cas: 1, value_bytes: 1 });
     bench.now = bench.now.after(Duration::from_millis(5));
     let overtaken = forwarded(&bench.ask(1, 0, &key, get()));
     let written = forwarded(&bench.ask(2, 0, &key, set(b"w")));
-    answer(&mut bench, written, &Response::Stored { cas: 2, value_bytes: 1 });
-    answer(&mut bench, overtaken, &Response::Miss);
+    reply(&mut bench, written, &Response::Stored { cas: 2, value_bytes: 1 });
+    reply(&mut bench, overtaken, &Response::Miss);
     forwarded(&bench.ask(2, 0, &key, get()));
 }
 
@@ -417,19 +417,20 @@ fn requests_of_one_connection_for_one_key_take_place_one_after_the_other() {
     let key = bench.own_key();
     let written = bench.ask(1, 0, &key, set(b"one"));
     let Message::Write { operation: first, .. } = written.first() else { panic!("no write") };
-    assert!(bench.ask(1, 1, &key, get()).answers.is_empty(), "the set is not acknowledged");
+    assert!(bench.ask(1, 1, &key, get()).replies.is_empty(), "the set is not acknowledged");
     assert!(bench.ask(1, 2, &key, Command::Delete(Delete::default())).messages.is_empty());
-    assert!(bench.ask(1, 3, &key, get()).answers.is_empty());
-    assert_eq!(bench.ask(2, 0, &key, get()).answers(), ["one"], "another connection goes on");
-    assert_eq!(bench.ask(1, 4, "another", get()).answers(), ["Miss"], "another key goes on");
+    assert!(bench.ask(1, 3, &key, get()).replies.is_empty());
+    assert_eq!(bench.ask(2, 0, &key, get()).replies(), ["one"], "another connection goes on");
+    assert_eq!(bench.ask(1, 4, "another", get()).replies(), ["Miss"], "another key goes on");
 
     let outcome = WriteOutcome::Applied;
     let said = bench.hear(&Message::WriteReply { operation: first, outcome });
-    assert_eq!(said.answers(), ["Stored", "one"]);
+    assert_eq!(said.replies(), ["Stored", "one"]);
     let Message::Write { operation: second, .. } = said.first() else { panic!("no deletion") };
     let said = bench.hear(&Message::WriteReply { operation: second, outcome });
-    assert_eq!(said.answers(), ["Deleted", "Miss"]);
-    let sequences: Vec<u32> = said.answers.iter().map(|(asker, _)| asker.sequence).collect();
+    assert_eq!(said.replies(), ["Deleted", "Miss"]);
+    let sequences: Vec<u32> =
+        said.replies.iter().map(|(requester, _)| requester.sequence).collect();
     assert_eq!(sequences, [2, 3]);
     assert_eq!(bench.coordinator.operations(), 0);
     assert!(bench.coordinator.key_queues.is_empty());
@@ -449,8 +450,9 @@ fn requests_that_wait_for_each_other_all_end_with_the_timeout_of_the_first() {
     let bodies = Messages::new(&said.messages).map(|body| body.expect("whole"));
     let tried = bodies.filter(|body| matches!(Message::read(body), Ok(Message::Write { .. })));
     assert_eq!(tried.count(), 0, "what nobody waits for is not tried");
-    assert_eq!(said.answers(), ["QuorumNotReached"; 13]);
-    let sequences: Vec<u32> = said.answers.iter().map(|(asker, _)| asker.sequence).collect();
+    assert_eq!(said.replies(), ["QuorumNotReached"; 13]);
+    let sequences: Vec<u32> =
+        said.replies.iter().map(|(requester, _)| requester.sequence).collect();
     assert_eq!(sequences, (0..13).collect::<Vec<_>>());
     assert_eq!(bench.coordinator.operations(), 0);
     assert!(bench.coordinator.key_queues.is_empty());
@@ -462,7 +464,7 @@ fn a_request_that_times_out_without_a_view_reports_its_own_needs() {
     let key = bench.own_key();
     let timeout = RetentionTimes::default().operation;
     bench.ask(1, 0, &key, set(b"v"));
-    let notice = GovernorNotice::Restarted { boot: Boot(2), kept: None };
+    let notice = ManagerNotice::Restarted { boot: Boot(2), kept: None };
     bench.with(|coordinator, turn| coordinator.notice(notice, turn));
     for (command, needed) in [(set(b"v"), 3), (get(), 2), (get(), 2), (set(b"v"), 3)] {
         bench.ask(1, 0, &key, command);

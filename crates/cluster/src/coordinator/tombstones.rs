@@ -4,8 +4,8 @@
 //! all replicas there are none, and it need only outlast messages that are on their way. Tombstones leave a store in
 //! the order in which they came, so that begins once the cluster has been so for a whole lifetime.
 
-use super::super::governor_notice::Replicated;
 use super::super::hints::Hints;
+use super::super::manager_notice::Replicated;
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
 use super::operation::Task;
@@ -23,7 +23,7 @@ impl Coordinator {
 
     /// Looks after a write that ends without all of its replicas. For a newer one its own coordinator answers, and a
     /// value that never expires leaves no tombstone.
-    pub(super) fn note_missed_replicas<S: ReplicaStore, O: Effects>(
+    pub(super) fn record_missed_replicas<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &Task,
         write: &Write,
@@ -41,10 +41,9 @@ impl Coordinator {
         for replica in write.replicas.iter().filter(|_| !is_harmless) {
             match replica.state {
                 // The latter two have a hint.
-                State::Answered(Ack::Applied | Ack::Conflict | Ack::Unreached) if task.answered => {
-                }
+                State::Replied(Ack::Applied | Ack::Conflict | Ack::Unreached) if task.replied => {}
                 // Perhaps by a promise alone, to a write that will never come.
-                State::Answered(Ack::Superseded) if task.answered => {
+                State::Replied(Ack::Superseded) if task.replied => {
                     self.hint_write(replica.node, task, turn)
                 }
                 _ => self.missed_replica_at = turn.now,
@@ -58,8 +57,9 @@ impl Coordinator {
         now: Instant,
         change: impl FnOnce(&mut Hints, &Topology),
     ) {
-        let dropped =
-            |hints: &Hints| hints.counters().dropped_for_room + hints.counters().dropped_for_age;
+        let dropped = |hints: &Hints| {
+            hints.counters().dropped_for_capacity + hints.counters().dropped_for_age
+        };
         let before = dropped(&self.hints);
         change(&mut self.hints, &self.topology);
         if dropped(&self.hints) > before {

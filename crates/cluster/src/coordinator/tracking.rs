@@ -20,7 +20,7 @@ use ringlane_types::time::Instant;
 /// How often a core whose clients keep values says so.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// For how long it is believed.
-const TOLD_FOR: Duration = Duration::from_secs(30);
+const REPORTED_FOR: Duration = Duration::from_secs(30);
 
 /// Who wants to hear of changes.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub(super) struct Trackers {
 }
 
 impl Coordinator {
-    /// Whether [`Coordinator::tell_change`] has anybody to tell.
+    /// Whether [`Coordinator::notify_change`] has anybody to tell.
     #[inline]
     pub fn has_trackers(&self) -> bool {
         !self.trackers.others.is_empty()
@@ -56,7 +56,12 @@ impl Coordinator {
     }
 
     /// A record has changed here, or without a `key` any may have.
-    pub fn tell_change(&mut self, key: Option<Key<'_>>, now: Instant, effects: &mut impl Effects) {
+    pub fn notify_change(
+        &mut self,
+        key: Option<Key<'_>>,
+        now: Instant,
+        effects: &mut impl Effects,
+    ) {
         key.into_iter().for_each(|key| self.leases.end(key, now));
         if !self.has_trackers() {
             return;
@@ -77,8 +82,9 @@ impl Coordinator {
 
     /// Another node wants to hear of changes.
     pub(super) fn track(&mut self, from: Peer, now: Instant, effects: &mut impl Effects) {
-        let was_told = self.trackers.others.insert(from.node, now.after(TOLD_FOR)).is_some();
-        if !was_told && let Some(out) = effects.buffer_for(from) {
+        let was_reported =
+            self.trackers.others.insert(from.node, now.after(REPORTED_FOR)).is_some();
+        if !was_reported && let Some(out) = effects.buffer_for(from) {
             NodeMessage::Changed { key: None }.write(out);
         }
     }
@@ -92,7 +98,7 @@ impl Coordinator {
     ) {
         if let Some(key) = key {
             self.leases.end(key, now);
-            self.hot_keys.note_written(key, now);
+            self.hot_keys.record_written(key, now);
         } else {
             self.forget_copies();
         }

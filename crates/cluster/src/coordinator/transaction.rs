@@ -3,7 +3,7 @@
 //! One goes through the phases of any guarded write, with messages about all its keys at once: a read quorum
 //! promises one version for all of them, the steps are performed here (`stages`), and each replica applies all the
 //! resulting records or none (`replica`). So transactions and single writes are in the order of their versions.
-//! Either side takes several turns if need be, in which nothing else sees the keys (`holding`).
+//! Either side takes several turns if need be, in which nothing else sees the keys (`tag_lock`).
 //!
 //! Hints, repairs and range transfers carry single keys, so they wait for the `commit`.
 
@@ -12,7 +12,7 @@ use super::super::message::{Entry, OperationId};
 use super::super::record::Record;
 use super::super::store::{Merged, ReplicaStore, SliceMark};
 use super::super::version::Version;
-use super::leads::Lead;
+use super::catch_up_queue::CatchUpTarget;
 use super::operation::{Operation, Step};
 use super::phase::Phase;
 use super::replicas::State;
@@ -20,7 +20,7 @@ use super::transaction_keys::{KeyState, Transaction};
 use super::{Coordinator, Effects, Members, Turn};
 use ringlane_ring::REPLICAS_MAX;
 
-mod performing;
+mod executing;
 mod replica;
 mod stages;
 mod work;
@@ -69,13 +69,13 @@ impl Coordinator {
                     };
                     if is_atomic && turn.store.read(key, turn.now).is_some_and(is_needed) {
                         is_stale = true;
-                        this.duties().shared.send_record(from.node, key, turn);
+                        this.background_tasks().shared.send_record(from.node, key, turn);
                     }
                     return true;
                 };
-                this.note_sighting(key, record.version, from);
-                let lead = Lead::urgent(from, record.version);
-                match this.duties().shared.merge(key, &record, lead, turn) {
+                this.record_sighting(key, record.version, from);
+                let lead = CatchUpTarget::urgent(from, record.version);
+                match this.background_tasks().shared.merge(key, &record, lead, turn) {
                     None | Some(Merged::TooLarge | Merged::NoMemory) => return false,
                     Some(Merged::Behind) => is_behind = true,
                     Some(_) => state.known = state.known.max(record.version),
@@ -101,9 +101,9 @@ impl Coordinator {
             }
             let state = match (are_taken, is_complete) {
                 (false, _) => State::Failed,
-                (true, true) => State::Answered(Version::NONE),
+                (true, true) => State::Replied(Version::NONE),
                 // Newer than all that is here, so that the rest is asked for.
-                (true, false) => State::Answered(read.promise),
+                (true, false) => State::Replied(read.promise),
             };
             read.replicas.on_reply(from.node, state);
             this.read(operation, 0, turn)
@@ -112,7 +112,7 @@ impl Coordinator {
 
     /// Begins a transaction on the own store; continues with the other `members` if that changed anything.
     #[cold]
-    pub(super) fn perform_transaction<S: ReplicaStore, O: Effects>(
+    pub(super) fn execute_transaction<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
         members: &Members,
@@ -124,7 +124,7 @@ impl Coordinator {
         if !self.is_guarded(operation.task.asked.kind) {
             operation.task.version = self.clock.next(turn.now);
         }
-        turn.store.note_slice(SliceMark::Begins);
+        turn.store.record_slice(SliceMark::Begins);
         self.run_slice(operation, Run::new(members.clone(), turn.now), Pace::Slice, turn)
     }
 }

@@ -1,6 +1,6 @@
 //! What an operation that is a transaction knows of its keys.
 
-use super::super::amendment::Draft;
+use super::super::delta::Draft;
 use super::super::message::{CommitState, Entry, OperationId, TransactionMessage};
 use super::super::record::{Record, RecordBuf};
 use super::super::store::ReplicaStore;
@@ -164,7 +164,7 @@ impl Transaction {
     }
 
     /// Whether replicas could be asked for a further key, in a message of `bytes_max`.
-    pub(super) fn has_room_for(&self, key: Key<'_>, bytes_max: usize) -> bool {
+    pub(super) fn has_capacity_for(&self, key: Key<'_>, bytes_max: usize) -> bool {
         let count = self.keys.len() + 1;
         count <= KEYS_MAX && count * ENTRY_BYTES + self.key_bytes + key.len() <= bytes_max
     }
@@ -185,12 +185,12 @@ impl Transaction {
         (state.prior, state.draft, state.is_written) = (None, None, false);
     }
 
-    /// A run has changed nothing. If it `has_performed` steps, keys go that only earlier runs have come upon.
-    pub(super) fn end_run(&mut self, has_performed: bool) {
+    /// A run has changed nothing. If it `has_executed` steps, keys go that only earlier runs have come upon.
+    pub(super) fn end_run(&mut self, has_executed: bool) {
         self.knows_versions = true;
         self.failed_runs = self.failed_runs.saturating_add(1);
         let stays = |state: &KeyState| state.is_used || !state.is_discovered;
-        if !has_performed || self.keys.iter().all(stays) {
+        if !has_executed || self.keys.iter().all(stays) {
             return;
         }
         let mut next = 0..;

@@ -21,6 +21,6 @@ impl Coordinator {
         if let Some(waiter) = note.sender_mut() {
             (waiter.node, waiter.core) = (Some(from.node), from.core);
         }
-        effects.note_wait(note);
+        effects.record_wait(note);
     }
 }

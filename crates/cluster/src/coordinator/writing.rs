@@ -47,7 +47,7 @@ impl Coordinator {
 
     /// Performs the request on the own store; continues with the other `members` if that changed
     /// anything.
-    pub(super) fn perform<S: ReplicaStore, O: Effects>(
+    pub(super) fn execute_write<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
         members: &Members,
@@ -58,7 +58,7 @@ impl Coordinator {
         }
         let task = &mut operation.task;
         let kind = task.asked.kind;
-        assert!(!task.answered, "what nobody waits for is not performed");
+        assert!(!task.replied, "what nobody waits for is not performed");
         assert!(self.topology.is_among(members), "only a replica performs");
         assert!(!matches!(task.asked.origin, Origin::Message(_)), "a message is resumed");
         // A blind write that is repeated has been sent already.
@@ -66,7 +66,7 @@ impl Coordinator {
             return self.park(operation);
         }
         if task.transaction.is_some() {
-            return self.perform_transaction(operation, members, turn);
+            return self.execute_transaction(operation, members, turn);
         }
         if kind == Kind::LeaseRead
             && turn.held(task.key.get()).is_some_and(|held| held.offers_lease)
@@ -77,7 +77,7 @@ impl Coordinator {
         if let Origin::Node(peer, _) = task.asked.origin
             && !kind.may_change()
             && let Ok(request) = &codec::decode_request(&task.request)
-            && self.answer_must_wait(peer, request, turn)
+            && self.reply_must_wait(peer, request, turn)
         {
             return self.congest(operation, peer);
         }
@@ -94,7 +94,7 @@ impl Coordinator {
         self.attempts.expose(task.key.get());
         if !kind.may_change() {
             self.execute(task, Version::NONE, turn);
-            return Step::End(Ending::Performed);
+            return Step::End(Ending::Executed);
         }
         let base = guarded.then(|| self.keep_prior(task, turn));
         let version = match if guarded { Ok(task.version) } else { self.blind_version(task, turn) }
@@ -112,7 +112,7 @@ impl Coordinator {
                 return Step::Route;
             }
         } else if !self.apply(task, base, version, turn) {
-            return Step::End(Ending::Performed);
+            return Step::End(Ending::Executed);
         }
         task.version = version;
         self.revoke_leases(task.id, task.key.get(), turn);
@@ -131,7 +131,7 @@ impl Coordinator {
         let version = task.version;
         task.begin_round();
         assert!(version != Version::NONE && base.is_some() == self.is_guarded(task.asked.kind));
-        let here = State::Answered(Ack::Applied);
+        let here = State::Replied(Ack::Applied);
         let state = |node| if node == self.topology.me { here } else { State::Unasked };
         operation.phase = Phase::Writing(Write {
             stamp: self.topology.stamp(),
@@ -184,7 +184,7 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        if let Some(step) = self.follow_decision(operation) {
+        if let Some(step) = self.apply_decision(operation) {
             return step;
         }
         let Operation { task, phase: Phase::Writing(write) } = operation else {
@@ -195,12 +195,12 @@ impl Coordinator {
         let record = self.attempts.replicate(task.key.get(), *store, *now);
         let held = record.map_or(Version::NONE, |record| record.version);
         let is_large = record.is_some_and(|record| record.is_large());
-        let amendment = is_large.then(|| self.history.get(task.key.get(), write.version));
-        let amendment = amendment.flatten().map(|amendment| RecordBuf::copied(&amendment));
-        let payload = match (&task.transaction, &amendment) {
+        let delta = is_large.then(|| self.history.get(task.key.get(), write.version));
+        let delta = delta.flatten().map(|delta| RecordBuf::copied(&delta));
+        let payload = match (&task.transaction, &delta) {
             (Some(transaction), _) => Some(Payload::Transaction(transaction)),
             _ if !self.follows([held; 2], task, write) => None,
-            (None, Some(amendment)) => Some(Payload::Record(amendment.get())),
+            (None, Some(delta)) => Some(Payload::Record(delta.get())),
             // A later intent has replaced the record. The next check sends that, once it commits.
             (None, None) if self.is_undecided(task.asked.point, held) => {
                 return self.evaluate_acks(operation, turn);
@@ -217,7 +217,7 @@ impl Coordinator {
                     match self.send_write(task, write, (node, boot), payload, *now, *effects) {
                         Sent::Yes => State::Asked(*now),
                         Sent::Later => State::Congested,
-                        Sent::No if write.base.is_some() => State::Answered(Ack::Unreached),
+                        Sent::No if write.base.is_some() => State::Replied(Ack::Unreached),
                         Sent::No => {
                             unreached.push(node);
                             State::Failed
@@ -226,7 +226,7 @@ impl Coordinator {
                 }
                 // Something newer that was not computed from ours has arrived here, or ours is no
                 // longer here. Sending the record here would not tell the others of ours.
-                None => State::Answered(Ack::Superseded),
+                None => State::Replied(Ack::Superseded),
             };
             write.replicas.set(at, state);
         }
@@ -260,7 +260,7 @@ impl Coordinator {
             PeerBuffer::Open(out) => out,
             PeerBuffer::Full => {
                 self.topology.peers.not_sent(node, now);
-                self.wait_for_room(to, task.id);
+                self.wait_for_capacity(to, task.id);
                 return Sent::Later;
             }
             PeerBuffer::Unlinked => {
@@ -306,27 +306,27 @@ impl Coordinator {
             Decision::Aborted | Decision::Unknown => return self.write(operation, turn),
             _ => {}
         }
-        if !task.answered && write.applied() >= write.needed as usize {
+        if !task.replied && write.applied() >= write.needed as usize {
             if task.written_keys().any(|key| self.grants.delay_write(key, turn.now)) {
                 return Step::Wait;
             }
             // The promise to clients: an acknowledged write is on a write quorum, this node included.
-            assert!(write.replicas.answer_of(self.topology.me) == Some(Ack::Applied));
+            assert!(write.replicas.reply_of(self.topology.me) == Some(Ack::Applied));
             let promised = self.settings.replication.writes_for(task.asked.consistency);
             assert!(write.applied() >= promised as usize, "acknowledged by a write quorum");
             self.end_attempt(task, write);
-            self.answer(task, turn);
+            self.reply(task, turn);
             task.release();
         }
-        match write.verdict(task.answered) {
+        match write.verdict(task.replied) {
             Verdict::Wait => Step::Wait,
             Verdict::Done => {
                 self.hint_refusers(task, write, turn);
-                Step::End(Ending::Answered)
+                Step::End(Ending::Replied)
             }
             Verdict::Retry => {
                 self.counters.write_retries += 1;
-                Step::Perform
+                Step::Execute
             }
             Verdict::Short if task.decision() == Decision::Pending => {
                 self.await_recovery(task, write)
@@ -341,7 +341,7 @@ impl Coordinator {
                 // No other replica has it. If nobody has seen it either, it is undone, and the next
                 // check reads what the others had; otherwise the outcome is unknown.
                 self.counters.write_retries += 1;
-                assert!(!task.answered && write.applied() == 1, "only this node has it");
+                assert!(!task.replied && write.applied() == 1, "only this node has it");
                 if !self.end_attempt(task, write) {
                     if task.decision() == Decision::Pending {
                         return self.await_recovery(task, write);
@@ -372,7 +372,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         for replica in write.replicas.iter() {
-            if matches!(replica.state, State::Answered(Ack::Conflict | Ack::Unreached)) {
+            if matches!(replica.state, State::Replied(Ack::Conflict | Ack::Unreached)) {
                 self.hint_write(replica.node, task, turn);
             }
         }
@@ -401,7 +401,7 @@ impl Coordinator {
         write: &Write,
         turn: &mut Turn<'_, S, O>,
     ) {
-        assert!(!write.sent_again && !task.answered, "nobody else may have it");
+        assert!(!write.sent_again && !task.replied, "nobody else may have it");
         if let Some(transaction) = &task.transaction {
             return transaction.roll_back(write.version, turn);
         }
@@ -432,12 +432,12 @@ impl Coordinator {
                 this.intent_replied(from.node, task, outcome, turn);
             }
             let state = match outcome {
-                WriteOutcome::Applied => State::Answered(Ack::Applied),
+                WriteOutcome::Applied => State::Replied(Ack::Applied),
                 WriteOutcome::Superseded(version) | WriteOutcome::Conflict(version)
                     if this.clock.observe(version, turn.now).is_ok() =>
                 {
                     let held = turn.held_version(task.key.get());
-                    State::Answered(match outcome {
+                    State::Replied(match outcome {
                         WriteOutcome::Conflict(_) => Ack::Conflict,
                         _ if this.follows([version, held], task, write) => Ack::Applied,
                         _ => Ack::Superseded,
@@ -446,7 +446,7 @@ impl Coordinator {
                 // No newer version could be issued, however often it is repeated.
                 WriteOutcome::Superseded(_) | WriteOutcome::Conflict(_) => State::Failed,
                 // Nobody waits for it to catch up.
-                WriteOutcome::Behind if task.answered => State::Answered(Ack::Unreached),
+                WriteOutcome::Behind if task.replied => State::Replied(Ack::Unreached),
                 // Sent again at the next check, when views may agree.
                 WriteOutcome::NotReady | WriteOutcome::OtherView(_) | WriteOutcome::Behind => {
                     State::Unasked
@@ -466,7 +466,7 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        if let Some(step) = self.follow_decision(operation) {
+        if let Some(step) = self.apply_decision(operation) {
             return step;
         }
         let Operation { task, phase: Phase::Writing(write) } = operation else {
@@ -496,8 +496,8 @@ impl Coordinator {
             self.hint_refusers(task, write, turn);
             // The new replicas must now decide whether it holds; only a blind write can be
             // restarted.
-            return match (task.answered, write.base) {
-                (true, _) => Step::End(Ending::Answered),
+            return match (task.replied, write.base) {
+                (true, _) => Step::End(Ending::Replied),
                 (false, Some(_)) => Step::End(Ending::Uncertain),
                 (false, None) => Step::Route,
             };
@@ -507,7 +507,7 @@ impl Coordinator {
         task.begin_round();
         write.sent_again = true;
         assert!(self.topology.is_among(&members), "this node still holds the key");
-        let here = State::Answered(Ack::Applied);
+        let here = State::Replied(Ack::Applied);
         let state = |node| if node == self.topology.me { here } else { State::Unasked };
         write.replicas = Replicas::new(members, state);
         self.write(operation, turn)
@@ -526,13 +526,13 @@ impl Coordinator {
             _ = self.await_recovery(task, write);
         }
         for replica in write.replicas.iter_mut() {
-            if !matches!(replica.state, State::Answered(Ack::Applied | Ack::Superseded)) {
+            if !matches!(replica.state, State::Replied(Ack::Applied | Ack::Superseded)) {
                 replica.state = State::Failed;
                 self.hint_write(replica.node, task, turn);
             }
         }
         let (needed, reached) = (write.needed, write.applied() as u8);
-        if !task.answered && reached >= needed {
+        if !task.replied && reached >= needed {
             // It was made at the last moment, and somebody may still answer from a lease.
             return Step::End(Ending::Uncertain);
         }

@@ -29,7 +29,7 @@ struct Gathered {
     total: usize,
     taken: u64,
     /// The credit last sent to the peer; 0 for the initial one without admission.
-    told: u64,
+    reported: u64,
     /// The message being received was admitted.
     admitted: bool,
     /// It waits for admission.
@@ -54,7 +54,7 @@ impl Gathering {
         piece: &[u8],
     ) -> Result<Option<Vec<u8>>, MalformedFrame> {
         let Self { message_bytes_max, long } = self;
-        let Gathered { bytes, total: begun, taken, told, .. } = &mut long[class as usize];
+        let Gathered { bytes, total: begun, taken, reported, .. } = &mut long[class as usize];
         if bytes.is_empty() {
             if total > *message_bytes_max {
                 return Err(MalformedFrame);
@@ -62,7 +62,7 @@ impl Gathering {
             *begun = total;
         }
         *taken += piece.len() as u64;
-        let without_credit = *taken > (*told).max(UNASKED_BYTES);
+        let without_credit = *taken > (*reported).max(UNASKED_BYTES);
         if without_credit || *begun != total || bytes.len() + piece.len() > total {
             return Err(MalformedFrame);
         }
@@ -103,20 +103,21 @@ impl Gathering {
     /// The credit to send to the peer, if it is time to; while messages of the class are `refused`,
     /// only credit for one that was admitted.
     pub fn due_credit(&mut self, class: Class, refused: bool) -> Option<u64> {
-        let Gathered { bytes, total, taken, told, admitted, .. } = &mut self.long[class as usize];
+        let Gathered { bytes, total, taken, reported, admitted, .. } =
+            &mut self.long[class as usize];
         let missing = if bytes.is_empty() { 0 } else { (*total - bytes.len()) as u64 };
         if !*admitted && (missing > 0 || refused) {
             return None;
         }
         let (end, window) = (*taken + missing + UNASKED_BYTES, *taken + WINDOW_BYTES);
         let (up_to, step) = if end <= window { (end, UNASKED_STEP) } else { (window, CREDIT_STEP) };
-        let due = up_to >= (*told).max(UNASKED_BYTES) + step;
+        let due = up_to >= (*reported).max(UNASKED_BYTES) + step;
         due.then(|| {
             assert!(
-                up_to > *told && up_to <= *taken + WINDOW_BYTES,
+                up_to > *reported && up_to <= *taken + WINDOW_BYTES,
                 "credit grows, within its window"
             );
-            *told = up_to;
+            *reported = up_to;
             up_to
         })
     }
@@ -168,7 +169,7 @@ impl<L: Copy + PartialEq> Arrivals<L> {
     /// returns it later.
     pub fn begins(&mut self, link: L, class: Class, total: usize) -> bool {
         let first = self.waiting.iter().all(|(_, other, _)| !waits_behind(class, *other));
-        if first && self.has_room(class, total) {
+        if first && self.has_capacity(class, total) {
             self.take(class, total);
             return true;
         }
@@ -199,7 +200,7 @@ impl<L: Copy + PartialEq> Arrivals<L> {
     }
 
     /// Other nodes may now forward requests of `bytes` bytes.
-    pub fn set_forward_room(&mut self, bytes: usize) {
+    pub fn set_forward_capacity(&mut self, bytes: usize) {
         self.forward_bytes_max = bytes;
     }
 
@@ -213,7 +214,7 @@ impl<L: Copy + PartialEq> Arrivals<L> {
         let mut behind = false;
         let found = self.waiting.iter().position(|(_, class, total)| {
             // Others may overtake requests to coordinate, since these free room for them.
-            let may = !behind && self.has_room(*class, *total);
+            let may = !behind && self.has_capacity(*class, *total);
             behind |= !may && *class != Class::Forward;
             may
         })?;
@@ -227,7 +228,7 @@ impl<L: Copy + PartialEq> Arrivals<L> {
         self.bytes
     }
 
-    fn has_room(&self, class: Class, total: usize) -> bool {
+    fn has_capacity(&self, class: Class, total: usize) -> bool {
         let forward = class != Class::Forward
             || self.forward_bytes_max > 0
                 && (self.forward_bytes == 0

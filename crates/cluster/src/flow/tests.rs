@@ -35,7 +35,7 @@ impl Way {
     }
 
     fn say(&mut self, message: &[u8]) {
-        let out = self.sending.room();
+        let out = self.sending.capacity();
         out.extend_from_slice(&(message.len() as u32).to_le_bytes());
         out.extend_from_slice(message);
     }
@@ -105,7 +105,7 @@ fn message(class: Class, bytes: usize, number: u8) -> Vec<u8> {
             is_fixed: false,
         })
         .write(&mut out),
-        Class::Answer => {
+        Class::Reply => {
             let outcome = crate::message::ReadOutcome::Record(Record::deleted(Version::NONE));
             Message::ReadReply { operation, outcome }.write(&mut out);
         }
@@ -144,16 +144,15 @@ fn what_is_short_passes_what_is_long_within_one_send() {
 #[test]
 fn without_credit_pieces_stop_at_the_window_and_everything_else_goes_on() {
     let mut way = Way::new(MESSAGE_MAX);
-    let (asked, answer) =
-        (message(Class::Request, 3 << 20, 1), message(Class::Answer, 100 << 10, 2));
+    let (asked, reply) = (message(Class::Request, 3 << 20, 1), message(Class::Reply, 100 << 10, 2));
     way.say(&asked);
     while way.step(false) {}
     let held = way.gathering.held_bytes();
     assert_eq!(held as u64, UNASKED_BYTES, "the receiver holds what may come unasked");
     way.say(b"short");
-    way.say(&answer);
+    way.say(&reply);
     while way.step(false) {}
-    assert!(way.arrived(b"short") && way.arrived(&answer), "answers have credit of their own");
+    assert!(way.arrived(b"short") && way.arrived(&reply), "answers have credit of their own");
     assert!(!way.arrived(&asked));
     let up_to = way.gathering.due_credit(Class::Request, false).expect("it was admitted");
     way.sending.allow(Class::Request, up_to);
@@ -169,20 +168,20 @@ fn a_queue_is_full_for_its_own_kind_only_and_again_open_when_it_has_left() {
         way.say(&message(Class::Request, 1 << 20, number));
         way.sending.separate();
     }
-    assert!(way.sending.is_full(Class::Request, 1 << 20, QUEUE) && !way.sending.is_roomy(QUEUE));
+    assert!(way.sending.is_full(Class::Request, 1 << 20, QUEUE) && !way.sending.is_nonfull(QUEUE));
     assert!(
         !way.sending.is_full(Class::Request, 100, QUEUE),
         "short requests do not wait for long ones"
     );
-    assert!(!way.sending.is_full(Class::Answer, 1 << 20, QUEUE));
+    assert!(!way.sending.is_full(Class::Reply, 1 << 20, QUEUE));
     for number in 0..4 {
-        way.say(&message(Class::Answer, 1 << 20, number));
+        way.say(&message(Class::Reply, 1 << 20, number));
         way.sending.separate();
     }
-    assert!(way.sending.is_full(Class::Answer, 1 << 20, QUEUE));
+    assert!(way.sending.is_full(Class::Reply, 1 << 20, QUEUE));
     assert!(way.sending.waiting_bytes() <= 2 * QUEUE + 1024);
     while way.step(true) {}
-    assert!(way.sending.is_roomy(QUEUE) && way.sending.waiting_bytes() == 0);
+    assert!(way.sending.is_nonfull(QUEUE) && way.sending.waiting_bytes() == 0);
     assert_eq!(way.arrived.len(), 8);
 }
 
@@ -194,11 +193,11 @@ fn when_all_links_together_hold_much_each_takes_one_long_message() {
     assert!(way.sending.is_full(Class::Request, 1 << 20, 0));
     way.sending.separate();
     assert!(way.sending.is_full(Class::Request, 1 << 20, 0));
-    assert!(!way.sending.is_full(Class::Answer, 1 << 20, 0) && !way.sending.is_roomy(0));
+    assert!(!way.sending.is_full(Class::Reply, 1 << 20, 0) && !way.sending.is_nonfull(0));
     assert!(!way.sending.is_full(Class::Request, 100, 0), "short ones go on");
     assert!(!way.sending.is_full(Class::Request, 1 << 20, QUEUE));
     while way.step(true) {}
-    assert!(way.sending.is_roomy(0));
+    assert!(way.sending.is_nonfull(0));
 }
 
 #[test]
@@ -223,14 +222,14 @@ fn a_receiver_holds_no_more_than_it_has_allowed() {
     );
     let mut gathering = Gathering::new(MESSAGE_MAX);
     assert_eq!(
-        gathering.piece(Class::Answer, 10, &piece),
+        gathering.piece(Class::Reply, 10, &piece),
         Err(MalformedFrame),
         "more than the whole"
     );
     let mut gathering = Gathering::new(MESSAGE_MAX);
-    assert_eq!(gathering.piece(Class::Answer, PIECE_BYTES * 2, &piece), Ok(None));
+    assert_eq!(gathering.piece(Class::Reply, PIECE_BYTES * 2, &piece), Ok(None));
     assert_eq!(
-        gathering.piece(Class::Answer, PIECE_BYTES * 3, &piece),
+        gathering.piece(Class::Reply, PIECE_BYTES * 3, &piece),
         Err(MalformedFrame),
         "another"
     );
@@ -248,18 +247,16 @@ fn messages_are_admitted_in_order_while_they_have_room_and_one_always() {
     const MIB: usize = 1 << 20;
     let mut arrivals = Arrivals::new(3 * MIB);
     assert!(arrivals.begins('a', Class::Request, 5 * MIB), "one, however long");
-    assert!(
-        !arrivals.begins('b', Class::Answer, MIB) && !arrivals.begins('c', Class::Request, MIB)
-    );
+    assert!(!arrivals.begins('b', Class::Reply, MIB) && !arrivals.begins('c', Class::Request, MIB));
     assert_eq!(arrivals.next_admitted(), None);
     arrivals.ends(Class::Request, 5 * MIB);
     assert!(!arrivals.begins('d', Class::Request, MIB), "it does not pass those that wait");
-    assert!(!arrivals.begins('e', Class::Answer, MIB));
+    assert!(!arrivals.begins('e', Class::Reply, MIB));
     let admitted: Vec<_> = std::iter::from_fn(|| arrivals.next_admitted()).collect();
-    let expected = [('b', Class::Answer), ('c', Class::Request), ('d', Class::Request)];
+    let expected = [('b', Class::Reply), ('c', Class::Request), ('d', Class::Request)];
     assert_eq!((admitted, arrivals.bytes()), (expected.to_vec(), 3 * MIB));
     arrivals.forget('e');
-    arrivals.ends(Class::Answer, MIB);
+    arrivals.ends(Class::Reply, MIB);
     assert_eq!((arrivals.next_admitted(), arrivals.bytes()), (None, 2 * MIB));
 }
 
@@ -267,17 +264,17 @@ fn messages_are_admitted_in_order_while_they_have_room_and_one_always() {
 fn requests_to_be_coordinated_wait_for_memory_and_are_passed_by_what_makes_it() {
     const MIB: usize = 1 << 20;
     let mut arrivals = Arrivals::new(64 * MIB);
-    arrivals.set_forward_room(3 * MIB);
+    arrivals.set_forward_capacity(3 * MIB);
     assert!(arrivals.begins('a', Class::Forward, 2 * MIB));
     assert!(!arrivals.begins('b', Class::Forward, 2 * MIB), "both would be too much");
-    assert!(arrivals.begins('c', Class::Request, MIB) && arrivals.begins('d', Class::Answer, MIB));
+    assert!(arrivals.begins('c', Class::Request, MIB) && arrivals.begins('d', Class::Reply, MIB));
     assert!(!arrivals.begins('e', Class::Forward, MIB), "in order");
     arrivals.ends(Class::Forward, 2 * MIB);
     assert_eq!(arrivals.next_admitted(), Some(('b', Class::Forward)), "one may be too long");
     arrivals.ends(Class::Forward, 2 * MIB);
     assert!(arrivals.refuses_forwards());
     assert_eq!(arrivals.next_admitted(), None, "all of the memory is used");
-    arrivals.set_forward_room(3 * MIB);
+    arrivals.set_forward_capacity(3 * MIB);
     assert_eq!(arrivals.next_admitted(), Some(('e', Class::Forward)));
     assert_eq!(arrivals.next_admitted(), None);
 }

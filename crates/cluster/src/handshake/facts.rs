@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::super::affiliation::Affiliation;
 use super::super::identity::{Boot, NodeKey};
 use super::super::link::{ClientEndpoint, NODE_CORE, Peer, VERSION_MIN};
-use super::super::membership::Terms;
+use super::super::membership::ClusterFingerprint;
 use super::{HEAD_BYTES, MESSAGE_BYTES_MAX, Party, noise};
 use ringlane_ring::NODE_ID_BYTES_MAX;
 use ringlane_types::wire::{CodecError, Reader, Writer};
@@ -30,7 +30,7 @@ const _: () = {
 #[derive(Debug)]
 pub(super) struct PeerHello {
     pub version: u16,
-    pub terms: Terms,
+    pub terms: ClusterFingerprint,
     pub keyed: bool,
     pub id: Arc<str>,
     pub boot: Boot,
@@ -78,7 +78,7 @@ pub(super) fn write_facts(
 
 /// What the other side says of itself.
 pub(super) fn read_facts(version: u16, reader: &mut Reader<'_>) -> Result<PeerHello, CodecError> {
-    let terms = Terms::read(reader)?;
+    let terms = ClusterFingerprint::read(reader)?;
     let keyed = match reader.u8()? {
         0 => false,
         1 => true,

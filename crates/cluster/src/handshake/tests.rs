@@ -7,8 +7,8 @@ use ringlane_ring::{NODE_ID_BYTES_MAX, RingParameters};
 
 const EPHEMERALS: [Ephemeral; 2] = [[1; 32], [2; 32]];
 
-fn terms(name: &str) -> Terms {
-    Terms::new(name, RingParameters::default(), Replication::default())
+fn terms(name: &str) -> ClusterFingerprint {
+    ClusterFingerprint::new(name, RingParameters::default(), Replication::default())
 }
 
 fn clients() -> ClientEndpoint {
@@ -152,7 +152,7 @@ fn other_terms_and_unlisted_nodes_are_refused() {
     parties[0].terms = terms("elsewhere");
     assert_refused(&meet(&parties), 1, HandshakeRefusal::Cluster);
     let ring = RingParameters { points_per_weight: 7, ..RingParameters::default() };
-    parties[0].terms = Terms::new("test", ring, Replication::default());
+    parties[0].terms = ClusterFingerprint::new("test", ring, Replication::default());
     assert_refused(&meet(&parties), 1, HandshakeRefusal::Parameters);
     let mut parties = pair(Some(b"secret"));
     parties[1].listed = Some(vec!["c".into()].into());

@@ -3,9 +3,9 @@
 use crate::record::{Content, Form, Live, Record, RecordBuf};
 use crate::version::Version;
 use ringlane_functions::{CallContext, Change, Item, Scratch, new_value, run};
-use ringlane_types::call::{Call, Function};
+use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::codec;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::request::{
     Arithmetic, Body, Delete, Get, Hit, Marks, Number, Operation, Request, Response, Store,
     StoreMode, Value,
@@ -14,7 +14,7 @@ use ringlane_types::time::{Deadline, Instant};
 
 /// Performs `request` on the record that is there and appends the response. Returns the new record
 /// if there is one; its version is `version` then.
-pub(super) fn perform(
+pub(super) fn execute(
     request: &Request<'_>,
     there: Option<&Record<'_>>,
     version: Version,
@@ -63,7 +63,7 @@ fn binary_key(set: bool) -> u8 {
 }
 
 impl Act<'_> {
-    fn answer(&mut self, response: &Response<'_>) {
+    fn reply(&mut self, response: &Response<'_>) {
         codec::append_response(response, self.response);
     }
 
@@ -84,15 +84,15 @@ impl Act<'_> {
 
     fn get(&mut self, get: &Get) {
         if let Some(live) = self.live
-            && live.value.len() > get.allowance.0 as usize
+            && live.value.len() > get.reply_limit.0 as usize
         {
             let value_bytes = live.value.len() as u32;
-            return self.answer(&Response::OverAllowance { value_bytes, request: &[] });
+            return self.reply(&Response::ReplyTooLarge { value_bytes, request: &[] });
         }
         let won;
         let mut win_sent = false;
         let (before, after) = match (self.live, get.vivify) {
-            (None, None) => return self.answer(&Response::Miss),
+            (None, None) => return self.reply(&Response::Miss),
             (None, Some(vivify)) => {
                 let bits = Marks::WON_BIT | binary_key(vivify.binary_key);
                 let live = Live {
@@ -140,7 +140,7 @@ impl Act<'_> {
             class: 0,
             item_bytes: (self.key.len() + after.value.len()) as u32,
         };
-        self.answer(&Response::Hit(hit));
+        self.reply(&Response::Hit(hit));
     }
 
     fn store(&mut self, store: &Store<'_>) {
@@ -148,7 +148,7 @@ impl Act<'_> {
             if store.refusal_removes && self.live.is_some() {
                 self.remove();
             }
-            return self.answer(&Response::TooLarge);
+            return self.reply(&Response::TooLarge);
         };
         let joins = matches!(store.mode, StoreMode::Append | StoreMode::Prepend);
         let compare = match store.mode {
@@ -169,7 +169,7 @@ impl Act<'_> {
             (_, None) => Some(Response::NotStored),
         };
         if let Some(refusal) = refusal {
-            return self.answer(&refusal);
+            return self.reply(&refusal);
         }
         let mut new = Live {
             form: Form::STRING,
@@ -198,16 +198,16 @@ impl Act<'_> {
         }
         self.change(new);
         let value_bytes = new.value.len() as u32;
-        self.answer(&Response::Stored { cas: self.new_cas(), value_bytes });
+        self.reply(&Response::Stored { cas: self.new_cas(), value_bytes });
     }
 
     fn call(&mut self, call: &Call<'_>) {
         let value_bytes = self.live.map_or(0, |live| live.value.len());
-        if call.function.returns_value() && value_bytes > call.allowance.0 as usize {
+        if call.function.returns_value() && value_bytes > call.reply_limit.0 as usize {
             let value_bytes = value_bytes as u32;
-            return self.answer(&Response::OverAllowance { value_bytes, request: &[] });
+            return self.reply(&Response::ReplyTooLarge { value_bytes, request: &[] });
         }
-        if call.function == Function::GetDel {
+        if call.function == KeyCommand::GetDel {
             self.get(&Get::default());
             if self.live.is_some() {
                 self.remove();
@@ -245,13 +245,13 @@ impl Act<'_> {
                 self.change(Live { value: Value::Whole(&value), ..live });
             }
         }
-        self.answer(&Response::Data(Data(&scratch.answer)));
+        self.reply(&Response::Data(EncodedResp(&scratch.reply)));
     }
 
     fn delete(&mut self, delete: &Delete) {
-        let Some(live) = self.live else { return self.answer(&Response::NotFound) };
+        let Some(live) = self.live else { return self.reply(&Response::NotFound) };
         if delete.compare.is_some_and(|token| token == 0 || token != self.cas) {
-            return self.answer(&Response::Exists);
+            return self.reply(&Response::Exists);
         }
         let stale = if delete.invalidate { Marks::STALE_BIT } else { 0 };
         if let Some(flags) = delete.empty {
@@ -272,12 +272,12 @@ impl Act<'_> {
         } else {
             self.remove();
         }
-        self.answer(&Response::Deleted);
+        self.reply(&Response::Deleted);
     }
 
     fn arithmetic(&mut self, arithmetic: &Arithmetic) {
         let (number, before, mut after) = match (self.live, arithmetic.create) {
-            (None, None) => return self.answer(&Response::NotFound),
+            (None, None) => return self.reply(&Response::NotFound),
             (None, Some((initial, deadline))) => {
                 let marks = binary_key(arithmetic.binary_key);
                 let live = Live {
@@ -293,10 +293,10 @@ impl Act<'_> {
             (Some(live), _) => {
                 let differs = |token| token != 0 && token != self.cas;
                 if !live.value.is_empty() && arithmetic.compare.is_some_and(differs) {
-                    return self.answer(&Response::Exists);
+                    return self.reply(&Response::Exists);
                 }
                 let Some(old) = number_in(&live.value.to_vec()) else {
-                    return self.answer(&Response::NonNumeric);
+                    return self.reply(&Response::NonNumeric);
                 };
                 let number = match arithmetic.decrement {
                     true => old.saturating_sub(arithmetic.delta),
@@ -322,7 +322,7 @@ impl Act<'_> {
             created: self.live.is_none(),
             binary_key: after.marks & Marks::BINARY_KEY_BIT != 0,
         };
-        self.answer(&Response::Number(number));
+        self.reply(&Response::Number(number));
     }
 }
 

@@ -112,7 +112,7 @@ impl Contacts {
     }
 
     /// Records the trailer of a datagram that provably came from `address`.
-    pub(super) fn note_trailer(&mut self, address: SocketAddr, trailer: Trailer, now: Instant) {
+    pub(super) fn record_trailer(&mut self, address: SocketAddr, trailer: Trailer, now: Instant) {
         self.contact(address, now).trailer = trailer;
     }
 
@@ -127,7 +127,7 @@ impl Contacts {
     }
 
     /// Whether this renewal of this boot has answered at its address.
-    pub(super) fn has_answered(&self, identity: &Identity) -> bool {
+    pub(super) fn has_replied(&self, identity: &Identity) -> bool {
         let contact = self.by_address.get(&identity.gossip);
         contact.and_then(|contact| contact.who).is_some_and(|(key, boot, renewal)| {
             (key, boot) == (identity.key, identity.boot) && renewal >= identity.renewal
@@ -189,7 +189,7 @@ impl Contacts {
     }
 
     /// The probe that an answer with `nonce` is for. It counts once.
-    pub(super) fn answered(&mut self, nonce: u64, now: Instant) -> Option<JoinProbe> {
+    pub(super) fn replied(&mut self, nonce: u64, now: Instant) -> Option<JoinProbe> {
         self.probes.remove(&nonce).filter(|probe| now.since(probe.at) < JOIN_PROBE_TIMEOUT)
     }
 
@@ -231,11 +231,11 @@ mod tests {
                 .expect("not unverified")
         };
         let nonce = probe(&mut contacts, START);
-        assert_eq!(contacts.answered(nonce ^ 1, START), None, "guessed");
-        assert_eq!(contacts.answered(nonce, START).map(|probe| probe.to), Some(address(1)));
-        assert_eq!(contacts.answered(nonce, START), None, "twice");
+        assert_eq!(contacts.replied(nonce ^ 1, START), None, "guessed");
+        assert_eq!(contacts.replied(nonce, START).map(|probe| probe.to), Some(address(1)));
+        assert_eq!(contacts.replied(nonce, START), None, "twice");
         let late = probe(&mut contacts, START);
-        assert_eq!(contacts.answered(late, START.after(JOIN_PROBE_TIMEOUT)), None, "too late");
+        assert_eq!(contacts.replied(late, START.after(JOIN_PROBE_TIMEOUT)), None, "too late");
     }
 
     #[test]
@@ -274,8 +274,8 @@ mod tests {
             contacts.by_address.len() <= CONTACTS_MAX && contacts.probes.len() <= JOIN_PROBES_MAX
         );
         assert_eq!(contacts.cookie_of(address(60_000)), Some(7));
-        assert!(contacts.has_answered(&member));
+        assert!(contacts.has_replied(&member));
         let restarted = Identity::new("a", Boot(2), address(60_000), address(60_000));
-        assert!(!contacts.has_answered(&restarted), "another life has not");
+        assert!(!contacts.has_replied(&restarted), "another life has not");
     }
 }

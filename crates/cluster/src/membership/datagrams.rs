@@ -38,12 +38,12 @@ impl Datagrams {
             body.put_address(address);
             body.put_u64(boot.0);
         }
-        self.answer(Kind::Refused, to, 0, &body, asked_with, now, effects);
+        self.reply(Kind::Refused, to, 0, &body, asked_with, now, effects);
     }
 
     /// Answers an unverified sender, with no more bytes than it sent.
     #[allow(clippy::too_many_arguments)]
-    pub(super) fn answer(
+    pub(super) fn reply(
         &mut self,
         kind: Kind,
         to: SocketAddr,

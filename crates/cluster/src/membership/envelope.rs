@@ -14,7 +14,7 @@ use super::super::identity::{Boot, NodeKey};
 use super::super::keys::{AuthKey, Keyring, TAG_BYTES};
 use super::contacts::Secret;
 use super::trailer::{TRAILER_BYTES, Trailer};
-use super::{GossipRefusal, MembershipSettings, Terms};
+use super::{ClusterFingerprint, GossipRefusal, MembershipSettings};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, Writer};
 
@@ -76,10 +76,15 @@ pub(super) struct Head {
 pub(super) enum Opened {
     /// Nothing of ours.
     Noise,
-    /// Not to be believed. `tell`: its sender asked to be let in and deserves an answer.
-    Refused { reason: GossipRefusal, tell: bool },
+    /// Not to be believed. `report`: its sender asked to be let in and deserves an answer.
+    Refused { reason: GossipRefusal, report: bool },
     /// Its sender claims to refuse us; the nonce shows whether it was asked.
-    RefusedUs { reason: GossipRefusal, terms: Terms, nonce: u64, other: Option<IdHolder> },
+    RefusedUs {
+        reason: GossipRefusal,
+        terms: ClusterFingerprint,
+        nonce: u64,
+        other: Option<IdHolder>,
+    },
     /// Of the right cluster. What it proves beyond that tell its nonce, or the cookie it shows.
     Accepted { kind: Kind, head: Head, body: Vec<u8> },
 }
@@ -93,7 +98,7 @@ pub(super) struct IdHolder {
 
 /// Wraps and unwraps this node's datagrams.
 pub(super) struct Envelope {
-    terms: Terms,
+    terms: ClusterFingerprint,
     /// One for each accepted key, beginning with the one in use; none without a key.
     ciphers: Vec<Aes256GcmSiv>,
     sender: NodeKey,
@@ -179,15 +184,19 @@ impl Envelope {
     pub(super) fn open(&mut self, bytes: &[u8], now: Instant) -> Opened {
         if bytes.first_chunk::<4>().is_some_and(|magic| MAGICS_BEFORE.contains(magic)) {
             // Its sender would not understand why.
-            return Opened::Refused { reason: GossipRefusal::Version, tell: false };
+            return Opened::Refused { reason: GossipRefusal::Version, report: false };
         }
         if bytes.len() < HEAD_BYTES || bytes[..4] != MAGIC.to_le_bytes() {
             return Opened::Noise;
         }
         let mut reader = Reader::new(&bytes[4..HEAD_BYTES]);
-        let (Ok(kind), Ok(terms), Ok(sender), Ok(boot), Ok(sequence)) =
-            (reader.u8(), Terms::read(&mut reader), reader.u64(), reader.u64(), reader.u64())
-        else {
+        let (Ok(kind), Ok(terms), Ok(sender), Ok(boot), Ok(sequence)) = (
+            reader.u8(),
+            ClusterFingerprint::read(&mut reader),
+            reader.u64(),
+            reader.u64(),
+            reader.u64(),
+        ) else {
             return Opened::Noise;
         };
         let (Ok(shown), Ok(cookie)) = (reader.u64(), reader.u64()) else {
@@ -204,7 +213,7 @@ impl Envelope {
             return Opened::Noise;
         };
         // Only a join probe is answered: an answer to every forged datagram would multiply traffic.
-        let refused = |reason| Opened::Refused { reason, tell: kind == Kind::JoinProbe };
+        let refused = |reason| Opened::Refused { reason, report: kind == Kind::JoinProbe };
         let authentic = match tagged {
             true => self.decrypt(kind, &nonce(sender, sequence), bytes).map(Cow::Owned),
             false => self.ciphers.is_empty().then_some(Cow::Borrowed(body)),
@@ -225,7 +234,7 @@ impl Envelope {
             return refused(GossipRefusal::Replay);
         }
         if tagged && !self.first_time(sender, boot, sequence, now) {
-            return Opened::Refused { reason: GossipRefusal::Replay, tell: false };
+            return Opened::Refused { reason: GossipRefusal::Replay, report: false };
         }
         let (message, trailer) = Trailer::split(&body);
         let body = message.to_vec();
@@ -300,7 +309,7 @@ fn nonce(sender: NodeKey, sequence: u64) -> Nonce {
 /// What a refusal says. The reason of a node that was asked is believed even without the key: a
 /// node with another key cannot prove that it has one, and only a line in the log follows. That our
 /// id is taken ends the process, so that must be `authentic`.
-fn refusal(body: &[u8], terms: Terms, authentic: bool) -> Option<Opened> {
+fn refusal(body: &[u8], terms: ClusterFingerprint, authentic: bool) -> Option<Opened> {
     let mut reader = Reader::new(body);
     let nonce = reader.u64().ok()?;
     let reason = GossipRefusal::from_wire(reader.u8().ok()?)?;

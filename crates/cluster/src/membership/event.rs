@@ -11,7 +11,7 @@ use super::super::identity::{Boot, Identity, NodeKey};
 use super::super::keys::Keyring;
 use super::super::link::VERSION;
 use super::super::version::CLOCKS_DIFFER_MAX;
-use super::{GossipRefusal, Terms};
+use super::{ClusterFingerprint, GossipRefusal};
 
 /// Longest datagram of foca.
 pub(super) const GOSSIP_BYTES_MAX: usize = 1130;
@@ -23,7 +23,7 @@ pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug)]
 pub struct MembershipSettings {
     /// Settings that all members must have in common.
-    pub terms: Terms,
+    pub terms: ClusterFingerprint,
     /// The cluster's key; `None` accepts every node.
     pub key: Option<Keyring>,
     /// How often a member is probed.
@@ -46,7 +46,7 @@ pub struct MembershipSettings {
 
 impl MembershipSettings {
     /// The defaults for a cluster with these settings.
-    pub fn new(terms: Terms) -> Self {
+    pub fn new(terms: ClusterFingerprint) -> Self {
         Self {
             terms,
             key: None,
@@ -120,7 +120,7 @@ pub enum MembershipEffect {
         /// Why.
         reason: GossipRefusal,
         /// The terms of that node.
-        terms: Terms,
+        terms: ClusterFingerprint,
     },
     /// This node was replaced: another process, which answered itself, runs under its id, or the
     /// cluster knows a later boot of it, since this one was started with a clock set back or was

@@ -23,16 +23,16 @@ impl Membership {
     ) {
         match self.datagrams.envelope.open(bytes, now) {
             Opened::Noise => {}
-            Opened::Refused { reason, tell } => {
+            Opened::Refused { reason, report } => {
                 effects.push(MembershipEffect::Refused { from, reason });
-                if tell {
+                if report {
                     // The nonce of a probe: nothing else is disclosed.
                     let nonce = Reader::new(&bytes[envelope::HEAD_BYTES..]).u64().unwrap_or(0);
                     self.datagrams.refuse(from, nonce, reason, None, bytes.len(), now, effects);
                 }
             }
             Opened::RefusedUs { reason, terms, nonce, other } => {
-                let Some(probe) = self.datagrams.contacts.answered(nonce, now) else { return };
+                let Some(probe) = self.datagrams.contacts.replied(nonce, now) else { return };
                 effects.push(MembershipEffect::RefusedBy { from, reason, terms });
                 if let Some(other) = other {
                     self.on_id_in_use(probe, other, now, effects);
@@ -136,7 +136,7 @@ impl Membership {
             let mut own = Vec::new();
             own.put_address(self.identity().gossip);
             let (to, shown) = (source.gossip, head.cookie);
-            self.datagrams.answer(Kind::Cookie, to, shown, &own, asked_with, now, effects);
+            self.datagrams.reply(Kind::Cookie, to, shown, &own, asked_with, now, effects);
             return Ok(());
         }
         if !self.admits(&source) || !self.accepts_from(&source) {
@@ -149,7 +149,7 @@ impl Membership {
             return Ok(());
         }
         self.datagrams.contacts.proved(&source, head.cookie, now);
-        self.datagrams.contacts.note_trailer(source.gossip, head.trailer, now);
+        self.datagrams.contacts.record_trailer(source.gossip, head.trailer, now);
         if self.was_cut_off_from(source.key, source.boot) {
             // Declaring it dead to itself would make it renew its identity and others lose track of
             // it; check first whether it hears us.
@@ -222,7 +222,7 @@ impl Membership {
         if let Some(later) = later {
             later.write(&mut body);
         }
-        self.datagrams.answer(Kind::JoinAck, from, head.cookie, &body, asked_with, now, effects);
+        self.datagrams.reply(Kind::JoinAck, from, head.cookie, &body, asked_with, now, effects);
         Ok(())
     }
 
@@ -235,7 +235,7 @@ impl Membership {
         effects: &mut Vec<MembershipEffect>,
     ) -> Result<(), CodecError> {
         let (nonce, host) = (reader.u64()?, sender_identity(head, reader)?);
-        let Some(probe) = self.datagrams.contacts.answered(nonce, now) else { return Ok(()) };
+        let Some(probe) = self.datagrams.contacts.replied(nonce, now) else { return Ok(()) };
         if !self.admits(&host) {
             effects.push(MembershipEffect::Refused { from, reason: GossipRefusal::NotListed });
             return Ok(());
@@ -252,7 +252,7 @@ impl Membership {
             return Ok(());
         }
         self.datagrams.contacts.proved(&host, head.cookie, now);
-        self.datagrams.contacts.note_trailer(host.gossip, head.trailer, now);
+        self.datagrams.contacts.record_trailer(host.gossip, head.trailer, now);
         self.id_in_use_since = None;
         if let Some(gossip) = self.datagrams.contacts.release(host.gossip) {
             self.send_gossip(host.gossip, gossip, now, effects);

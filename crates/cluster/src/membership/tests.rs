@@ -9,8 +9,8 @@ mod outsiders;
 
 const START: Instant = Instant::from_millis(1_700_000_000_000);
 
-fn terms(name: &str) -> Terms {
-    Terms::new(name, RingParameters::default(), Replication::default())
+fn terms(name: &str) -> ClusterFingerprint {
+    ClusterFingerprint::new(name, RingParameters::default(), Replication::default())
 }
 
 fn settings() -> MembershipSettings {
@@ -63,7 +63,7 @@ impl World {
         let mut effects = Vec::new();
         membership.handle(MembershipEvent::Start, self.now, &mut effects);
         self.nodes.insert(address(at), Node { membership, events: Vec::new() });
-        self.perform(address(at), effects);
+        self.execute(address(at), effects);
     }
 
     fn crash(&mut self, number: u8) {
@@ -74,7 +74,7 @@ impl World {
         let node = self.nodes.get_mut(&address(number)).unwrap();
         let mut effects = Vec::new();
         node.membership.handle(MembershipEvent::Leave, self.now, &mut effects);
-        self.perform(address(number), effects);
+        self.execute(address(number), effects);
     }
 
     fn partition(&mut self, one: &[u8], other: &[u8]) {
@@ -82,7 +82,7 @@ impl World {
             one.iter().flat_map(|&a| other.iter().flat_map(move |&b| [(a, b), (b, a)])).collect();
     }
 
-    fn perform(&mut self, from: SocketAddr, effects: Vec<MembershipEffect>) {
+    fn execute(&mut self, from: SocketAddr, effects: Vec<MembershipEffect>) {
         for effect in effects {
             let MembershipEffect::Send { to, bytes } = effect else {
                 if let Some(node) = self.nodes.get_mut(&from) {
@@ -118,7 +118,7 @@ impl World {
                 let mut effects = Vec::new();
                 let node = self.nodes.get_mut(&at).unwrap();
                 node.membership.handle(MembershipEvent::Tick, self.now, &mut effects);
-                self.perform(at, effects);
+                self.execute(at, effects);
             }
         }
         self.now = end;
@@ -132,7 +132,7 @@ impl World {
                 self.now,
                 &mut effects,
             );
-            self.perform(to, effects);
+            self.execute(to, effects);
         }
     }
 
@@ -307,7 +307,7 @@ fn an_outsider_is_refused_and_both_sides_learn_why() {
         (settings(), with(terms("other")), GossipRefusal::Cluster),
         (
             settings(),
-            with(Terms::new("test", other_ring, Replication::default())),
+            with(ClusterFingerprint::new("test", other_ring, Replication::default())),
             GossipRefusal::Parameters,
         ),
         (keyed(settings(), b"one"), keyed(joining(&[1]), b"two"), GossipRefusal::Key),
@@ -491,7 +491,7 @@ fn refused(world: &mut World, number: u8, suspect: u8) {
     let mut effects = Vec::new();
     let event = MembershipEvent::ListenerGone { node: identity.key, boot };
     node.membership.handle(event, world.now, &mut effects);
-    world.perform(address(number), effects);
+    world.execute(address(number), effects);
 }
 
 #[test]

@@ -70,7 +70,7 @@ impl Membership {
     /// Whether to listen to `source`, which has proved its address.
     pub(super) fn accepts_from(&self, source: &Identity) -> bool {
         let own = source.key == self.identity().key;
-        !own && has_one_host(source) && self.may_replace(source) && self.has_room_for(source)
+        !own && has_one_host(source) && self.may_replace(source) && self.has_capacity_for(source)
     }
 
     pub(super) fn verdict_on(
@@ -88,7 +88,7 @@ impl Membership {
                 UpdateVerdict::OwnId
             };
         }
-        if !has_one_host(identity) || !self.has_room_for(identity) {
+        if !has_one_host(identity) || !self.has_capacity_for(identity) {
             return UpdateVerdict::Drop;
         }
         if identity == source {
@@ -107,7 +107,7 @@ impl Membership {
             _ if update.state() == State::Down || !self.may_replace(identity) => {
                 UpdateVerdict::Drop
             }
-            _ if self.datagrams.contacts.has_answered(identity) => UpdateVerdict::Apply,
+            _ if self.datagrams.contacts.has_replied(identity) => UpdateVerdict::Apply,
             _ => UpdateVerdict::Verify,
         }
     }
@@ -148,7 +148,7 @@ impl Membership {
         })
     }
 
-    fn has_room_for(&self, identity: &Identity) -> bool {
+    fn has_capacity_for(&self, identity: &Identity) -> bool {
         self.known.contains_key(&identity.key)
             || self.foca.iter_membership_state().len() < MEMBERS_MAX
     }

@@ -1,7 +1,7 @@
 //! Messages between whole nodes: consensus, status, and data movement.
 
 use super::super::flushed::Flushed;
-use super::super::provenance::{Provenance, TombstoneGap};
+use super::super::recovery_metadata::{RecoveryMetadata, TombstoneGap};
 use super::super::roster::RosterMember;
 use super::super::roster_consensus;
 use super::super::version::Version;
@@ -136,7 +136,7 @@ pub enum NodeMessage<'b> {
         until: Instant,
     },
     /// The sender has no cluster, and data of an earlier process. With the entry that it would have on a roster.
-    Brings(Box<(RosterMember, Provenance)>),
+    Brings(Box<(RosterMember, RecoveryMetadata)>),
     /// How old the data of a node may be that returns to the sender's cluster.
     Horizon {
         /// The cluster's [lineage](super::super::roster::Roster::lineage).
@@ -347,7 +347,7 @@ impl<'b> NodeMessage<'b> {
             }
             14 => {
                 let member = RosterMember::read(&mut reader)?;
-                NodeMessage::Brings(Box::new((member, Provenance::read(&mut reader)?)))
+                NodeMessage::Brings(Box::new((member, RecoveryMetadata::read(&mut reader)?)))
             }
             15 => {
                 let (lineage, before) = (reader.u64()?, Instant::from_millis(reader.u64()?));

@@ -51,7 +51,7 @@ pub enum ReadOutcome<'b> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForwardOutcome {
     /// Done; the response follows.
-    Answered,
+    Replied,
     /// Too few replicas took part.
     QuorumNotReached {
         /// How many it needed.
@@ -146,7 +146,7 @@ impl ForwardOutcome {
     #[inline]
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let (code, needed, reached) = match *self {
-            ForwardOutcome::Answered => (0, 0, 0),
+            ForwardOutcome::Replied => (0, 0, 0),
             ForwardOutcome::QuorumNotReached { needed, reached } => (1, needed, reached),
             ForwardOutcome::Unknown => (2, 0, 0),
             ForwardOutcome::NotBegun => (3, 0, 0),
@@ -159,7 +159,7 @@ impl ForwardOutcome {
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let (code, needed, reached) = (reader.u8()?, reader.u8()?, reader.u8()?);
         Ok(match code {
-            0 => ForwardOutcome::Answered,
+            0 => ForwardOutcome::Replied,
             1 => ForwardOutcome::QuorumNotReached { needed, reached },
             2 => ForwardOutcome::Unknown,
             3 => ForwardOutcome::NotBegun,

@@ -67,7 +67,7 @@ fn all() -> Vec<Message<'static>> {
         messages.push(Message::ReadReply { operation, outcome });
     }
     for outcome in [
-        ForwardOutcome::Answered,
+        ForwardOutcome::Replied,
         ForwardOutcome::QuorumNotReached { needed: 2, reached: 1 },
         ForwardOutcome::Unknown,
         ForwardOutcome::NotBegun,
@@ -212,8 +212,8 @@ fn the_key_to_fetch_from_memory_is_that_of_the_message() {
             _ => None,
         };
         assert_eq!(Message::key_of(&bytes[4..]), expected, "{message:?}");
-        let answered = matches!(message, Message::ReadReply { .. }).then_some(operation);
-        assert_eq!(Message::answered_read(&bytes[4..]), answered, "{message:?}");
+        let replied = matches!(message, Message::ReadReply { .. }).then_some(operation);
+        assert_eq!(Message::replied_read(&bytes[4..]), replied, "{message:?}");
     }
 }
 
@@ -233,7 +233,7 @@ proptest! {
     #[test]
     fn any_bytes_are_taken_without_panic(bytes: Vec<u8>) {
         let _ = Message::read(&bytes);
-        let _ = (Message::key_of(&bytes), Message::answered_read(&bytes));
+        let _ = (Message::key_of(&bytes), Message::replied_read(&bytes));
         let _ = NodeMessage::read(&bytes);
         Messages::new(&bytes).for_each(drop);
     }

@@ -16,7 +16,7 @@ pub enum MemberData {
 
 impl MemberData {
     /// That of the nodes which found a cluster anew: no data is newer than theirs together.
-    pub(crate) const FOUNDING: Self = Self::Restored(Instant::from_millis(u64::MAX));
+    pub(crate) const BOOTSTRAP: Self = Self::Restored(Instant::from_millis(u64::MAX));
 
     pub(super) fn write(self, out: &mut impl Writer) {
         match self {

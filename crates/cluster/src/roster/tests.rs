@@ -51,13 +51,13 @@ fn what_is_in_effect_or_overtaken_changes_nothing() {
 #[test]
 fn a_founding_with_old_data_gives_way_to_one_that_was_made_without_its_founder() {
     let refounded = |ids: &[&str]| {
-        let founder = |id: &&str| RosterMember { data: MemberData::FOUNDING, ..member(id, 1) };
+        let founder = |id: &&str| RosterMember { data: MemberData::BOOTSTRAP, ..member(id, 1) };
         Roster::refounded(founder(&ids[0]), ids.iter().map(founder).collect(), 7, 1)
     };
     let (unheard, serving) = (refounded(&["a", "b", "c"]), refounded(&["b", "c"]));
     assert!(serving.supersedes(&unheard) && !unheard.supersedes(&serving));
-    for lone in [Roster::initial(member("b", 2), 1), refounded(&["a"])] {
-        assert!(serving.supersedes(&lone) && !lone.supersedes(&serving));
+    for continuation in [Roster::initial(member("b", 2), 1), refounded(&["a"])] {
+        assert!(serving.supersedes(&continuation) && !continuation.supersedes(&serving));
     }
 }
 

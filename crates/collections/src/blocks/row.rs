@@ -37,8 +37,8 @@ impl Row {
 
     pub(super) fn insert(&mut self, at: usize, block: Block) {
         if self.len == self.slots.len() {
-            let room = (2 * self.len).min(GROUP_MAX + 1);
-            self.slots = (0..room).map(|at| *self.get(at).unwrap_or(&block)).collect();
+            let capacity = (2 * self.len).min(GROUP_MAX + 1);
+            self.slots = (0..capacity).map(|at| *self.get(at).unwrap_or(&block)).collect();
         }
         self.len += 1;
         let blocks = self.to_mut();

@@ -1,9 +1,9 @@
 //! What GEOSEARCH and GEORADIUS ask for.
 
 use super::grid::{Area, Point};
-use crate::run::{NOT_AN_INTEGER, Refusal, SYNTAX};
+use crate::command_context::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::scores::read;
-use ringlane_types::call::{Arguments, Function, integer};
+use ringlane_types::call::{Arguments, KeyCommand, integer};
 
 const NO_FLOAT: Refusal = "ERR value is not a valid float";
 
@@ -36,8 +36,11 @@ pub(super) struct Query<'b> {
 
 impl<'b> Query<'b> {
     /// What `function` asks for with these arguments.
-    pub(super) fn read(function: Function, mut arguments: Arguments<'b>) -> Result<Self, Refusal> {
-        use Function::*;
+    pub(super) fn read(
+        function: KeyCommand,
+        mut arguments: Arguments<'b>,
+    ) -> Result<Self, Refusal> {
+        use KeyCommand::*;
         let is_search = matches!(function, GeoSearch | GeoSearchScored);
         let is_scored =
             matches!(function, GeoSearchScored | GeoRadiusScored | GeoRadiusByMemberScored);

@@ -53,14 +53,14 @@ impl Sequence {
     }
 }
 
-/// Shows numbers of `width` bytes as members, until `show` has enough.
-pub(crate) fn visit_integers(numbers: &[u8], width: usize, show: &mut dyn FnMut(&[u8]) -> bool) {
+/// Shows numbers of `width` bytes as members, until `visit` has enough.
+pub(crate) fn visit_integers(numbers: &[u8], width: usize, visit: &mut dyn FnMut(&[u8]) -> bool) {
     let (mut digits, mut element) = (itoa::Buffer::new(), [0; 21]);
     numbers.chunks(width).all(|number| {
         let text = digits.format(read(number)).as_bytes();
         element[0] = text.len() as u8;
         element[1..=text.len()].copy_from_slice(text);
-        show(&element[..=text.len()])
+        visit(&element[..=text.len()])
     });
 }
 

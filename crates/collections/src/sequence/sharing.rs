@@ -9,19 +9,20 @@ use crate::layout::text;
 use crate::memory::Memory;
 
 /// The least room that is worth moving elements.
-const ROOM_MIN: usize = BLOCK_BYTES / 8;
+const CAPACITY_MIN: usize = BLOCK_BYTES / 8;
 
 /// The elements of a block: the hash and the bytes of each.
 pub(super) type Hashed = Vec<(u64, usize)>;
 
 impl Sequence {
     /// The neighbour with the most room and half of that, if it is enough for an element of `more` bytes.
-    fn roomy_neighbour(&self, place: Place, more: usize) -> Option<(Place, usize)> {
-        let room =
+    fn nonfull_neighbour(&self, place: Place, more: usize) -> Option<(Place, usize)> {
+        let capacity =
             |other| (other, BLOCK_BYTES.saturating_sub(self.blocks.get(other).bytes as usize));
         let neighbours = [self.blocks.previous(place), self.blocks.next(place)];
-        let (other, room) = neighbours.into_iter().flatten().map(room).max_by_key(|it| it.1)?;
-        (room >= ROOM_MIN.max(2 * more)).then_some((other, room / 2))
+        let (other, capacity) =
+            neighbours.into_iter().flatten().map(capacity).max_by_key(|it| it.1)?;
+        (capacity >= CAPACITY_MIN.max(2 * more)).then_some((other, capacity / 2))
     }
 
     /// Moves elements at one end of a block of a list or ranking to its neighbour. Returns where the cursor is now.
@@ -32,12 +33,12 @@ impl Sequence {
         memory: &mut impl Memory,
     ) -> Option<Cursor> {
         let Cursor { place, at } = cursor;
-        let (other, room) = self.roomy_neighbour(place, more)?;
+        let (other, capacity) = self.nonfull_neighbour(place, more)?;
         let (all, is_next) = (self.elements(place, memory), other > place);
         let (mut border, mut before) = (0, 0);
         while border < all.len() {
             let end = border + self.layout.element_bytes(&all[border..]);
-            if if is_next { all.len() - border <= room } else { end > room } {
+            if if is_next { all.len() - border <= capacity } else { end > capacity } {
                 break;
             }
             (border, before) = (end, before + 1);
@@ -68,8 +69,8 @@ impl Sequence {
         more: usize,
         memory: &mut impl Memory,
     ) -> bool {
-        let Some((other, room)) = self.roomy_neighbour(place, more) else { return false };
-        let count = elements.len() * room / self.blocks.get(place).bytes as usize;
+        let Some((other, capacity)) = self.nonfull_neighbour(place, more) else { return false };
+        let count = elements.len() * capacity / self.blocks.get(place).bytes as usize;
         if count == 0 || count >= elements.len() {
             return false;
         }
@@ -80,7 +81,7 @@ impl Sequence {
         let goes = |hash: u64| (hash >= border) == is_next;
         let bytes: usize = elements.iter().filter(|it| goes(it.0)).map(|it| it.1).sum();
         let are_some = bytes > 0 && bytes < self.blocks.get(place).bytes as usize;
-        if !are_some || bytes + more > 2 * room {
+        if !are_some || bytes + more > 2 * capacity {
             return false;
         }
         self.blocks.update(place.max(other), |block| block.order = border);

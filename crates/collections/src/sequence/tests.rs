@@ -124,9 +124,9 @@ proptest! {
 
 #[test]
 fn nothing_is_lost_without_memory() {
-    for room in 0..12 {
+    for capacity in 0..12 {
         let mut memory = Heap::default();
-        memory.left = room;
+        memory.left = capacity;
         let mut sequence = Sequence::new(Layout::Member);
         let mut kept = Vec::new();
         for number in 0..2000 {
@@ -137,7 +137,7 @@ fn nothing_is_lost_without_memory() {
             }
         }
         assert_eq!(sequence.count(), kept.len());
-        assert!(kept.iter().all(|name| sequence.find(name, 1, &memory).is_some()), "{room}");
+        assert!(kept.iter().all(|name| sequence.find(name, 1, &memory).is_some()), "{capacity}");
     }
 }
 

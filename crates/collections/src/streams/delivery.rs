@@ -5,11 +5,11 @@
 
 use super::groups::{consumer_row, group_row};
 use super::rows::Kind;
-use super::{answer_entry, parse_bound, parse_id};
+use super::{parse_bound, parse_id, reply_entry};
+use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
 use crate::memory::Memory;
-use crate::run::{Outcome, Refusal, Run, SYNTAX};
 use ringlane_types::call::integer;
-use ringlane_types::program::Told;
+use ringlane_types::program::EventOverride;
 use ringlane_types::stream_id::StreamId;
 
 /// Entries that one command hands out, and the bytes from which on they are fewer: it is not done in slices.
@@ -34,7 +34,7 @@ struct Handover<'b> {
     last_delivered: Option<StreamId>,
 }
 
-impl<'b, M: Memory> Run<'_, 'b, M> {
+impl<'b, M: Memory> CommandContext<'_, 'b, M> {
     /// `GROUP CONSUMER`, and the last id that the group has delivered.
     fn begin_handover(&mut self, millis: i64) -> Result<(Handover<'b>, StreamId), Refusal> {
         let ((group, last), consumer) = (self.group()?, self.name()?);
@@ -42,17 +42,17 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
     }
 
     fn has_enough(&self, handover: &Handover<'_>, most: usize) -> bool {
-        handover.entries.len() >= most.min(HANDED_MAX) || self.answer.0.len() >= HANDED_BYTES
+        handover.entries.len() >= most.min(HANDED_MAX) || self.reply.0.len() >= HANDED_BYTES
     }
 
-    fn show_entry(&mut self, index: usize) {
-        answer_entry(&mut self.answer, self.collection.elements.at_index(index, self.memory));
+    fn reply_entry(&mut self, index: usize) {
+        reply_entry(&mut self.reply, self.collection.elements.at_index(index, self.memory));
     }
 
     /// Notes what has been answered. Clients hear only of a new consumer.
     fn hand_over(&mut self, handover: &Handover<'_>) -> Outcome {
         let Handover { group, consumer, millis, delivered, .. } = *handover;
-        if !self.may_remove_answered() {
+        if !self.may_remove_replied() {
             return Ok(());
         }
         let (is_new, gets_entries) =
@@ -78,7 +78,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
         losers.iter().for_each(|(loser, id)| self.remove_row(owned.named(loser).at(*id)));
         handover.vanished.iter().for_each(|id| _ = self.remove_pending(group, *id));
         if self.has_changed && !is_new {
-            self.progress.told = Told::Not;
+            self.progress.reported = EventOverride::Not;
         }
         Ok(())
     }
@@ -89,7 +89,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
         let (most, word) = (self.integer()?.max(0) as usize, self.argument()?);
         let behind = (word != b">").then(|| parse_id(word, 0)).transpose()?;
         if most == 0 {
-            self.answer.list(0);
+            self.reply.list(0);
             return Ok(());
         }
         if let Some(behind) = behind {
@@ -97,7 +97,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
         } else {
             let deliveries = self.arguments.0.is_empty().then_some(1);
             for index in self.first_entry_not(|id| id <= last)..self.collection.count() {
-                self.show_entry(index);
+                self.reply_entry(index);
                 handover.entries.push((self.id_at(index), deliveries));
                 if self.has_enough(&handover, most) {
                     break;
@@ -105,7 +105,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
             }
             handover.last_delivered = handover.entries.last().map(|(id, _)| *id);
         }
-        self.answer_before(|answer| answer.list(handover.entries.len()));
+        self.reply_before(|reply| reply.list(handover.entries.len()));
         self.hand_over(&handover)
     }
 
@@ -117,11 +117,11 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
             let id = self.row_at(row).0.id;
             let found = self.find_entry(id);
             if let Some(index) = found {
-                self.show_entry(index);
+                self.reply_entry(index);
             } else {
-                self.answer.list(2);
-                self.answer.bytes(id.to_string().as_bytes());
-                self.answer.null();
+                self.reply.list(2);
+                self.reply.bytes(id.to_string().as_bytes());
+                self.reply.null();
             }
             let pending = found.and_then(|_| self.pending(handover.group, id));
             handover.entries.push((id, pending.map(|it| it.deliveries.saturating_add(1))));
@@ -150,9 +150,9 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
             _ => return,
         };
         if handover.only_ids {
-            self.answer.bytes(id.to_string().as_bytes());
+            self.reply.bytes(id.to_string().as_bytes());
         } else {
-            self.show_entry(index);
+            self.reply_entry(index);
         }
         handover.entries.push((id, Some(deliveries.saturating_add((!handover.only_ids).into()))));
     }
@@ -194,7 +194,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
             }
         }
         handover.entries.iter_mut().for_each(|(_, count)| *count = deliveries.or(*count));
-        self.answer_before(|answer| answer.list(handover.entries.len()));
+        self.reply_before(|reply| reply.list(handover.entries.len()));
         self.hand_over(&handover)
     }
 
@@ -223,13 +223,13 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
             }
         }
         let next = rows.next().map_or(StreamId(0), |row| self.row_at(row).0.id);
-        self.answer_before(|answer| {
-            answer.list(3);
-            answer.bytes(next.to_string().as_bytes());
-            answer.list(handover.entries.len());
+        self.reply_before(|reply| {
+            reply.list(3);
+            reply.bytes(next.to_string().as_bytes());
+            reply.list(handover.entries.len());
         });
-        self.answer.list(handover.vanished.len());
-        handover.vanished.iter().for_each(|id| self.answer.bytes(id.to_string().as_bytes()));
+        self.reply.list(handover.vanished.len());
+        handover.vanished.iter().for_each(|id| self.reply.bytes(id.to_string().as_bytes()));
         self.hand_over(&handover)
     }
 }

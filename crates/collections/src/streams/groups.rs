@@ -2,12 +2,12 @@
 
 use super::parse_id;
 use super::rows::{Kind, NAME_BYTES_MAX, NewRow, ROW_ELEMENTS, id_of};
+use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
 use crate::memory::Memory;
 use crate::progress::{PAUSED, Removal};
-use crate::run::{Outcome, Refusal, Run, SYNTAX};
-use ringlane_types::call::Function;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::limit_errors;
-use ringlane_types::program::Told;
+use ringlane_types::program::EventOverride;
 use ringlane_types::stream_id::StreamId;
 
 const NO_GROUP: Refusal = "NOGROUP No such key or consumer group";
@@ -30,10 +30,10 @@ pub(super) fn consumer_row<'k>(
     Kind::Consumer.of(group).named(consumer).with(&[time.as_bytes(), active])
 }
 
-impl<'b, M: Memory> Run<'_, 'b, M> {
+impl<'b, M: Memory> CommandContext<'_, 'b, M> {
     /// A function about groups. Its first argument is the time, as that of XADD.
-    pub(crate) fn perform_on_groups(&mut self, function: Function) -> Outcome {
-        use Function::*;
+    pub(crate) fn execute_on_groups(&mut self, function: KeyCommand) -> Outcome {
+        use KeyCommand::*;
         let millis = self.integer()?;
         if self.is_empty() && (XGroupSetId..=XGroupDelConsumer).contains(&function) {
             return Err(NO_KEY);
@@ -48,7 +48,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
                 if is_new {
                     self.put_rows(&[consumer_row((group, consumer), millis, false)])?;
                 }
-                self.answer.integer(is_new.into());
+                self.reply.integer(is_new.into());
                 Ok(())
             }
             XGroupDelConsumer => self.delete_consumer(),
@@ -118,7 +118,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
         self.put_rows(&[group_row(group, id)]).inspect_err(|_| {
             self.collection.elements.remove_range(0, is_new.into(), self.memory);
         })?;
-        self.answer.word("OK");
+        self.reply.word("OK");
         Ok(())
     }
 
@@ -126,7 +126,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
         let (group, _) = self.group()?;
         let (id, false) = self.read_start()? else { return Err(SYNTAX) };
         self.put_rows(&[group_row(group, id)])?;
-        self.answer.word("OK");
+        self.reply.word("OK");
         Ok(())
     }
 
@@ -134,7 +134,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
         let group = self.name()?;
         let rows = self.rows_of_group(group);
         self.expect_removal(rows.len())?;
-        self.answer.integer((!rows.is_empty()).into());
+        self.reply.integer((!rows.is_empty()).into());
         self.remove(Removal::Span(rows))
     }
 
@@ -155,7 +155,7 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
             }
         }
         self.remove_row(Kind::Consumer.of(group).named(consumer));
-        self.answer.integer(self.progress.tally as i64);
+        self.reply.integer(self.progress.tally as i64);
         Ok(())
     }
 
@@ -170,11 +170,11 @@ impl<'b, M: Memory> Run<'_, 'b, M> {
             run.spend(ROW_ELEMENTS, 0);
             let was_pending = run.remove_pending(group, id);
             if was_pending {
-                run.progress.told = Told::Not;
+                run.progress.reported = EventOverride::Not;
             }
             Ok(was_pending)
         })?;
-        self.answer.integer(count);
+        self.reply.integer(count);
         Ok(())
     }
 }

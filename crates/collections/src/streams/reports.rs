@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use super::rows::{Kind, number_of};
-use super::{answer_entry, parse_bound};
+use super::{parse_bound, reply_entry};
+use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX};
 use crate::memory::Memory;
-use crate::run::{NOT_AN_INTEGER, Outcome, Refusal, Run, SYNTAX};
 use ringlane_types::call::integer;
 use ringlane_types::limit_errors;
 use ringlane_types::stream_id::StreamId;
@@ -21,20 +21,20 @@ fn some(range: Range<usize>, most: usize, left: &mut usize) -> Result<Range<usiz
     Ok(range.start..range.start + count)
 }
 
-impl<M: Memory> Run<'_, '_, M> {
-    fn tell_number(&mut self, field: &str, number: i64) {
-        self.answer.bytes(field.as_bytes());
-        self.answer.integer(number);
+impl<M: Memory> CommandContext<'_, '_, M> {
+    fn write_number(&mut self, field: &str, number: i64) {
+        self.reply.bytes(field.as_bytes());
+        self.reply.integer(number);
     }
 
-    fn tell_text(&mut self, field: &str, text: impl AsRef<[u8]>) {
-        self.answer.bytes(field.as_bytes());
-        self.answer.bytes(text.as_ref());
+    fn write_text(&mut self, field: &str, text: impl AsRef<[u8]>) {
+        self.reply.bytes(field.as_bytes());
+        self.reply.bytes(text.as_ref());
     }
 
-    fn tell_list(&mut self, field: &str, count: usize) {
-        self.answer.bytes(field.as_bytes());
-        self.answer.list(count);
+    fn write_list(&mut self, field: &str, count: usize) {
+        self.reply.bytes(field.as_bytes());
+        self.reply.list(count);
     }
 
     fn owned_rows(&self, group: &[u8], consumer: &[u8]) -> Range<usize> {
@@ -68,13 +68,13 @@ impl<M: Memory> Run<'_, '_, M> {
                 && idle >= idle_min
             {
                 run.progress.tally += 1;
-                run.answer.list(4);
-                run.tell_text(&id.to_string(), &pending.consumer);
-                [idle, pending.deliveries].into_iter().for_each(|it| run.answer.integer(it));
+                run.reply.list(4);
+                run.write_text(&id.to_string(), &pending.consumer);
+                [idle, pending.deliveries].into_iter().for_each(|it| run.reply.integer(it));
             }
             row + 1
         })?;
-        self.answer_before(|answer| answer.list(count));
+        self.reply_before(|reply| reply.list(count));
         Ok(())
     }
 
@@ -83,35 +83,35 @@ impl<M: Memory> Run<'_, '_, M> {
             let consumer = run.row_at(row).0.name.to_vec();
             let owned = run.owned_rows(group, &consumer);
             run.progress.tally += 1;
-            run.answer.list(2);
-            run.answer.bytes(&consumer);
-            run.answer.bytes(owned.len().to_string().as_bytes());
+            run.reply.list(2);
+            run.reply.bytes(&consumer);
+            run.reply.bytes(owned.len().to_string().as_bytes());
             owned.end
         })?;
         let rows = self.rows_of_kind(Kind::Pending, group);
         let ends =
             [rows.clone().next(), rows.clone().next_back()].map(|row| Some(self.row_at(row?).0.id));
-        self.answer_before(|answer| {
-            answer.list(4);
-            answer.integer(rows.len() as i64);
+        self.reply_before(|reply| {
+            reply.list(4);
+            reply.integer(rows.len() as i64);
             for id in ends {
                 match id {
-                    Some(id) => answer.bytes(id.to_string().as_bytes()),
-                    None => answer.null(),
+                    Some(id) => reply.bytes(id.to_string().as_bytes()),
+                    None => reply.null(),
                 }
             }
-            if consumers == 0 { answer.null() } else { answer.list(consumers) }
+            if consumers == 0 { reply.null() } else { reply.list(consumers) }
         });
         Ok(())
     }
 
     /// Three fields: how far a group has read.
-    fn tell_position(&mut self, group: &[u8]) {
+    fn write_position(&mut self, group: &[u8]) {
         let last = self.last_delivered(group).unwrap_or_default();
-        self.tell_text("last-delivered-id", last.to_string());
-        self.answer.bytes(b"entries-read");
-        self.answer.null();
-        self.tell_number(
+        self.write_text("last-delivered-id", last.to_string());
+        self.reply.bytes(b"entries-read");
+        self.reply.null();
+        self.write_number(
             "lag",
             (self.collection.count() - self.first_entry_not(|id| id <= last)) as i64,
         );
@@ -122,14 +122,14 @@ impl<M: Memory> Run<'_, '_, M> {
         let count = self.walk_rows(1..self.entries().start, |run, row| {
             let group = &run.row_at(row).0.group.to_vec();
             run.progress.tally += 1;
-            run.answer.map(6);
-            run.tell_text("name", group);
-            run.tell_number("consumers", run.rows_of_kind(Kind::Consumer, group).len() as i64);
-            run.tell_number("pending", run.rows_of_kind(Kind::Pending, group).len() as i64);
-            run.tell_position(group);
+            run.reply.map(6);
+            run.write_text("name", group);
+            run.write_number("consumers", run.rows_of_kind(Kind::Consumer, group).len() as i64);
+            run.write_number("pending", run.rows_of_kind(Kind::Pending, group).len() as i64);
+            run.write_position(group);
             run.rows_of_group(group).end
         })?;
-        self.answer_before(|answer| answer.list(count));
+        self.reply_before(|reply| reply.list(count));
         Ok(())
     }
 
@@ -146,14 +146,14 @@ impl<M: Memory> Run<'_, '_, M> {
             let (consumer, seen, active) = run.consumer_at(row);
             let since = |time: i64| if time < 0 { -1 } else { millis.saturating_sub(time).max(0) };
             run.progress.tally += 1;
-            run.answer.map(4);
-            run.tell_text("name", &consumer);
-            run.tell_number("pending", run.owned_rows(group, &consumer).len() as i64);
-            run.tell_number("idle", since(seen));
-            run.tell_number("inactive", since(active));
+            run.reply.map(4);
+            run.write_text("name", &consumer);
+            run.write_number("pending", run.owned_rows(group, &consumer).len() as i64);
+            run.write_number("idle", since(seen));
+            run.write_number("inactive", since(active));
             row + 1
         })?;
-        self.answer_before(|answer| answer.list(count));
+        self.reply_before(|reply| reply.list(count));
         Ok(())
     }
 
@@ -165,17 +165,17 @@ impl<M: Memory> Run<'_, '_, M> {
                 run.rows_of_group(run.row_at(row).0.group).end
             })?;
             self.begin_description(6);
-            self.tell_number("groups", count as i64);
+            self.write_number("groups", count as i64);
             for (field, index) in
                 [("first-entry", self.entries().next()), ("last-entry", self.entries().next_back())]
             {
-                self.answer.bytes(field.as_bytes());
+                self.reply.bytes(field.as_bytes());
                 match index {
-                    Some(index) => answer_entry(
-                        &mut self.answer,
+                    Some(index) => reply_entry(
+                        &mut self.reply,
                         self.collection.elements.at_index(index, self.memory),
                     ),
-                    None => self.answer.null(),
+                    None => self.reply.null(),
                 }
             }
             return Ok(());
@@ -191,10 +191,10 @@ impl<M: Memory> Run<'_, '_, M> {
     /// A map of this many fields, and the first three of them.
     fn begin_description(&mut self, fields: usize) {
         let first = self.entries().next().map_or(StreamId(0), |index| self.id_at(index));
-        self.answer.map(fields);
-        self.tell_number("length", self.entries().len() as i64);
-        self.tell_text("last-generated-id", self.last_id().to_string());
-        self.tell_text("recorded-first-entry-id", first.to_string());
+        self.reply.map(fields);
+        self.write_number("length", self.entries().len() as i64);
+        self.write_text("last-generated-id", self.last_id().to_string());
+        self.write_text("recorded-first-entry-id", first.to_string());
     }
 
     /// XINFO STREAM FULL, with at most this many entries in each list.
@@ -202,13 +202,10 @@ impl<M: Memory> Run<'_, '_, M> {
         let (left, mut groups, mut row) = (&mut { SHOWN_MAX }, Vec::new(), 1);
         self.begin_description(5);
         let entries = some(self.entries(), most, left)?;
-        self.tell_list("entries", entries.len());
+        self.write_list("entries", entries.len());
         for index in entries {
-            if self.answer_fits() {
-                answer_entry(
-                    &mut self.answer,
-                    self.collection.elements.at_index(index, self.memory),
-                );
+            if self.reply_fits() {
+                reply_entry(&mut self.reply, self.collection.elements.at_index(index, self.memory));
             }
         }
         while row < self.entries().start {
@@ -218,28 +215,28 @@ impl<M: Memory> Run<'_, '_, M> {
             row = self.rows_of_group(&group).end.max(row + 1);
             groups.push(group);
         }
-        self.tell_list("groups", groups.len());
+        self.write_list("groups", groups.len());
         for group in &groups {
-            self.answer.map(7);
-            self.tell_text("name", group);
-            self.tell_position(group);
-            self.tell_pending(group, None, (most, left))?;
+            self.reply.map(7);
+            self.write_text("name", group);
+            self.write_position(group);
+            self.write_pending(group, None, (most, left))?;
             let consumers = some(self.rows_of_kind(Kind::Consumer, group), usize::MAX, left)?;
-            self.tell_list("consumers", consumers.len());
+            self.write_list("consumers", consumers.len());
             for row in consumers {
                 let (consumer, seen, active) = self.consumer_at(row);
-                self.answer.map(5);
-                self.tell_text("name", &consumer);
-                self.tell_number("seen-time", seen);
-                self.tell_number("active-time", active);
-                self.tell_pending(group, Some(&consumer), (most, left))?;
+                self.reply.map(5);
+                self.write_text("name", &consumer);
+                self.write_number("seen-time", seen);
+                self.write_number("active-time", active);
+                self.write_pending(group, Some(&consumer), (most, left))?;
             }
         }
         Ok(())
     }
 
     /// Two fields: how many entries are pending for a group or one of its consumers, and the first of them.
-    fn tell_pending(
+    fn write_pending(
         &mut self,
         group: &[u8],
         consumer: Option<&[u8]>,
@@ -249,20 +246,20 @@ impl<M: Memory> Run<'_, '_, M> {
             || self.rows_of_kind(Kind::Pending, group),
             |it| self.owned_rows(group, it),
         );
-        self.tell_number("pel-count", all.len() as i64);
+        self.write_number("pel-count", all.len() as i64);
         let rows = some(all, most, left)?;
-        self.tell_list("pending", rows.len());
+        self.write_list("pending", rows.len());
         for row in rows {
             let id = self.row_at(row).0.id;
             let pending = self.pending(group, id).unwrap_or_default();
-            self.answer.list(3 + usize::from(consumer.is_none()));
-            self.answer.bytes(id.to_string().as_bytes());
+            self.reply.list(3 + usize::from(consumer.is_none()));
+            self.reply.bytes(id.to_string().as_bytes());
             if consumer.is_none() {
-                self.answer.bytes(&pending.consumer);
+                self.reply.bytes(&pending.consumer);
             }
             [pending.delivered, pending.deliveries]
                 .into_iter()
-                .for_each(|it| self.answer.integer(it));
+                .for_each(|it| self.reply.integer(it));
         }
         Ok(())
     }

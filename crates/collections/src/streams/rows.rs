@@ -13,9 +13,9 @@
 use std::ops::Range;
 
 use super::entry;
+use crate::command_context::{CommandContext, Outcome, Refusal};
 use crate::memory::Memory;
 use crate::progress::PAUSED;
-use crate::run::{Outcome, Refusal, Run};
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::data::DataWriter;
 use ringlane_types::stream_id::StreamId;
@@ -92,7 +92,7 @@ pub(super) fn number_of(word: Option<&[u8]>) -> i64 {
     word.and_then(integer).unwrap_or(0)
 }
 
-impl<M: Memory> Run<'_, '_, M> {
+impl<M: Memory> CommandContext<'_, '_, M> {
     /// The key and values of an element, unless it is an entry.
     fn row(&self, index: usize) -> Option<(RowKey<'_>, Arguments<'_>)> {
         let (id, mut words) = entry(self.collection.elements.at_index(index, self.memory));
@@ -201,7 +201,7 @@ impl<M: Memory> Run<'_, '_, M> {
         mut visit: impl FnMut(&mut Self, usize) -> usize,
     ) -> Result<usize, Refusal> {
         let mut index = range.start.max(self.progress.position);
-        while index < range.end && self.answer_fits() {
+        while index < range.end && self.reply_fits() {
             if self.time_left == 0 {
                 self.progress.position = index;
                 return Err(PAUSED);
@@ -213,9 +213,9 @@ impl<M: Memory> Run<'_, '_, M> {
     }
 
     /// Puts something before what has been answered.
-    pub(super) fn answer_before(&mut self, write: impl FnOnce(&mut DataWriter<'_>)) {
+    pub(super) fn reply_before(&mut self, write: impl FnOnce(&mut DataWriter<'_>)) {
         let mut head = Vec::new();
         write(&mut DataWriter(&mut head));
-        self.answer.0.splice(..0, head);
+        self.reply.0.splice(..0, head);
     }
 }

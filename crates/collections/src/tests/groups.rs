@@ -2,7 +2,7 @@
 
 use super::Bench;
 use ringlane_types::ValueType;
-use ringlane_types::call::Function::*;
+use ringlane_types::call::KeyCommand::*;
 
 fn stream() -> Bench {
     let mut bench = Bench::new(ValueType::Stream);
@@ -20,21 +20,21 @@ fn long_trims_and_large_groups_go_in_slices() {
         bench.ask(XReadGroup, &format!("2 {group} other 3 >"));
     }
     (0..100).for_each(|_| _ = bench.ask(XReadGroup, &format!("2 group {name} 64 >")));
-    for (function, arguments, answer) in [
+    for (function, arguments, reply) in [
         (XGroupDestroy, "3 group", ":1"),
         (XTrim, "MINID 4001", ":4000"),
         (XTrim, "MAXLEN 0", ":5000"),
     ] {
-        assert_eq!(bench.ask(function, arguments), answer);
+        assert_eq!(bench.ask(function, arguments), reply);
         assert!(bench.slices > 2, "{arguments}: {}", bench.slices);
     }
-    bench.answers(&[(XLen, "", ":0"), (XLastId, "", "9000-0"), (XGroupDestroy, "3 group", ":0")]);
-    bench.answers(&[(XAck, "4 first 1 2 3", ":3"), (XAck, "4 last 1 2 3", ":3")]);
+    bench.replies(&[(XLen, "", ":0"), (XLastId, "", "9000-0"), (XGroupDestroy, "3 group", ":0")]);
+    bench.replies(&[(XAck, "4 first 1 2 3", ":3"), (XAck, "4 last 1 2 3", ":3")]);
 }
 
 #[test]
 fn a_delivery_that_runs_out_of_memory_changes_nothing() {
-    let (mut bench, mut roomy) = (stream(), stream());
+    let (mut bench, mut nonfull) = (stream(), stream());
     for (function, arguments) in [
         (XReadGroup, "2 group first 64 >"),
         (XAutoClaim, &format!("3 group {} 0 0", "second".repeat(20))),
@@ -50,8 +50,8 @@ fn a_delivery_that_runs_out_of_memory_changes_nothing() {
             }
             assert_eq!(bench.ask(Dump, ""), before);
         }
-        roomy.ask(function, arguments);
-        assert_eq!(bench.ask(Dump, ""), roomy.ask(Dump, ""));
+        nonfull.ask(function, arguments);
+        assert_eq!(bench.ask(Dump, ""), nonfull.ask(Dump, ""));
     }
 }
 
@@ -74,6 +74,6 @@ fn a_forged_name_is_not_multiplied() {
     let pending = row(&["group", "\x03", "", &id, &"x".repeat(50_000)]);
     bench.ask(XLoad, &format!("{id} {} {pending}", row(&["group", "\x01", "", &id])));
     (0..9).for_each(|_| _ = bench.ask(XLoad, &row(&["group", "\x03", "again", &id])));
-    let answer = bench.ask(XInfoStream, "1 FULL");
-    assert!(answer.contains("pel-count :10") && answer.len() < 1000, "{answer:.1000}");
+    let reply = bench.ask(XInfoStream, "1 FULL");
+    assert!(reply.contains("pel-count :10") && reply.len() < 1000, "{reply:.1000}");
 }

@@ -55,8 +55,8 @@ fn an_address_that_nobody_can_reach_must_be_replaced() {
     assert!(complaint(everywhere.clone()).contains("--cluster-advertise"));
     for found in ["10.0.0.1:7000", "ringlane-0.ringlane:7000"] {
         let advertise = found.parse().expect("an address or a name");
-        let told = ClusterConfig { advertise, insecure: true, ..everywhere.clone() };
-        assert_eq!(told.check(), Ok(()), "{found}");
+        let explicit = ClusterConfig { advertise, insecure: true, ..everywhere.clone() };
+        assert_eq!(explicit.check(), Ok(()), "{found}");
     }
 }
 
@@ -112,8 +112,8 @@ fn spans_must_leave_room_for_each_other() {
     assert!(complaint(ClusterConfig { dead_after: second, ..node() }).contains("two probes"));
     let forgetful = ClusterConfig { forget_after: second, ..node() };
     assert!(complaint(forgetful).contains("--forget-after"));
-    let lasting = ClusterConfig { leave_timeout: LEAVE_TIMEOUT_MAX * 2, ..node() };
-    assert!(complaint(lasting).contains("leave timeout"));
+    let endless = ClusterConfig { leave_timeout: LEAVE_TIMEOUT_MAX * 2, ..node() };
+    assert!(complaint(endless).contains("leave timeout"));
     let hasty = ClusterConfig { probe_period: Duration::from_millis(1), ..node() };
     assert!(complaint(hasty).contains("probe period of 1ms"));
 }

@@ -29,8 +29,8 @@ mod parsers;
 
 type Parse<T> = fn(&str, &HostLookups) -> Result<T, String>;
 
-const fn text<T>(value_name: &'static str, parse: Parse<T>, show: fn(&T) -> String) -> Syntax<T> {
-    Syntax { form: ValueForm::Text, value_name, parse, show }
+const fn text<T>(value_name: &'static str, parse: Parse<T>, format: fn(&T) -> String) -> Syntax<T> {
+    Syntax { form: ValueForm::Text, value_name, parse, format }
 }
 
 impl<T> Syntax<T> {
@@ -142,7 +142,7 @@ pub static FILES: Syntax<PathBuf> = path("FILE", ValueForm::PathList);
 pub static DIRECTORY: Syntax<PathBuf> = path("DIR", ValueForm::Path);
 
 const fn path(value_name: &'static str, form: ValueForm) -> Syntax<PathBuf> {
-    Syntax { form, value_name, parse: |it, _| Ok(it.into()), show: |it| it.display().to_string() }
+    Syntax { form, value_name, parse: |it, _| Ok(it.into()), format: |it| it.display().to_string() }
 }
 
 pub static USERS_FILE: Syntax<Loaded<Users>> = text(

@@ -102,7 +102,7 @@ pub(super) struct Syntax<T> {
     pub value_name: &'static str,
     /// An error is the rest of a sentence that begins with the setting and the value.
     pub parse: fn(&str, &HostLookups) -> Result<T, String>,
-    pub show: fn(&T) -> String,
+    pub format: fn(&T) -> String,
 }
 
 impl<T: Any + Clone> Syntax<T> {
@@ -122,7 +122,7 @@ impl<T: Any + Clone> Syntax<T> {
 
     /// The text of a field's value.
     pub fn text(&self, value: Option<&T>) -> String {
-        value.map_or_else(|| NONE.into(), self.show)
+        value.map_or_else(|| NONE.into(), self.format)
     }
 }
 

@@ -4,35 +4,41 @@
 //! memcached's clients send their passwords as one.
 
 use super::{Monitor, client, has_key};
-use crate::{Asked, Batch, Engine};
+use crate::{Batch, Engine, ParsedRequest};
 use ringlane_protocol::command_stats::{CommandId, is_call};
-use ringlane_protocol::resp::{RespCommand, Spoken, SpokenWord};
+use ringlane_protocol::resp::{RawCommand, RawCommandWord, RespCommand};
 use ringlane_protocol::watch::{Stream, WatchFilter};
-use ringlane_protocol::{AdminCommand, Answer, Decoder, ReplyForm};
+use ringlane_protocol::{AdminCommand, Decoder, ImmediateReply, ReplyForm};
 use ringlane_types::command::Categories;
 use ringlane_types::key::{Database, Key};
 
 impl Engine {
     /// Shows the requests of a batch that is not adjusted yet, and with which `input` begins.
     #[cold]
-    pub(crate) fn show_batch(&mut self, batch: &Batch<'_>, input: &[u8]) {
+    pub(crate) fn monitor_batch(&mut self, batch: &Batch<'_>, input: &[u8]) {
         if let Some(monitor) = self.monitor() {
-            monitor.show_batch(batch, input);
+            monitor.monitor_batch(batch, input);
         }
     }
 
     /// Shows a step that is being taken and is no part of a batch. `input` begins with it.
     #[inline]
-    pub(crate) fn show_step(&mut self, from: &Decoder, input: &[u8], form: &ReplyForm, key: &[u8]) {
+    pub(crate) fn monitor_step(
+        &mut self,
+        from: &Decoder,
+        input: &[u8],
+        form: &ReplyForm,
+        key: &[u8],
+    ) {
         if let Some(monitor) = self.monitor() {
-            monitor.show_step(from.database(), input, form, key);
+            monitor.monitor_step(from.database(), input, form, key);
         }
     }
 
     /// The same for a command to the node. A login is a command in Redis' protocol only: SASL's has no row in any
     /// table, and others borrow the form of a request.
     #[inline]
-    pub(crate) fn show_admin(
+    pub(crate) fn monitor_admin(
         &mut self,
         from: &Decoder,
         input: &[u8],
@@ -40,37 +46,42 @@ impl Engine {
         command: &AdminCommand<'_>,
     ) {
         if matches!(form, ReplyForm::Resp(_)) || !matches!(command, AdminCommand::LogIn { .. }) {
-            self.show_step(from, input, form, b"");
+            self.monitor_step(from, input, form, b"");
         }
     }
 
     /// Shows a command of Redis that its decoder has answered, unless that is a refusal.
     #[inline]
-    pub(crate) fn show_answered(&mut self, from: &Decoder, input: &[u8], answer: Answer<'_>) {
+    pub(crate) fn monitor_replied(
+        &mut self,
+        from: &Decoder,
+        input: &[u8],
+        reply: ImmediateReply<'_>,
+    ) {
         if let Some(monitor) = self.monitor()
             && matches!(from, Decoder::Resp(_))
-            && !matches!(answer, Answer::Bytes([b'-', ..]))
+            && !matches!(reply, ImmediateReply::Bytes([b'-', ..]))
         {
-            monitor.show_spoken(from.database(), input, None);
+            monitor.monitor_raw_command(from.database(), input, None);
         }
     }
 }
 
 impl Monitor {
-    fn show_batch(&mut self, batch: &Batch<'_>, mut input: &[u8]) {
+    fn monitor_batch(&mut self, batch: &Batch<'_>, mut input: &[u8]) {
         let mut is_amid = false;
-        for Asked { request, reply, .. } in batch {
-            match reply.form {
-                ReplyForm::Resp(_) if !is_call(&reply.form) => {}
+        for ParsedRequest { request, reply_context, .. } in batch {
+            match reply_context.form {
+                ReplyForm::Resp(_) if !is_call(&reply_context.form) => {}
                 // Room does not grow within a turn, so no later one needs its words either.
                 _ if !self.needs_commands() => {
                     self.choose(Stream::Commands, self.current, |_| true);
                 }
                 ReplyForm::Resp(form) => {
-                    input = if is_amid { Spoken::behind(input) } else { input };
-                    self.show_spoken(request.database(), input, Some(form.command));
+                    input = if is_amid { RawCommand::behind(input) } else { input };
+                    self.monitor_raw_command(request.database(), input, Some(form.command));
                 }
-                form => self.show_other(&form, request.full_key()),
+                form => self.monitor_other(&form, request.full_key()),
             }
             is_amid = true;
         }
@@ -79,16 +90,16 @@ impl Monitor {
     /// Whether anybody has room for a command, or must see it to know whether it misses it.
     fn needs_commands(&self) -> bool {
         let mut taps = self.taps.iter().filter(|tap| tap.filter.has(Stream::Commands));
-        taps.any(|tap| tap.has_room || tap.filter.pattern.is_some())
+        taps.any(|tap| tap.has_capacity || tap.filter.pattern.is_some())
     }
 
     #[cold]
-    fn show_step(&mut self, database: Database, input: &[u8], form: &ReplyForm, key: &[u8]) {
+    fn monitor_step(&mut self, database: Database, input: &[u8], form: &ReplyForm, key: &[u8]) {
         let is_on_keys =
             || !key.is_empty() || form.command().categories.contain(Categories::KEYSPACE);
         match form {
-            ReplyForm::Resp(form) => self.show_spoken(database, input, Some(form.command)),
-            _ if is_on_keys() => self.show_other(form, Key { database, bytes: key }),
+            ReplyForm::Resp(form) => self.monitor_raw_command(database, input, Some(form.command)),
+            _ if is_on_keys() => self.monitor_other(form, Key { database, bytes: key }),
             _ => {}
         }
     }
@@ -96,37 +107,47 @@ impl Monitor {
     /// Shows the command with which `input` begins, unless another one is `expected`: then these are further
     /// arguments of that.
     #[cold]
-    fn show_spoken(&mut self, database: Database, input: &[u8], expected: Option<RespCommand>) {
+    fn monitor_raw_command(
+        &mut self,
+        database: Database,
+        input: &[u8],
+        expected: Option<RespCommand>,
+    ) {
         let Some(slot) = self.current else { return };
         if !self.taps.iter().any(|tap| tap.filter.has(Stream::Commands)) {
             return;
         }
-        let spoken = Spoken::read(input).filter(|it| expected.is_none_or(|one| one == it.command));
-        let Some(spoken) = spoken else { return };
-        let is_on_channels = spoken.command.spec().command.categories.contain(Categories::PUBSUB);
+        let raw_command =
+            RawCommand::read(input).filter(|it| expected.is_none_or(|one| one == it.command));
+        let Some(raw_command) = raw_command else { return };
+        let is_on_channels =
+            raw_command.command.spec().command.categories.contain(Categories::PUBSUB);
         let chosen = self.choose(Stream::Commands, Some(slot), |filter: &WatchFilter| {
             !(is_on_channels && filter.hides_channels)
-                && filter.pattern.as_ref().is_none_or(|it| spoken.keys().any(|key| it.matches(key)))
+                && filter
+                    .pattern
+                    .as_ref()
+                    .is_none_or(|it| raw_command.keys().any(|key| it.matches(key)))
         });
         if chosen != 0 {
             self.line.command(self.micros, database, &client(&self.clients, slot).address);
-            spoken.show(|word| self.line.word(word));
+            raw_command.visit(|word| self.line.word(word));
             self.line.end_command();
-            self.tell(chosen);
+            self.report(chosen);
         }
     }
 
-    fn show_other(&mut self, form: &ReplyForm, key: Key<'_>) {
+    fn monitor_other(&mut self, form: &ReplyForm, key: Key<'_>) {
         let Some(slot) = self.current else { return };
         let chosen = self.choose(Stream::Commands, Some(slot), has_key(key.bytes));
         if chosen != 0 {
             self.line.command(self.micros, key.database, &client(&self.clients, slot).address);
-            self.line.word(SpokenWord::Plain(CommandId::of(form).name().as_bytes()));
+            self.line.word(RawCommandWord::Plain(CommandId::of(form).name().as_bytes()));
             if !key.bytes.is_empty() {
-                self.line.word(SpokenWord::Plain(key.bytes));
+                self.line.word(RawCommandWord::Plain(key.bytes));
             }
             self.line.end_command();
-            self.tell(chosen);
+            self.report(chosen);
         }
     }
 }

@@ -8,9 +8,9 @@ use super::line::Line;
 use super::{Monitor, client, has_key};
 use crate::Engine;
 use ringlane_protocol::watch::Stream;
-use ringlane_types::call::Function;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::command::Access;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::request::{Body, Operation, Request, Response, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
@@ -35,7 +35,7 @@ enum Name {
     /// A plain read, for which memcached shows none.
     Get,
     Known(&'static str),
-    Function(Function),
+    Function(KeyCommand),
 }
 
 /// The key of a request, and what it asks.
@@ -43,12 +43,12 @@ type Awaited = (Box<[u8]>, Asking);
 
 /// Requests that other cores and nodes have, by slot and sequence number.
 #[derive(Debug, Default)]
-pub(super) struct AwaitedAnswers {
+pub(super) struct AwaitedReplies {
     requests: BTreeMap<(u32, u32), Awaited>,
     bytes: usize,
 }
 
-impl AwaitedAnswers {
+impl AwaitedReplies {
     fn take(&mut self, number: (u32, u32)) -> Option<Awaited> {
         let (key, asking) = self.requests.remove(&number)?;
         self.bytes -= AWAITED_BYTES + key.len();
@@ -90,7 +90,7 @@ impl Asking {
             }
             Operation::Call(call) => {
                 let stream = match call.function.access() {
-                    _ if call.function == Function::GetDel => Stream::Deletions,
+                    _ if call.function == KeyCommand::GetDel => Stream::Deletions,
                     Access::Read => Stream::Fetchers,
                     _ => Stream::Mutations,
                 };
@@ -123,7 +123,9 @@ fn status(response: &Response<'_>) -> &'static str {
         Response::Exists => "exists",
         Response::TooLarge => "too_large",
         Response::OutOfMemory => "no_memory",
-        Response::Data(Data([b'-', ..])) | Response::NonNumeric | Response::WrongType => "error",
+        Response::Data(EncodedResp([b'-', ..])) | Response::NonNumeric | Response::WrongType => {
+            "error"
+        }
         Response::Data(_) | Response::Deleted => "done",
         _ => "failed",
     }
@@ -133,10 +135,10 @@ impl Monitor {
     /// A request has been performed on this core.
     #[cold]
     #[inline(never)]
-    pub(crate) fn performed(&mut self, request: &Request<'_>, response: &Response<'_>) {
+    pub(crate) fn executed(&mut self, request: &Request<'_>, response: &Response<'_>) {
         if let Some(slot) = self.current {
             let asking = Asking::of(&request.operation, self.databases.shown(request.database()));
-            self.show_outcome(slot, request.key, &asking, response);
+            self.monitor_outcome(slot, request.key, &asking, response);
         }
     }
 
@@ -145,13 +147,13 @@ impl Monitor {
     pub(crate) fn transacted(&mut self, request: &Request<'_>, response: &Response<'_>) {
         if let Some(slot) = self.current {
             let asking = Asking::of(&request.operation, request.database());
-            self.show_outcome(slot, request.key, &asking, response);
+            self.monitor_outcome(slot, request.key, &asking, response);
         }
     }
 
     #[cold]
     #[inline(never)]
-    fn await_answer(&mut self, sequence: u32, request: &Request<'_>) {
+    fn await_reply(&mut self, sequence: u32, request: &Request<'_>) {
         let Some(slot) = self.current else { return };
         let asking = Asking::of(&request.operation, self.databases.shown(request.database()));
         let (client, passes) = (Some(client(&self.clients, slot)), has_key(request.key));
@@ -159,7 +161,7 @@ impl Monitor {
         // Only its answer says whether a deletion has a line at all.
         let is_deletion = asking.stream == Stream::Deletions;
         if self.awaited.bytes < AWAITED_BYTES_MAX
-            && self.taps.iter().any(|tap| (tap.has_room || is_deletion) && wants(tap))
+            && self.taps.iter().any(|tap| (tap.has_capacity || is_deletion) && wants(tap))
         {
             self.awaited.take((slot, sequence));
             self.awaited.bytes += AWAITED_BYTES + request.key.len();
@@ -172,17 +174,17 @@ impl Monitor {
     /// Another core or node has answered request `sequence` of the connection in `slot`.
     #[cold]
     #[inline(never)]
-    pub fn answered(&mut self, slot: u32, sequence: u32, response: &Response<'_>) {
-        if response.is_performed()
+    pub fn replied(&mut self, slot: u32, sequence: u32, response: &Response<'_>) {
+        if response.is_executed()
             && let Some((key, asking)) = self.awaited.take((slot, sequence))
         {
-            self.show_outcome(slot, &key, &asking, response);
+            self.monitor_outcome(slot, &key, &asking, response);
         }
     }
 
-    fn show_outcome(&mut self, slot: u32, key: &[u8], asking: &Asking, response: &Response<'_>) {
+    fn monitor_outcome(&mut self, slot: u32, key: &[u8], asking: &Asking, response: &Response<'_>) {
         let has_found = matches!(response, Response::Deleted | Response::Hit(_));
-        if !response.is_performed() || asking.stream == Stream::Deletions && !has_found {
+        if !response.is_executed() || asking.stream == Stream::Deletions && !has_found {
             return;
         }
         let chosen = self.choose(asking.stream, Some(slot), has_key(key));
@@ -214,7 +216,7 @@ impl Monitor {
             }
         }
         line.end_event(asking.database, client.user.as_deref());
-        self.tell(chosen);
+        self.report(chosen);
     }
 
     /// Whether anybody wants to hear of connections that open and close.
@@ -223,7 +225,7 @@ impl Monitor {
     }
 
     /// The connection in `slot` has opened, or ends for a `reason`. Only its first one is told.
-    pub fn show_connection(&mut self, slot: u32, reason: Option<&str>) {
+    pub fn monitor_connection(&mut self, slot: u32, reason: Option<&str>) {
         let Some(Some(known)) = self.clients.get_mut(slot as usize) else { return };
         if known.is_closed {
             return;
@@ -238,23 +240,23 @@ impl Monitor {
             }
         };
         line.number("cfd", client.descriptor).end_event(Database::FIRST, client.user.as_deref());
-        self.tell(chosen);
+        self.report(chosen);
     }
 }
 
 impl Engine {
     /// Request `sequence` of the connection that is being fed is to be answered by another core or node.
     #[inline]
-    pub(crate) fn note_awaited(&mut self, sequence: u32, request: &Request<'_>) {
+    pub(crate) fn record_awaited(&mut self, sequence: u32, request: &Request<'_>) {
         if let Some(monitor) = self.monitor() {
-            monitor.await_answer(sequence, request);
+            monitor.await_reply(sequence, request);
         }
     }
 
     /// Shows the items that were evicted since the last time.
-    pub fn show_evictions(&mut self, now: Instant) {
+    pub fn monitor_evictions(&mut self, now: Instant) {
         let databases = *self.databases();
-        let Some(monitor) = &mut self.finishing.monitor else { return };
+        let Some(monitor) = &mut self.response_hooks.monitor else { return };
         let lost = self.shard.take_evicted(|Key { database, bytes: key }, item| {
             let chosen = monitor.choose(Stream::Evictions, None, has_key(key));
             if chosen != 0 {
@@ -263,7 +265,7 @@ impl Engine {
                 line.number("ttl", item.deadline.seconds_left(now).map_or(-1, |left| left as i64));
                 line.number("la", item.idle_seconds(now)).number("clsid", item.class);
                 line.number("size", item.value_bytes).end_event(databases.shown(database), None);
-                monitor.tell(chosen);
+                monitor.report(chosen);
             }
         });
         let taps = monitor.taps.iter_mut();

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use super::WatchedClient;
-use ringlane_protocol::resp::SpokenWord;
+use ringlane_protocol::resp::RawCommandWord;
 use ringlane_protocol::text::url_encode;
 use ringlane_types::key::Database;
 
@@ -89,20 +89,20 @@ impl Line {
         self.add(" ").add(address).add("]");
     }
 
-    pub(super) fn word(&mut self, word: SpokenWord<'_>) {
+    pub(super) fn word(&mut self, word: RawCommandWord<'_>) {
         let bytes_max =
             if self.0.len() < LONG_BYTES { WORD_BYTES_MAX } else { LATE_WORD_BYTES_MAX };
         self.add(" \"");
         match word {
-            SpokenWord::Plain(word) => {
+            RawCommandWord::Plain(word) => {
                 word.iter().take(bytes_max).for_each(|byte| self.escape(*byte));
                 if word.len() > bytes_max {
                     self.add("... (").add_number(word.len() - bytes_max).add(" more bytes)");
                 }
             }
-            SpokenWord::Secret => _ = self.add("(redacted)"),
-            SpokenWord::Arriving(bytes) => _ = self.add("(").add_number(bytes).add(" bytes)"),
-            SpokenWord::More(words) => {
+            RawCommandWord::Secret => _ = self.add("(redacted)"),
+            RawCommandWord::Arriving(bytes) => _ = self.add("(").add_number(bytes).add(" bytes)"),
+            RawCommandWord::More(words) => {
                 self.add("... (").add_number(words).add(" more arguments)");
             }
         }

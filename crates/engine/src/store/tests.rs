@@ -79,13 +79,13 @@ impl Bench {
 
     fn set(&mut self, key: &str, version: Version, value: &str, deadline: Deadline) {
         let store = Write { deadline, ..Write::set(value.as_bytes()) };
-        let answer = self.run(key, version, Operation::Store(store));
-        assert!(matches!(answer, Response::Stored { cas, .. } if cas == version.0), "{answer:?}");
+        let reply = self.run(key, version, Operation::Store(store));
+        assert!(matches!(reply, Response::Stored { cas, .. } if cas == version.0), "{reply:?}");
     }
 
     fn delete(&mut self, key: &str, version: Version) {
-        let answer = self.run(key, version, Operation::Delete(Delete::default()));
-        assert!(matches!(answer, Response::Deleted), "{answer:?}");
+        let reply = self.run(key, version, Operation::Delete(Delete::default()));
+        assert!(matches!(reply, Response::Deleted), "{reply:?}");
     }
 
     fn pass(&mut self, span: Duration) {
@@ -130,9 +130,9 @@ fn a_deleted_key_is_a_miss_for_every_operation_and_leaves_a_tombstone() {
     bench.set("k", v(1), "value", Deadline::NEVER);
     bench.delete("k", v(2));
     for operation in misses {
-        let answer = bench.run("k", v(3), operation);
-        let missed = matches!(answer, Response::Miss | Response::NotStored | Response::NotFound);
-        assert!(missed, "{operation:?} was answered {answer:?}");
+        let reply = bench.run("k", v(3), operation);
+        let missed = matches!(reply, Response::Miss | Response::NotStored | Response::NotFound);
+        assert!(missed, "{operation:?} was answered {reply:?}");
         assert_eq!(bench.version("k"), Some(v(2)));
     }
     let gauges = bench.shard.gauges();
@@ -220,11 +220,11 @@ fn reads_give_a_version_only_where_they_change_something() {
     bench.run("k", v(3), Operation::Get(same));
     assert_eq!(bench.version("k"), Some(v(1)), "a read and a touch that changes nothing");
     let touch = Get { touch: Some(in_seconds(200)), ..Get::default() };
-    let answer = bench.run("k", v(4), Operation::Get(touch));
-    assert!(matches!(answer, Response::Hit(hit) if hit.cas == v(4).0), "{answer:?}");
+    let reply = bench.run("k", v(4), Operation::Get(touch));
+    assert!(matches!(reply, Response::Hit(hit) if hit.cas == v(4).0), "{reply:?}");
     let soon = Get { refresh_below_seconds: Some(300), ..Get::default() };
-    let answer = bench.run("k", v(5), Operation::Get(soon));
-    assert!(matches!(answer, Response::Hit(hit) if hit.cas == v(5).0 && hit.marks.has(Marks::WON)));
+    let reply = bench.run("k", v(5), Operation::Get(soon));
+    assert!(matches!(reply, Response::Hit(hit) if hit.cas == v(5).0 && hit.marks.has(Marks::WON)));
     bench.run("k", v(6), Operation::Get(soon));
     assert_eq!(bench.version("k"), Some(v(5)), "the second reader wins nothing");
 }
@@ -245,12 +245,12 @@ fn marks_travel_with_the_record() {
             );
             assert!(!hit.marks.has(Marks::FETCHED) && !hit.marks.has(Marks::WIN_SENT));
         }
-        answer => panic!("{answer:?}"),
+        reply => panic!("{reply:?}"),
     }
     assert_eq!(one.merge("k", &other.read("k").unwrap().get()), Merged::Stored);
     match one.run("k", v(4), Operation::Get(lease)) {
         Response::Hit(hit) => assert!(hit.marks.has(Marks::WIN_SENT) && !hit.marks.has(Marks::WON)),
-        answer => panic!("{answer:?}"),
+        reply => panic!("{reply:?}"),
     }
 }
 
@@ -495,7 +495,7 @@ fn there_is_room_until_a_record_would_evict_another() {
     let mut bench = Bench::new();
     let value = [b'x'; 3000];
     let mut stored = 0;
-    while ShardStore::new(&mut bench.shard).has_room() {
+    while ShardStore::new(&mut bench.shard).has_capacity() {
         bench.put(&format!("key {stored}"), &live(1, &value));
         stored += 1;
     }
@@ -523,8 +523,8 @@ fn a_response_is_appended_to_what_is_there() {
     let (now, mut response) = (bench.now, b"before".to_vec());
     bench.store().execute(&request, v(2), now, &mut response);
     assert!(response.starts_with(b"before"));
-    let answer = ringlane_types::codec::decode_response(&response[6..]);
-    assert!(matches!(answer, Ok(Response::Hit(hit)) if hit.value.to_vec() == b"x"));
+    let reply = ringlane_types::codec::decode_response(&response[6..]);
+    assert!(matches!(reply, Ok(Response::Hit(hit)) if hit.value.to_vec() == b"x"));
 }
 
 #[test]

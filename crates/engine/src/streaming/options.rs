@@ -11,7 +11,7 @@ use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::ValueOptions;
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::codec;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::request::{Chained, Operation, Request, Response, Value};
 use ringlane_types::time::Instant;
 
@@ -45,12 +45,12 @@ impl Engine {
                 let operation = Operation::Call(Call { arguments: Arguments(&list), ..call });
                 let request = Request { operation, ..request };
                 self.traffic.taken += 1;
-                self.note_awaited(arrived.sequence, &request);
+                self.record_awaited(arrived.sequence, &request);
                 message = encoded(&request);
-                Response::OverAllowance { value_bytes: 0, request: &message }
+                Response::ReplyTooLarge { value_bytes: 0, request: &message }
             }
             Ok(other) => unreachable!("{other:?} has no value"),
-            Err(refusal) => Response::Data(Data(refusal)),
+            Err(refusal) => Response::Data(EncodedResp(refusal)),
         };
         let failure =
             session.pipeline.complete(arrived.sequence, Completion::Response(&response), now, out);

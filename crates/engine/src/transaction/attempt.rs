@@ -5,7 +5,7 @@
 use super::{OWN, Transaction, Verdict};
 use crate::Engine;
 use ringlane_cluster::coordinator::ClientRef;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
@@ -16,22 +16,22 @@ use ringlane_types::request::{Operation, Request, Response};
 #[derive(Clone, Copy, Debug)]
 pub enum WaitAttempt<'b> {
     /// A function without arguments on a key.
-    Function(Function, Key<'b>),
+    Function(KeyCommand, Key<'b>),
     /// A program on keys of a database.
     Program(ProgramCall<'b>, Database),
 }
 
 impl Engine {
-    /// The attempt of wait number `wait`, and the core to which it goes first. It has `room` bytes, and may ask for
-    /// up to `room_max`.
+    /// The attempt of wait number `wait`, and the core to which it goes first. It has `capacity` bytes, and may ask for
+    /// up to `capacity_max`.
     pub fn attempt(
         &mut self,
         (client, wait): (ClientRef, u64),
         attempt: WaitAttempt<'_>,
-        (room, room_max): (usize, usize),
+        (capacity, capacity_max): (usize, usize),
     ) -> (u32, Box<Transaction>) {
         let mut transaction = Box::new(Transaction::new(client, false));
-        (transaction.wait, transaction.room_max) = (Some(wait), room_max);
+        (transaction.wait, transaction.capacity_max) = (Some(wait), capacity_max);
         match attempt {
             WaitAttempt::Function(function, key) => {
                 let hash = KeyHash::of_key(key, &self.config.hash_secret);
@@ -43,7 +43,7 @@ impl Engine {
                 transaction.leave_program_alone();
             }
         }
-        transaction.start(room);
+        transaction.start(capacity);
         let first = transaction.first_core();
         let first = first.filter(|_| !self.is_refused_by_cluster(&mut transaction, false));
         (first.unwrap_or(self.config.core), transaction)
@@ -60,13 +60,13 @@ impl Transaction {
     ///
     /// # Errors
     /// The room that it needs: nothing was taken.
-    pub fn answer_attempt(&mut self) -> Result<Response<'_>, usize> {
+    pub fn reply_to_attempt(&mut self) -> Result<Response<'_>, usize> {
         assert!(self.wait.is_some() && self.is_done());
         match self.verdict {
-            Verdict::NeedsRoom(bytes) => Err(bytes),
+            Verdict::NeedsCapacity(bytes) => Err(bytes),
             Verdict::Failed => Ok(codec::decode_response(&self.failure).expect(OWN)),
-            _ if self.script.is_some() => Ok(self.next_program_answer()),
-            _ => Ok(self.next_answer(self.parts[0].core)),
+            _ if self.script.is_some() => Ok(self.next_program_reply()),
+            _ => Ok(self.next_reply(self.parts[0].core)),
         }
     }
 }

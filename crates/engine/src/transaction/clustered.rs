@@ -11,17 +11,17 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use super::fan_out::Halt;
 use super::messages::{Messages, encoded};
 use super::{OWN, Part, Phase, Transaction, Verdict};
-use crate::cluster::{Demand, FOR_TRANSACTION, PeerOutbox};
+use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
 use crate::{Engine, quantum};
 use ringlane_cluster::coordinator::ClientRef;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::key::{Databases, Key};
-use ringlane_types::request::{Allowance, Consistency, Operation, Request, Response};
+use ringlane_types::request::{Consistency, Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{
-    Role, STEPS_MAX, TOO_LARGE, TransactionOutcome, TransactionStep, answers_in, seen_in,
+    Role, STEPS_MAX, TOO_LARGE, TransactionOutcome, TransactionStep, replies_in, seen_in,
 };
 
 /// Requests of a transaction that is split; sorting them by their tags is one piece of work.
@@ -89,11 +89,11 @@ enum TagState {
     #[default]
     Unasked,
     /// Not performed: its answers need this many bytes.
-    NeedsRoom(usize),
+    NeedsCapacity(usize),
     /// Not performed: a condition does not hold.
     Changed,
     /// Its answers.
-    Performed(Vec<u8>),
+    Executed(Vec<u8>),
     /// The response that tells why there are none, encoded.
     Failed(Vec<u8>),
 }
@@ -129,29 +129,29 @@ impl Asking {
 
     /// Bytes that it holds.
     pub(super) fn bytes(&self) -> usize {
-        let answers = |tag: &Tag| match &tag.state {
-            TagState::Performed(answers) => answers.len(),
+        let replies = |tag: &Tag| match &tag.state {
+            TagState::Executed(replies) => replies.len(),
             _ => 0,
         };
-        self.tags.iter().map(|tag| tag.steps.len() + answers(tag)).sum()
+        self.tags.iter().map(|tag| tag.steps.len() + replies(tag)).sum()
     }
 }
 
 impl TagState {
     /// What a coordinator says of at least `commands` commands. Another node may say anything.
     fn of(response: &Response<'_>, commands: usize) -> Self {
-        let is_whole = |answers| {
-            let is_answer = |answer: &Result<Response<'_>, _>| answer.is_ok();
-            answers_in(answers).take_while(is_answer).count() >= commands
+        let is_whole = |replies| {
+            let is_reply = |reply: &Result<Response<'_>, _>| reply.is_ok();
+            replies_in(replies).take_while(is_reply).count() >= commands
         };
         match TransactionOutcome::of(response) {
-            Some(TransactionOutcome::Performed(answers)) if is_whole(answers) => {
-                Self::Performed(answers.to_vec())
+            Some(TransactionOutcome::Executed(replies)) if is_whole(replies) => {
+                Self::Executed(replies.to_vec())
             }
-            Some(TransactionOutcome::Performed(_)) => Self::failed(&Response::Uncertain),
+            Some(TransactionOutcome::Executed(_)) => Self::failed(&Response::Uncertain),
             Some(TransactionOutcome::Changed) => Self::Changed,
-            Some(TransactionOutcome::NeedsRoom(bytes)) => Self::NeedsRoom(bytes as usize),
-            None if response.is_performed() => Self::failed(response),
+            Some(TransactionOutcome::NeedsCapacity(bytes)) => Self::NeedsCapacity(bytes as usize),
+            None if response.is_executed() => Self::failed(response),
             None => Self::failed(&Response::Uncertain),
         }
     }
@@ -160,7 +160,7 @@ impl TagState {
     fn is_too_large(&self) -> bool {
         let Self::Failed(failure) = self else { return false };
         let failure = codec::decode_response(failure).expect(OWN);
-        matches!(failure, Response::Data(Data(TOO_LARGE | TOO_LONG)))
+        matches!(failure, Response::Data(EncodedResp(TOO_LARGE | TOO_LONG)))
     }
 
     fn failed(response: &Response<'_>) -> Self {
@@ -181,7 +181,7 @@ impl Replicating {
     /// Takes over a transaction whose due part is of this core.
     pub(super) fn accept(&mut self, mut transaction: Box<Transaction>, pinned: Databases) {
         let due = transaction.due;
-        let has_steps = !transaction.fans_out() && !transaction.is_lone;
+        let has_steps = !transaction.fans_out() && !transaction.is_continuation;
         if transaction.parts[due].asking.tags.is_empty() && has_steps {
             transaction.parts[due].asking = match transaction.copying_steps() {
                 Some(steps) => Asking { is_copying: true, ..Asking::of(steps.into_iter(), pinned) },
@@ -200,23 +200,23 @@ impl Replicating {
         self.ready.push_back(self.last_number);
     }
 
-    /// The coordinator has answered what it was asked under `asker`.
-    pub(crate) fn answered(&mut self, asker: ClientRef, response: &Response<'_>) {
-        let transaction = self.by_number.get_mut(&asker.connection).expect("it waits for this");
-        if transaction.is_lone {
-            transaction.take_lone_answer(response);
-            return self.ready.push_back(asker.connection);
+    /// The coordinator has answered what it was asked under `requester`.
+    pub(crate) fn replied(&mut self, requester: ClientRef, response: &Response<'_>) {
+        let transaction = self.by_number.get_mut(&requester.connection).expect("it waits for this");
+        if transaction.is_continuation {
+            transaction.take_partial_reply(response);
+            return self.ready.push_back(requester.connection);
         }
         if transaction.fans_out() {
-            transaction.programs().answered(0, response);
-            return self.ready.push_back(asker.connection);
+            transaction.programs().replied(0, response);
+            return self.ready.push_back(requester.connection);
         }
         let asking = &mut transaction.parts[transaction.due].asking;
-        let tag = &mut asking.tags[asker.sequence as usize];
+        let tag = &mut asking.tags[requester.sequence as usize];
         tag.state = TagState::of(response, if asking.is_copying { 1 } else { tag.commands });
         asking.under_way -= 1;
         if asking.under_way == 0 {
-            self.ready.push_back(asker.connection);
+            self.ready.push_back(requester.connection);
         }
     }
 }
@@ -288,9 +288,9 @@ impl Engine {
         {
             let taken = self.transactions.replicating.by_number.remove(&number);
             let mut transaction = taken.expect("what is ready is there");
-            if transaction.fans_out() || transaction.is_lone {
-                let halt = match transaction.is_lone {
-                    true => self.ask_for_lone((number, &transaction), now, budget, links),
+            if transaction.fans_out() || transaction.is_continuation {
+                let halt = match transaction.is_continuation {
+                    true => self.ask_for_continuation((number, &transaction), now, budget, links),
                     false => self.fan_out((number, &mut transaction), now, budget, links),
                 };
                 match halt {
@@ -337,26 +337,26 @@ impl Engine {
         {
             let sequence = asking.next as u32;
             asking.next += 1;
-            let allowance = Allowance::of(match tag.state {
+            let reply_limit = ReplyLimit::of(match tag.state {
                 TagState::Unasked if is_split => granted / requests * tag.commands,
                 TagState::Unasked => granted,
-                TagState::NeedsRoom(bytes) => bytes,
+                TagState::NeedsCapacity(bytes) => bytes,
                 _ => continue,
             });
             if tag.commands + tag.conditions > STEPS_MAX || tag.steps.len() > bytes_max {
-                tag.state = TagState::failed(&Response::Data(Data(TOO_LONG)));
+                tag.state = TagState::failed(&Response::Data(EncodedResp(TOO_LONG)));
                 continue;
             }
             let first = TransactionStep::read_all(&tag.steps).flatten().next().expect(OWN).request;
-            let (function, arguments) = (Function::Transaction, Arguments(&tag.steps));
-            let operation = Operation::Call(Call { function, arguments, allowance });
+            let (function, arguments) = (KeyCommand::Transaction, Arguments(&tag.steps));
+            let operation = Operation::Call(Call { function, arguments, reply_limit });
             let hash = self.shard.hash_key(first.full_key());
             let request = &Request { key: first.key, hash, operation };
             let point = self.point(first.full_key()).expect("there is a ring");
-            let asker =
+            let requester =
                 ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence };
-            let demand = Demand { request, consistency: Consistency::Configured, point };
-            self.ask_replicas(asker, demand, now, links);
+            let demand = ReplicaRequest { request, consistency: Consistency::Configured, point };
+            self.ask_replicas(requester, demand, now, links);
             asking.under_way += 1;
             spent += REQUESTS_PER_TAG + tag.commands as u32 + quantum::of_input(tag.steps.len());
         }
@@ -375,11 +375,11 @@ impl Engine {
         transaction.judge_part();
         if transaction.parts[0].asking.is_copying {
             let tag = transaction.parts[0].asking.tags.first_mut().expect("it has asked");
-            if let TagState::Performed(answers) = std::mem::take(&mut tag.state) {
-                transaction.end_copying(answers_in(&answers).flatten().nth(1).as_ref());
+            if let TagState::Executed(replies) = std::mem::take(&mut tag.state) {
+                transaction.end_copying(replies_in(&replies).flatten().nth(1).as_ref());
             }
-        } else if transaction.verdict == Verdict::Performed {
-            self.take_answers_of_part(transaction);
+        } else if transaction.verdict == Verdict::Executed {
+            self.take_replies_of_part(transaction);
         }
         if transaction.transfer.is_some() && transaction.continue_transfer() {
             return None;
@@ -388,47 +388,49 @@ impl Engine {
             transaction.due += 1;
             return Some(transaction.parts[transaction.due].core);
         }
-        if let Verdict::NeedsRoom(_) = transaction.verdict {
-            transaction.verdict = Verdict::NeedsRoom(transaction.expected_bytes);
+        if let Verdict::NeedsCapacity(_) = transaction.verdict {
+            transaction.verdict = Verdict::NeedsCapacity(transaction.expected_bytes);
         }
         transaction.enter(Phase::Done);
         Some(transaction.client.core)
     }
 
     /// Puts the answers of all tags into the order of the requests.
-    fn take_answers_of_part(&mut self, transaction: &mut Transaction) {
+    fn take_replies_of_part(&mut self, transaction: &mut Transaction) {
         let part = &mut transaction.parts[transaction.due];
         let mut lists: Vec<Box<dyn Iterator<Item = Response<'_>>>> = Vec::new();
         for tag in &part.asking.tags {
             lists.push(match &tag.state {
-                TagState::Performed(answers) => Box::new(answers_in(answers).flatten()),
+                TagState::Executed(replies) => Box::new(replies_in(replies).flatten()),
                 TagState::Failed(failure) => {
                     Box::new(std::iter::repeat(codec::decode_response(failure).expect(OWN)))
                 }
                 state => unreachable!("{state:?} has no answers"),
             });
         }
-        let mut answers = Messages::default();
+        let mut replies = Messages::default();
         let requests = part.requests.iter().skip(part.watched.len());
         for (message, &tag) in requests.zip(&part.asking.order) {
             let mut response = lists[tag].next().expect("they were counted");
             if !transaction.is_inspection {
-                self.finishing.finish(&codec::decode_request(message).expect(OWN), &mut response);
+                self.response_hooks
+                    .finish(&codec::decode_request(message).expect(OWN), &mut response);
             }
-            answers.push_answer(&response);
+            replies.push_reply(&response);
         }
         drop(lists);
         let is_own = transaction.client.core == self.config.core;
         let traffic = &mut self.traffic;
-        *if is_own { &mut traffic.taken } else { &mut traffic.served } += answers.count() as u64;
-        part.answers = answers;
+        *if is_own { &mut traffic.taken } else { &mut traffic.served } += replies.count() as u64;
+        part.replies = replies;
     }
 }
 
 impl Transaction {
     /// Has it be answered with this error.
     pub(super) fn fail(&mut self, error: &[u8]) {
-        (self.verdict, self.failure) = (Verdict::Failed, encoded(&Response::Data(Data(error))));
+        (self.verdict, self.failure) =
+            (Verdict::Failed, encoded(&Response::Data(EncodedResp(error))));
     }
 
     /// The keys that it may change.
@@ -448,15 +450,15 @@ impl Transaction {
         let is_split = self.is_split();
         for tag in &mut self.parts[self.due].asking.tags {
             match &tag.state {
-                TagState::Performed(answers) => self.expected_bytes += answers.len(),
-                TagState::NeedsRoom(bytes)
-                    if !is_split || self.expected_bytes + bytes <= self.room_max / 2 =>
+                TagState::Executed(replies) => self.expected_bytes += replies.len(),
+                TagState::NeedsCapacity(bytes)
+                    if !is_split || self.expected_bytes + bytes <= self.capacity_max / 2 =>
                 {
                     self.expected_bytes += bytes;
-                    self.verdict = Verdict::NeedsRoom(self.expected_bytes);
+                    self.verdict = Verdict::NeedsCapacity(self.expected_bytes);
                 }
-                TagState::NeedsRoom(_) => {
-                    let too_long = Response::OverAllowance { value_bytes: 0, request: &[] };
+                TagState::NeedsCapacity(_) => {
+                    let too_long = Response::ReplyTooLarge { value_bytes: 0, request: &[] };
                     tag.state = TagState::failed(&too_long);
                 }
                 TagState::Failed(_) if is_split => {}
@@ -470,7 +472,7 @@ impl Transaction {
         }
         if is_split {
             // What has been performed must be answered.
-            self.expected_bytes = self.expected_bytes.min(self.room_max);
+            self.expected_bytes = self.expected_bytes.min(self.capacity_max);
         }
     }
 
@@ -479,7 +481,7 @@ impl Transaction {
         let Asking { readings, is_storing, is_copying, pinned, .. } = self.parts[0].asking;
         let asking = match self.verdict {
             _ if is_copying => None,
-            Verdict::Performed if !is_storing => self.plan_changes(),
+            Verdict::Executed if !is_storing => self.plan_changes(),
             Verdict::Changed if readings + 1 < READINGS_MAX => {
                 self.start(self.granted);
                 self.forget_values();
@@ -498,9 +500,9 @@ impl Transaction {
 
     /// The changes that follow from the values of a transfer, under the condition that these are still there.
     fn plan_changes(&mut self) -> Option<Asking> {
-        let answers = self.parts[0].answers.iter();
+        let replies = self.parts[0].replies.iter();
         let seen: Vec<_> =
-            answers.map(|answer| seen_in(&codec::decode_response(answer).expect(OWN))).collect();
+            replies.map(|reply| seen_in(&codec::decode_response(reply).expect(OWN))).collect();
         // The values have come, whatever was expected.
         self.expected_bytes = 0;
         self.combine(&mut { u32::MAX }).expect("there is no end to the budget");

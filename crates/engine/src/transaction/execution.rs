@@ -5,10 +5,10 @@
 
 use std::mem;
 
-mod answers;
 mod copying;
 mod dependent;
 mod planning;
+mod replies;
 mod scripting;
 mod scripts;
 
@@ -16,10 +16,10 @@ pub use scripting::ScriptHost;
 
 use super::transfer::{COMPARED_BYTES_MAX, Transfer, event_of};
 use super::{Phase, Transaction, Verdict};
-use crate::{BoundedOutput, Engine, Outbox, Session, Stop, Upcoming};
+use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::pipeline::Claim;
 use ringlane_protocol::resp::{RespDecoder, RespForm, TransactionCommand, Watched};
-use ringlane_protocol::{Context, Decoder, Output, Reply, ReplyForm};
+use ringlane_protocol::{Context, Decoder, Output, ReplyContext, ReplyForm};
 use ringlane_types::call::Arguments;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
@@ -27,9 +27,9 @@ use ringlane_types::request::{Get, ItemRef, Operation, Request, Value};
 use ringlane_types::time::{Deadline, Instant};
 
 /// Bytes of answers that a transaction may have without asking what it needs.
-const ROOM_BYTES: usize = 32 << 10;
+const CAPACITY_BYTES: usize = 32 << 10;
 /// The same when connection memory is scarce: as much as no connection has to account for.
-const ROOM_BYTES_MIN: usize = 8 << 10;
+const CAPACITY_BYTES_MIN: usize = 8 << 10;
 /// How many times a transfer holds the values that it reads: as answers, as they are stored, and on their way.
 const TRANSFERRED_TIMES: usize = 3;
 /// How many times as long as its commands a transaction may be: short keys of DEL.
@@ -87,11 +87,11 @@ enum Stage {
     /// It is being put together.
     Planning(Box<Transaction>),
     /// It can begin when there is room for this many bytes of answers.
-    AwaitingRoom(Box<Transaction>, usize),
+    AwaitingCapacity(Box<Transaction>, usize),
     /// It travels.
     Away,
     /// Its answers are being written.
-    Answering(Box<Transaction>),
+    Replying(Box<Transaction>),
 }
 
 impl Execution {
@@ -99,7 +99,9 @@ impl Execution {
     fn bytes(&self) -> usize {
         let travels = match &self.stage {
             Stage::Away => self.commands.len(),
-            Stage::Planning(it) | Stage::AwaitingRoom(it, _) | Stage::Answering(it) => it.bytes(),
+            Stage::Planning(it) | Stage::AwaitingCapacity(it, _) | Stage::Replying(it) => {
+                it.bytes()
+            }
         };
         self.commands.len() + travels
     }
@@ -108,7 +110,7 @@ impl Execution {
 impl Session {
     fn execution(&self) -> Option<&Execution> {
         match &self.upcoming {
-            Upcoming::Transaction(execution) => Some(execution),
+            InputState::Transaction(execution) => Some(execution),
             _ => None,
         }
     }
@@ -140,7 +142,7 @@ impl Session {
     /// Whether a transaction has begun and is not wholly answered. Nothing may come between its elements, nor
     /// may a client hear that a key has changed before it gets the value that was read after that.
     pub(crate) fn is_in_transaction(&self) -> bool {
-        matches!(self.upcoming, Upcoming::InTransaction | Upcoming::Transaction(_))
+        matches!(self.upcoming, InputState::InTransaction | InputState::Transaction(_))
     }
 
     /// Whether a transaction is on its way, and comes back.
@@ -151,9 +153,9 @@ impl Session {
 
     /// Forgets a transaction that is on its way: nobody will hear of it.
     pub fn abandon_transaction(&mut self) {
-        self.is_lone_away = false;
+        self.is_continuation_away = false;
         if self.is_transaction_away() {
-            self.upcoming = Upcoming::Request;
+            self.upcoming = InputState::Request;
         }
     }
 
@@ -165,8 +167,8 @@ impl Session {
 
     /// Whether a transaction waits for connection memory; see [`Engine::resume`].
     #[inline]
-    pub fn awaits_room(&self) -> bool {
-        matches!(self.stage(), Some(Stage::AwaitingRoom(..)))
+    pub fn awaits_capacity(&self) -> bool {
+        matches!(self.stage(), Some(Stage::AwaitingCapacity(..)))
     }
 
     /// Takes back a transaction that is [done](Transaction::is_done). Feed the engine afterwards, even
@@ -175,32 +177,32 @@ impl Session {
     /// # Panics
     /// If none of this session is away.
     pub fn end_transaction(&mut self, transaction: Box<Transaction>) {
-        let Upcoming::Transaction(execution) = &mut self.upcoming else { panic!("none is away") };
+        let InputState::Transaction(execution) = &mut self.upcoming else { panic!("none is away") };
         assert!(matches!(execution.stage, Stage::Away), "each comes home once");
-        execution.come_home(transaction);
+        execution.on_complete(transaction);
     }
 }
 
 impl Execution {
-    fn come_home(&mut self, transaction: Box<Transaction>) {
+    fn on_complete(&mut self, transaction: Box<Transaction>) {
         assert!(transaction.is_done(), "it goes home last");
         self.stage = match transaction.verdict {
-            Verdict::NeedsRoom(bytes) if bytes <= transaction.room_max => {
+            Verdict::NeedsCapacity(bytes) if bytes <= transaction.capacity_max => {
                 // Whoever waits keeps nothing that others wait for.
                 self.reserved = 0;
-                Stage::AwaitingRoom(transaction, bytes)
+                Stage::AwaitingCapacity(transaction, bytes)
             }
             _ => {
                 self.reserved = 0;
                 self.position = 0;
-                Stage::Answering(transaction)
+                Stage::Replying(transaction)
             }
         };
     }
 }
 
 /// Most bytes of the answers of a transaction.
-fn answer_bytes_max(context: &Context<'_>) -> usize {
+fn reply_bytes_max(context: &Context<'_>) -> usize {
     (4 * context.limits.transaction_bytes_max).max(2 * context.limits.item_bytes_max as usize)
 }
 
@@ -218,12 +220,14 @@ impl Engine {
         &mut self,
         session: &mut Session,
         command: TransactionCommand<'b>,
-        reply: &Reply<'b>,
+        reply_context: &ReplyContext<'b>,
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) {
-        let ReplyForm::Resp(form) = reply.form else { unreachable!("only Redis has transactions") };
+        let ReplyForm::Resp(form) = reply_context.form else {
+            unreachable!("only Redis has transactions")
+        };
         match command {
             TransactionCommand::Script(command, arguments) => {
                 self.begin_script(session, (form, command, arguments), context, out, outbox);
@@ -241,12 +245,12 @@ impl Engine {
         outbox: &impl Outbox,
     ) {
         if let TransactionCommand::Program(call) = command {
-            self.note_keys_of(session, call, form);
+            self.record_keys_of(session, call, form);
         }
         let decoder = resp(&mut session.decoder);
         let database = decoder.database();
         let mut transfer = None;
-        let mut transaction = Transaction::new(outbox.asker(0), false);
+        let mut transaction = Transaction::new(outbox.requester(0), false);
         let (mut count, mut watched) = (0, Vec::new());
         let (purpose, commands) = match command {
             TransactionCommand::Execute => {
@@ -273,28 +277,28 @@ impl Engine {
         };
         let mut refuse = |text: &[u8]| {
             if purpose == Purpose::Watch {
-                decoder.note_unwatched();
+                decoder.record_unwatched();
             }
-            if form.is_answered() {
+            if form.has_reply() {
                 out.bytes(text);
             }
         };
-        if self.service == crate::Service::Refusals {
+        if self.service == crate::LoadingState::Refusals {
             return refuse(crate::loading::LOADING);
         }
         let planned_bytes = PLANNED_TIMES * commands.len();
-        if planned_bytes > ROOM_BYTES && !outbox.admits(planned_bytes) {
+        if planned_bytes > CAPACITY_BYTES && !outbox.admits(planned_bytes) {
             return refuse(NO_CONNECTION_MEMORY);
         }
-        let mut answer_bytes_max = answer_bytes_max(context);
+        let mut reply_bytes_max = reply_bytes_max(context);
         if transfer.as_ref().is_some_and(|transfer| transfer.is_comparison()) {
             // Longer values need not be read: they cannot be compared.
-            answer_bytes_max = answer_bytes_max.min(COMPARED_BYTES_MAX);
+            reply_bytes_max = reply_bytes_max.min(COMPARED_BYTES_MAX);
         }
         transaction.is_inspection = matches!(purpose, Purpose::Watch | Purpose::Transfer);
         transaction.may_split_by_key = matches!(purpose, Purpose::StoreAll | Purpose::DeleteAll);
-        (transaction.transfer, transaction.room_max) = (transfer, answer_bytes_max);
-        session.upcoming = Upcoming::Transaction(Box::new(Execution {
+        (transaction.transfer, transaction.capacity_max) = (transfer, reply_bytes_max);
+        session.upcoming = InputState::Transaction(Box::new(Execution {
             purpose,
             form,
             commands,
@@ -335,12 +339,12 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Option<Stop<'b>> {
-        let upcoming = mem::replace(&mut session.upcoming, Upcoming::InTransaction);
-        let Upcoming::Transaction(mut execution) = upcoming else {
+        let upcoming = mem::replace(&mut session.upcoming, InputState::InTransaction);
+        let InputState::Transaction(mut execution) = upcoming else {
             panic!("there is no transaction");
         };
         let context = &Context { now: execution.now, ..*context };
-        if let (Purpose::Program, Stage::Answering(done)) = (execution.purpose, &execution.stage)
+        if let (Purpose::Program, Stage::Replying(done)) = (execution.purpose, &execution.stage)
             && done.has_failed()
             && let Some(call) = execution.form.command.program(Arguments(&execution.commands))
             && let Some(next) = self.fan_out_instead(done, call, execution.database)
@@ -354,42 +358,42 @@ impl Engine {
                         break Stop::QuantumUsed;
                     }
                     if let Stage::Planning(transaction) = &execution.stage {
-                        self.note_written(session, transaction.written_keys());
+                        self.record_written(session, transaction.written_keys());
                     }
-                    let is_reserved = outbox.reserve(ROOM_BYTES, Claim::Usual);
-                    execution.reserved = if is_reserved { ROOM_BYTES } else { 0 };
-                    let room = execution.reserved.max(ROOM_BYTES_MIN);
-                    self.send_off(&mut execution, (room, Some(session)), context.now, outbox);
+                    let is_reserved = outbox.reserve(CAPACITY_BYTES, Claim::Usual);
+                    execution.reserved = if is_reserved { CAPACITY_BYTES } else { 0 };
+                    let capacity = execution.reserved.max(CAPACITY_BYTES_MIN);
+                    self.send_off(&mut execution, (capacity, Some(session)), context.now, outbox);
                 }
-                Stage::AwaitingRoom(..) => {
-                    if !self.grant_room(&mut execution, context.now, outbox) {
+                Stage::AwaitingCapacity(..) => {
+                    if !self.grant_capacity(&mut execution, context.now, outbox) {
                         break Stop::HeldBack;
                     }
                 }
                 Stage::Away => break Stop::HeldBack,
-                Stage::Answering(done) if done.needs_pieces() => {
+                Stage::Replying(done) if done.needs_pieces() => {
                     self.plan_copying(&mut execution, outbox);
                 }
-                Stage::Answering(_) => {
-                    let stop = match execution.form.is_answered() {
-                        true => self.write_answers(&mut execution, session, context, out, outbox),
+                Stage::Replying(_) => {
+                    let stop = match execution.form.has_reply() {
+                        true => self.write_replies(&mut execution, session, context, out, outbox),
                         false => {
-                            let out = &mut Unanswered;
-                            self.write_answers(&mut execution, session, context, out, outbox)
+                            let out = &mut NoReply;
+                            self.write_replies(&mut execution, session, context, out, outbox)
                         }
                     };
                     match stop {
                         Some(stop) => break stop,
                         None => {
-                            session.upcoming = Upcoming::Request;
-                            resp(&mut session.decoder).note_answered(execution.form.command);
+                            session.upcoming = InputState::Request;
+                            resp(&mut session.decoder).record_replied(execution.form.command);
                             return None;
                         }
                     }
                 }
             }
         };
-        session.upcoming = Upcoming::Transaction(execution);
+        session.upcoming = InputState::Transaction(execution);
         Some(stop)
     }
 
@@ -403,18 +407,18 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> bool {
         match &mut session.upcoming {
-            Upcoming::Transaction(execution) => self.grant_room(execution, now, outbox),
+            InputState::Transaction(execution) => self.grant_capacity(execution, now, outbox),
             _ => true,
         }
     }
 
-    fn grant_room(
+    fn grant_capacity(
         &mut self,
         execution: &mut Execution,
         now: Instant,
         outbox: &mut impl Outbox,
     ) -> bool {
-        let Stage::AwaitingRoom(_, bytes) = execution.stage else { return true };
+        let Stage::AwaitingCapacity(_, bytes) = execution.stage else { return true };
         let is_transfer = execution.purpose == Purpose::Transfer;
         let held = if is_transfer { TRANSFERRED_TIMES * bytes } else { bytes };
         if !outbox.reserve(held, Claim::Known) {
@@ -429,25 +433,25 @@ impl Engine {
     fn send_off(
         &mut self,
         execution: &mut Execution,
-        (room, session): (usize, Option<&mut Session>),
+        (capacity, session): (usize, Option<&mut Session>),
         now: Instant,
         outbox: &mut impl Outbox,
     ) {
         let mut transaction = match mem::replace(&mut execution.stage, Stage::Away) {
-            Stage::Planning(transaction) | Stage::AwaitingRoom(transaction, _) => transaction,
+            Stage::Planning(transaction) | Stage::AwaitingCapacity(transaction, _) => transaction,
             stage => unreachable!("{stage:?} has begun"),
         };
         if transaction.verdict == Verdict::Failed {
             transaction.enter(Phase::Done);
-            return execution.come_home(transaction);
+            return execution.on_complete(transaction);
         }
-        transaction.start(room);
+        transaction.start(capacity);
         let here = self.config.core;
         let Some(core) = transaction.first_core() else {
-            return execution.come_home(transaction);
+            return execution.on_complete(transaction);
         };
         if self.is_refused_by_cluster(&mut transaction, execution.purpose == Purpose::Execute) {
-            return execution.come_home(transaction);
+            return execution.on_complete(transaction);
         }
         if self.shard.has_journal() && self.cluster_part.is_none() {
             // Each request can have a long string logged.
@@ -461,13 +465,13 @@ impl Engine {
             let home = self.advance_in_journal(&mut transaction, now, &mut { u32::MAX });
             self.attribute_to(client);
             assert_eq!(home, Ok(here), "nothing is in its way");
-            return execution.come_home(transaction);
+            return execution.on_complete(transaction);
         }
         let is_program = execution.purpose == Purpose::Program;
         if let Some(session) = session.filter(|_| is_program && core == here && is_free) {
             session.spend(self.begin_at_once(&mut transaction, now));
             if transaction.is_done() {
-                return execution.come_home(transaction);
+                return execution.on_complete(transaction);
             }
         }
         outbox.transact(core, transaction);
@@ -475,15 +479,15 @@ impl Engine {
 }
 
 /// An output for a client that wants no answers.
-struct Unanswered;
+struct NoReply;
 
-impl Output for Unanswered {
+impl Output for NoReply {
     fn bytes(&mut self, _: &[u8]) {}
 
     fn value(&mut self, _: &Value<'_>, _: Option<ItemRef>) {}
 }
 
-impl BoundedOutput for Unanswered {
+impl BoundedOutput for NoReply {
     fn is_full(&self) -> bool {
         false
     }

@@ -5,13 +5,13 @@
 
 use super::{Phase, Transaction, Verdict};
 use crate::Engine;
-use crate::cluster::{Demand, FOR_TRANSACTION, PeerOutbox};
+use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::codec;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::key::Database;
 use ringlane_types::program::ProgramCall;
-use ringlane_types::request::{Allowance, Response};
+use ringlane_types::request::{ReplyLimit, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::TOO_LARGE;
 
@@ -38,13 +38,14 @@ impl Engine {
     ) -> Option<Box<Transaction>> {
         let failure = codec::decode_response(&refused.failure).ok()?;
         if call.writes()
-            || !matches!(failure, Response::Data(Data(TOO_LARGE)))
+            || !matches!(failure, Response::Data(EncodedResp(TOO_LARGE)))
             || refused.fans_out()
         {
             return None;
         }
         let mut transaction = Box::new(Transaction::new(refused.client, false));
-        (transaction.room_max, transaction.consistency) = (refused.room_max, refused.consistency);
+        (transaction.capacity_max, transaction.consistency) =
+            (refused.capacity_max, refused.consistency);
         self.plan_travelling(&mut transaction, call, database);
         transaction.leave_program_alone();
         Some(transaction)
@@ -58,7 +59,7 @@ impl Engine {
         budget: &mut u32,
         links: &mut (impl PeerOutbox + ?Sized),
     ) -> Halt {
-        while transaction.verdict == Verdict::Performed && transaction.programs().is_running(0) {
+        while transaction.verdict == Verdict::Executed && transaction.programs().is_running(0) {
             if *budget == 0 {
                 return Halt::Turn;
             }
@@ -72,12 +73,12 @@ impl Engine {
             }
             let request = codec::decode_request(request).expect(super::OWN);
             assert!(!request.operation.may_change(), "only what reads fans out");
-            let request = &request.with_allowance(Allowance::FULL);
+            let request = &request.with_reply_limit(ReplyLimit::FULL);
             let point = self.point(request.full_key()).expect("there is a ring");
-            let asker =
+            let requester =
                 ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence: 0 };
-            let demand = Demand { request, consistency, point };
-            self.ask_replicas(asker, demand, now, links);
+            let demand = ReplicaRequest { request, consistency, point };
+            self.ask_replicas(requester, demand, now, links);
             *budget = budget.saturating_sub(ASKED_REQUESTS);
             return Halt::Asked;
         }

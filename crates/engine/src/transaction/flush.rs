@@ -39,7 +39,7 @@ pub(super) enum Begins {
     /// At this time: the client waits until that is noted.
     At(Instant),
     /// At once, for this time was noted: nobody waits.
-    AsNoted,
+    AsRecorded,
 }
 
 impl Transaction {
@@ -87,7 +87,7 @@ impl Transaction {
 
     /// Whether nobody waits for its end.
     pub(super) fn is_unasked(&self) -> bool {
-        matches!(self.on_all_keys, Some(OnAllKeys::Flush(_, Begins::AsNoted)))
+        matches!(self.on_all_keys, Some(OnAllKeys::Flush(_, Begins::AsRecorded)))
     }
 }
 
@@ -111,14 +111,14 @@ impl Engine {
     }
 
     /// Does what there is to do here to all keys, and opens this core again.
-    pub(super) fn perform_on_all_keys(&mut self, what: OnAllKeys) {
+    pub(super) fn execute_on_all_keys(&mut self, what: OnAllKeys) {
         match what {
             OnAllKeys::Flush(databases, Begins::At(at)) => {
-                let noted = &mut self.transactions.noted_flushes;
-                return noted.extend(databases.iter().map(|database| (database, at)));
+                let recorded = &mut self.transactions.recorded_flushes;
+                return recorded.extend(databases.iter().map(|database| (database, at)));
             }
             OnAllKeys::Flush(databases, Begins::Now | Begins::Forced) => self.flush_now(databases),
-            OnAllKeys::Flush(databases, Begins::AsNoted) => {
+            OnAllKeys::Flush(databases, Begins::AsRecorded) => {
                 self.shard.flush(self.transactions.databases.stored_in(databases));
             }
             OnAllKeys::Swap(databases) => {
@@ -132,7 +132,7 @@ impl Engine {
 
     /// Flushes databases here, in place of flushes that are due later.
     pub(super) fn flush_now(&mut self, databases: Databases) {
-        self.transactions.noted_flushes.retain(|database, _| !databases.contains(*database));
+        self.transactions.recorded_flushes.retain(|database, _| !databases.contains(*database));
         self.shard.flush(self.transactions.databases.stored_in(databases));
     }
 
@@ -142,7 +142,7 @@ impl Engine {
             self.transactions.databases.rearrange(order);
             // Every core does this for its own clients, before any of them can read again.
             self.pubsub.invalidate_all();
-            self.note_adjustments();
+            self.record_adjustments();
         }
     }
 
@@ -152,15 +152,15 @@ impl Engine {
     }
 
     /// Sends off the flushes that have become due.
-    pub(super) fn begin_noted_flushes(&mut self, now: Instant) {
+    pub(super) fn begin_recorded_flushes(&mut self, now: Instant) {
         let mut due = Databases::NONE;
-        self.transactions.noted_flushes.retain(|database, at| {
+        self.transactions.recorded_flushes.retain(|database, at| {
             let is_due = *at <= now;
             due = if is_due { due.with(*database) } else { due };
             !is_due
         });
         if due != Databases::NONE {
-            let flush = OnAllKeys::Flush(due, Begins::AsNoted);
+            let flush = OnAllKeys::Flush(due, Begins::AsRecorded);
             let nobody = ClientRef::default();
             let cores = self.config.core_count;
             self.transactions.locking.push_back(Transaction::on_all_keys(nobody, flush, cores));

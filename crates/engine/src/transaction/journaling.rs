@@ -48,12 +48,12 @@ impl Engine {
             databases.swap([shown, databases.shown(stored)]);
         }
         self.transactions.databases = databases;
-        self.note_adjustments();
-        self.transactions.noted_flushes.clear();
+        self.record_adjustments();
+        self.transactions.recorded_flushes.clear();
         for (database, due) in Database::all().zip(replay.layout.flush_due) {
             if self.config.core == 0 && !due.is_never() {
                 let at = Instant::from_millis(due.as_millis());
-                self.transactions.noted_flushes.insert(database, at);
+                self.transactions.recorded_flushes.insert(database, at);
             }
         }
     }
@@ -94,7 +94,7 @@ impl Engine {
     /// Hands over what has changed since the last call, if anything has. Due before anything leaves the core.
     pub fn end_journal_turn(&mut self, now: Instant, hand_over: impl FnOnce(&JournalTurn<'_>)) {
         if self.cluster_part.is_some() {
-            self.mark_provenance(now);
+            self.mark_recovery_metadata(now);
         }
         let Some(journaling) = &mut self.transactions.journaling else { return };
         let core = self.config.core as u16;
@@ -170,24 +170,24 @@ impl Engine {
     }
 
     /// Logs where the data of a cluster's node comes from, as soon as that is known and then once a second.
-    fn mark_provenance(&mut self, now: Instant) {
+    fn mark_recovery_metadata(&mut self, now: Instant) {
         let Some(journaling) = &self.transactions.journaling else { return };
         if now < journaling.mark_at && self.shard.is_journal_marked() {
             return;
         }
-        let provenance = self.provenance();
+        let recovery_metadata = self.recovery_metadata();
         if let Some(journaling) =
-            self.transactions.journaling.as_mut().filter(|_| !provenance.is_empty())
+            self.transactions.journaling.as_mut().filter(|_| !recovery_metadata.is_empty())
         {
             journaling.mark_at = now.after(MARK_EVERY);
-            self.shard.mark_journal(&provenance);
+            self.shard.mark_journal(&recovery_metadata);
         }
     }
 
     fn layout(&self) -> JournalLayout {
         let mut layout = JournalLayout::default();
         layout.shown = layout.shown.map(|stored| self.databases().shown(stored));
-        for (database, at) in &self.transactions.noted_flushes {
+        for (database, at) in &self.transactions.recorded_flushes {
             layout.flush_due[database.index()] = Deadline::at(*at);
         }
         layout

@@ -4,7 +4,7 @@ use super::{Pause, Transaction, Verdict, decoded};
 use crate::Engine;
 use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::Instant;
-use ringlane_types::transaction::{Expected, SHORT_ANSWER_BYTES, Seen};
+use ringlane_types::transaction::{ReplySizeEstimate, SHORT_REPLY_BYTES, WatchedState};
 
 impl Engine {
     /// Locks the keys of a part, compares the watched ones, and adds up how long the answers may be.
@@ -33,7 +33,7 @@ impl Engine {
             let locks = &mut self.transactions.locks;
             if !needs_locks && !locks.admit(request.hash, client) {
                 (transaction.position, transaction.number, transaction.expected_bytes) = (0, 0, 0);
-                transaction.expected = Expected::default();
+                transaction.expected = ReplySizeEstimate::default();
                 return Err(Pause::Locked);
             }
             if needs_locks && !is_exclusive {
@@ -52,12 +52,12 @@ impl Engine {
                     transaction.verdict = Verdict::Changed;
                     return Ok(());
                 }
-            } else if !transaction.is_lone && transaction.script.is_none() {
+            } else if !transaction.is_continuation && transaction.script.is_none() {
                 let most = self.config.shard.item_bytes_max as usize;
                 let held = || self.look_at(&request, now).1;
                 let value_bytes =
                     transaction.expected.value_bytes((&request, message.len()), most, held);
-                transaction.expected_bytes += SHORT_ANSWER_BYTES + request.key.len() + value_bytes;
+                transaction.expected_bytes += SHORT_REPLY_BYTES + request.key.len() + value_bytes;
             }
             transaction.position = next;
             transaction.number += 1;
@@ -66,11 +66,13 @@ impl Engine {
     }
 
     /// What is under a request's key, and the length of its value.
-    fn look_at(&mut self, request: &Request<'_>, now: Instant) -> (Seen, usize) {
+    fn look_at(&mut self, request: &Request<'_>, now: Instant) -> (WatchedState, usize) {
         let request = Request { operation: Operation::Get(Get::INSPECT), ..*request };
         match self.shard.execute(&request, now) {
-            Response::Hit(hit) => (Seen::Item(hit.cas, hit.deadline), hit.value_bytes as usize),
-            _ => (Seen::Nothing, 0),
+            Response::Hit(hit) => {
+                (WatchedState::Item(hit.cas, hit.deadline), hit.value_bytes as usize)
+            }
+            _ => (WatchedState::Nothing, 0),
         }
     }
 

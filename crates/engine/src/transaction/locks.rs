@@ -61,7 +61,7 @@ impl Locks {
 
     /// Notes a request of `owner` that is one of several to the same end. If it changes a collection, that is
     /// [partial](Locks::is_partial) until the owner unlocks.
-    pub(super) fn note_piece(&mut self, request: &Request<'_>, owner: ClientRef) {
+    pub(super) fn record_piece(&mut self, request: &Request<'_>, owner: ClientRef) {
         let changes = request.operation.is_on_collection() && request.operation.may_change();
         if changes && !self.partial.contains(&(owner, request.hash)) {
             let mut own = (0..self.partial.len()).rev().filter(|at| self.partial[*at].0 == owner);
@@ -78,13 +78,13 @@ impl Locks {
     }
 
     /// Notes that the only program of this core has ended.
-    pub(super) fn note_all_whole(&mut self) {
+    pub(super) fn record_all_whole(&mut self) {
         self.partial.clear();
     }
 
     /// Unlocks all keys, which one owner has.
     pub(super) fn give_back_all(&mut self) {
-        self.note_all_whole();
+        self.record_all_whole();
         (self.owner_of_all, self.owes_turn) = (None, true);
     }
 

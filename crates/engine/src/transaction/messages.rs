@@ -1,7 +1,7 @@
 //! Messages as the codec writes them, back to back.
 
 use ringlane_types::codec;
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::request::{Request, Response};
 
 /// A list that is read from its beginning.
@@ -35,13 +35,13 @@ impl Messages {
     }
 
     /// Appends an answer. One that there is no room for has done nothing, and is an error instead.
-    pub(super) fn push_answer(&mut self, response: &Response<'_>) {
+    pub(super) fn push_reply(&mut self, response: &Response<'_>) {
         let mut refusal = Vec::new();
         let response = match response {
-            Response::OverAllowance { .. } => {
+            Response::ReplyTooLarge { .. } => {
                 let text = "ERR the answers of the transaction have become too long for this one";
                 DataWriter(&mut refusal).error(text);
-                &Response::Data(Data(&refusal))
+                &Response::Data(EncodedResp(&refusal))
             }
             response => response,
         };

@@ -12,23 +12,23 @@
 use std::collections::VecDeque;
 
 use super::messages::Messages;
-use super::{OWN, Part, Pause, SHORT_ANSWER_BYTES, Transaction, Verdict, place_of};
-use crate::adjusting::limit_deadline;
+use super::{OWN, Part, Pause, SHORT_REPLY_BYTES, Transaction, Verdict, place_of};
+use crate::preprocess::limit_deadline;
 use crate::{Engine, quantum};
-use ringlane_shard::LongCall;
+use ringlane_shard::Continuation;
 use ringlane_types::DatabaseMap;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, KEY_BYTES_MAX, Key};
 use ringlane_types::limit_errors;
 use ringlane_types::program::{
-    Ask, Program, ProgramCall, ProgramContext, ProgramNeeds, ProgramStep, Reach, Told,
+    Ask, EventOverride, LockScope, Program, ProgramCall, ProgramContext, ProgramNeeds, ProgramStep,
 };
 use ringlane_types::request::{Get, NEEDS_SLICES, Operation, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
-use ringlane_types::transaction::Expected;
+use ringlane_types::transaction::ReplySizeEstimate;
 
 pub(super) const UNDECLARED: &[u8] = limit_errors::UNDECLARED_KEY;
 /// What an argument of a request counts, in requests: each may be looked up or stored.
@@ -42,7 +42,7 @@ const REQUESTS_AT_ONCE: u32 = 128;
 #[derive(Debug, Default)]
 pub(super) struct Programs {
     running: Vec<Running>,
-    answers: Messages,
+    replies: Messages,
     /// Where the next answer begins that was not written yet.
     read: usize,
     /// The only program is all that the transaction does.
@@ -65,7 +65,7 @@ struct Running {
     databases: DatabaseMap,
     /// The request that it has asked for, encoded, and the core of that until it is performed.
     request: Vec<u8>,
-    due: Option<(u32, Told)>,
+    due: Option<(u32, EventOverride)>,
 }
 
 /// A key that is locked for a program: which request of which part that is.
@@ -79,7 +79,7 @@ struct Claim {
 impl Programs {
     pub(super) fn bytes(&self) -> usize {
         let claims = self.running.iter().map(|it| size_of::<Running>() + it.needs.own_bytes);
-        self.answers.bytes() + claims.sum::<usize>()
+        self.replies.bytes() + claims.sum::<usize>()
     }
 
     /// Whether the one with this number may change anything.
@@ -108,9 +108,9 @@ impl Programs {
     }
 
     /// Gives it the response to that.
-    pub(super) fn answered(&mut self, number: usize, response: &Response<'_>) {
+    pub(super) fn replied(&mut self, number: usize, response: &Response<'_>) {
         let running = &mut self.running[number];
-        running.program.as_mut().expect("it has asked").answered(response);
+        running.program.as_mut().expect("it has asked").replied(response);
         running.due = None;
     }
 
@@ -118,16 +118,16 @@ impl Programs {
     pub(super) fn estimate(
         &self,
         number: usize,
-        (parts, expected): (&[Part], &mut Expected),
+        (parts, expected): (&[Part], &mut ReplySizeEstimate),
         most: usize,
     ) -> usize {
         let Running { needs, claims, .. } = &self.running[number];
         if self.is_alone {
-            return needs.room_min;
+            return needs.capacity_min;
         }
         let held = |claim: &Claim| parts[place_of(parts, claim.core)].scripted.held[claim.number];
         let keys = claims.iter().map(|claim| (claim.hash, held(claim) as usize));
-        SHORT_ANSWER_BYTES + expected.program_bytes(needs, keys, most)
+        SHORT_REPLY_BYTES + expected.program_bytes(needs, keys, most)
     }
 }
 
@@ -147,18 +147,18 @@ impl Transaction {
     }
 
     /// Has its only program wait for a request that it has asked for before it became a leg.
-    pub(super) fn set_due_request(&mut self, request: Vec<u8>, due: (u32, Told)) {
+    pub(super) fn set_due_request(&mut self, request: Vec<u8>, due: (u32, EventOverride)) {
         let running = &mut self.programs().running[0];
         (running.request, running.due) = (request, Some(due));
     }
 
     /// The answer of its next program.
-    pub(super) fn next_program_answer(&mut self) -> Response<'_> {
+    pub(super) fn next_program_reply(&mut self) -> Response<'_> {
         if let Some(core) = self.programs().coordinated.pop_front() {
-            return self.next_answer(core);
+            return self.next_reply(core);
         }
         let programs = self.programs();
-        let (message, next) = programs.answers.at(programs.read).expect("one for each program");
+        let (message, next) = programs.replies.at(programs.read).expect("one for each program");
         programs.read = next;
         codec::decode_response(message).expect(OWN)
     }
@@ -174,7 +174,7 @@ impl Engine {
     ) {
         if let Some(key) = self.sole_tag(call, database) {
             let (step, hash) = (call.to_step(), KeyHash::of_key(key, &self.config.hash_secret));
-            let operation = Operation::Call(Call::new(Function::Program, Arguments(&step)));
+            let operation = Operation::Call(Call::new(KeyCommand::Program, Arguments(&step)));
             return self.plan_step(transaction, &Request { key: key.bytes, hash, operation });
         }
         self.plan_travelling(transaction, call, database);
@@ -191,7 +191,7 @@ impl Engine {
         let keys = call.keys().chain(staging.as_deref());
         let (program, mut needs) = (ringlane_programs::start(call), ringlane_programs::needs(call));
         if self.pinned.contains(database) {
-            needs.reach = needs.reach.min(Reach::Cores);
+            needs.reach = needs.reach.min(LockScope::Cores);
         }
         self.plan_program(transaction, (program, needs), keys, database);
         // One without keys only says what is wrong with it.
@@ -204,7 +204,7 @@ impl Engine {
         let key = |bytes| Key { database, bytes };
         let first = key(call.target().or_else(|| call.keys().next())?);
         let has_tag = |bytes| key(bytes).tag(self.pinned) == first.tag(self.pinned);
-        let stays = call.reach() < Reach::Node || self.pinned.contains(database);
+        let stays = call.reach() < LockScope::Node || self.pinned.contains(database);
         (stays && call.keys().all(has_tag)).then_some(first)
     }
 
@@ -246,13 +246,13 @@ impl Engine {
             Claim { core: part.core, number, hash }
         };
         let claims: Vec<Claim> = keys.map(claim).collect();
-        if needs.reach == Reach::Node {
+        if needs.reach == LockScope::Node {
             transaction.push_for_all(None, self.config.core_count);
         } else if claims.is_empty() {
             transaction.part(self.config.core);
         }
         let script = transaction.begin_stage();
-        script.is_exclusive |= needs.reach > Reach::Keys;
+        script.is_exclusive |= needs.reach > LockScope::Keys;
         script.push_program(script.programs.running.len());
         let (program, request) = (Some(program), Vec::new());
         let running = Running { program, needs, claims, database, databases, request, due: None };
@@ -298,7 +298,7 @@ impl Engine {
         now: Instant,
         budget: &mut u32,
     ) -> Result<Option<u32>, Pause> {
-        while transaction.verdict == Verdict::Performed {
+        while transaction.verdict == Verdict::Executed {
             let running = &transaction.programs().running[number];
             let Some(program) = &running.program else { break };
             let core = running.due.map(|(core, _)| core).or_else(|| program.home());
@@ -309,7 +309,7 @@ impl Engine {
                 return Err(Pause::Turn);
             }
             let spent = match running.due {
-                Some((_, told)) => self.perform_asked(transaction, number, told, now)?,
+                Some((_, reported)) => self.execute_parsed(transaction, number, reported, now)?,
                 None => self.step_program(transaction, number, now),
             };
             *budget = budget.saturating_sub(spent);
@@ -320,14 +320,14 @@ impl Engine {
     pub(super) fn program_context(
         &self,
         now: Instant,
-        room: usize,
-        room_max: usize,
+        capacity: usize,
+        capacity_max: usize,
     ) -> ProgramContext {
         ProgramContext {
             now,
-            room,
-            room_max,
-            answer_bytes_max: self.config.shard.item_bytes_max as usize,
+            capacity,
+            capacity_max,
+            reply_bytes_max: self.config.shard.item_bytes_max as usize,
             hash_seed: self.config.hash_seed,
             core_count: self.config.core_count,
         }
@@ -340,25 +340,26 @@ impl Engine {
         number: usize,
         now: Instant,
     ) -> u32 {
-        let Transaction { script, parts, room, room_max, reply_room, verdict, .. } = transaction;
+        let Transaction { script, parts, capacity, capacity_max, reply_capacity, verdict, .. } =
+            transaction;
         let programs = &mut script.as_mut().expect("programs are legs").programs;
         let context = match programs.is_alone {
-            true => self.program_context(now, *room, *room_max),
+            true => self.program_context(now, *capacity, *capacity_max),
             false => ProgramContext {
-                answer_bytes_max: *reply_room,
-                ..self.program_context(now, *room, *room)
+                reply_bytes_max: *reply_capacity,
+                ..self.program_context(now, *capacity, *capacity)
             },
         };
         let running = &mut programs.running[number];
         let program = running.program.as_mut().expect("it is not done");
         match program.next(&context) {
             ProgramStep::Worked(requests) => return requests.max(1),
-            ProgramStep::NeedsRoom(bytes) => *verdict = Verdict::NeedsRoom(bytes),
+            ProgramStep::NeedsCapacity(bytes) => *verdict = Verdict::NeedsCapacity(bytes),
             ProgramStep::Done(response) => {
-                let before = programs.answers.bytes();
-                programs.answers.push_answer(&response);
-                let bytes = programs.answers.bytes() - before;
-                let (message, _) = programs.answers.at(before).expect("it was just added");
+                let before = programs.replies.bytes();
+                programs.replies.push_reply(&response);
+                let bytes = programs.replies.bytes() - before;
+                let (message, _) = programs.replies.at(before).expect("it was just added");
                 let is_aborted = self.cluster_part.is_none()
                     && program.is_aborted(&codec::decode_response(message).expect(OWN));
                 (running.program, running.request) = (None, Vec::new());
@@ -368,7 +369,7 @@ impl Engine {
                 transaction.count_reply(bytes, self.config.shard.item_bytes_max as usize);
                 return 1 + quantum::of_input(bytes);
             }
-            ProgramStep::Ask(Ask { key, database, mut operation, told }) => {
+            ProgramStep::Ask(Ask { key, database, mut operation, reported }) => {
                 if let Some(ttl) = self.config.default_ttl {
                     limit_deadline(&mut operation, Deadline::at(now.after(ttl)));
                 }
@@ -380,9 +381,9 @@ impl Engine {
                 if is_key && parts.binary_search_by_key(&core, |part| part.core).is_ok() {
                     running.request.resize(codec::encoded_request_bytes(&request), 0);
                     codec::encode_request(&request, &mut running.request);
-                    running.due = Some((core, told));
+                    running.due = Some((core, reported));
                 } else {
-                    program.answered(&Response::Data(Data(UNDECLARED)));
+                    program.replied(&Response::Data(EncodedResp(UNDECLARED)));
                 }
             }
         }
@@ -390,11 +391,11 @@ impl Engine {
     }
 
     /// Performs the request of a program, or a slice of it. Returns for how many requests that counts.
-    fn perform_asked(
+    fn execute_parsed(
         &mut self,
         transaction: &mut Transaction,
         number: usize,
-        told: Told,
+        reported: EventOverride,
         now: Instant,
     ) -> Result<u32, Pause> {
         let Transaction { script, parts, unfinished, client, .. } = transaction;
@@ -402,36 +403,36 @@ impl Engine {
         let program = running.program.as_mut().expect("it has asked");
         let request = super::decoded(&running.request, &self.transactions.databases);
         if !self.transactions.locks.belongs_to(request.hash, *client) {
-            program.answered(&Response::Data(Data(UNDECLARED)));
+            program.replied(&Response::Data(EncodedResp(UNDECLARED)));
             running.due = None;
             return Ok(1);
         }
-        let (noted, work) = (self.shard.changes_noted(), self.shard.work());
+        let (recorded, work) = (self.shard.changes_recorded(), self.shard.work());
         let changes = program.completes_change().then(|| self.shard.change_count());
         let mut spent = 1 + quantum::of_input(running.request.len());
         if let (Operation::Call(call), true) =
             (request.operation, request.operation.is_on_collection())
         {
             spent += ARGUMENT_REQUESTS * call.arguments.count() as u32;
-            self.shard.lend_call(unfinished.take().unwrap_or_else(LongCall::sliced));
+            self.shard.lend_call(unfinished.take().unwrap_or_else(Continuation::sliced));
         }
         let here = place_of(parts, self.config.core);
         parts[here].undo.overdraft = parts.iter().find_map(|part| part.undo.overdraft);
         self.shard.count_reads(program.is_script());
-        self.perform_undoably(&mut parts[here].undo, &request, now, |response| match response {
-            Response::OverAllowance { value_bytes: NEEDS_SLICES.., .. } => {}
+        self.execute_undoably(&mut parts[here].undo, &request, now, |response| match response {
+            Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. } => {}
             response => {
                 spent += quantum::of_input(codec::encoded_response_bytes(response));
-                program.answered(response);
+                program.replied(response);
             }
         });
         self.shard.count_reads(true);
         changes.into_iter().for_each(|count| self.shard.set_change_count(count));
-        self.shard.sign_changes(noted, client.number());
-        self.shard.tell_changes(noted, told);
+        self.shard.set_change_origin(recorded, client.number());
+        self.shard.notify_changes(recorded, reported);
         *unfinished = self.shard.take_unfinished_call();
-        if told != Told::AsUsual || unfinished.is_some() {
-            self.transactions.locks.note_piece(&request, *client);
+        if reported != EventOverride::AsUsual || unfinished.is_some() {
+            self.transactions.locks.record_piece(&request, *client);
         }
         if unfinished.is_some() {
             return Err(Pause::Turn);

@@ -8,7 +8,7 @@ use super::messages::encoded;
 use super::{Pause, Transaction, Verdict};
 use crate::Engine;
 use ringlane_shard::{Overdraft, UndoLog};
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::limit_errors::{LONG_REPLY, allows_long_reply};
 use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::time::Instant;
@@ -22,16 +22,18 @@ const AFTER_FLUSH: &[u8] =
 impl Transaction {
     /// Whether a limit aborts it. A single command on one key fails on its own.
     pub(super) fn can_roll_back(&self) -> bool {
-        !self.is_lone && !self.is_inspection && (self.wait.is_none() || self.script.is_some())
+        !self.is_continuation
+            && !self.is_inspection
+            && (self.wait.is_none() || self.script.is_some())
     }
 
     /// Stops its execution. The client gets `reason` as its only reply.
     pub(super) fn abort(&mut self, reason: &Response<'_>) {
-        assert_eq!(self.verdict, Verdict::Performed, "only a running transaction is aborted");
+        assert_eq!(self.verdict, Verdict::Executed, "only a running transaction is aborted");
         match reason {
             _ if self.flushes() > 0 => self.fail(AFTER_FLUSH),
-            Response::OverAllowance { .. } => self.fail(LONG_REPLIES),
-            Response::Data(Data([b'-', error @ ..]))
+            Response::ReplyTooLarge { .. } => self.fail(LONG_REPLIES),
+            Response::Data(EncodedResp([b'-', error @ ..]))
                 if error.starts_with(LONG_REPLY.as_bytes()) =>
             {
                 self.fail(LONG_REPLIES);
@@ -42,19 +44,19 @@ impl Transaction {
 
     /// Accounts for a reply. No more than `estimate_max` bytes were reserved for it.
     pub(super) fn count_reply(&mut self, bytes: usize, estimate_max: usize) {
-        self.room = self.room.saturating_sub(bytes.min(estimate_max));
-        self.reply_room = self.reply_room.saturating_sub(bytes);
+        self.capacity = self.capacity.saturating_sub(bytes.min(estimate_max));
+        self.reply_capacity = self.reply_capacity.saturating_sub(bytes);
     }
 }
 
 impl Engine {
     /// Executes a request of a transaction so that it can be rolled back.
-    pub(super) fn perform_undoably(
+    pub(super) fn execute_undoably(
         &mut self,
         undo: &mut UndoLog,
         request: &Request<'_>,
         now: Instant,
-        answer: impl FnOnce(&Response<'_>),
+        reply: impl FnOnce(&Response<'_>),
     ) {
         if request.operation.may_change() {
             self.shard.save_for_undo(undo, request, now);
@@ -63,25 +65,25 @@ impl Engine {
             }));
         }
         if let Operation::Call(call) = &request.operation
-            && call.allowance.is_limited()
+            && call.reply_limit.is_limited()
             && allows_long_reply(call.function)
         {
-            self.shard.raise_reply_limit(call.allowance.0 as usize);
+            self.shard.raise_reply_limit(call.reply_limit.0 as usize);
         }
-        self.perform_alone(request, now, answer);
+        self.execute_standalone(request, now, reply);
         self.shard.raise_reply_limit(0);
         self.shard.allow_overdraft(Overdraft::None);
     }
 
     /// Aborts a transaction whose last write has filled the undo log.
     pub(super) fn check_undo_limit(&self, transaction: &mut Transaction) {
-        if self.shard.is_undo_full() && transaction.verdict == Verdict::Performed {
-            transaction.abort(&Response::Data(Data(UNDO_FULL)));
+        if self.shard.is_undo_full() && transaction.verdict == Verdict::Executed {
+            transaction.abort(&Response::Data(EncodedResp(UNDO_FULL)));
         }
     }
 
     /// Commits or rolls back the part that is due.
-    pub(super) fn settle_part(
+    pub(super) fn commit_or_roll_back_part(
         &mut self,
         transaction: &mut Transaction,
         now: Instant,
@@ -98,7 +100,12 @@ impl Engine {
     }
 
     /// Commits or rolls back a few writes at once.
-    pub(super) fn settle_now(&mut self, mut undo: UndoLog, has_failed: bool, now: Instant) {
+    pub(super) fn commit_or_roll_back_now(
+        &mut self,
+        mut undo: UndoLog,
+        has_failed: bool,
+        now: Instant,
+    ) {
         let is_settled = match has_failed {
             true => self.shard.roll_back(&mut undo, &mut { u32::MAX }, now),
             false => self.shard.commit(&mut undo, &mut { u32::MAX }),

@@ -10,7 +10,7 @@
 //! Refused: sending the stages off from the connection, which may have to wait for its client with keys locked.
 
 use super::program::Programs;
-use super::{Part, Pause, Phase, SHORT_ANSWER_BYTES, Transaction, Verdict, decoded, place_of};
+use super::{Part, Pause, Phase, SHORT_REPLY_BYTES, Transaction, Verdict, decoded, place_of};
 use crate::{Engine, quantum};
 use ringlane_functions::Chain;
 use ringlane_shard::UndoLog;
@@ -210,7 +210,7 @@ impl Transaction {
     /// Adds up how long the answers may be, once all keys are locked: a value may be read where it was moved to.
     /// `most` is the length of the longest one.
     pub(super) fn estimate(&mut self, most: usize, budget: &mut u32) -> Result<(), Pause> {
-        let is_top = self.due + 1 == self.parts.len() && self.verdict == Verdict::Performed;
+        let is_top = self.due + 1 == self.parts.len() && self.verdict == Verdict::Executed;
         let Some(script) = self.script.as_mut().filter(|_| is_top) else { return Ok(()) };
         while let Some(&leg) = script.legs.get(script.due.0) {
             if let Leg::Program(number) = leg {
@@ -229,7 +229,7 @@ impl Transaction {
                     let step = (part.role(number), &request, message.len());
                     let held = || part.scripted.held[number] as usize;
                     let value_bytes = self.expected.step_bytes(step, most, held);
-                    self.expected_bytes += SHORT_ANSWER_BYTES + request.key.len() + value_bytes;
+                    self.expected_bytes += SHORT_REPLY_BYTES + request.key.len() + value_bytes;
                     part.scripted.cursor = (next, number + 1);
                 }
             }
@@ -244,7 +244,7 @@ impl Transaction {
 impl Engine {
     /// Follows a script as far as it stays here. Returns the core that is due next, which is the last one if the
     /// way down begins.
-    pub(super) fn follow_script(
+    pub(super) fn advance_script(
         &mut self,
         transaction: &mut Transaction,
         now: Instant,
@@ -253,12 +253,12 @@ impl Engine {
         loop {
             let script = transaction.script.as_mut().expect("it follows one");
             let (due, visited) = script.due;
-            let goes_on = transaction.verdict == Verdict::Performed;
+            let goes_on = transaction.verdict == Verdict::Executed;
             let Some(&leg) = script.legs.get(due).filter(|_| goes_on) else {
                 script.counts.reverse();
                 script.chain = Chain::default();
                 transaction.due = transaction.parts.len() - 1;
-                transaction.enter(Phase::Performing);
+                transaction.enter(Phase::Executing);
                 return Ok(transaction.parts[transaction.due].core);
             };
             let core = match leg {
@@ -276,7 +276,7 @@ impl Engine {
                 return Ok(core);
             }
             if let Leg::Requests { end, .. } = leg {
-                self.perform_leg(transaction, end, now, budget)?;
+                self.execute_leg(transaction, end, now, budget)?;
                 transaction.script.as_mut().expect("it follows one").due.0 += 1;
                 continue;
             }
@@ -303,7 +303,7 @@ impl Engine {
     }
 
     /// Performs the requests of this core's part up to number `end`.
-    fn perform_leg(
+    fn execute_leg(
         &mut self,
         transaction: &mut Transaction,
         end: usize,
@@ -313,34 +313,34 @@ impl Engine {
         let due = place_of(&transaction.parts, self.config.core);
         transaction.due = due;
         (transaction.position, transaction.number) = transaction.parts[due].scripted.cursor;
-        let noted = self.shard.changes_noted();
-        let outcome = self.perform_until(transaction, end, now, budget);
-        self.shard.sign_changes(noted, transaction.client.number());
+        let recorded = self.shard.changes_recorded();
+        let outcome = self.execute_until(transaction, end, now, budget);
+        self.shard.set_change_origin(recorded, transaction.client.number());
         transaction.parts[due].scripted.cursor = (transaction.position, transaction.number);
         outcome
     }
 
     /// Performs a link of a script's chain. Returns for how many requests the bytes count that it has moved.
-    pub(super) fn perform_link(
+    pub(super) fn execute_link(
         &mut self,
         script: &mut Script,
         (link, event): (Link, Option<KeyEvent>),
         request: &Request<'_>,
         undo: &mut UndoLog,
         now: Instant,
-        answer: impl FnMut(&Response<'_>),
+        reply: impl FnMut(&Response<'_>),
     ) -> u32 {
-        let (noted, before) = (self.shard.changes_noted(), script.chain.bytes());
-        let perform = |request: &Request<'_>, show: &mut dyn FnMut(&Response<'_>)| {
+        let (recorded, before) = (self.shard.changes_recorded(), script.chain.bytes());
+        let execute = |request: &Request<'_>, visit: &mut dyn FnMut(&Response<'_>)| {
             if request.operation.may_change() {
-                self.perform_undoably(undo, request, now, show);
+                self.execute_undoably(undo, request, now, visit);
             } else {
-                show(&self.shard.execute(request, now));
+                visit(&self.shard.execute(request, now));
             }
         };
-        script.chain.follow((link, request), perform, answer);
+        script.chain.follow((link, request), execute, reply);
         if let Some(event) = event {
-            self.shard.name_changes(noted, event);
+            self.shard.name_changes(recorded, event);
         }
         quantum::of_input(before + script.chain.bytes())
     }

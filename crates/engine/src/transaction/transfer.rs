@@ -8,16 +8,16 @@
 use std::mem;
 
 use super::messages::{Messages, encoded};
-use super::{OWN, Part, Pause, SHORT_ANSWER_BYTES, Transaction, decoded};
+use super::{OWN, Part, Pause, SHORT_REPLY_BYTES, Transaction, decoded};
 use crate::{Engine, quantum};
 use ringlane_functions::{
     COMMON_STEPS_MAX, COMMON_TOO_LONG, combine_bits, common_steps, common_subsequence,
 };
 use ringlane_protocol::resp::{RespCommand, TransferKind, TransferOutcome};
 use ringlane_shard::UndoLog;
-use ringlane_types::call::{Arguments, Call, CommonForm, Function};
+use ringlane_types::call::{Arguments, Call, CommonForm, KeyCommand};
 use ringlane_types::codec;
-use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{KEY_BYTES_MAX, Key};
 use ringlane_types::key_event::KeyEvent;
@@ -30,7 +30,7 @@ use ringlane_types::transaction::{Role, TransactionStep};
 const TARGET: &str = "what is stored has a target";
 /// Most bytes of answers that a comparison needs: longer values are not compared.
 pub(super) const COMPARED_BYTES_MAX: usize =
-    COMMON_STEPS_MAX + 2 * (KEY_BYTES_MAX + SHORT_ANSWER_BYTES);
+    COMMON_STEPS_MAX + 2 * (KEY_BYTES_MAX + SHORT_REPLY_BYTES);
 /// Steps of a comparison that count as one request.
 const STEPS_PER_REQUEST: usize = 128;
 
@@ -123,18 +123,18 @@ pub(super) fn event_of(command: RespCommand) -> KeyEvent {
 
 /// The answer of LCS, whose `values` are two if both are strings, and for how many requests it counts.
 pub(super) fn compared(form: CommonForm, values: &[Vec<u8>]) -> (Vec<u8>, u32) {
-    let mut answer = Vec::new();
+    let mut reply = Vec::new();
     let [first, second] = values else {
-        DataWriter(&mut answer).error("ERR The specified keys must contain string values");
-        return (answer, 0);
+        DataWriter(&mut reply).error("ERR The specified keys must contain string values");
+        return (reply, 0);
     };
     let steps = common_steps(first.len(), second.len());
     if steps > COMMON_STEPS_MAX {
-        DataWriter(&mut answer).error(COMMON_TOO_LONG);
-        return (answer, 0);
+        DataWriter(&mut reply).error(COMMON_TOO_LONG);
+        return (reply, 0);
     }
-    common_subsequence(form, [first, second], &mut DataWriter(&mut answer));
-    (answer, (steps / STEPS_PER_REQUEST) as u32)
+    common_subsequence(form, [first, second], &mut DataWriter(&mut reply));
+    (reply, (steps / STEPS_PER_REQUEST) as u32)
 }
 
 impl Target {
@@ -152,7 +152,8 @@ impl Transaction {
         transfer.sources.push(core);
         if matches!(transfer.kind, TransferKind::Value { .. }) {
             // If the value is no string, and short.
-            let copy = Operation::Call(Call::new(Function::CopyOut, Arguments(b"$5\r\nSHORT\r\n")));
+            let copy =
+                Operation::Call(Call::new(KeyCommand::CopyOut, Arguments(b"$5\r\nSHORT\r\n")));
             self.push(core, &Request { key, hash, operation: copy });
         }
     }
@@ -226,7 +227,7 @@ impl Transaction {
             if outcome.is_err() {
                 break;
             }
-            let value = match self.next_answer(core) {
+            let value = match self.next_reply(core) {
                 Response::Hit(hit) => whole(hit.value),
                 other => {
                     if matches!(other, Response::WrongType) {
@@ -261,8 +262,8 @@ impl Transaction {
                 transfer.outcome = TransferOutcome::Stored(value.len());
             }
             TransferKind::Common(form) => {
-                let (answer, work) = compared(form, &self.values(&transfer));
-                transfer.respond(&Response::Data(Data(&answer)));
+                let (reply, work) = compared(form, &self.values(&transfer));
+                transfer.respond(&Response::Data(EncodedResp(&reply)));
                 transfer.work = work;
             }
         }
@@ -278,7 +279,7 @@ impl Transaction {
     fn values(&mut self, transfer: &Transfer) -> Vec<Vec<u8>> {
         let mut values = Vec::new();
         for &core in &transfer.sources {
-            values.push(match self.next_answer(core) {
+            values.push(match self.next_reply(core) {
                 Response::Hit(hit) => hit.value.to_vec(),
                 Response::WrongType => return Vec::new(),
                 _ => Vec::new(),
@@ -290,11 +291,11 @@ impl Transaction {
     fn resolve_value(&mut self, transfer: &mut Transfer, moves: bool, replaces: bool) {
         let [source] = transfer.sources[..] else { unreachable!("one value is stored as it is") };
         let target = transfer.target.as_ref().expect(TARGET);
-        let has_value = matches!(self.next_answer(source), Response::Hit(_) | Response::WrongType);
+        let has_value = matches!(self.next_reply(source), Response::Hit(_) | Response::WrongType);
         // Either of both answers has brought something.
-        let Response::Data(copy) = self.next_answer(source) else { unreachable!("a function") };
+        let Response::Data(copy) = self.next_reply(source) else { unreachable!("a function") };
         let copy = copy.0.to_vec();
-        let is_taken = matches!(self.next_answer(target.core), Response::Hit(_));
+        let is_taken = matches!(self.next_reply(target.core), Response::Hit(_));
         transfer.outcome = match (has_value, is_taken) {
             (false, _) => TransferOutcome::NoSource,
             (true, true) if !replaces => TransferOutcome::Taken,
@@ -304,25 +305,25 @@ impl Transaction {
             return;
         }
         // The value was asked for first.
-        let Part { requests, answers, .. } = self.part(source);
+        let Part { requests, replies, .. } = self.part(source);
         let (asked, _) = requests.at(0).expect("the value was read");
         let Request { key, hash, .. } = codec::decode_request(asked).expect(OWN);
-        let (key, answers) = (key.to_vec(), mem::take(answers));
+        let (key, replies) = (key.to_vec(), mem::take(replies));
         if hash == target.hash && key[..] == *target.key {
             return;
         }
-        let (answer, _) = answers.at(0).expect("it was found");
+        let (reply, _) = replies.at(0).expect("it was found");
         let mut list = Vec::new();
-        let change = match (codec::decode_response(answer).expect(OWN), Data(&copy).next()) {
+        let change = match (codec::decode_response(reply).expect(OWN), EncodedResp(&copy).next()) {
             (Response::Hit(Hit { value, flags, deadline, .. }), _) => {
                 stored(whole(value), flags, deadline)
             }
             (_, Some(DataItem::Bytes(copy))) => {
                 Arguments::push(&mut list, copy);
-                Operation::Call(Call::new(Function::CopyIn, Arguments(&list)))
+                Operation::Call(Call::new(KeyCommand::CopyIn, Arguments(&list)))
             }
             (_, Some(DataItem::Integer(_))) => return transfer.needs_pieces = true,
-            _ => return transfer.respond(&Response::Data(Data(&copy))),
+            _ => return transfer.respond(&Response::Data(EncodedResp(&copy))),
         };
         let target = transfer.target.as_ref().expect(TARGET);
         let change = target.request(change);
@@ -360,7 +361,7 @@ impl Engine {
             let request = decoded(message, &self.transactions.databases);
             // A store that fails may have removed the old target.
             let mut undo = UndoLog::default();
-            self.perform_undoably(&mut undo, &request, now, |response| {
+            self.execute_undoably(&mut undo, &request, now, |response| {
                 let is_done = matches!(
                     response,
                     Response::Stored { .. } | Response::Deleted | Response::NotFound
@@ -369,7 +370,7 @@ impl Engine {
                     transfer.respond(response);
                 }
             });
-            self.settle_now(undo, transfer.response.is_some(), now);
+            self.commit_or_roll_back_now(undo, transfer.response.is_some(), now);
         }
     }
 }

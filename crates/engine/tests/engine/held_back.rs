@@ -27,7 +27,7 @@ fn commands(lines: &[&str]) -> Vec<u8> {
 }
 
 /// What the client was sent, on a line.
-fn told(node: &mut TestNode) -> String {
+fn reported(node: &mut TestNode) -> String {
     String::from_utf8_lossy(&std::mem::take(&mut node.out.bytes)).replace("\r\n", " ")
 }
 
@@ -36,7 +36,7 @@ fn a_command_without_an_answer_gets_none_if_it_has_to_wait() {
     let mut node = node();
     let get = format!("GET {}", far_key());
     node.talk(&commands(&[&get, "CLIENT REPLY SKIP", "WATCH a", "ECHO end"]), &[], &[1]);
-    assert_eq!(told(&mut node), "$-1 $3 end ");
+    assert_eq!(reported(&mut node), "$-1 $3 end ");
 }
 
 #[test]
@@ -44,9 +44,9 @@ fn a_subscriber_goes_back_to_the_former_version_behind_unfinished_answers() {
     let mut node = node();
     let get = format!("GET {}", far_key());
     node.talk(&commands(&["HELLO 3", "SUBSCRIBE a"]), &[], &[1]);
-    told(&mut node);
+    reported(&mut node);
     node.talk(&commands(&[&get, "HELLO 2", "PING end"]), &[], &[1]);
-    assert_eq!(told(&mut node), "_ +OK *2 $4 pong $3 end ");
+    assert_eq!(reported(&mut node), "_ +OK *2 $4 pong $3 end ");
 }
 
 #[test]
@@ -56,12 +56,12 @@ fn each_channel_is_subscribed_to_once_though_the_client_has_to_read_between() {
     for _ in 0..20 {
         node.engines[0].pubsub.publish(ChannelKind::Channel, b"a", &[b'm'; 100]);
     }
-    told(&mut node);
+    reported(&mut node);
     node.talk(&commands(&["SUBSCRIBE b c d", "PING end"]), &[], &[1]);
-    let told = told(&mut node);
-    assert_eq!(told.matches("mmm ").count(), 20, "{told}");
+    let reported = reported(&mut node);
+    assert_eq!(reported.matches("mmm ").count(), 20, "{reported}");
     let confirmed = "*3 $9 subscribe $1 b :2 *3 $9 subscribe $1 c :3 *3 $9 subscribe $1 d :4 ";
-    assert!(told.ends_with(&format!("{confirmed}*2 $4 pong $3 end ")), "{told}");
+    assert!(reported.ends_with(&format!("{confirmed}*2 $4 pong $3 end ")), "{reported}");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn nobody_hears_of_a_change_before_the_value_that_was_read_after_it() {
     let mut node = node();
     let key = far_key();
     node.talk(&commands(&["HELLO 3", "CLIENT TRACKING ON"]), &[], &[1]);
-    told(&mut node);
+    reported(&mut node);
     node.arrive(&commands(&["MULTI", &format!("GET {key}"), "EXEC"]), 1);
     assert!(node.session.is_transaction_away());
     node.engines[0].pubsub.invalidate(key.as_bytes(), 0);
@@ -78,5 +78,5 @@ fn nobody_hears_of_a_change_before_the_value_that_was_read_after_it() {
     assert!(!node.out.is_full());
     node.engines[0].deliver(&mut node.session, &mut node.out);
     let push = format!(">2 $10 invalidate *1 ${} {key} ", key.len());
-    assert_eq!(told(&mut node), format!("+OK +QUEUED *1 _ {push}"));
+    assert_eq!(reported(&mut node), format!("+OK +QUEUED *1 _ {push}"));
 }

@@ -50,7 +50,7 @@ fn command(line: &str, core: u32) -> Vec<u8> {
     bytes
 }
 
-fn told(node: &TestNode) -> String {
+fn reported(node: &TestNode) -> String {
     node.out.bytes.escape_ascii().to_string()
 }
 
@@ -68,7 +68,7 @@ proptest! {
         let (mut whole, mut cut) = (TestNode::new(settings()), TestNode::new(settings()));
         commands.iter().for_each(|command| whole.talk(command, &[], &[1]));
         cut.talk(&commands.concat(), &cuts, &choices);
-        prop_assert_eq!(told(&cut), told(&whole));
+        prop_assert_eq!(reported(&cut), reported(&whole));
     }
 }
 
@@ -82,15 +82,15 @@ fn a_value_with_a_ttl_behind_it_is_received_into_its_item() {
     // Were it copied, this would change nothing.
     node.engines[0].shard.memory_mut()[span.offset as usize] = b'!';
     node.talk(&[command("GETRANGE K 0 1", 0), command("TTL K", 0)].concat(), &[], &[1]);
-    assert_eq!(told(&node), r"+OK\r\n$2\r\n!b\r\n:100\r\n");
+    assert_eq!(reported(&node), r"+OK\r\n$2\r\n!b\r\n:100\r\n");
 }
 
 #[test]
 fn the_options_of_a_value_without_memory_are_dropped_with_it() {
     let mut node = TestNode::new(NodeSettings { value_bytes_max: 2000, ..settings() });
     node.talk(&[command("SET K B EX 100", 1), command("PING", 0)].concat(), &[100, 8935, 3], &[1]);
-    let told = told(&node);
-    assert!(told.starts_with("-OOM") && told.ends_with(r".\r\n+PONG\r\n"), "{told}");
+    let reported = reported(&node);
+    assert!(reported.starts_with("-OOM") && reported.ends_with(r".\r\n+PONG\r\n"), "{reported}");
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn what_is_no_word_behind_a_value_ends_the_connection_and_stores_nothing() {
     let at = input.len() - "$2\r\nNX\r\n".len();
     input[at] = b'*';
     node.talk(&input, &[100], &[1]);
-    assert_eq!(told(&node), r"-ERR Protocol error: expected \'$\', got \'*\'\r\n");
+    assert_eq!(reported(&node), r"-ERR Protocol error: expected \'$\', got \'*\'\r\n");
     assert!(node.is_closed);
     assert_eq!(node.engines[0].shard.counters().total_items, 0);
 }

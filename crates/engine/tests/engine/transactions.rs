@@ -14,7 +14,7 @@ use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::RespQuery;
 use ringlane_protocol::{AdminCommand, Context, Limits};
 use ringlane_shard::ShardConfig;
-use ringlane_testing::node::{Answers, NOW};
+use ringlane_testing::node::{NOW, Replies};
 use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Consistency, Request};
@@ -33,7 +33,7 @@ const STUCK_STEPS: usize = 256;
 /// What one core has for another.
 enum Mail {
     Request(ClientRef, Vec<u8>),
-    Answer(ClientRef, Vec<u8>),
+    Reply(ClientRef, Vec<u8>),
     Transaction(Box<Transaction>),
 }
 
@@ -53,14 +53,14 @@ impl Outbox for Sent<'_> {
     fn send(&mut self, core: u32, sequence: u32, _: Consistency, request: &Request<'_>) {
         let mut bytes = vec![0; codec::encoded_request_bytes(request)];
         codec::encode_request(request, &mut bytes);
-        self.mail.push((core, Mail::Request(self.asker(sequence), bytes)));
+        self.mail.push((core, Mail::Request(self.requester(sequence), bytes)));
     }
 
     fn transact(&mut self, core: u32, transaction: Box<Transaction>) {
         self.mail.push((core, Mail::Transaction(transaction)));
     }
 
-    fn asker(&self, sequence: u32) -> ClientRef {
+    fn requester(&self, sequence: u32) -> ClientRef {
         ClientRef { sequence, ..self.client }
     }
 
@@ -131,7 +131,7 @@ struct Client {
     name: ClientRef,
     session: Session,
     pending: Vec<u8>,
-    out: Answers,
+    out: Replies,
     expected: usize,
     program: Program,
     is_done: bool,
@@ -177,7 +177,7 @@ impl Node {
             name: ClientRef { core: connection % CORES, connection, generation: 1, sequence: 0 },
             session: Session::default(),
             pending: Vec::new(),
-            out: Answers { unread_max: 1 << 20, ..Answers::default() },
+            out: Replies { unread_max: 1 << 20, ..Replies::default() },
             expected: 0,
             program: Box::new(program),
             is_done: false,
@@ -203,10 +203,10 @@ impl Node {
         if client.is_done {
             return;
         }
-        let mut answers = &client.out.bytes[..];
-        let values: Vec<Value> = std::iter::from_fn(|| Value::take(&mut answers)).collect();
+        let mut replies = &client.out.bytes[..];
+        let values: Vec<Value> = std::iter::from_fn(|| Value::take(&mut replies)).collect();
         if values.len() == client.expected {
-            client.out = Answers { unread_max: 1 << 20, ..Answers::default() };
+            client.out = Replies { unread_max: 1 << 20, ..Replies::default() };
             let commands = (client.program)(values);
             client.is_done = commands.is_empty();
             client.expected = commands.len();
@@ -230,15 +230,15 @@ impl Node {
         let fed = engine.feed(session, pending, &context, out, &mut outbox);
         let consumed = fed.consumed;
         match fed.stop {
-            Stop::Admin { command: AdminCommand::FlushAll { databases, .. }, reply } => {
-                let client = outbox.asker(session.pipeline.reserve(&reply));
+            Stop::Admin { command: AdminCommand::FlushAll { databases, .. }, reply_context } => {
+                let client = outbox.requester(session.pipeline.reserve(&reply_context));
                 outbox.transact(0, Transaction::flush(client, databases, None, CORES));
             }
             Stop::Admin {
                 command: AdminCommand::Resp(RespQuery::SwapDatabases(databases)),
-                reply,
+                reply_context,
             } => {
-                let client = outbox.asker(session.pipeline.reserve(&reply));
+                let client = outbox.requester(session.pipeline.reserve(&reply_context));
                 outbox.transact(0, Transaction::swap(client, databases, CORES));
             }
             stop => assert!(!matches!(stop, Stop::Close | Stop::Admin { .. }), "{stop:?}"),
@@ -254,32 +254,35 @@ impl Node {
         let core = lane as u32 % CORES;
         let Some(mail) = self.lanes[lane].pop_front() else { return };
         match mail {
-            Mail::Request(asker, message) => {
-                let mut answer = None;
-                let request =
-                    CoreRequest { asker, consistency: Consistency::default(), message: &message };
+            Mail::Request(requester, message) => {
+                let mut reply = None;
+                let request = CoreRequest {
+                    requester,
+                    consistency: Consistency::default(),
+                    message: &message,
+                };
                 let engine = &mut self.engines[core as usize];
                 let is_locked =
                     engine.serve([request].into_iter(), NOW, &mut NoPeers, |_, response| {
                         let response = response.expect("no other node has to answer");
                         let mut bytes = vec![0; codec::encoded_response_bytes(response)];
                         codec::encode_response(response, &mut bytes);
-                        answer = Some(bytes);
+                        reply = Some(bytes);
                         true
                     });
-                assert_eq!(is_locked, answer.is_none());
-                match answer {
-                    Some(answer) => {
-                        self.post(core, vec![(asker.core, Mail::Answer(asker, answer))])
+                assert_eq!(is_locked, reply.is_none());
+                match reply {
+                    Some(reply) => {
+                        self.post(core, vec![(requester.core, Mail::Reply(requester, reply))])
                     }
-                    None => self.lanes[lane].push_front(Mail::Request(asker, message)),
+                    None => self.lanes[lane].push_front(Mail::Request(requester, message)),
                 }
             }
-            Mail::Answer(asker, answer) => {
-                let Client { session, out, .. } = &mut self.clients[asker.connection as usize];
-                let response = codec::decode_response(&answer).expect("well-formed");
+            Mail::Reply(requester, reply) => {
+                let Client { session, out, .. } = &mut self.clients[requester.connection as usize];
+                let response = codec::decode_response(&reply).expect("well-formed");
                 let completion = Completion::Response(&response);
-                session.pipeline.complete(asker.sequence, completion, NOW, out);
+                session.pipeline.complete(requester.sequence, completion, NOW, out);
             }
             Mail::Transaction(transaction) if transaction.is_done() => {
                 let ClientRef { connection, sequence, .. } = transaction.client;
@@ -348,8 +351,8 @@ fn transaction(commands: &[String]) -> Vec<String> {
 }
 
 /// The answers of the commands in a transaction, if it was performed.
-fn performed(answers: Vec<Value>) -> Option<Vec<Value>> {
-    match answers.into_iter().next_back() {
+fn executed(replies: Vec<Value>) -> Option<Vec<Value>> {
+    match replies.into_iter().next_back() {
         Some(Value::List(list)) => Some(list),
         Some(Value::Nothing) | None => None,
         other => panic!("{other:?}"),
@@ -378,9 +381,9 @@ fn mover(mut seed: u64, mut rounds: u32) -> impl FnMut(Vec<Value>) -> Vec<String
 
 /// Adds up the accounts: what is moved is never missing, nor there twice.
 fn auditor(mut rounds: u32) -> impl FnMut(Vec<Value>) -> Vec<String> {
-    move |answers| {
-        if let Some(answers) = performed(answers) {
-            let accounts = answers.into_iter().flat_map(Value::list);
+    move |replies| {
+        if let Some(replies) = executed(replies) {
+            let accounts = replies.into_iter().flat_map(Value::list);
             assert_eq!(accounts.map(|account| account.number()).sum::<i64>(), 0);
         }
         if rounds == 0 {
@@ -408,8 +411,8 @@ fn twins_writer(mut rounds: i64) -> impl FnMut(Vec<Value>) -> Vec<String> {
 /// Reads the twins one after the other: none is older than the one that was read before it.
 fn twins_reader(mut twin: usize, mut rounds: u32) -> impl FnMut(Vec<Value>) -> Vec<String> {
     let mut newest = 0;
-    move |answers| {
-        if let [value] = &answers[..] {
+    move |replies| {
+        if let [value] = &replies[..] {
             assert!(value.number() >= newest, "{value:?} after {newest}");
             newest = value.number();
         }
@@ -424,14 +427,14 @@ fn twins_reader(mut twin: usize, mut rounds: u32) -> impl FnMut(Vec<Value>) -> V
 /// Adds 1 to two counters by WATCH, until that has succeeded `successes` times.
 fn watcher(mut successes: u32) -> impl FnMut(Vec<Value>) -> Vec<String> {
     let mut has_read = false;
-    move |answers| {
+    move |replies| {
         if has_read {
             has_read = false;
-            let [_, one, other] = &answers[..] else { panic!("{answers:?}") };
+            let [_, one, other] = &replies[..] else { panic!("{replies:?}") };
             let (one, other) = (one.number() + 1, other.number() + 1);
             return transaction(&[format!("SET hits {one}"), format!("SET visits {other}")]);
         }
-        successes -= u32::from(performed(answers).is_some());
+        successes -= u32::from(executed(replies).is_some());
         if successes == 0 {
             return Vec::new();
         }
@@ -443,7 +446,7 @@ fn watcher(mut successes: u32) -> impl FnMut(Vec<Value>) -> Vec<String> {
 /// Takes two locks at once by MSETNX, and counts in a way that only works for one at a time.
 fn holder(mut rounds: u32) -> impl FnMut(Vec<Value>) -> Vec<String> {
     let mut stage = 0;
-    move |answers| match (stage, &answers[..]) {
+    move |replies| match (stage, &replies[..]) {
         (0, _) => {
             stage = 1;
             vec!["MSETNX left 1 right 1".to_owned()]
@@ -480,9 +483,9 @@ fn mover_of_guests(mut seed: u64, mut rounds: u32) -> impl FnMut(Vec<Value>) -> 
 
 /// Counts the guests: nobody is on two places, or on none.
 fn counter_of_guests(mut rounds: u32) -> impl FnMut(Vec<Value>) -> Vec<String> {
-    move |answers| {
-        if let Some(answers) = performed(answers) {
-            let places = answers.into_iter().flat_map(Value::list);
+    move |replies| {
+        if let Some(replies) = executed(replies) {
+            let places = replies.into_iter().flat_map(Value::list);
             let mut guests: Vec<i64> = places.map(|place| place.number()).collect();
             guests.sort_unstable();
             assert_eq!(guests, [0, 0, 0, 0, 0, 1, 2, 3, 4]);
@@ -520,9 +523,9 @@ fn a_renamed_key_is_never_missing_nor_there_twice() {
 fn number(node: &mut Node, key: &'static str) -> i64 {
     let found = Rc::new(std::cell::Cell::new(0));
     let (mut is_asked, there) = (false, found.clone());
-    node.add(move |answers| {
+    node.add(move |replies| {
         if std::mem::replace(&mut is_asked, true) {
-            there.set(answers[0].number());
+            there.set(replies[0].number());
             return Vec::new();
         }
         vec![format!("GET {key}")]
@@ -555,9 +558,9 @@ fn long_transactions_are_cut_into_slices() {
     let mut node = Node::new(7);
     for _ in 0..2 {
         let mut rounds = 3;
-        node.add(move |answers| {
-            if let Some(answers) = performed(answers) {
-                let numbers: Vec<i64> = answers.iter().map(Value::number).collect();
+        node.add(move |replies| {
+            if let Some(replies) = executed(replies) {
+                let numbers: Vec<i64> = replies.iter().map(Value::number).collect();
                 assert!(numbers.iter().all(|number| *number == numbers[0]), "{numbers:?}");
             }
             if rounds == 0 {

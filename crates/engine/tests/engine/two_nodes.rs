@@ -8,9 +8,9 @@ use bumpalo::Bump;
 use ringlane_seeded::prelude::*;
 
 use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
-use ringlane_cluster::governor_notice::GovernorNotice;
 use ringlane_cluster::identity::{Boot, Identity};
 use ringlane_cluster::link::{LinkEvent, Peer, PeerFacts};
+use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::record::RetentionTimes;
 use ringlane_cluster::roster::{Roster, RosterChange, RosterMember};
@@ -21,7 +21,7 @@ use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::{Context, Limits};
 use ringlane_ring::{RingHash, RingParameters};
 use ringlane_shard::ShardConfig;
-use ringlane_testing::node::{Answers, NOW, NodeSettings};
+use ringlane_testing::node::{NOW, NodeSettings, Replies};
 use ringlane_types::call::Arguments;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Consistency, Request};
@@ -51,7 +51,7 @@ impl PeerOutbox for Wire {
         Some(&mut self.body)
     }
 
-    fn takes_long_answer(&mut self, _to: Peer) -> bool {
+    fn takes_long_reply(&mut self, _to: Peer) -> bool {
         !self.is_congested
     }
 }
@@ -83,7 +83,7 @@ struct Pair {
     frames: VecDeque<(usize, Vec<u8>)>,
     session: Session,
     pending: Vec<u8>,
-    out: Answers,
+    out: Replies,
     /// The most that was held and let come for it.
     held_max: usize,
 }
@@ -136,9 +136,9 @@ impl Pair {
             engine.coordinate(NOW, &mut wire, |coordinator, turn| {
                 let (node, hash_seed) = (identity(other).key, other.into());
                 let facts = PeerFacts { boot: Boot(1), core_count: 1, hash_seed };
-                coordinator.notice(GovernorNotice::ViewChanged(view.clone()), turn);
+                coordinator.notice(ManagerNotice::ViewChanged(view.clone()), turn);
                 coordinator
-                    .notice(GovernorNotice::Liveness { node, boot: Boot(1), alive: true }, turn);
+                    .notice(ManagerNotice::Liveness { node, boot: Boot(1), alive: true }, turn);
                 coordinator.link(LinkEvent::Up { peer: Peer { node, core: 0 }, facts }, turn);
             });
             Node { engine, wire }
@@ -149,7 +149,7 @@ impl Pair {
             frames: VecDeque::new(),
             session: Session::default(),
             pending: Vec::new(),
-            out: Answers::default(),
+            out: Replies::default(),
             held_max: 0,
         }
     }
@@ -166,9 +166,9 @@ impl Pair {
         assert!(matches!(fed.stop, Stop::NeedInput | Stop::HeldBack), "{:?}", fed.stop);
         engine.resume(&mut self.session, NOW, &mut self.out, wire);
         self.pending.drain(..consumed);
-        self.note_held();
+        self.record_held();
         self.post(0);
-        if self.nodes[0].engine.has_answers() {
+        if self.nodes[0].engine.has_replies() {
             self.complete();
             self.feed();
         }
@@ -177,14 +177,14 @@ impl Pair {
     /// Passes the client what has arrived for it.
     fn complete(&mut self) {
         let (session, out) = (&mut self.session, &mut self.out);
-        self.nodes[0].engine.take_answers(|asker, response| {
+        self.nodes[0].engine.take_replies(|requester, response| {
             let completion = Completion::Response(response);
-            session.pipeline.complete(asker.sequence, completion, NOW, out);
+            session.pipeline.complete(requester.sequence, completion, NOW, out);
         });
-        self.note_held();
+        self.record_held();
     }
 
-    fn note_held(&mut self) {
+    fn record_held(&mut self) {
         let pipeline = &self.session.pipeline;
         let held = self.out.unread + pipeline.bytes_held() + pipeline.bytes_reserved();
         self.held_max = self.held_max.max(held);
@@ -257,7 +257,7 @@ fn call((kind, key, bytes): (u8, u8, usize)) -> Vec<u8> {
 
 /// Plays `input` to a node of two, whose client reads when `turns` say so: it must answer as a standalone
 /// one, and hold little for the client beside the longest answer, which has `values`. Returns the answers.
-fn answers_as_if_alone(
+fn replies_as_if_alone(
     replication: Replication,
     input: &[u8],
     turns: &[u8],
@@ -298,7 +298,7 @@ proptest! {
         // After many short answers many requests are let go at once.
         let input = "get none\r\n".repeat(400) + &stores + &rest;
         let replication = Replication::new(replicas, replicas, reads).expect("valid");
-        answers_as_if_alone(replication, input.as_bytes(), &turns, 1)?;
+        replies_as_if_alone(replication, input.as_bytes(), &turns, 1)?;
     }
 
     #[test]
@@ -310,8 +310,8 @@ proptest! {
         let mut input = command(&[b"GET", b"none"]).repeat(400);
         calls.into_iter().for_each(|drawn| input.extend(call(drawn)));
         let replication = Replication::new(replicas, replicas, reads).expect("valid");
-        let answers = answers_as_if_alone(replication, &input, &turns, 3)?;
-        prop_assert!(answers.starts_with(b"$-1\r\n"), "it speaks Redis' protocol");
+        let replies = replies_as_if_alone(replication, &input, &turns, 3)?;
+        prop_assert!(replies.starts_with(b"$-1\r\n"), "it speaks Redis' protocol");
     }
 }
 
@@ -332,10 +332,10 @@ fn an_answer_without_the_value_travels_without_it() {
     // Some of the keys are the other node's.
     for key in 0..8 {
         run(request((5, key, VALUE_BYTES_MAX)));
-        let (answer, _) = run(format!("mg key{key} s\r\n"));
-        assert_eq!(answer, format!("HD s{VALUE_BYTES_MAX}\r\n").as_bytes());
-        let (answer, sent) = run(format!("touch key{key} 100\r\nmg key{key}\r\nme key{key}\r\n"));
-        assert!(answer.starts_with(b"TOUCHED\r\nHD\r\nME "));
+        let (reply, _) = run(format!("mg key{key} s\r\n"));
+        assert_eq!(reply, format!("HD s{VALUE_BYTES_MAX}\r\n").as_bytes());
+        let (reply, sent) = run(format!("touch key{key} 100\r\nmg key{key}\r\nme key{key}\r\n"));
+        assert!(reply.starts_with(b"TOUCHED\r\nHD\r\nME "));
         assert!(sent < 1000, "{sent} bytes between nodes");
     }
 }
@@ -360,10 +360,10 @@ fn no_write_overtakes_a_read_that_waits_for_room_on_a_link() {
         pair.pending = format!("get key{key}\r\ndelete key{key}\r\n").into_bytes();
         settle(&mut pair);
         waits += u32::from(!pair.is_done());
-        let (Node { engine, wire }, asker) = (&mut pair.nodes[1], pair.peers[0]);
+        let (Node { engine, wire }, requester) = (&mut pair.nodes[1], pair.peers[0]);
         wire.is_congested = false;
         engine.coordinate(NOW, wire, |coordinator, turn| {
-            coordinator.on_buffer_available(asker, turn)
+            coordinator.on_buffer_available(requester, turn)
         });
         pair.post(1);
         settle(&mut pair);

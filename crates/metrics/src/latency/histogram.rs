@@ -133,8 +133,8 @@ mod tests {
             all.add(&half);
             values.sort_unstable();
             let exact = u64::from(values[(values.len() * thousandths as usize).div_ceil(1000) - 1]);
-            let told = u64::from(all.percentile(thousandths));
-            prop_assert!((exact..=exact + exact / 16).contains(&told), "{told} for {exact}");
+            let reported = u64::from(all.percentile(thousandths));
+            prop_assert!((exact..=exact + exact / 16).contains(&reported), "{reported} for {exact}");
             prop_assert_eq!(all.calls_below(5120) as usize, values.partition_point(|it| *it < 5120));
             prop_assert_eq!(all.sum_micros(), values.iter().map(|it| u64::from(*it)).sum::<u64>());
         }

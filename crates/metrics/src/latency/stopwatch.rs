@@ -52,8 +52,8 @@ struct OpenCalls {
     count: u32,
     /// See [`TimedCalls::end`].
     end: u32,
-    /// It [is lone](TimedCalls::is_lone), and no other call has followed.
-    is_lone: bool,
+    /// It [is lone](TimedCalls::is_continuation), and no other call has followed.
+    is_continuation: bool,
     arrived: u32,
     /// The beginning of the turn in which they were decoded.
     begun: u32,
@@ -164,7 +164,7 @@ impl Stopwatch {
             let is_continued = calls.count == 0 && open.next == NONE;
             let is_same =
                 open.command == calls.command && (open.begun == self.turn || is_continued);
-            open.is_lone = is_same && calls.is_lone;
+            open.is_continuation = is_same && calls.is_continuation;
             if is_same {
                 open.count += calls.count;
                 open.end = calls.end;
@@ -182,7 +182,7 @@ impl Stopwatch {
             next: NONE,
             count: calls.count,
             end: calls.end,
-            is_lone: calls.is_lone,
+            is_continuation: calls.is_continuation,
             arrived: connection.arrived,
             begun: self.turn,
             were_pending: calls.are_pending,
@@ -199,15 +199,21 @@ impl Stopwatch {
         }
     }
 
-    /// Whether the oldest open calls of a connection are answered, if its pipeline has `answered` so many, and
+    /// Whether the oldest open calls of a connection are answered, if its pipeline has `replied` so many, and
     /// it `is_held` by a lone call or not.
     #[inline]
-    pub fn has_answered(&self, slot: u32, answered: u32, is_held: impl FnOnce() -> bool) -> bool {
+    pub fn has_replied(&self, slot: u32, replied: u32, is_held: impl FnOnce() -> bool) -> bool {
         let connection = self.connections.get(slot as usize);
         let open = connection.and_then(|connection| self.open.get(connection.oldest.into()));
         open.is_some_and(|open| {
-            answered.wrapping_sub(open.end) as i32 >= 0 && !(open.is_lone && is_held())
+            replied.wrapping_sub(open.end) as i32 >= 0 && !(open.is_continuation && is_held())
         })
+    }
+
+    /// The former name of [`Self::has_replied`].
+    #[deprecated = "use `has_replied`"]
+    pub fn has_answered(&self, slot: u32, replied: u32, is_held: impl FnOnce() -> bool) -> bool {
+        self.has_replied(slot, replied, is_held)
     }
 
     /// Records the oldest open calls of a connection, whose answers leave. Returns them if they were slow.

@@ -7,25 +7,25 @@ use ringlane_shard::ClassStats;
 pub(super) fn items(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     for class in merged(snapshot).iter().filter(|class| class.number > 0) {
         let number = class.class;
-        let mut figure = |name: &str, value: u64| {
+        let mut stat = |name: &str, value: u64| {
             emit(format_args!("items:{number}:{name}"), format_args!("{value}"));
         };
-        figure("number", class.number);
-        figure("number_hot", 0);
-        figure("number_warm", 0);
-        figure("number_cold", class.number);
-        figure("age_hot", 0);
-        figure("age_warm", 0);
-        figure("age", class.age);
-        figure("mem_requested", class.mem_requested);
-        figure("evicted", class.evicted);
-        figure("evicted_nonzero", class.evicted_nonzero);
-        figure("evicted_time", class.evicted_time);
-        figure("outofmemory", class.outofmemory);
-        figure("tailrepairs", 0);
-        figure("reclaimed", class.reclaimed);
-        figure("expired_unfetched", class.expired_unfetched);
-        figure("evicted_unfetched", class.evicted_unfetched);
+        stat("number", class.number);
+        stat("number_hot", 0);
+        stat("number_warm", 0);
+        stat("number_cold", class.number);
+        stat("age_hot", 0);
+        stat("age_warm", 0);
+        stat("age", class.age);
+        stat("mem_requested", class.mem_requested);
+        stat("evicted", class.evicted);
+        stat("evicted_nonzero", class.evicted_nonzero);
+        stat("evicted_time", class.evicted_time);
+        stat("outofmemory", class.outofmemory);
+        stat("tailrepairs", 0);
+        stat("reclaimed", class.reclaimed);
+        stat("expired_unfetched", class.expired_unfetched);
+        stat("evicted_unfetched", class.evicted_unfetched);
         for name in [
             "evicted_active",
             "crawler_reclaimed",
@@ -36,13 +36,13 @@ pub(super) fn items(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
             "moves_within_lru",
             "direct_reclaims",
         ] {
-            figure(name, 0);
+            stat(name, 0);
         }
         // All items count as cold. mtop shows nothing without these.
-        figure("hits_to_hot", 0);
-        figure("hits_to_warm", 0);
-        figure("hits_to_cold", class.get_hits);
-        figure("hits_to_temp", 0);
+        stat("hits_to_hot", 0);
+        stat("hits_to_warm", 0);
+        stat("hits_to_cold", class.get_hits);
+        stat("hits_to_temp", 0);
     }
 }
 
@@ -51,24 +51,24 @@ pub(super) fn slabs(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let classes = merged(snapshot);
     for class in classes.iter().filter(|class| class.total_pages > 0) {
         let number = class.class;
-        let mut figure = |name: &str, value: u64| {
+        let mut stat = |name: &str, value: u64| {
             emit(format_args!("{number}:{name}"), format_args!("{value}"));
         };
-        figure("chunk_size", class.chunk_size);
-        figure("chunks_per_page", class.chunks_per_page);
-        figure("total_pages", class.total_pages);
-        figure("total_chunks", class.total_chunks);
-        figure("used_chunks", class.used_chunks);
-        figure("free_chunks", class.free_chunks);
-        figure("free_chunks_end", 0);
-        figure("get_hits", class.get_hits);
-        figure("cmd_set", class.cmd_set);
-        figure("delete_hits", class.delete_hits);
-        figure("incr_hits", class.incr_hits);
-        figure("decr_hits", class.decr_hits);
-        figure("cas_hits", class.cas_hits);
-        figure("cas_badval", class.cas_badval);
-        figure("touch_hits", class.touch_hits);
+        stat("chunk_size", class.chunk_size);
+        stat("chunks_per_page", class.chunks_per_page);
+        stat("total_pages", class.total_pages);
+        stat("total_chunks", class.total_chunks);
+        stat("used_chunks", class.used_chunks);
+        stat("free_chunks", class.free_chunks);
+        stat("free_chunks_end", 0);
+        stat("get_hits", class.get_hits);
+        stat("cmd_set", class.cmd_set);
+        stat("delete_hits", class.delete_hits);
+        stat("incr_hits", class.incr_hits);
+        stat("decr_hits", class.decr_hits);
+        stat("cas_hits", class.cas_hits);
+        stat("cas_badval", class.cas_badval);
+        stat("touch_hits", class.touch_hits);
     }
     emit! { emit:
         active_slabs = classes.iter().filter(|class| class.total_pages > 0).count(),

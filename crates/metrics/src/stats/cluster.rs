@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::cluster_figures::{CoreClusterStats, FIGURES};
+use super::cluster_stats::{CoreClusterStats, STATS};
 use super::{CoreStats, Emit, Snapshot};
 use ringlane_cluster::breaker::BreakerState;
-use ringlane_cluster::governor::{Departure, KeyRates, MemberStatus};
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
+use ringlane_cluster::manager::{Departure, KeyRates, MemberStatus};
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::node_usage::NodeUsage;
 use ringlane_cluster::quorum::Replication;
@@ -169,7 +169,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         if let Some(millis) = member.clock_skew_millis {
             emit(format_args!("member:{id}:clock_skew_ms"), format_args!("{millis}"));
         }
-        for (name, value) in view.usage.get(&member.key).iter().flat_map(|it| it.figures()) {
+        for (name, value) in view.usage.get(&member.key).iter().flat_map(|it| it.stats()) {
             emit(format_args!("member:{id}:{name}"), format_args!("{value}"));
         }
         if let Some(breaker) = breaker(snapshot.cores, member.key) {
@@ -189,7 +189,7 @@ fn clients(node: &RingNodeView, member: &MemberStatus) -> Option<SocketAddr> {
 }
 
 fn sums(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
-    for (name, _, _, value) in FIGURES {
+    for (name, _, _, value) in STATS {
         emit(format_args!("{name}"), format_args!("{}", sum(snapshot, value)));
     }
     emit(format_args!("arriving_share"), format_args!("{:.4}", arriving_share(snapshot)));

@@ -7,7 +7,7 @@
 use serde_json::{Value, json};
 
 use super::cluster::{ClusterView, health};
-use ringlane_cluster::governor::MemberStatus;
+use ringlane_cluster::manager::MemberStatus;
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::quorum::Replication;
 use ringlane_types::time::Instant;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::tree::ratio;
 use super::url_encoded;
 use crate::latency::WINDOWS;
-use ringlane_engine::{BigKey, PREFIX_WINDOWS, PrefixCounters, PrefixReads, Survey};
+use ringlane_engine::{BigKey, BigKeysReport, PREFIX_WINDOWS, PrefixCounters, PrefixReads};
 use ringlane_shard::Usage;
 use ringlane_types::time::Instant;
 
@@ -36,7 +36,7 @@ impl KeysTopic {
     /// The report, from the survey of all cores, their requests by prefix, and whether these are being counted.
     pub fn report(
         self,
-        survey: &Survey,
+        survey: &BigKeysReport,
         (requests, is_counting): (&PrefixCounters, bool),
         now: Instant,
     ) -> Value {
@@ -67,7 +67,7 @@ fn big_key(big: &BigKey) -> Value {
     })
 }
 
-fn add_prefixes(survey: &Survey, requests: &PrefixCounters, report: &mut Value) {
+fn add_prefixes(survey: &BigKeysReport, requests: &PrefixCounters, report: &mut Value) {
     let by_bytes = first(survey.prefixes.iter().map(|(prefix, usage)| (&**prefix, usage.bytes)));
     let mut by_reads = first(requests.all().map(|(prefix, counts)| (prefix, counts.reads.gets)));
     by_reads.retain(|prefix| !by_bytes.contains(prefix));
@@ -101,9 +101,9 @@ fn add_reads(PrefixReads { gets, hits }: PrefixReads, object: &mut Value) {
 }
 
 /// The prefixes with the highest figures, the highest first.
-fn first<'p>(figures: impl Iterator<Item = (&'p [u8], u64)>) -> Vec<&'p [u8]> {
-    let figures = figures.filter(|(_, figure)| *figure > 0);
-    let mut all: Vec<_> = figures.map(|(prefix, figure)| (Reverse(figure), prefix)).collect();
+fn first<'p>(stats: impl Iterator<Item = (&'p [u8], u64)>) -> Vec<&'p [u8]> {
+    let stats = stats.filter(|(_, stat)| *stat > 0);
+    let mut all: Vec<_> = stats.map(|(prefix, stat)| (Reverse(stat), prefix)).collect();
     all.sort_unstable();
     all.into_iter().take(PREFIXES_SHOWN).map(|(_, prefix)| prefix).collect()
 }

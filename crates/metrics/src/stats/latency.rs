@@ -35,7 +35,7 @@ fn by_window(cores: &[CoreStats]) -> impl Iterator<Item = (&'static str, Latency
 }
 
 /// What is shown of a histogram.
-pub(super) fn figures(times: &LatencyHistogram) -> [(&'static str, u64); 7] {
+pub(super) fn stats(times: &LatencyHistogram) -> [(&'static str, u64); 7] {
     let calls = times.calls();
     [
         ("calls", calls),
@@ -51,12 +51,12 @@ pub(super) fn figures(times: &LatencyHistogram) -> [(&'static str, u64); 7] {
 /// Renders `stats latency`: `WINDOW:FIGURE`, then `PROTOCOL:COMMAND:FIGURE`.
 pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     for (window, times) in by_window(snapshot.cores) {
-        for (name, value) in figures(&times) {
+        for (name, value) in stats(&times) {
             emit(format_args!("{window}:{name}"), format_args!("{value}"));
         }
     }
     for ((protocol, command), times) in by_command(snapshot.cores) {
-        for (name, value) in figures(&times) {
+        for (name, value) in stats(&times) {
             emit(format_args!("{protocol}:{command}:{name}"), format_args!("{value}"));
         }
     }
@@ -67,13 +67,13 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
 
 /// The figures of the last ten seconds as JSON.
 pub(super) fn shortest_window(snapshot: &Snapshot<'_>) -> Value {
-    by_window(snapshot.cores).take(1).flat_map(|(_, times)| figures(&times)).collect()
+    by_window(snapshot.cores).take(1).flat_map(|(_, times)| stats(&times)).collect()
 }
 
 /// All that `stats latency` has, as JSON.
 pub fn page(snapshot: &Snapshot<'_>) -> Value {
     let object = |times: &LatencyHistogram| -> Map<String, Value> {
-        figures(times).into_iter().map(|(name, value)| (name.into(), value.into())).collect()
+        stats(times).into_iter().map(|(name, value)| (name.into(), value.into())).collect()
     };
     let windows =
         by_window(snapshot.cores).map(|(name, times)| (name.into(), object(&times).into()));
@@ -104,22 +104,22 @@ pub fn histograms(names: Arguments<'_>, cores: &[CoreStats]) -> Vec<u8> {
         *protocol == "redis" && (names.0.is_empty() || { names }.any(is_it))
     });
     let mut bytes = Vec::new();
-    let mut answer = DataWriter(&mut bytes);
-    answer.map(commands.len());
+    let mut reply = DataWriter(&mut bytes);
+    reply.map(commands.len());
     for ((_, command), times) in commands {
         let bounds = (0..=u32::BITS).map(|power| 1u64 << power);
         let mut buckets: Vec<_> = bounds.map(|bound| (bound, times.calls_below(bound))).collect();
         buckets.dedup_by_key(|(_, calls)| *calls);
         buckets.retain(|(_, calls)| *calls > 0);
-        answer.bytes(command.as_bytes());
-        answer.map(2);
-        answer.bytes(b"calls");
-        answer.integer(times.calls() as i64);
-        answer.bytes(b"histogram_usec");
-        answer.map(buckets.len());
+        reply.bytes(command.as_bytes());
+        reply.map(2);
+        reply.bytes(b"calls");
+        reply.integer(times.calls() as i64);
+        reply.bytes(b"histogram_usec");
+        reply.map(buckets.len());
         for (bound, calls) in buckets {
-            answer.integer(bound as i64);
-            answer.integer(calls as i64);
+            reply.integer(bound as i64);
+            reply.integer(calls as i64);
         }
     }
     bytes

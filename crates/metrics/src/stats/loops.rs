@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use super::latency::figures;
+use super::latency::stats;
 use super::{CoreStats, Emit};
 use crate::latency::{LatencyHistogram, LoopReport, Stall, StallCause};
 
@@ -56,8 +56,8 @@ pub(super) fn longest_stall(cores: &[CoreStats]) -> Option<(Stall, usize)> {
 pub(super) fn fields(cores: &[CoreStats]) -> Map<String, Value> {
     let mut fields = Map::new();
     for (name, _, times) in histograms(cores) {
-        let figures = figures(&times).map(|(name, value)| (name.replace("calls", "count"), value));
-        fields.insert(name.into(), figures.into_iter().collect());
+        let stats = stats(&times).map(|(name, value)| (name.replace("calls", "count"), value));
+        fields.insert(name.into(), stats.into_iter().collect());
     }
     for (name, time) in idle_times(cores) {
         fields.insert(format!("{name}_us"), (time.as_micros() as u64).into());
@@ -76,9 +76,9 @@ pub(super) fn render(cores: &[CoreStats], emit: Emit<'_>) {
         if field.is_number() {
             emit(format_args!("{name}"), format_args!("{field}"));
         }
-        for (figure, value) in field.as_object().into_iter().flatten() {
+        for (stat, value) in field.as_object().into_iter().flatten() {
             let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            emit(format_args!("{name}:{figure}"), format_args!("{value}"));
+            emit(format_args!("{name}:{stat}"), format_args!("{value}"));
         }
     }
 }

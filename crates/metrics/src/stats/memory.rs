@@ -122,7 +122,7 @@ pub fn page(snapshot: &Snapshot<'_>) -> Value {
 }
 
 /// MEMORY STATS.
-pub fn write_stats(snapshot: &Snapshot<'_>, answer: &mut DataWriter<'_>) {
+pub fn write_stats(snapshot: &Snapshot<'_>, reply: &mut DataWriter<'_>) {
     let memory = MemoryUse::of(snapshot);
     let total = memory.used() + memory.connections;
     let mut counts = vec![
@@ -148,29 +148,29 @@ pub fn write_stats(snapshot: &Snapshot<'_>, answer: &mut DataWriter<'_>) {
     }
     let keys_of = |it: Database| (it, snapshot.sum(|core| core.database_items[it.index()]));
     let databases: Vec<_> = Database::all().map(keys_of).filter(|(_, keys)| *keys > 0).collect();
-    answer.map(counts.len() + ratios.len() + databases.len());
+    reply.map(counts.len() + ratios.len() + databases.len());
     for (name, count) in counts {
-        answer.bytes(name.as_bytes());
-        answer.integer(count as i64);
+        reply.bytes(name.as_bytes());
+        reply.integer(count as i64);
     }
     for (name, ratio) in ratios {
-        answer.bytes(name.as_bytes());
-        answer.double(&ratio.unwrap_or(0.0).to_string());
+        reply.bytes(name.as_bytes());
+        reply.double(&ratio.unwrap_or(0.0).to_string());
     }
     for (database, keys) in databases {
         // All databases have one index, and deadlines are part of their items.
         let share = u128::from(memory.index) * u128::from(keys) / u128::from(memory.keys.max(keys));
-        answer.bytes(format!("db.{}", database.number()).as_bytes());
-        answer.map(2);
-        answer.bytes(b"overhead.hashtable.main");
-        answer.integer(share as i64);
-        answer.bytes(b"overhead.hashtable.expires");
-        answer.integer(0);
+        reply.bytes(format!("db.{}", database.number()).as_bytes());
+        reply.map(2);
+        reply.bytes(b"overhead.hashtable.main");
+        reply.integer(share as i64);
+        reply.bytes(b"overhead.hashtable.expires");
+        reply.integer(0);
     }
 }
 
 /// MEMORY DOCTOR.
-pub fn write_advice(snapshot: &Snapshot<'_>, answer: &mut DataWriter<'_>) {
+pub fn write_advice(snapshot: &Snapshot<'_>, reply: &mut DataWriter<'_>) {
     let text = advice::letter(&MemoryUse::of(snapshot), snapshot);
-    answer.bytes(text.as_bytes());
+    reply.bytes(text.as_bytes());
 }

@@ -25,7 +25,7 @@ use ringlane_types::time::Instant;
 pub mod announcements;
 mod classes;
 mod cluster;
-mod cluster_figures;
+mod cluster_stats;
 mod commands;
 mod connections;
 mod cores;
@@ -51,7 +51,7 @@ pub mod stalls;
 pub mod tree;
 
 pub use cluster::{ClusterView, GossipBytes, RingNodeView};
-pub use cluster_figures::{CoreClusterStats, LinkCounters};
+pub use cluster_stats::{CoreClusterStats, LinkCounters};
 pub use connections::{
     ConnectionAddress, ConnectionState, ConnectionStats, render as render_connections,
 };
@@ -286,8 +286,8 @@ impl Snapshot<'_> {
     }
 
     /// Adds up one statistic of all cores.
-    fn sum(&self, figure: impl Fn(&CoreStats) -> u64) -> u64 {
-        self.cores.iter().map(figure).sum()
+    fn sum(&self, stat: impl Fn(&CoreStats) -> u64) -> u64 {
+        self.cores.iter().map(stat).sum()
     }
 }
 

@@ -166,19 +166,19 @@ fn counter_name(name: &'static str) -> &'static str {
 
 /// Figures per command.
 fn per_command(snapshot: &Snapshot<'_>, page: &mut Page) {
-    type Figure = (&'static str, &'static str, fn(&CommandTotals) -> f64);
-    const FIGURES: [Figure; 4] = [
+    type Stat = (&'static str, &'static str, fn(&CommandTotals) -> f64);
+    const STATS: [Stat; 4] = [
         ("calls", "Calls of the command.", |command| command.calls as f64),
         ("rejected", "Calls rejected as malformed.", |command| command.rejected as f64),
         ("failed", "Calls that returned an error.", |command| command.failed as f64),
         ("seconds", "Estimated time spent executing the command.", |command| command.micros / 1e6),
     ];
     let commands = snapshot.commands();
-    let figures = commands.commands();
-    for (name, help, figure) in FIGURES {
+    let stats = commands.commands();
+    for (name, help, stat) in STATS {
         page.family(&format!("command_{name}"), Kind::Counter, help);
-        for command in &figures {
-            let (protocol, value) = (command.protocol, figure(command));
+        for command in &stats {
+            let (protocol, value) = (command.protocol, stat(command));
             let command = command.name.to_lowercase();
             page.line(format_args!(
                 "ringlane_command_{name}_total{{protocol=\"{protocol}\",command=\"{command}\"}} \
@@ -195,8 +195,8 @@ fn per_command(snapshot: &Snapshot<'_>, page: &mut Page) {
 /// Figures per core.
 fn per_core(snapshot: &Snapshot<'_>, page: &mut Page) {
     use Kind::{Counter, Gauge};
-    type Figure = (&'static str, Kind, &'static str, fn(&CoreStats) -> u64);
-    const FIGURES: [Figure; 7] = [
+    type Stat = (&'static str, Kind, &'static str, fn(&CoreStats) -> u64);
+    const STATS: [Stat; 7] = [
         ("items", Gauge, "Live items in the core's shard.", |core| core.gauges.items),
         ("item_bytes", Gauge, "Bytes of the core's items.", |core| core.gauges.item_bytes),
         ("connections", Gauge, "Open connections of the core.", |core| core.curr_connections),
@@ -217,8 +217,8 @@ fn per_core(snapshot: &Snapshot<'_>, page: &mut Page) {
             core.served_requests
         }),
     ];
-    for (name, kind, help, figure) in FIGURES {
-        core_family(snapshot, page, (name, kind, help), figure);
+    for (name, kind, help, stat) in STATS {
+        core_family(snapshot, page, (name, kind, help), stat);
     }
     let busy = ("busy_seconds", Counter, "Time the core spent working.");
     core_family(snapshot, page, busy, |core| Seconds(core.busy));
@@ -230,13 +230,13 @@ fn core_family<V: Display>(
     snapshot: &Snapshot<'_>,
     page: &mut Page,
     (name, kind, help): (&str, Kind, &str),
-    figure: impl Fn(&CoreStats) -> V,
+    stat: impl Fn(&CoreStats) -> V,
 ) {
     page.family(&format!("core_{name}"), kind, help);
     let total = if kind == Kind::Counter { "_total" } else { "" };
     for (number, core) in snapshot.cores.iter().enumerate() {
         let cpu = snapshot.config.cpus.get(number).copied().unwrap_or_default();
-        let value = figure(core);
+        let value = stat(core);
         page.line(format_args!(
             "ringlane_core_{name}{total}{{core=\"{number}\",cpu=\"{cpu}\"}} {value}"
         ));
@@ -246,8 +246,8 @@ fn core_family<V: Display>(
 /// Figures per slab class with pages.
 fn per_class(snapshot: &Snapshot<'_>, page: &mut Page) {
     use Kind::{Counter, Gauge};
-    type Figure = (&'static str, Kind, &'static str, fn(&ClassStats) -> u64);
-    const FIGURES: [Figure; 9] = [
+    type Stat = (&'static str, Kind, &'static str, fn(&ClassStats) -> u64);
+    const STATS: [Stat; 9] = [
         ("pages", Gauge, "Pages of the slab class.", |class| class.total_pages),
         ("chunks", Gauge, "Chunks of the slab class.", |class| class.total_chunks),
         ("chunks_used", Gauge, "Chunks of the slab class in use.", |class| class.used_chunks),
@@ -266,11 +266,11 @@ fn per_class(snapshot: &Snapshot<'_>, page: &mut Page) {
         }),
     ];
     let classes = classes::merged(snapshot);
-    for (name, kind, help, figure) in FIGURES {
+    for (name, kind, help, stat) in STATS {
         page.family(&format!("class_{name}"), kind, help);
         let total = if kind == Counter { "_total" } else { "" };
         for class in classes.iter().filter(|class| class.total_pages > 0) {
-            let (number, chunk_bytes, value) = (class.class, class.chunk_size, figure(class));
+            let (number, chunk_bytes, value) = (class.class, class.chunk_size, stat(class));
             page.line(format_args!(
                 "ringlane_class_{name}{total}{{class=\"{number}\",chunk_bytes=\"{chunk_bytes}\"}} \
                  {value}"

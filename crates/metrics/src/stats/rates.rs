@@ -34,7 +34,7 @@ impl OutcomeHistory {
     }
 
     /// Looks at the counters if a new second has begun.
-    pub fn note(&mut self, second: u64, commands: &CommandStats) {
+    pub fn record(&mut self, second: u64, commands: &CommandStats) {
         if second <= self.looked {
             return;
         }
@@ -44,15 +44,21 @@ impl OutcomeHistory {
             self.notes.push_back((second, outcomes));
         }
         let longest = WINDOWS[WINDOWS.len() - 1].1;
-        while self.notes.get(1).is_some_and(|(noted, _)| noted + longest <= second) {
+        while self.notes.get(1).is_some_and(|(recorded, _)| recorded + longest <= second) {
             self.notes.pop_front();
         }
     }
 
+    /// The former name of [`Self::record`].
+    #[deprecated = "use `record`"]
+    pub fn note(&mut self, second: u64, commands: &CommandStats) {
+        self.record(second, commands);
+    }
+
     /// Moves the history back with a clock that was set back by `seconds`.
     pub fn rewind(&mut self, seconds: u64) {
-        let noted = self.notes.iter_mut().map(|(second, _)| second);
-        for second in noted.chain([&mut self.begun, &mut self.looked]) {
+        let recorded = self.notes.iter_mut().map(|(second, _)| second);
+        for second in recorded.chain([&mut self.begun, &mut self.looked]) {
             *second = second.saturating_sub(seconds);
         }
     }
@@ -61,7 +67,7 @@ impl OutcomeHistory {
     pub fn recent(&self, second: u64, commands: &CommandStats) -> RecentOutcomes {
         let now = commands.outcomes();
         WINDOWS.map(|(_, length)| {
-            let older = self.notes.partition_point(|(noted, _)| noted + length <= second);
+            let older = self.notes.partition_point(|(recorded, _)| recorded + length <= second);
             let then = older.checked_sub(1).map(|last| self.notes[last].1).unwrap_or_default();
             (now.since(&then), second.saturating_sub(self.begun).clamp(1, length))
         })
@@ -117,16 +123,16 @@ mod tests {
             recent.map(|(outcomes, seconds)| (outcomes.errors.iter().sum::<u64>(), seconds))
         };
         for second in 1000..2000 {
-            history.note(second, &commands);
+            history.record(second, &commands);
             if second == 1030 {
                 assert_eq!(errors(&history, second, &commands), [(10, 10), (30, 30), (30, 30)]);
             }
-            commands.answered(&Decoder::Undecided, b"what\r\n", b"ERROR\r\n");
+            commands.replied(&Decoder::Undecided, b"what\r\n", b"ERROR\r\n");
         }
         assert_eq!(history.notes.len(), 301);
-        (2000..=2020).for_each(|second| history.note(second, &commands));
+        (2000..=2020).for_each(|second| history.record(second, &commands));
         assert_eq!(errors(&history, 2020, &commands), [(0, 10), (40, 60), (280, 300)]);
-        (2021..3000).for_each(|second| history.note(second, &commands));
+        (2021..3000).for_each(|second| history.record(second, &commands));
         assert_eq!(errors(&history, 3000, &commands), [(0, 10), (0, 60), (0, 300)]);
         assert_eq!(history.notes.len(), 1);
     }

@@ -20,7 +20,7 @@ use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::membership::Health;
 use ringlane_protocol::resp::{RespCommand, RespForm, encode_data};
 use ringlane_ring::{Ring, SLOTS, slot_point};
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 
 /// A node as Redis' clients see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ impl SharedAnswer {
     fn new(data: Vec<u8>) -> Self {
         let mut version2 = Vec::with_capacity(data.len());
         let form = RespForm::new(RespCommand::ClusterSlots, false);
-        encode_data(form, &Data(&data), &mut version2);
+        encode_data(form, &EncodedResp(&data), &mut version2);
         Self([version2.into(), data.into()])
     }
 
@@ -137,7 +137,7 @@ impl SlotMap {
         let mut ranges: Vec<Range> = Vec::new();
         for slot in 0..SLOTS {
             let mut nodes = ring.walk(slot_point(slot)).map(|node| usize::from(node.0));
-            let Some(node) = nodes.find(|&node| facts.nodes[node].answers()) else { continue };
+            let Some(node) = nodes.find(|&node| facts.nodes[node].replies()) else { continue };
             match ranges.last_mut() {
                 Some(range) if range.node == node && range.last + 1 == slot => range.last = slot,
                 _ => ranges.push(Range { first: slot, last: slot, node }),
@@ -209,7 +209,7 @@ impl SlotMap {
 
 impl SlotNode {
     /// Whether clients can be sent there.
-    fn answers(&self) -> bool {
+    fn replies(&self) -> bool {
         self.address.is_some() && self.health == Health::Alive
     }
 }
@@ -235,19 +235,19 @@ fn slot_node(node: &RingNodeView, view: &ClusterView, me: &str) -> SlotNode {
 /// For each range its first and last slot and the node: address, port, id, and nothing else.
 fn slots(nodes: &[SlotNode], ranges: &[Range]) -> SharedAnswer {
     let mut data = Vec::new();
-    let mut answer = DataWriter(&mut data);
-    answer.list(ranges.len());
+    let mut reply = DataWriter(&mut data);
+    reply.list(ranges.len());
     for &Range { first, last, node } in ranges {
         let node = &nodes[node];
         let address = node.address.expect("clients are sent there");
-        answer.list(3);
-        answer.integer(first.into());
-        answer.integer(last.into());
-        answer.list(4);
-        answer.bytes(address.ip().to_string().as_bytes());
-        answer.integer(address.port().into());
-        answer.bytes(node.id.as_bytes());
-        answer.map(0);
+        reply.list(3);
+        reply.integer(first.into());
+        reply.integer(last.into());
+        reply.list(4);
+        reply.bytes(address.ip().to_string().as_bytes());
+        reply.integer(address.port().into());
+        reply.bytes(node.id.as_bytes());
+        reply.map(0);
     }
     SharedAnswer::new(data)
 }
@@ -255,32 +255,32 @@ fn slots(nodes: &[SlotNode], ranges: &[Range]) -> SharedAnswer {
 /// For each node its ranges and itself.
 fn shards(nodes: &[SlotNode], ranges: &[Vec<Range>]) -> SharedAnswer {
     let mut data = Vec::new();
-    let mut answer = DataWriter(&mut data);
+    let mut reply = DataWriter(&mut data);
     let shown = nodes.iter().zip(ranges);
     let shown = shown.filter_map(|(node, own)| Some((node, own, node.address?)));
-    answer.list(shown.clone().count());
+    reply.list(shown.clone().count());
     for (node, own, address) in shown {
-        answer.map(2);
-        answer.bytes(b"slots");
-        answer.list(2 * own.len());
+        reply.map(2);
+        reply.bytes(b"slots");
+        reply.list(2 * own.len());
         let ends = own.iter().flat_map(|range| [range.first, range.last]);
-        ends.for_each(|slot| answer.integer(slot.into()));
-        answer.bytes(b"nodes");
-        answer.list(1);
-        answer.map(7);
+        ends.for_each(|slot| reply.integer(slot.into()));
+        reply.bytes(b"nodes");
+        reply.list(1);
+        reply.map(7);
         let ip = address.ip().to_string();
         let health = if node.health == Health::Dead { "fail" } else { "online" };
         let mut field = |name: &str, write: &dyn Fn(&mut DataWriter<'_>)| {
-            answer.bytes(name.as_bytes());
-            write(&mut answer);
+            reply.bytes(name.as_bytes());
+            write(&mut reply);
         };
-        field("id", &|answer| answer.bytes(node.id.as_bytes()));
-        field("port", &|answer| answer.integer(address.port().into()));
-        field("ip", &|answer| answer.bytes(ip.as_bytes()));
-        field("endpoint", &|answer| answer.bytes(ip.as_bytes()));
-        field("role", &|answer| answer.bytes(b"master"));
-        field("replication-offset", &|answer| answer.integer(0));
-        field("health", &|answer| answer.bytes(health.as_bytes()));
+        field("id", &|reply| reply.bytes(node.id.as_bytes()));
+        field("port", &|reply| reply.integer(address.port().into()));
+        field("ip", &|reply| reply.bytes(ip.as_bytes()));
+        field("endpoint", &|reply| reply.bytes(ip.as_bytes()));
+        field("role", &|reply| reply.bytes(b"master"));
+        field("replication-offset", &|reply| reply.integer(0));
+        field("health", &|reply| reply.bytes(health.as_bytes()));
     }
     SharedAnswer::new(data)
 }
@@ -318,9 +318,9 @@ fn nodes(facts: &Facts, ranges: &[Vec<Range>]) -> SharedAnswer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlane_cluster::governor::MemberStatus;
     use ringlane_cluster::identity::Boot;
     use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
+    use ringlane_cluster::manager::MemberStatus;
     use ringlane_ring::{RingHash, RingNode, RingParameters};
 
     /// A cluster of nodes that take clients at ports 1, 2 and so on; who is at port 0 takes none.
@@ -369,15 +369,15 @@ mod tests {
         }
     }
 
-    fn text(answer: &SharedAnswer, version3: bool) -> String {
-        String::from_utf8(answer.text(version3).to_vec()).expect("text")
+    fn text(reply: &SharedAnswer, version3: bool) -> String {
+        String::from_utf8(reply.text(version3).to_vec()).expect("text")
     }
 
     /// The port that answers for each slot, by CLUSTER SLOTS.
     fn ports(map: &SlotMap) -> Vec<i64> {
         let mut ports = vec![0; usize::from(SLOTS)];
         let slots = map.slots.text(true);
-        let mut items = Data(&slots).filter_map(|item| match item {
+        let mut items = EncodedResp(&slots).filter_map(|item| match item {
             ringlane_types::data::DataItem::Integer(number) => Some(number),
             _ => None,
         });

@@ -76,29 +76,29 @@ pub fn page(snapshot: &Snapshot<'_>) -> Value {
 }
 
 /// Writes the latest `count` entries as Redis does: number, time, microseconds, words, address and name.
-pub fn write_entries(slow_log: &SlowLog, count: usize, answer: &mut DataWriter<'_>) {
+pub fn write_entries(slow_log: &SlowLog, count: usize, reply: &mut DataWriter<'_>) {
     let entries = slow_log.entries().take(count);
-    answer.list(entries.len());
+    reply.list(entries.len());
     for (id, SlowEntry { calls, at, client, client_name, .. }) in entries {
-        answer.list(6);
+        reply.list(6);
         for number in [id, at.as_secs(), calls.micros()] {
-            answer.integer(number as i64);
+            reply.integer(number as i64);
         }
         let names = calls.command.name().split('|');
         let (has_key, has_more) = (!calls.key.is_empty(), calls.count > 1);
-        answer.list(names.clone().count() + usize::from(has_key) + usize::from(has_more));
-        names.for_each(|name| answer.bytes(name.as_bytes()));
+        reply.list(names.clone().count() + usize::from(has_key) + usize::from(has_more));
+        names.for_each(|name| reply.bytes(name.as_bytes()));
         match calls.key_bytes as usize - calls.key.len() {
-            0 if has_key => answer.bytes(&calls.key),
+            0 if has_key => reply.bytes(&calls.key),
             0 => {}
             more => {
-                answer.bytes(&[&calls.key, format!("... ({more} more bytes)").as_bytes()].concat())
+                reply.bytes(&[&calls.key, format!("... ({more} more bytes)").as_bytes()].concat())
             }
         }
         if has_more {
-            answer.bytes(format!("... ({} more calls)", calls.count - 1).as_bytes());
+            reply.bytes(format!("... ({} more calls)", calls.count - 1).as_bytes());
         }
-        answer.bytes(client.as_bytes());
-        answer.bytes(client_name.as_bytes());
+        reply.bytes(client.as_bytes());
+        reply.bytes(client_name.as_bytes());
     }
 }

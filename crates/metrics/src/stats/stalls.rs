@@ -8,29 +8,29 @@ use ringlane_types::data::DataWriter;
 use ringlane_types::time::Instant;
 
 /// The answer to a subcommand of LATENCY, whose times are milliseconds.
-pub fn answer(history: &mut StallHistory, query: StallQuery<'_>, now: Instant) -> Vec<u8> {
+pub fn reply(history: &mut StallHistory, query: StallQuery<'_>, now: Instant) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let mut answer = DataWriter(&mut bytes);
+    let mut reply = DataWriter(&mut bytes);
     let millis = |micros: u32| i64::from(micros / 1000);
     match query {
         StallQuery::Latest => {
-            answer.list(seen(history).count());
+            reply.list(seen(history).count());
             for (cause, series) in seen(history) {
                 let last = series.latest.back().expect("there was one");
-                answer.list(4);
-                answer.bytes(cause.name().as_bytes());
-                let figures =
+                reply.list(4);
+                reply.bytes(cause.name().as_bytes());
+                let stats =
                     [last.at.as_secs() as i64, millis(last.micros), millis(series.max_micros)];
-                figures.into_iter().for_each(|figure| answer.integer(figure));
+                stats.into_iter().for_each(|stat| reply.integer(stat));
             }
         }
         StallQuery::History(name) => {
             let stalls = StallCause::named(name).map(|cause| &history.of(cause).latest);
-            answer.list(stalls.map_or(0, |stalls| stalls.len()));
+            reply.list(stalls.map_or(0, |stalls| stalls.len()));
             for stall in stalls.into_iter().flatten() {
-                answer.list(2);
-                answer.integer(stall.at.as_secs() as i64);
-                answer.integer(millis(stall.micros));
+                reply.list(2);
+                reply.integer(stall.at.as_secs() as i64);
+                reply.integer(millis(stall.micros));
             }
         }
         StallQuery::Reset(names) => {
@@ -38,11 +38,17 @@ pub fn answer(history: &mut StallHistory, query: StallQuery<'_>, now: Instant) -
                 names.0.is_empty() || { names }.any(|name| name == cause.name().as_bytes())
             };
             let meant = StallCause::ALL.into_iter().filter(is_meant);
-            answer.integer(meant.filter(|cause| history.forget(*cause)).count() as i64);
+            reply.integer(meant.filter(|cause| history.forget(*cause)).count() as i64);
         }
-        StallQuery::Doctor => answer.bytes(report(history, now).as_bytes()),
+        StallQuery::Doctor => reply.bytes(report(history, now).as_bytes()),
     }
     bytes
+}
+
+/// The former name of [`reply`].
+#[deprecated = "use `reply`"]
+pub fn answer(history: &mut StallHistory, query: StallQuery<'_>, now: Instant) -> Vec<u8> {
+    reply(history, query, now)
 }
 
 fn seen(history: &StallHistory) -> impl Iterator<Item = (StallCause, &StallSeries)> {

@@ -2,8 +2,8 @@ use std::net::SocketAddr;
 
 use super::*;
 use ringlane_cluster::breaker::BreakerState;
-use ringlane_cluster::governor::MemberStatus;
 use ringlane_cluster::identity::{Boot, NodeKey};
+use ringlane_cluster::manager::MemberStatus;
 use ringlane_cluster::membership::Health;
 use ringlane_config::ClusterConfig;
 use ringlane_protocol::Decoder;
@@ -208,8 +208,8 @@ fn commands_of_all_cores_are_added_up() {
     let pairs = pairs(Topic::Commands, |cores| {
         for core in cores {
             let text = Decoder::Text(Default::default());
-            core.commands.answered(&text, b"version\r\n", b"VERSION 1.6\r\n");
-            core.commands.answered(&text, b"version\r\n", b"ERROR\r\n");
+            core.commands.replied(&text, b"version\r\n", b"VERSION 1.6\r\n");
+            core.commands.replied(&text, b"version\r\n", b"ERROR\r\n");
         }
     });
     assert_eq!(value(&pairs, "text:version:calls"), "2");

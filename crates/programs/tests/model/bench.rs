@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use ringlane_shard::{Eviction, Shard, ShardConfig};
-use ringlane_types::call::{Arguments, Call, Function};
-use ringlane_types::data::{Data, DataItem};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::program::{ProgramCall, ProgramContext, ProgramKind, ProgramStep};
 use ringlane_types::request::{Delete, Operation, Request, Response};
@@ -15,7 +15,7 @@ const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 pub struct Bench {
     pub shard: Shard,
     /// The room that a program begins with, and the most that it gets.
-    pub room: (usize, usize),
+    pub capacity: (usize, usize),
     /// A key that vanishes before the request with this number.
     pub vanishing: Option<(usize, &'static str)>,
     /// How many the last program has made.
@@ -33,7 +33,7 @@ fn flat(response: &Response<'_>) -> Vec<String> {
         DataItem::Null => Some("nil".to_owned()),
         _ => None,
     };
-    Data(data.0).filter_map(word).collect()
+    EncodedResp(data.0).filter_map(word).collect()
 }
 
 fn list(words: &str) -> Vec<u8> {
@@ -46,7 +46,7 @@ impl Bench {
     pub fn new(memory_bytes: u64, eviction: Eviction) -> Self {
         let config = ShardConfig { memory_bytes, item_bytes_max: 1 << 20, eviction };
         let shard = Shard::new(&config, Rc::new(HashSecret::of_seed(7)), 0, 1);
-        Self { shard, room: (8 << 10, 8 << 20), vanishing: None, requests: 0 }
+        Self { shard, capacity: (8 << 10, 8 << 20), vanishing: None, requests: 0 }
     }
 
     fn execute(&mut self, key: &[u8], operation: Operation<'_>) -> Response<'_> {
@@ -54,7 +54,7 @@ impl Bench {
         self.shard.execute(&Request { key, hash, operation }, NOW)
     }
 
-    pub fn call(&mut self, function: Function, key: &str, words: &str) -> Vec<String> {
+    pub fn call(&mut self, function: KeyCommand, key: &str, words: &str) -> Vec<String> {
         let list = list(words);
         flat(&self.execute(key.as_bytes(), Operation::Call(Call::new(function, Arguments(&list)))))
     }
@@ -66,20 +66,27 @@ impl Bench {
     pub fn run(&mut self, kind: ProgramKind, words: &str) -> Vec<String> {
         let list = list(words);
         let call = ProgramCall { kind, arguments: Arguments(&list) };
-        let (mut program, (room, room_max)) = (ringlane_programs::start(call), self.room);
-        let (answer_bytes_max, hash_seed, core_count) = (1 << 20, 1, 3);
-        let mut context =
-            ProgramContext { now: NOW, room, room_max, answer_bytes_max, hash_seed, core_count };
+        let (mut program, (capacity, capacity_max)) =
+            (ringlane_programs::start(call), self.capacity);
+        let (reply_bytes_max, hash_seed, core_count) = (1 << 20, 1, 3);
+        let mut context = ProgramContext {
+            now: NOW,
+            capacity,
+            capacity_max,
+            reply_bytes_max,
+            hash_seed,
+            core_count,
+        };
         let (staging, mut has_changed) = (call.staging(), false);
         self.requests = 0;
         loop {
             match program.next(&context) {
                 ProgramStep::Worked(_) => {}
                 ProgramStep::Done(response) => return flat(&response),
-                ProgramStep::NeedsRoom(room) => {
+                ProgramStep::NeedsCapacity(capacity) => {
                     assert!(!has_changed, "others would see a part of it");
-                    assert!(room > context.room && room <= room_max);
-                    context.room = room;
+                    assert!(capacity > context.capacity && capacity <= capacity_max);
+                    context.capacity = capacity;
                 }
                 ProgramStep::Ask(ask) => {
                     let is_locked = call.keys().chain(staging.as_deref()).any(|key| key == ask.key);
@@ -92,7 +99,7 @@ impl Bench {
                     // A pop that is refused for its length has taken nothing.
                     has_changed |= ask.operation.may_change() && !kind.takes();
                     let response = self.execute(ask.key, ask.operation);
-                    program.answered(&response);
+                    program.replied(&response);
                 }
             }
         }

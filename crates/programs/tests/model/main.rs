@@ -9,7 +9,7 @@ use bench::Bench;
 use ringlane_seeded::prelude::*;
 use ringlane_seeded::sample::select;
 use ringlane_shard::Eviction;
-use ringlane_types::call::Function::{self, *};
+use ringlane_types::call::KeyCommand::{self, *};
 use ringlane_types::program::ProgramKind::{self, *};
 
 type Scores = BTreeMap<String, i64>;
@@ -18,7 +18,7 @@ fn bench() -> Bench {
     Bench::new(32 << 20, Eviction::Lru)
 }
 
-fn fill(bench: &mut Bench, function: Function, key: &str, words: impl Iterator<Item = String>) {
+fn fill(bench: &mut Bench, function: KeyCommand, key: &str, words: impl Iterator<Item = String>) {
     for some in words.collect::<Vec<_>>().chunks(100) {
         assert!(bench.call(function, key, &some.join(" "))[0].parse::<u32>().is_ok());
     }
@@ -64,7 +64,7 @@ proptest! {
         (kind, stored) in select(&[(ZInter, ZInterStore), (ZUnion, ZUnionStore), (ZDiff, ZDiffStore)]),
         aggregate in select(&["SUM", "MIN", "MAX"]),
         target in 0..4,
-        room_max in select(&[8usize << 10, 8 << 20]),
+        capacity_max in select(&[8usize << 10, 8 << 20]),
     ) {
         let (mut bench, mut contents) = (bench(), contents);
         contents[0].values_mut().for_each(|score| *score = 1);
@@ -83,7 +83,7 @@ proptest! {
         let expected = ranked(combined(kind, aggregate, &sources));
         prop_assert_eq!(&bench.run(kind, &format!("{words} WITHSCORES")), &expected);
 
-        bench.room.1 = room_max;
+        bench.capacity.1 = capacity_max;
         let others = (0..3).filter(|at| *at != target && !contents[*at as usize].is_empty()).count();
         let count = bench.run(stored, &format!("k{target} {words}"));
         prop_assert_eq!(count, [(expected.len() / 2).to_string()]);
@@ -98,7 +98,7 @@ proptest! {
         (by, is_descending, gets) in any::<(bool, bool, bool)>(),
         (offset, count) in (-1..100i64, -1..400i64),
         target in select(&["list", "other"]),
-        room_max in select(&[8usize << 10, 8 << 20]),
+        capacity_max in select(&[8usize << 10, 8 << 20]),
     ) {
         let mut bench = bench();
         fill(&mut bench, RPush, "list", list.iter().map(u32::to_string));
@@ -119,7 +119,7 @@ proptest! {
         words.extend(options.iter().filter(|it| it.0).map(|it| it.1));
         prop_assert_eq!(&bench.run(SortRo, &words), &expected);
 
-        bench.room.1 = room_max;
+        bench.capacity.1 = capacity_max;
         prop_assert_eq!(bench.run(Sort, &format!("{words} STORE {target}")), [expected.len().to_string()]);
         let stored: Vec<_> = expected.iter().map(|value| value.replace("nil", "")).collect();
         prop_assert_eq!(bench.call(LRange, target, "0 -1"), stored);
@@ -156,7 +156,7 @@ fn a_key_that_vanishes_meanwhile_counts_wholly_or_not_at_all() {
             let mut bench = bench();
             fill(&mut bench, SAdd, "a", numbers(0..1000).map(|it| format!("{it}.5")));
             fill(&mut bench, SAdd, "b", numbers(500..1500).map(|it| format!("{it}.5")));
-            (bench.room, bench.vanishing) = ((64 << 10, 64 << 10), Some((request, "b")));
+            (bench.capacity, bench.vanishing) = ((64 << 10, 64 << 10), Some((request, "b")));
             let count = bench.run(kind, words);
             assert!(count == [whole] || count == [without], "{kind:?} at {request}: {count:?}");
             if bench.vanishing.is_some() {
@@ -177,8 +177,8 @@ fn a_result_without_memory_leaves_nothing_and_a_move_loses_nothing() {
         count += 1;
     }
     for words in ["copy set", "set set"] {
-        let answer = bench.run(SUnionStore, words).concat();
-        assert!(answer.starts_with("OOM") || answer == "OutOfMemory", "{answer}");
+        let reply = bench.run(SUnionStore, words).concat();
+        assert!(reply.starts_with("OOM") || reply == "OutOfMemory", "{reply}");
         assert_eq!(bench.call(SCard, "set", ""), [count.to_string()]);
         assert_eq!(bench.item_count(), 2);
     }
@@ -200,7 +200,7 @@ fn long_elements_are_read_in_smaller_batches_and_long_answers_are_refused() {
     assert_eq!(bench.run(Sort, "z ALPHA STORE l"), ["40"]);
     assert!(bench.run(ZUnion, "1 z")[0].contains("--max-item-size"));
     assert!(bench.run(SortRo, "l ALPHA")[0].contains("--max-item-size"));
-    bench.room.1 = 64 << 10;
+    bench.capacity.1 = 64 << 10;
     assert!(bench.run(ZUnion, "1 z")[0].contains("--connection-memory"));
 }
 

@@ -10,13 +10,13 @@ const OTHER: usize = ERROR_CODES.len() - 1;
 impl CommandStats {
     /// Notes the code of an error that has been counted.
     #[cold]
-    pub fn note_code(&mut self, error: &[u8]) {
+    pub fn record_code(&mut self, error: &[u8]) {
         let is_part = |byte: &&u8| byte.is_ascii_alphanumeric() || **byte == b'_';
         let length = error.iter().take(CODE_BYTES_MAX).take_while(is_part).count();
         let code = str::from_utf8(&error[..length]).expect("it is ASCII");
-        let has_room =
+        let has_capacity =
             self.other_codes.len() < CODES_MAX || self.other_codes.iter().any(|it| *it.0 == *code);
-        if has_room && error_code(error) == OTHER && !["", ERROR_CODES[OTHER]].contains(&code) {
+        if has_capacity && error_code(error) == OTHER && !["", ERROR_CODES[OTHER]].contains(&code) {
             self.count_code(code, 1);
         }
     }

@@ -6,7 +6,7 @@
 use super::opcode::{HEADER_BYTES, Kind, request_flags, response_flags};
 use super::{CompactForm, Entry, Opcode, Status, Topology};
 use crate::gather::{Failure, Gathered};
-use crate::{AdminAnswer, Output, Reply};
+use crate::{AdminReply, Output, ReplyContext};
 use ringlane_types::data::DataItem;
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use ringlane_types::request::{Hit, ItemRef, Marks, Response, Value};
@@ -32,7 +32,7 @@ struct Facts<'s> {
 #[inline]
 pub fn encode(
     form: CompactForm,
-    _reply: &Reply<'_>,
+    _reply: &ReplyContext<'_>,
     response: &Response<'_>,
     now: Instant,
     out: &mut impl Output,
@@ -151,7 +151,7 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
             let value = Some(Value::Whole(sentence.as_bytes()));
             (Status::QuorumNotReached, Facts { value, ..Facts::default() })
         }
-        Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
+        Response::ReplyTooLarge { .. } => unreachable!("the pipeline asks again"),
         Response::Uncertain => {
             (Status::Unavailable, explained(b"the node that keeps the key went away"))
         }
@@ -199,18 +199,18 @@ pub(crate) fn encode_gathered(form: CompactForm, gathered: &Gathered, out: &mut 
 }
 
 /// Writes the outcome of a command for the node.
-pub fn encode_admin(form: CompactForm, answer: AdminAnswer, out: &mut impl Output) {
-    let (status, sentence) = match answer {
-        AdminAnswer::Done | AdminAnswer::StatsReset => (Status::Ok, ""),
-        AdminAnswer::FlushNotAllowed => (Status::NotAllowed, "flush is switched off"),
-        AdminAnswer::DetailNotAllowed | AdminAnswer::CacheDumpNotAllowed => {
+pub fn encode_admin(form: CompactForm, reply: AdminReply, out: &mut impl Output) {
+    let (status, sentence) = match reply {
+        AdminReply::Done | AdminReply::StatsReset => (Status::Ok, ""),
+        AdminReply::FlushNotAllowed => (Status::NotAllowed, "flush is switched off"),
+        AdminReply::DetailNotAllowed | AdminReply::CacheDumpNotAllowed => {
             (Status::NotAllowed, "listing keys is switched off")
         }
-        AdminAnswer::Forbidden(_) => (Status::NotAllowed, "permission denied"),
-        AdminAnswer::Loading => (Status::Unavailable, "loading"),
-        AdminAnswer::Unlogged => (Status::Unavailable, crate::UNLOGGED),
-        AdminAnswer::LoginRefused => (Status::Unauthenticated, "wrong user or password"),
-        AdminAnswer::Unknown => (Status::Invalid, "no such statistics"),
+        AdminReply::Forbidden(_) => (Status::NotAllowed, "permission denied"),
+        AdminReply::Loading => (Status::Unavailable, "loading"),
+        AdminReply::Unlogged => (Status::Unavailable, crate::UNLOGGED),
+        AdminReply::LoginRefused => (Status::Unauthenticated, "wrong user or password"),
+        AdminReply::Unknown => (Status::Invalid, "no such statistics"),
         // Only text commands have other outcomes.
         _ => (Status::Invalid, "not possible"),
     };

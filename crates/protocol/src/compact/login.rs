@@ -2,7 +2,7 @@
 //!
 //! The list has the form of HELLO's answer: `tag u16 | length u16 | content`, unknown tags are skipped.
 
-use super::decode::{error_frame, reply};
+use super::decode::{error_frame, reply_context};
 use super::opcode::{HEADER_BYTES, HELLO_BYTES_MAX};
 use super::{Agreement, CompactForm, Entry, FrameError, Opcode};
 use crate::login_step::LoginStep;
@@ -72,7 +72,7 @@ pub(crate) fn log_in<'b>(input: &'b [u8], context: &Context<'b>) -> LoginStep<'b
     LoginStep::Step(Step::Admin {
         consumed: HEADER_BYTES + value_bytes as usize,
         command: AdminCommand::LogIn { credentials, client_name: None },
-        reply: reply(CompactForm {
+        reply_context: reply_context(CompactForm {
             opcode: Opcode::Hello,
             opaque,
             index: 0,

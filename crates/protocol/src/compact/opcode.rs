@@ -4,7 +4,7 @@
 //! row. To add a command, add a line here and its operation in `operation` of the decoder.
 
 use crate::categories::{ADMIN, CONNECTION, FLUSH, READ, READ_KEY, READ_WRITE, WRITE, WRITE_KEY};
-use ringlane_types::call::Function;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::command::{Access, CommandSpec, Gather, Keys};
 use ringlane_types::key::{KEY_BYTES_MAX, MEMCACHED_KEY_BYTES_MAX};
 
@@ -129,7 +129,7 @@ pub enum Kind {
     /// Entries that are keys to change.
     WriteMany,
     /// Runs a function of the shard.
-    Call(Function),
+    Call(KeyCommand),
     /// Concerns the connection or the node.
     Node,
 }
@@ -268,7 +268,7 @@ opcodes! {
     Mdelete "MDELETE" = 0x9e, WriteMany, access Write, in WRITE_KEY,
         key NO_KEY, value ENTRIES, allowed KEYED | SUMMARY, needed 0;
     /// Reads a value and removes the item.
-    GetDel "GETDEL" = 0x9f, Call(Function::GetDel), access Write, in WRITE,
+    GetDel "GETDEL" = 0x9f, Call(KeyCommand::GetDel), access Write, in WRITE,
         key KEY, value NO_VALUE, allowed KEYED, needed 0;
     /// Invalidates everything, now or later.
     Flush "FLUSH" = 0xa0, Node, access None, in FLUSH,

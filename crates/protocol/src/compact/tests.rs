@@ -8,7 +8,9 @@ use super::client::{EntryWriter, Frame, ResponseFrame as Received};
 use super::opcode::{HEADER_BYTES, request_flags};
 use super::*;
 use crate::pieces::{NOW, asked};
-use crate::{AdminCommand, Answer, Context, Decoder, Limits, ReplyForm, Step, encode as answer};
+use crate::{
+    AdminCommand, Context, Decoder, ImmediateReply, Limits, ReplyForm, Step, encode as reply,
+};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Databases;
 use ringlane_types::request::{
@@ -41,9 +43,9 @@ fn with_request<T>(bytes: &[u8], look: impl FnOnce(&Request<'_>, ReplyForm) -> T
         scratch: &scratch,
     };
     match Decoder::default().next(bytes, &context) {
-        Step::Request { consumed, request, reply, .. } => {
+        Step::Request { consumed, request, reply_context, .. } => {
             assert_eq!(consumed, bytes.len(), "the whole frame is one request");
-            look(&request, reply.form)
+            look(&request, reply_context.form)
         }
         other => panic!("{other:?}"),
     }
@@ -71,9 +73,9 @@ fn refusal(bytes: &[u8]) -> (Status, i64) {
     };
     let mut decoder = Decoder::Compact(CompactDecoder::default());
     match decoder.next(bytes, &context) {
-        Step::Answer { consumed, answer: Answer::Bytes(answer), skip } => {
+        Step::Reply { consumed, reply: ImmediateReply::Bytes(reply), skip } => {
             let left = bytes.len() as i64 - consumed as i64 - skip as i64;
-            (Status::from_code(answer[2]).expect("a status"), left)
+            (Status::from_code(reply[2]).expect("a status"), left)
         }
         other => panic!("{other:?}"),
     }
@@ -81,8 +83,8 @@ fn refusal(bytes: &[u8]) -> (Status, i64) {
 
 fn sent(form: CompactForm, response: &Response<'_>) -> Vec<u8> {
     let mut out = Vec::new();
-    let reply = crate::Reply { form: ReplyForm::Compact(form), key: &[], tail: &[] };
-    answer(&reply, response, NOW, &mut out);
+    let reply_context = crate::ReplyContext { form: ReplyForm::Compact(form), key: &[], tail: &[] };
+    reply(&reply_context, response, NOW, &mut out);
     out
 }
 
@@ -214,15 +216,16 @@ fn an_mget_yields_each_key_and_marks_the_last() {
     let mut decoder = Decoder::default();
     let mut at = 0;
     for (key, last) in [(&b"one"[..], false), (b"two", true)] {
-        let Step::Request { consumed, request, reply, .. } = decoder.next(&bytes[at..], &context)
+        let Step::Request { consumed, request, reply_context, .. } =
+            decoder.next(&bytes[at..], &context)
         else {
             panic!("no request");
         };
         at += consumed;
         assert_eq!(request.key, key);
-        assert_eq!(reply.form.may_overtake(), !last, "the last answer ends the request");
+        assert_eq!(reply_context.form.may_overtake(), !last, "the last answer ends the request");
         let mut out = Vec::new();
-        answer(&reply, &Response::Hit(hit(b"v")), NOW, &mut out);
+        reply(&reply_context, &Response::Hit(hit(b"v")), NOW, &mut out);
         let (response, length) = Received::decode(&out).expect("a response").expect("a whole one");
         assert_eq!((response.index, response.more), (Some(u32::from(last)), !last));
         assert_eq!((length, response.opaque), (out.len(), 3));
@@ -248,9 +251,9 @@ fn the_last_entry_is_answered_even_if_quiet() {
     };
     let mut decoder = Decoder::default();
     let (mut at, mut out) = (0, Vec::new());
-    while let Step::Request { consumed, reply, .. } = decoder.next(&bytes[at..], &context) {
+    while let Step::Request { consumed, reply_context, .. } = decoder.next(&bytes[at..], &context) {
         at += consumed;
-        answer(&reply, &Response::Miss, NOW, &mut out);
+        reply(&reply_context, &Response::Miss, NOW, &mut out);
     }
     let (response, length) = Received::decode(&out).expect("a response").expect("a whole one");
     assert_eq!((response.status, response.index), (Status::NotFound, Some(1)));
@@ -358,13 +361,13 @@ fn an_error_tells_the_client_what_was_wrong() {
         hash_secret: &HashSecret::of_seed(1),
         scratch: &scratch,
     };
-    let Step::Answer { answer: Answer::Bytes(answer), .. } =
+    let Step::Reply { reply: ImmediateReply::Bytes(reply), .. } =
         Decoder::default().next(&bytes, &context)
     else {
         panic!("no answer");
     };
-    let (response, length) = Received::decode(answer).expect("a response").expect("a whole one");
-    assert_eq!((length, response.opaque), (answer.len(), 9));
+    let (response, length) = Received::decode(reply).expect("a response").expect("a whole one");
+    assert_eq!((length, response.opaque), (reply.len(), 9));
     assert_eq!(response.value, FrameError::FlagNotAllowed.message().as_bytes());
 }
 
@@ -392,8 +395,8 @@ fn noop_is_answered_in_order_and_hello_flush_and_stats_go_to_the_node() {
     let next = |frame: Frame<'_>| -> String {
         let bytes = encoded(&frame);
         match Decoder::default().next(&bytes, &context) {
-            Step::Answer { consumed, answer, skip: 0 } if consumed == bytes.len() => {
-                format!("{answer:?}")
+            Step::Reply { consumed, reply, skip: 0 } if consumed == bytes.len() => {
+                format!("{reply:?}")
             }
             Step::Admin { consumed, command, .. } if consumed == bytes.len() => {
                 format!("{command:?}")
@@ -401,7 +404,7 @@ fn noop_is_answered_in_order_and_hello_flush_and_stats_go_to_the_node() {
             other => panic!("{other:?}"),
         }
     };
-    let noop = Answer::Bytes(&[0x83, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0]);
+    let noop = ImmediateReply::Bytes(&[0x83, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0]);
     assert_eq!(next(Frame::new(Opcode::Noop, 5)), format!("{noop:?}"));
     assert_eq!(next(Frame::new(Opcode::Hello, 5)), "Hello");
     let at = Instant::from_millis(NOW.as_millis() + 2000);

@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 use super::json_body::{Content, Item, Seconds, object};
 use super::{Framing, HttpForm, Place};
 use crate::numbers::digits;
-use crate::{Context, MemcachedCommand, Reply, ReplyForm, Step};
+use crate::{Context, MemcachedCommand, ReplyContext, ReplyForm, Step};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KEY_BYTES_MAX;
 use ringlane_types::request::{Consistency, Delete, Get, Operation, Request, Store};
@@ -112,7 +112,12 @@ impl Batch {
         let form = HttpForm::new(command, self.consistency, self.framing, context.limits);
         let form = ReplyForm::Http(HttpForm { place: Some(place), ..form });
         // A reply's own key has 255 bytes at most.
-        Step::Request { consumed, request, reply: Reply { form, key: b"", tail: key }, skip: 0 }
+        Step::Request {
+            consumed,
+            request,
+            reply_context: ReplyContext { form, key: b"", tail: key },
+            skip: 0,
+        }
     }
 }
 

@@ -9,7 +9,9 @@ use base64ct::{Base64, Encoding};
 use super::head::Head;
 use super::route::{Routed, route};
 use super::{Framing, HttpForm, JSON, Persistence, Refusal, encode};
-use crate::{AdminCommand, Answer, Context, MemcachedCommand, Reply, ReplyForm, Step};
+use crate::{
+    AdminCommand, Context, ImmediateReply, MemcachedCommand, ReplyContext, ReplyForm, Step,
+};
 use ringlane_types::request::{Body, Consistency, Operation, Request};
 use ringlane_types::users::Credentials;
 
@@ -82,7 +84,7 @@ impl HttpDecoder {
         Self { guard: Some(Box::new(Guard { admitted, offered: None })), ..Self::default() }
     }
 
-    pub(crate) fn is_stranger(&self) -> bool {
+    pub(crate) fn is_unauthenticated(&self) -> bool {
         self.guard.as_ref().is_some_and(|guard| guard.admitted == Admitted::Nobody)
     }
 
@@ -113,7 +115,7 @@ impl HttpDecoder {
         self.stage == Stage::Ended && self.unfinished.is_none()
     }
 
-    pub(crate) fn take_back(&mut self) {
+    pub(crate) fn undo_step(&mut self) {
         self.stage = self.before;
     }
 
@@ -159,13 +161,13 @@ impl HttpDecoder {
         Some(Step::Admin {
             consumed: 0,
             command: AdminCommand::LogIn { credentials, client_name: None },
-            reply: Reply::plain(ReplyForm::Http(form)),
+            reply_context: ReplyContext::plain(ReplyForm::Http(form)),
         })
     }
 
     fn request<'b>(&mut self, head: &Head<'b>, body: &'b [u8], context: &Context<'b>) -> Step<'b> {
-        let (mut request, reply) = match route(head, context) {
-            Ok(Routed::Item(request, reply)) => (request, reply),
+        let (mut request, reply_context) = match route(head, context) {
+            Ok(Routed::Item(request, reply_context)) => (request, reply_context),
             Ok(Routed::Batch(consistency)) => {
                 return self.begin_batch(consistency, head, body, context);
             }
@@ -175,9 +177,9 @@ impl HttpDecoder {
         let mut consumed = head.bytes;
         if let Operation::Store(store) = &mut request.operation {
             if head.has_json || head.is_chunked {
-                return self.store_whole((request, reply), head, body, context);
+                return self.store_whole((request, reply_context), head, body, context);
             } else if !context.limits.item_fits(request.key.len(), 0, head.body_bytes) {
-                return self.refuse_value((request, reply), head, head.body_bytes);
+                return self.refuse_value((request, reply_context), head, head.body_bytes);
             } else if let Some(step) = self.invite_body(head) {
                 return step;
             } else if let Some(value) = body.get(..head.body_bytes as usize) {
@@ -189,7 +191,7 @@ impl HttpDecoder {
                 return Step::StoreHeader {
                     consumed,
                     request,
-                    reply,
+                    reply_context,
                     value_bytes,
                     trailer_bytes: 0,
                 };
@@ -198,15 +200,15 @@ impl HttpDecoder {
             }
         }
         self.end_request(head.framing);
-        Step::Request { consumed, request, reply, skip: 0 }
+        Step::Request { consumed, request, reply_context, skip: 0 }
     }
 
     /// The step that asks for the body, if the client still waits for that.
     fn invite_body<'b>(&mut self, head: &Head<'_>) -> Option<Step<'b>> {
         self.is_awaited(head).then(|| {
             self.stage = Stage::Continued;
-            let answer = Answer::Bytes(b"HTTP/1.1 100 Continue\r\n\r\n");
-            Step::Answer { consumed: 0, answer, skip: 0 }
+            let reply = ImmediateReply::Bytes(b"HTTP/1.1 100 Continue\r\n\r\n");
+            Step::Reply { consumed: 0, reply, skip: 0 }
         })
     }
 
@@ -220,40 +222,40 @@ impl HttpDecoder {
     #[cold]
     fn refuse_value<'b>(
         &mut self,
-        (mut request, mut reply): (Request<'b>, Reply<'b>),
+        (mut request, mut reply_context): (Request<'b>, ReplyContext<'b>),
         head: &Head<'_>,
         value_bytes: u64,
     ) -> Step<'b> {
         let (framing, skip) = self.end_without_body(head);
         if let (Operation::Store(store), ReplyForm::Http(form)) =
-            (&mut request.operation, &mut reply.form)
+            (&mut request.operation, &mut reply_context.form)
         {
             (store.value, form.framing) = (Body::Refused(value_bytes), framing);
         }
-        Step::Request { consumed: head.bytes, request, reply, skip }
+        Step::Request { consumed: head.bytes, request, reply_context, skip }
     }
 
     #[cold]
     fn refuse<'b>(&mut self, head: &Head<'_>, refusal: Refusal, context: &Context<'b>) -> Step<'b> {
         let Refusal { status, sentence } = refusal;
-        self.answer(head, context, |framing, out| encode::refuse(status, sentence, framing, out))
+        self.reply(head, context, |framing, out| encode::refuse(status, sentence, framing, out))
     }
 
     /// Refuses a request for its body of JSON.
     fn refuse_json<'b>(&mut self, head: &Head<'_>, why: &str, context: &Context<'b>) -> Step<'b> {
         let why: String = why.chars().take(COMPLAINT_CHARS_MAX).collect();
-        self.answer(head, context, |framing, out| {
+        self.reply(head, context, |framing, out| {
             encode::refuse(Refusal::BAD_REQUEST, &why, framing, out)
         })
     }
 
     #[cold]
     fn send_json<'b>(&mut self, head: &Head<'_>, body: &[u8], context: &Context<'b>) -> Step<'b> {
-        self.answer(head, context, |framing, out| encode::page("200 OK", JSON, body, framing, out))
+        self.reply(head, context, |framing, out| encode::page("200 OK", JSON, body, framing, out))
     }
 
     /// The step of a request that needs no item.
-    fn answer<'b>(
+    fn reply<'b>(
         &mut self,
         head: &Head<'_>,
         context: &Context<'b>,
@@ -261,8 +263,8 @@ impl HttpDecoder {
     ) -> Step<'b> {
         let ((framing, skip), mut bytes) = (self.end_without_body(head), Vec::new());
         write(framing, &mut bytes);
-        let answer = Answer::Bytes(context.scratch.alloc_slice_copy(&bytes));
-        Step::Answer { consumed: head.bytes.max(1), answer, skip }
+        let reply = ImmediateReply::Bytes(context.scratch.alloc_slice_copy(&bytes));
+        Step::Reply { consumed: head.bytes.max(1), reply, skip }
     }
 
     /// Ends a request whose body is not wanted. Returns how it is answered, and the bytes to drop. A client that

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use super::conditions::Portion;
 use super::lines::{FAILED_CONDITION, FORBIDDEN, Lines, TEXT, is_missing, not_modified, refusal};
-use super::{Framing, HttpForm, JSON, RAW, Refusal, json_answer};
-use crate::{AdminAnswer, Output, Reply};
+use super::{Framing, HttpForm, JSON, RAW, Refusal, json_reply};
+use crate::{AdminReply, Output, ReplyContext};
 use ringlane_types::request::{Hit, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -16,18 +16,18 @@ const UNRANGED_BYTES_MAX: u32 = 1 << 10;
 #[inline(never)]
 pub(crate) fn encode(
     form: HttpForm,
-    reply: &Reply<'_>,
+    reply_context: &ReplyContext<'_>,
     response: &Response<'_>,
     now: Instant,
     out: &mut impl Output,
 ) {
     if form.framing.is_json {
-        return json_answer::encode(form, reply.tail, response, now, out);
+        return json_reply::encode(form, reply_context.tail, response, now, out);
     }
     let mut lines = Lines::new();
     match response {
-        Response::Hit(hit) if reply.tail.is_empty() => return whole(form, hit, now, out),
-        Response::Hit(hit) => match Portion::of(reply.tail, hit) {
+        Response::Hit(hit) if reply_context.tail.is_empty() => return whole(form, hit, now, out),
+        Response::Hit(hit) => match Portion::of(reply_context.tail, hit) {
             Portion::Whole => return whole(form, hit, now, out),
             Portion::Known => return not_modified(form, hit, now, out),
             Portion::Mismatched => {
@@ -103,8 +103,8 @@ fn part(form: HttpForm, hit: &Hit<'_>, range: Range<u32>, now: Instant, out: &mu
 }
 
 /// Writes the outcome of a command for the node. A login has none: its request is answered next.
-pub(crate) fn encode_admin(form: HttpForm, answer: AdminAnswer, out: &mut impl Output) {
-    if let AdminAnswer::Forbidden(_) = answer {
+pub(crate) fn encode_admin(form: HttpForm, reply: AdminReply, out: &mut impl Output) {
+    if let AdminReply::Forbidden(_) = reply {
         refuse(FORBIDDEN.status, FORBIDDEN.sentence, form.framing, out);
     }
 }
@@ -113,7 +113,7 @@ pub(crate) fn encode_admin(form: HttpForm, answer: AdminAnswer, out: &mut impl O
 #[cold]
 pub(super) fn refuse(status: &str, sentence: &str, framing: Framing, out: &mut impl Output) {
     let (media_type, line) = match framing.is_json {
-        true => (JSON, json_answer::error(status, sentence)),
+        true => (JSON, json_reply::error(status, sentence)),
         false => (TEXT, sentence.into()),
     };
     page(status, media_type, &[&line[..], &b"\n"[..]].concat(), framing, out);

@@ -15,8 +15,8 @@ mod conditions;
 mod decode;
 mod encode;
 mod head;
-mod json_answer;
 mod json_body;
+mod json_reply;
 mod lines;
 mod route;
 #[cfg(test)]

@@ -8,7 +8,7 @@ use super::lines::FAILED_CONDITION;
 use super::{HttpForm, Refusal};
 use crate::hosts::FOREIGN_HOST;
 use crate::numbers::{digits, sign};
-use crate::{Context, MemcachedCommand, Reply, ReplyForm};
+use crate::{Context, MemcachedCommand, ReplyContext, ReplyForm};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{
     Arithmetic, Consistency, Delete, Get, Operation, Request, Store, StoreMode,
@@ -38,7 +38,7 @@ const BAD_BODY: Refusal = Refusal::bad_request("only PUT and a batch take a body
 /// What a request asks for.
 pub(super) enum Routed<'b> {
     /// An operation on one key. A store has no value yet.
-    Item(Request<'b>, Reply<'b>),
+    Item(Request<'b>, ReplyContext<'b>),
     /// The operations in its body.
     Batch(Consistency),
     /// The description of this interface.
@@ -91,7 +91,7 @@ pub(super) fn route<'b>(head: &Head<'b>, context: &Context<'b>) -> Result<Routed
     let form = HttpForm::new(command, parameters.consistency, head.framing, context.limits);
     let (form, tail) = (ReplyForm::Http(form), conditions::tail(head, context.scratch));
     let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
-    Ok(Routed::Item(request, Reply { form, key: b"", tail }))
+    Ok(Routed::Item(request, ReplyContext { form, key: b"", tail }))
 }
 
 /// What a path names that is no item's.

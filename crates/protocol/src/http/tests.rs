@@ -3,7 +3,7 @@ use ringlane_seeded::prelude::*;
 
 use super::head::{HEAD_BYTES_MAX, Head};
 use crate::pieces::{NOW, asked};
-use crate::{AdminCommand, Answer, Context, Decoder, Limits, Protocols, Step};
+use crate::{AdminCommand, Context, Decoder, ImmediateReply, Limits, Protocols, Step};
 use ringlane_types::hash::HashSecret;
 
 fn limits() -> Limits {
@@ -19,10 +19,11 @@ fn next(decoder: &mut Decoder, input: &str) -> String {
     let (scratch, hash_secret) = (&Bump::new(), &HashSecret::of_seed(1));
     let context = Context { limits: &limits(), now: NOW, hash_secret, scratch };
     match decoder.next(input.as_bytes(), &context) {
-        Step::Request { request, reply, .. } | Step::StoreHeader { request, reply, .. } => {
-            format!("{} {}", reply.form.command().name, request.key.escape_ascii())
+        Step::Request { request, reply_context, .. }
+        | Step::StoreHeader { request, reply_context, .. } => {
+            format!("{} {}", reply_context.form.command().name, request.key.escape_ascii())
         }
-        Step::Answer { answer: Answer::Bytes(bytes), .. } => {
+        Step::Reply { reply: ImmediateReply::Bytes(bytes), .. } => {
             bytes[9..12].escape_ascii().to_string()
         }
         Step::Admin { command: AdminCommand::LogIn { credentials: it, .. }, .. } => {
@@ -191,7 +192,7 @@ fn the_last_request_of_a_connection_can_be_taken_back() {
     let upload =
         request("PUT /cache/a", "Content-Length: 20|Connection: close|Expect: 100-continue");
     assert_eq!([(); 2].map(|()| next(&mut decoder, &upload)), ["100", "set a"]);
-    decoder.take_back();
+    decoder.undo_step();
     assert_eq!([(); 2].map(|()| next(&mut decoder, &upload)), ["set a", "Close"]);
 }
 
@@ -203,9 +204,9 @@ fn each_request_says_who_makes_it() {
     assert_eq!(next(&mut decoder, &by("")), "401");
     assert_eq!(next(&mut decoder, &by("Authorization: Basic ?")), "401");
     assert_eq!(next(&mut decoder, &alice), "login alice a:b");
-    decoder.take_back();
+    decoder.undo_step();
     assert_eq!(next(&mut decoder, &alice), "login alice a:b");
-    assert!(decoder.is_stranger());
+    assert!(decoder.is_unauthenticated());
     let Decoder::Http(http) = &mut decoder else { panic!("it has not changed") };
     http.admit();
     assert_eq!(next(&mut decoder, &alice), "get a");

@@ -3,7 +3,7 @@
 
 use crate::login_step::LOGIN_BYTES_MAX;
 use crate::pieces::asked;
-use crate::{Context, Decoder, Limits, Protocols, Reply, ReplyForm, Step, compact};
+use crate::{Context, Decoder, Limits, Protocols, ReplyContext, ReplyForm, Step, compact};
 use bumpalo::Bump;
 use ringlane_seeded::prelude::*;
 use ringlane_types::hash::HashSecret;
@@ -46,7 +46,7 @@ fn credentials() -> Credentials<'static> {
 
 #[test]
 fn memcacheds_text_logs_in_by_a_set_and_refuses_all_else_in_its_words() {
-    for (input, answer) in [
+    for (input, reply) in [
         ("get a\r\n", "unauthenticated"),
         ("mg a v\r\n", "unauthenticated"),
         ("mn\r\n", "unauthenticated"),
@@ -65,7 +65,7 @@ fn memcacheds_text_logs_in_by_a_set_and_refuses_all_else_in_its_words() {
     ] {
         let steps = steps(input.as_bytes(), usize::MAX >> 1);
         let is_right =
-            if answer == LOGIN { steps[0].contains(LOGIN) } else { says(&steps[0], answer) };
+            if reply == LOGIN { steps[0].contains(LOGIN) } else { says(&steps[0], reply) };
         assert!(steps.len() == 1 && is_right, "{input:?}: {steps:?}");
     }
 }
@@ -126,8 +126,8 @@ fn the_compact_protocol_logs_in_by_hello() {
     for input in [&nothing, &half, &vec![0x88; 12]] {
         let steps = steps(input, usize::MAX >> 1);
         let status = compact::Status::Unauthenticated as u8;
-        let answer = format!("Bytes([{}, 0, {status},", input[0]);
-        assert!(steps[0].starts_with(&answer) && steps[1] == "close", "{steps:?}");
+        let reply = format!("Bytes([{}, 0, {status},", input[0]);
+        assert!(steps[0].starts_with(&reply) && steps[1] == "close", "{steps:?}");
     }
 }
 
@@ -140,21 +140,21 @@ fn let_in(decoder: &mut Decoder, input: &[u8]) -> Vec<String> {
     let (mut at, mut seen) = (0, Vec::new());
     while at < input.len() {
         match decoder.next(&input[at..], &context) {
-            Step::Admin { consumed, command, reply: Reply { form, .. } } => {
+            Step::Admin { consumed, command, reply_context: ReplyContext { form, .. } } => {
                 if let crate::AdminCommand::LogIn { client_name, .. } = command {
                     decoder.admit(User::new(b"alice", Rights::all().into()), form, client_name);
-                    assert!(!decoder.is_stranger());
+                    assert!(!decoder.is_unauthenticated());
                 }
                 seen.push(format!("{command:?} {form:?}"));
                 at += consumed;
             }
-            Step::Answer { consumed, answer, .. } => {
-                let crate::Answer::Bytes(bytes) = answer else { panic!("silence") };
+            Step::Reply { consumed, reply, .. } => {
+                let crate::ImmediateReply::Bytes(bytes) = reply else { panic!("silence") };
                 seen.push(bytes.escape_ascii().to_string());
                 at += consumed;
             }
-            Step::Request { consumed, reply: Reply { form, .. }, .. } => {
-                assert!(!decoder.is_stranger(), "a request of a stranger");
+            Step::Request { consumed, reply_context: ReplyContext { form, .. }, .. } => {
+                assert!(!decoder.is_unauthenticated(), "a request of a stranger");
                 let protocol = match form {
                     ReplyForm::Text(_) => "text",
                     ReplyForm::MemcachedBinary(_) => "binary",
@@ -224,15 +224,15 @@ fn who_ends_without_having_logged_in_stays_a_stranger() {
         let mut decoder = Decoder::of(protocols, true);
         decoder.next(input, &context);
         assert!(matches!(decoder.next(b"\n", &context), Step::Close), "{input:?}");
-        assert!(decoder.is_stranger(), "{input:?}");
+        assert!(decoder.is_unauthenticated(), "{input:?}");
     }
 }
 
 #[test]
 fn a_subscriber_that_starts_anew_has_to_log_in_again() {
     let mut decoder = crate::resp::RespDecoder::guarded();
-    decoder.note_subscriptions(false);
-    assert!(decoder.is_stranger());
+    decoder.record_subscriptions(false);
+    assert!(decoder.is_unauthenticated());
 }
 
 proptest! {

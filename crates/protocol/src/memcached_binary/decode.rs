@@ -1,7 +1,7 @@
 //! Request packets to steps.
 
 use super::{Command, HEADER_BYTES, MemcachedBinaryForm, REQUEST_MAGIC, Status, opcode};
-use crate::{AdminCommand, Answer, Context, Reply, ReplyForm, Step};
+use crate::{AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, MEMCACHED_KEY_BYTES_MAX};
 use ringlane_types::request::{
@@ -108,10 +108,10 @@ impl MemcachedBinaryDecoder {
             Command::Stats => packet.node(AdminCommand::Stats { argument: key }),
             Command::Verbosity => packet.node(AdminCommand::Verbosity(packet.extra_u32(0))),
             Command::FlushAll => packet.flush_all(context),
-            Command::Noop => packet.answer(Status::Success, b"", context),
-            Command::Version => packet.answer(Status::Success, VERSION, context),
+            Command::Noop => packet.reply(Status::Success, b"", context),
+            Command::Version => packet.reply(Status::Success, VERSION, context),
             Command::Quit if form.opcode == opcode::QUITQ => Step::Close,
-            Command::Quit => self.close_after(packet.answer(Status::Success, b"", context)),
+            Command::Quit => self.close_after(packet.reply(Status::Success, b"", context)),
             _ => unreachable!("no opcode stands for it"),
         }
     }
@@ -126,20 +126,20 @@ impl MemcachedBinaryDecoder {
         context: &Context<'b>,
     ) -> Step<'b> {
         let body_bytes = u32::from_be_bytes([header[8], header[9], header[10], header[11]]);
-        let answer = |status| Answer::Bytes(error_packet(form, status, context));
+        let reply = |status| ImmediateReply::Bytes(error_packet(form, status, context));
         let consumed = HEADER_BYTES;
         match error {
             MemcachedBinaryError::Command => {
-                let answer = answer(Status::UnknownCommand);
-                Step::Answer { consumed, answer, skip: body_bytes.into() }
+                let reply = reply(Status::UnknownCommand);
+                Step::Reply { consumed, reply, skip: body_bytes.into() }
             }
             MemcachedBinaryError::Lengths => {
-                let answer = answer(Status::UnknownCommand);
-                self.close_after(Step::Answer { consumed, answer, skip: 0 })
+                let reply = reply(Status::UnknownCommand);
+                self.close_after(Step::Reply { consumed, reply, skip: 0 })
             }
             MemcachedBinaryError::Arguments => {
-                let answer = answer(Status::InvalidArguments);
-                self.close_after(Step::Answer { consumed, answer, skip: 0 })
+                let reply = reply(Status::InvalidArguments);
+                self.close_after(Step::Reply { consumed, reply, skip: 0 })
             }
         }
     }
@@ -149,8 +149,8 @@ impl MemcachedBinaryDecoder {
     fn close_after<'b>(&mut self, step: Step<'b>) -> Step<'b> {
         self.closing = true;
         match step {
-            Step::Answer { consumed, answer, .. } => {
-                Step::Answer { consumed: consumed - 1, answer, skip: 0 }
+            Step::Reply { consumed, reply, .. } => {
+                Step::Reply { consumed: consumed - 1, reply, skip: 0 }
             }
             other => other,
         }
@@ -203,10 +203,10 @@ impl<'b> Packet<'b> {
         Deadline::from_exptime(self.extra_u32(at).into(), context.now)
     }
 
-    fn reply(&self) -> Reply<'b> {
+    fn reply_context(&self) -> ReplyContext<'b> {
         // A key that is not repeated is not stored while another core works.
         let key = if self.form.repeats_key() { self.key } else { &[] };
-        Reply { form: ReplyForm::MemcachedBinary(self.form), key, tail: &[] }
+        ReplyContext { form: ReplyForm::MemcachedBinary(self.form), key, tail: &[] }
     }
 
     fn keyed(&self, operation: Operation<'b>, context: &Context<'b>) -> Request<'b> {
@@ -218,7 +218,7 @@ impl<'b> Packet<'b> {
         Step::Request {
             consumed: self.value_at,
             request: self.keyed(operation, context),
-            reply: self.reply(),
+            reply_context: self.reply_context(),
             skip: 0,
         }
     }
@@ -236,12 +236,12 @@ impl<'b> Packet<'b> {
     }
 
     fn node(&self, command: AdminCommand<'b>) -> Step<'b> {
-        Step::Admin { consumed: self.value_at, command, reply: self.reply() }
+        Step::Admin { consumed: self.value_at, command, reply_context: self.reply_context() }
     }
 
-    fn answer(&self, status: Status, body: &[u8], context: &Context<'b>) -> Step<'b> {
-        let answer = Answer::Bytes(packet_bytes(self.form, status, body, context));
-        Step::Answer { consumed: self.value_at, answer, skip: 0 }
+    fn reply(&self, status: Status, body: &[u8], context: &Context<'b>) -> Step<'b> {
+        let reply = ImmediateReply::Bytes(packet_bytes(self.form, status, body, context));
+        Step::Reply { consumed: self.value_at, reply, skip: 0 }
     }
 
     fn arithmetic(&self, decrement: bool, context: &Context<'b>) -> Arithmetic {
@@ -284,7 +284,7 @@ impl<'b> Packet<'b> {
             return Step::Request {
                 consumed: value_at,
                 request: self.keyed(store(Body::Refused(value_bytes.into())), context),
-                reply: self.reply(),
+                reply_context: self.reply_context(),
                 skip: value_bytes.into(),
             };
         }
@@ -292,7 +292,7 @@ impl<'b> Packet<'b> {
             return Step::Request {
                 consumed: value_at + value.len(),
                 request: self.keyed(store(Body::Bytes(value)), context),
-                reply: self.reply(),
+                reply_context: self.reply_context(),
                 skip: 0,
             };
         }
@@ -300,7 +300,7 @@ impl<'b> Packet<'b> {
             return Step::StoreHeader {
                 consumed: value_at,
                 request: self.keyed(store(Body::Bytes(&[])), context),
-                reply: self.reply(),
+                reply_context: self.reply_context(),
                 value_bytes,
                 trailer_bytes: 0,
             };

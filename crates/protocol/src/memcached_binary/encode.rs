@@ -1,7 +1,7 @@
 //! Answers to response packets.
 
 use super::{Command, HEADER_BYTES, MemcachedBinaryForm, Status, opcode};
-use crate::{AdminAnswer, Output, Reply};
+use crate::{AdminReply, Output, ReplyContext};
 use ringlane_types::request::{Hit, Response};
 
 /// Bytes of a hit's extras: the client flags.
@@ -11,14 +11,14 @@ const FLAGS_BYTES: usize = 4;
 #[inline]
 pub fn encode(
     form: MemcachedBinaryForm,
-    reply: &Reply<'_>,
+    reply_context: &ReplyContext<'_>,
     response: &Response<'_>,
     out: &mut impl Output,
 ) {
     let command = form.command();
     let status = match response {
-        Response::Hit(hit) => return write_hit(form, hit, reply.key, out),
-        Response::Miss => return write_miss(form, reply.key, out),
+        Response::Hit(hit) => return write_hit(form, hit, reply_context.key, out),
+        Response::Miss => return write_miss(form, reply_context.key, out),
         Response::Stored { cas, .. } => return write_success(form, *cas, b"", out),
         Response::Deleted => return write_success(form, 0, b"", out),
         Response::Number(number) => {
@@ -37,7 +37,7 @@ pub fn encode(
         Response::QuorumNotReached { .. } | Response::Uncertain | Response::Busy => {
             Status::Temporary
         }
-        Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
+        Response::ReplyTooLarge { .. } => unreachable!("the pipeline asks again"),
         Response::Data(_) => unreachable!("no command here calls a function"),
         Response::Forbidden => Status::AuthError,
         Response::Loading => return write_error(form, Status::Temporary, "Loading", out),
@@ -60,17 +60,17 @@ pub fn encode(
 }
 
 /// Writes the outcome of a command for the node.
-pub fn encode_admin(form: MemcachedBinaryForm, answer: AdminAnswer, out: &mut impl Output) {
-    let status = match answer {
-        AdminAnswer::Done | AdminAnswer::StatsReset => return write_success(form, 0, b"", out),
-        AdminAnswer::LoggedIn => return write_success(form, 0, b"Authenticated", out),
-        AdminAnswer::Loading => return write_error(form, Status::Temporary, "Loading", out),
-        AdminAnswer::Unlogged => return write_error(form, Status::Temporary, crate::UNLOGGED, out),
-        AdminAnswer::LoginRefused
-        | AdminAnswer::Forbidden(_)
-        | AdminAnswer::FlushNotAllowed
-        | AdminAnswer::DetailNotAllowed
-        | AdminAnswer::CacheDumpNotAllowed => Status::AuthError,
+pub fn encode_admin(form: MemcachedBinaryForm, reply: AdminReply, out: &mut impl Output) {
+    let status = match reply {
+        AdminReply::Done | AdminReply::StatsReset => return write_success(form, 0, b"", out),
+        AdminReply::LoggedIn => return write_success(form, 0, b"Authenticated", out),
+        AdminReply::Loading => return write_error(form, Status::Temporary, "Loading", out),
+        AdminReply::Unlogged => return write_error(form, Status::Temporary, crate::UNLOGGED, out),
+        AdminReply::LoginRefused
+        | AdminReply::Forbidden(_)
+        | AdminReply::FlushNotAllowed
+        | AdminReply::DetailNotAllowed
+        | AdminReply::CacheDumpNotAllowed => Status::AuthError,
         // Only `stat` has other outcomes here.
         _ => Status::NotFound,
     };

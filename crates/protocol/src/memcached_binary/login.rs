@@ -10,7 +10,7 @@
 use super::decode::{error_packet, packet_bytes};
 use super::{HEADER_BYTES, MemcachedBinaryForm, REQUEST_MAGIC, Status, opcode};
 use crate::login_step::{LOGIN_BYTES_MAX, LoginStep};
-use crate::{AdminCommand, Answer, Context, Reply, ReplyForm, Step};
+use crate::{AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::users::Credentials;
 
 /// The only mechanism.
@@ -42,22 +42,22 @@ pub(crate) fn log_in<'b>(input: &'b [u8], context: &Context<'b>) -> LoginStep<'b
         return LoginStep::Step(Step::Incomplete);
     };
     let consumed = HEADER_BYTES + body_bytes;
-    let answer = |packet| Step::Answer { consumed, answer: Answer::Bytes(packet), skip: 0 };
+    let reply = |packet| Step::Reply { consumed, reply: ImmediateReply::Bytes(packet), skip: 0 };
     let (mechanism, message) = body.split_at(key_bytes);
     LoginStep::Step(match form.opcode {
         opcode::VERSION => {
-            answer(packet_bytes(form, Status::Success, crate::VERSION.as_bytes(), context))
+            reply(packet_bytes(form, Status::Success, crate::VERSION.as_bytes(), context))
         }
-        opcode::SASL_LIST => answer(packet_bytes(form, Status::Success, PLAIN, context)),
+        opcode::SASL_LIST => reply(packet_bytes(form, Status::Success, PLAIN, context)),
         _ if mechanism == PLAIN && message.is_empty() => {
-            answer(packet_bytes(form, Status::AuthContinue, b"", context))
+            reply(packet_bytes(form, Status::AuthContinue, b"", context))
         }
         _ => match plain(message).filter(|_| mechanism == PLAIN) {
-            None => answer(error_packet(form, Status::AuthError, context)),
+            None => reply(error_packet(form, Status::AuthError, context)),
             Some(credentials) => Step::Admin {
                 consumed,
                 command: AdminCommand::LogIn { credentials, client_name: None },
-                reply: Reply::plain(ReplyForm::MemcachedBinary(form)),
+                reply_context: ReplyContext::plain(ReplyForm::MemcachedBinary(form)),
             },
         },
     })

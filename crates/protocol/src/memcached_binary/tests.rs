@@ -7,8 +7,8 @@ use ringlane_seeded::prelude::*;
 use super::*;
 use crate::pieces::{NOW, asked};
 use crate::{
-    AdminAnswer, AdminCommand, Answer, Context, Decoder, Limits, Reply, ReplyForm, Step,
-    encode as answer,
+    AdminCommand, AdminReply, Context, Decoder, ImmediateReply, Limits, ReplyContext, ReplyForm,
+    Step, encode as reply,
 };
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Databases;
@@ -83,11 +83,11 @@ fn operation_of(sent: Sent<'_>) -> String {
 }
 
 /// The bytes that answer `sent` when the shard says `response`.
-fn answered(sent: Sent<'_>, response: &Response<'_>) -> Vec<u8> {
+fn replied(sent: Sent<'_>, response: &Response<'_>) -> Vec<u8> {
     with_step(&sent.bytes(), |_, step| match step {
-        Step::Request { reply, .. } => {
+        Step::Request { reply_context, .. } => {
             let mut out = Vec::new();
-            answer(&reply, response, NOW, &mut out);
+            reply(&reply_context, response, NOW, &mut out);
             out
         }
         other => panic!("{other:?}"),
@@ -98,7 +98,7 @@ fn answered(sent: Sent<'_>, response: &Response<'_>) -> Vec<u8> {
 /// then closes.
 fn refused(bytes: &[u8]) -> (Vec<u8>, i64, bool) {
     with_step(bytes, |decoder, step| match step {
-        Step::Answer { consumed, answer: Answer::Bytes(answer), skip } => {
+        Step::Reply { consumed, reply: ImmediateReply::Bytes(reply), skip } => {
             let left = bytes.len() as i64 - consumed as i64 - skip as i64;
             let (limits, scratch) = (limits(), Bump::new());
             let context = Context {
@@ -109,7 +109,7 @@ fn refused(bytes: &[u8]) -> (Vec<u8>, i64, bool) {
             };
             let rest = &bytes[bytes.len().min(consumed + skip as usize)..];
             let closes = matches!(decoder.next(rest, &context), Step::Close);
-            (answer.to_vec(), left, closes)
+            (reply.to_vec(), left, closes)
         }
         other => panic!("{other:?}"),
     })
@@ -154,10 +154,10 @@ fn each_read_answers_a_hit_with_flags_and_those_with_k_with_the_key() {
     ] {
         let sent = Sent { opcode, extras, key: b"k", ..Sent::default() };
         let expected = packet(opcode, 0, FLAGS, key, b"value", 7);
-        assert_eq!(answered(sent, &hit()), expected, "{opcode:#x}");
+        assert_eq!(replied(sent, &hit()), expected, "{opcode:#x}");
     }
     let touch = Sent { opcode: opcode::TOUCH, extras: TOUCH_EXTRAS, key: b"k", ..Sent::default() };
-    assert_eq!(answered(touch, &hit()), packet(opcode::TOUCH, 0, FLAGS, b"", b"", 7));
+    assert_eq!(replied(touch, &hit()), packet(opcode::TOUCH, 0, FLAGS, b"", b"", 7));
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn a_miss_is_a_text_the_key_or_silence() {
         (opcode::GATKQ, TOUCH_EXTRAS, vec![]),
     ] {
         let sent = Sent { opcode, extras, key: b"k", ..Sent::default() };
-        assert_eq!(answered(sent, &Response::Miss), expected, "{opcode:#x}");
+        assert_eq!(replied(sent, &Response::Miss), expected, "{opcode:#x}");
     }
 }
 
@@ -246,7 +246,7 @@ fn the_words_for_a_failed_store_depend_on_the_command() {
         let extras = if bare { b"" } else { STORE_EXTRAS };
         let sent = Sent { opcode, extras, key: b"k", value: b"v", cas: 0 };
         let expected = packet(opcode, status, b"", b"", text.as_bytes(), 0);
-        assert_eq!(answered(sent, &Response::NotStored), expected);
+        assert_eq!(replied(sent, &Response::NotStored), expected);
     }
     let set = Sent { opcode: opcode::SETQ, extras: STORE_EXTRAS, key: b"k", value: b"v", cas: 4 };
     for (response, status, text) in [
@@ -256,12 +256,12 @@ fn the_words_for_a_failed_store_depend_on_the_command() {
         (Response::OutOfMemory, 0x82, "Out of memory allocating item"),
     ] {
         let expected = packet(opcode::SETQ, status, b"", b"", text.as_bytes(), 0);
-        assert_eq!(answered(set, &response), expected, "errors are answered though quiet");
+        assert_eq!(replied(set, &response), expected, "errors are answered though quiet");
     }
     let stored = Response::Stored { cas: 5, value_bytes: 1 };
-    assert!(answered(set, &stored).is_empty());
+    assert!(replied(set, &stored).is_empty());
     let set = Sent { opcode: opcode::SET, ..set };
-    assert_eq!(answered(set, &stored), packet(opcode::SET, 0, b"", b"", b"", 5));
+    assert_eq!(replied(set, &stored), packet(opcode::SET, 0, b"", b"", b"", 5));
 }
 
 #[test]
@@ -291,10 +291,10 @@ fn arithmetic_creates_unless_the_exptime_is_all_ones() {
         created: false,
         binary_key: false,
     });
-    assert!(answered(sent, &number).is_empty());
+    assert!(replied(sent, &number).is_empty());
     let sent = Sent { opcode: opcode::INCREMENT, ..sent };
     let expected = packet(opcode::INCREMENT, 0, b"", b"", &12u64.to_be_bytes(), 8);
-    assert_eq!(answered(sent, &number), expected);
+    assert_eq!(replied(sent, &number), expected);
     for (response, status, text) in [
         (Response::NotFound, 1, "Not found"),
         (Response::NonNumeric, 6, "Non-numeric server-side value for incr or decr"),
@@ -303,7 +303,7 @@ fn arithmetic_creates_unless_the_exptime_is_all_ones() {
         (Response::NotCreated, 0x82, "Out of memory allocating new item"),
     ] {
         let expected = packet(opcode::INCREMENT, status, b"", b"", text.as_bytes(), 0);
-        assert_eq!(answered(sent, &response), expected);
+        assert_eq!(replied(sent, &response), expected);
     }
 }
 
@@ -313,20 +313,20 @@ fn delete_compares_a_cas_token_and_its_quiet_form_is_silent_about_success() {
     let expected = Delete { compare: Some(9), ..Delete::default() };
     assert_eq!(operation_of(delete), format!("{:?}", Operation::Delete(expected)));
     let deleted = packet(opcode::DELETE, 0, b"", b"", b"", 0);
-    assert_eq!(answered(delete, &Response::Deleted), deleted);
+    assert_eq!(replied(delete, &Response::Deleted), deleted);
     let quiet = Sent { opcode: opcode::DELETEQ, ..delete };
-    assert!(answered(quiet, &Response::Deleted).is_empty());
+    assert!(replied(quiet, &Response::Deleted).is_empty());
     let missing = packet(opcode::DELETEQ, 1, b"", b"", b"Not found", 0);
-    assert_eq!(answered(quiet, &Response::NotFound), missing);
+    assert_eq!(replied(quiet, &Response::NotFound), missing);
 }
 
 #[test]
 fn noop_and_version_are_answered_at_once_and_quit_closes() {
-    let answer_to = |opcode| refused(&Sent { opcode, ..Sent::default() }.bytes());
-    assert_eq!(answer_to(opcode::NOOP).0, packet(opcode::NOOP, 0, b"", b"", b"", 0));
+    let reply_to = |opcode| refused(&Sent { opcode, ..Sent::default() }.bytes());
+    assert_eq!(reply_to(opcode::NOOP).0, packet(opcode::NOOP, 0, b"", b"", b"", 0));
     let version = packet(opcode::VERSION, 0, b"", b"", crate::VERSION.as_bytes(), 0);
-    assert_eq!(answer_to(opcode::VERSION).0, version);
-    let (quit, _, closes) = answer_to(opcode::QUIT);
+    assert_eq!(reply_to(opcode::VERSION).0, version);
+    let (quit, _, closes) = reply_to(opcode::QUIT);
     assert_eq!((quit, closes), (packet(opcode::QUIT, 0, b"", b"", b"", 0), true));
     let quitq = Sent { opcode: opcode::QUITQ, ..Sent::default() }.bytes();
     with_step(&quitq, |_, step| assert!(matches!(step, Step::Close)));
@@ -358,29 +358,29 @@ fn flush_stat_and_verbosity_go_to_the_node() {
 
 #[test]
 fn node_commands_end_in_success_silence_or_memcacheds_errors() {
-    let ended = |opcode, answer| {
+    let ended = |opcode, reply| {
         let mut out = Vec::new();
         encode_admin(
             MemcachedBinaryForm { opcode, opaque: [0xde, 0xad, 0xbe, 0xef] },
-            answer,
+            reply,
             &mut out,
         );
         out
     };
     let done = packet(opcode::FLUSH, 0, b"", b"", b"", 0);
-    assert_eq!(ended(opcode::FLUSH, AdminAnswer::Done), done);
-    assert!(ended(opcode::FLUSHQ, AdminAnswer::Done).is_empty());
+    assert_eq!(ended(opcode::FLUSH, AdminReply::Done), done);
+    assert!(ended(opcode::FLUSHQ, AdminReply::Done).is_empty());
     let refused = packet(opcode::FLUSHQ, 0x20, b"", b"", b"Auth failure.", 0);
-    assert_eq!(ended(opcode::FLUSHQ, AdminAnswer::FlushNotAllowed), refused);
+    assert_eq!(ended(opcode::FLUSHQ, AdminReply::FlushNotAllowed), refused);
     let unknown = packet(opcode::STAT, 1, b"", b"", b"Not found", 0);
-    assert_eq!(ended(opcode::STAT, AdminAnswer::Unknown), unknown);
+    assert_eq!(ended(opcode::STAT, AdminReply::Unknown), unknown);
     let reset = packet(opcode::STAT, 0, b"", b"", b"", 0);
-    assert_eq!(ended(opcode::STAT, AdminAnswer::StatsReset), reset);
+    assert_eq!(ended(opcode::STAT, AdminReply::StatsReset), reset);
 }
 
 #[test]
 fn statistics_are_packets_of_name_and_value_and_end_with_an_empty_one() {
-    let reply = Reply {
+    let reply_context = ReplyContext {
         form: ReplyForm::MemcachedBinary(MemcachedBinaryForm {
             opcode: opcode::STAT,
             opaque: [0xde, 0xad, 0xbe, 0xef],
@@ -389,13 +389,13 @@ fn statistics_are_packets_of_name_and_value_and_end_with_an_empty_one() {
         tail: b"",
     };
     let mut out = Vec::new();
-    crate::encode_stat(&reply, b"pid", b"42", &mut out);
-    crate::encode_stats_end(&reply, &mut out);
+    crate::encode_stat(&reply_context, b"pid", b"42", &mut out);
+    crate::encode_stats_end(&reply_context, &mut out);
     let stat = packet(opcode::STAT, 0, b"", b"pid", b"42", 0);
     let end = packet(opcode::STAT, 0, b"", b"", b"", 0);
     assert_eq!(out, [&stat[..], &end].concat());
     out.clear();
-    crate::encode_stats_text(&reply, b"END\r\n", &mut out);
+    crate::encode_stats_text(&reply_context, b"END\r\n", &mut out);
     let detailed = packet(opcode::STAT, 0, b"", b"detailed", b"END\r\n", 0);
     assert_eq!(out, [detailed, end].concat());
 }
@@ -429,8 +429,8 @@ fn lengths_a_command_does_not_take_end_the_connection() {
         Sent { opcode: opcode::VERSION, key: b"v", ..Sent::default() },
         Sent { opcode: opcode::STAT, key: b"items", extras: b"1234", ..Sent::default() },
     ] {
-        let (answer, _, closes) = refused(&sent.bytes());
-        assert_eq!(answer, packet(sent.opcode, 4, b"", b"", b"Invalid arguments", 0));
+        let (reply, _, closes) = refused(&sent.bytes());
+        assert_eq!(reply, packet(sent.opcode, 4, b"", b"", b"Invalid arguments", 0));
         assert!(closes, "{:#x}", sent.opcode);
     }
 }
@@ -439,8 +439,8 @@ fn lengths_a_command_does_not_take_end_the_connection() {
 fn a_key_longer_than_the_body_ends_the_connection() {
     let mut bytes = Sent { opcode: opcode::GET, key: b"key", ..Sent::default() }.bytes();
     bytes[11] = 2;
-    let (answer, _, closes) = refused(&bytes);
-    assert_eq!(answer, packet(opcode::GET, 0x81, b"", b"", b"Unknown command", 0));
+    let (reply, _, closes) = refused(&bytes);
+    assert_eq!(reply, packet(opcode::GET, 0x81, b"", b"", b"Unknown command", 0));
     assert!(closes);
 }
 
@@ -456,7 +456,7 @@ fn another_magic_closes_without_an_answer() {
         scratch: &scratch,
     };
     let mut decoder = Decoder::default();
-    assert!(matches!(decoder.next(&bytes, &context), Step::Answer { consumed: 24, .. }));
+    assert!(matches!(decoder.next(&bytes, &context), Step::Reply { consumed: 24, .. }));
     assert!(matches!(decoder.next(&bytes[24..], &context), Step::Close));
 }
 

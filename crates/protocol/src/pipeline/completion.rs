@@ -5,8 +5,8 @@ use crate::command_stats::Failure;
 use crate::gather::{Outcome, outcome};
 use crate::resp::{encode_data, encode_further_part};
 use crate::text::bad_data_chunk;
-use crate::{Answer, Output, Reply, ReplyForm, encode};
-use ringlane_types::data::Data;
+use crate::{ImmediateReply, Output, ReplyContext, ReplyForm, encode};
+use ringlane_types::data::EncodedResp;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
@@ -18,14 +18,14 @@ pub enum Completion<'r> {
     /// Nobody: what followed its data block was not the end of a block.
     BadDataChunk,
     /// The node: this writes the answer.
-    Custom(&'r dyn Fn(&Reply<'_>, &mut dyn Output)),
+    Custom(&'r dyn Fn(&ReplyContext<'_>, &mut dyn Output)),
 }
 
 /// A part of a long answer to a client of Redis.
 #[derive(Clone, Copy, Debug)]
-pub struct AnswerPart<'p> {
+pub struct ReplyPart<'p> {
     /// Its items.
-    pub data: Data<'p>,
+    pub data: EncodedResp<'p>,
     /// It begins the answer.
     pub is_first: bool,
     /// The request for the next part, as the codec writes it, and the length with which that is deferred.
@@ -35,8 +35,9 @@ pub struct AnswerPart<'p> {
 impl Pipeline {
     /// Writes a part of the answer to the oldest request. Until the last one that stays, so that nothing comes between.
     #[cold]
-    pub fn complete_part(&mut self, part: &AnswerPart<'_>, now: Instant, out: &mut impl Output) {
-        let ReplyForm::Resp(form) = self.slots[0].reply(&self.bytes[self.start as usize..]).form
+    pub fn complete_part(&mut self, part: &ReplyPart<'_>, now: Instant, out: &mut impl Output) {
+        let ReplyForm::Resp(form) =
+            self.slots[0].reply_context(&self.bytes[self.start as usize..]).form
         else {
             unreachable!("only Redis has answers in parts");
         };
@@ -80,15 +81,20 @@ impl Completion<'_> {
     }
 
     #[inline]
-    pub(super) fn encode(self, reply: &Reply<'_>, now: Instant, out: &mut impl Output) {
+    pub(super) fn encode(
+        self,
+        reply_context: &ReplyContext<'_>,
+        now: Instant,
+        out: &mut impl Output,
+    ) {
         match self {
-            Completion::Response(response) => encode(reply, response, now, out),
+            Completion::Response(response) => encode(reply_context, response, now, out),
             Completion::BadDataChunk => {
-                if let Answer::Bytes(bytes) = bad_data_chunk(reply) {
+                if let ImmediateReply::Bytes(bytes) = bad_data_chunk(reply_context) {
                     out.bytes(bytes);
                 }
             }
-            Completion::Custom(write) => write(reply, out),
+            Completion::Custom(write) => write(reply_context, out),
         }
     }
 }

@@ -28,7 +28,7 @@ fn wait(pipeline: &mut Pipeline, line: &str) -> u32 {
     let context = Context { limits: &limits, now: NOW, hash_secret: &secret, scratch: &scratch };
     let line = format!("{line}\r\n");
     match Decoder::default().next(line.as_bytes(), &context) {
-        Step::Request { reply, .. } => pipeline.reserve(&reply),
+        Step::Request { reply_context, .. } => pipeline.reserve(&reply_context),
         step => panic!("no request: {step:?}"),
     }
 }
@@ -74,7 +74,7 @@ fn a_full_turn_of_the_queue_keeps_order_and_room() {
             complete(&mut pipeline, oldest.pop_front().unwrap(), &mut out);
         }
     }
-    pipeline.release_room();
+    pipeline.release_capacity();
     while let Some(number) = oldest.pop_front() {
         complete(&mut pipeline, number, &mut out);
     }
@@ -82,7 +82,7 @@ fn a_full_turn_of_the_queue_keeps_order_and_room() {
     assert_eq!(out, expected.as_bytes());
     assert_eq!(pipeline.bytes_held(), 0);
     assert!(pipeline.bytes.capacity() <= BYTES_KEPT);
-    pipeline.release_room();
+    pipeline.release_capacity();
     assert_eq!((pipeline.slots.capacity(), pipeline.bytes.capacity()), (0, 0));
 }
 
@@ -95,7 +95,7 @@ fn early_answers_come_into_room_that_earlier_ones_had() {
         numbers.iter().rev().for_each(|&number| complete(&mut pipeline, number, &mut out));
         assert!(pipeline.is_empty());
         let spare = pipeline.spare.as_ref().expect("early answers were in them");
-        rooms.push(spare.buffers.iter().map(|room| room.as_ptr()).collect::<BTreeSet<_>>());
+        rooms.push(spare.buffers.iter().map(|capacity| capacity.as_ptr()).collect::<BTreeSet<_>>());
     }
     assert_eq!(out, b"END\r\n".repeat(90));
     assert_eq!(rooms[0].len(), 29, "the first is never early");
@@ -107,14 +107,14 @@ const BYTES_MAX: usize = 1 << 20;
 
 /// Lets one more read go, as far as the pipeline is concerned; returns its number and allowance.
 fn read(pipeline: &mut Pipeline, key: &str) -> (u32, Allowed) {
-    let allowed = pipeline.allowance(BYTES_MAX, |_, _| true);
+    let allowed = pipeline.reply_limit(BYTES_MAX, |_, _| true);
     let (limits, scratch) = (Limits::default(), Bump::new());
     let secret = HashSecret::of_seed(0);
     let context = Context { limits: &limits, now: NOW, hash_secret: &secret, scratch: &scratch };
     let line = format!("get {key}\r\n");
     match Decoder::default().next(line.as_bytes(), &context) {
-        Step::Request { reply, request, .. } => {
-            (pipeline.reserve_allowed(&reply, allowed, Order::of(&request)), allowed)
+        Step::Request { reply_context, request, .. } => {
+            (pipeline.reserve_allowed(&reply_context, allowed, Order::of(&request)), allowed)
         }
         step => panic!("no request: {step:?}"),
     }
@@ -128,7 +128,7 @@ fn hit(pipeline: &mut Pipeline, number: u32, bytes: usize, out: &mut Vec<u8>) {
 }
 
 fn too_long(pipeline: &mut Pipeline, number: u32, bytes: u32) {
-    let response = Response::OverAllowance { value_bytes: bytes, request: b"the request" };
+    let response = Response::ReplyTooLarge { value_bytes: bytes, request: b"the request" };
     pipeline.complete(number, Completion::Response(&response), NOW, &mut Vec::new());
 }
 
@@ -136,30 +136,30 @@ fn too_long(pipeline: &mut Pipeline, number: u32, bytes: u32) {
 fn long_answers_let_few_requests_go_and_short_ones_many() {
     let mut pipeline = Pipeline::default();
     let mut out = Vec::new();
-    let room = |pipeline: &Pipeline| pipeline.room(REQUESTS_MAX, BYTES_MAX);
-    assert_eq!(room(&pipeline), 52, "nothing is known yet");
+    let capacity = |pipeline: &Pipeline| pipeline.capacity(REQUESTS_MAX, BYTES_MAX);
+    assert_eq!(capacity(&pipeline), 52, "nothing is known yet");
     let (number, allowed) = read(&mut pipeline, "long");
     assert_eq!((allowed.bytes as usize, allowed.alone), (BYTES_MAX, true));
-    assert_eq!(room(&pipeline), 51);
+    assert_eq!(capacity(&pipeline), 51);
     hit(&mut pipeline, number, 100_000, &mut out);
-    assert_eq!(room(&pipeline), 6);
+    assert_eq!(capacity(&pipeline), 6);
     let mut rooms = Vec::new();
     for _ in 0..1000 {
         let (number, _) = read(&mut pipeline, "short");
         hit(&mut pipeline, number, 10, &mut out);
-        rooms.push(room(&pipeline));
+        rooms.push(capacity(&pipeline));
     }
     assert!(rooms.is_sorted() && *rooms.last().unwrap() == REQUESTS_MAX, "{rooms:?}");
     let (number, _) = read(&mut pipeline, "huge");
     hit(&mut pipeline, number, 1 << 20, &mut out);
-    assert_eq!(room(&pipeline), 2, "one, and one that is on its way with it");
+    assert_eq!(capacity(&pipeline), 2, "one, and one that is on its way with it");
 }
 
 #[test]
 fn allowances_together_stay_within_the_bound_and_the_first_comes_on_top() {
     let mut pipeline = Pipeline::default();
     let mut allowances = Vec::new();
-    while pipeline.room(REQUESTS_MAX, BYTES_MAX) > 0 {
+    while pipeline.capacity(REQUESTS_MAX, BYTES_MAX) > 0 {
         allowances.push(read(&mut pipeline, "k").1.bytes as usize);
     }
     assert_eq!(allowances[0], BYTES_MAX);
@@ -169,10 +169,10 @@ fn allowances_together_stay_within_the_bound_and_the_first_comes_on_top() {
 }
 
 #[test]
-fn without_room_a_request_takes_the_least_allowance_and_reserves_nothing() {
+fn without_room_a_request_takes_the_least_reply_limit_and_reserves_nothing() {
     let pipeline = Pipeline::default();
-    let allowed = pipeline.allowance(BYTES_MAX, |_, _| false);
-    assert_eq!(allowed.bytes as usize, ALLOWANCE_BYTES_MIN);
+    let allowed = pipeline.reply_limit(BYTES_MAX, |_, _| false);
+    assert_eq!(allowed.bytes as usize, REPLY_LIMIT_BYTES_MIN);
     assert_eq!(allowed.reserved, 0);
 }
 
@@ -187,7 +187,7 @@ fn what_is_too_long_waits_and_is_made_again() {
     assert!(out.is_empty() && pipeline.bytes_held() < 1000);
     assert_eq!(pipeline.next_deferred(0), Some(0));
     assert_eq!(pipeline.deferred(0).value_bytes, Some(2_000_000));
-    assert_eq!(pipeline.room(REQUESTS_MAX, BYTES_MAX), 0, "the surprise counts at once");
+    assert_eq!(pipeline.capacity(REQUESTS_MAX, BYTES_MAX), 0, "the surprise counts at once");
     assert!(pipeline.may_have(0, 2_000_000, BYTES_MAX), "the oldest can always be had");
     assert!(!pipeline.may_have(1, 2_000_000, BYTES_MAX));
     assert!(pipeline.may_have(1, 500_000, BYTES_MAX));
@@ -211,10 +211,14 @@ fn a_change_waits_for_reads_of_its_key_and_nothing_else_does() {
     assert!(pipeline.conflicts(order("a", true)));
     assert!(!pipeline.conflicts(order("a", false)), "reads may pass reads");
     assert!(!pipeline.conflicts(order("b", true)));
-    let reply = Reply { form: text_form(), key: b"a", tail: b"" };
-    pipeline.defer(&reply, order("a", true), None, b"a change".to_vec());
+    let reply_context = ReplyContext { form: text_form(), key: b"a", tail: b"" };
+    pipeline.defer(&reply_context, order("a", true), None, b"a change".to_vec());
     assert!(pipeline.conflicts(order("a", false)), "but not a change that waits");
-    assert_eq!(pipeline.room(REQUESTS_MAX, BYTES_MAX), 0, "no more while one waits for another");
+    assert_eq!(
+        pipeline.capacity(REQUESTS_MAX, BYTES_MAX),
+        0,
+        "no more while one waits for another"
+    );
     assert!(pipeline.is_behind(1));
     too_long(&mut pipeline, first, 100);
     assert!(pipeline.is_behind(1) && !pipeline.is_behind(0));
@@ -238,8 +242,8 @@ fn reads_are_compared_with_changes_only() {
         !pipeline.loose.may_conflict(read_again),
         "a line of one key is no walk for each of its keys"
     );
-    let reply = Reply { form: text_form(), key: b"a", tail: b"" };
-    pipeline.defer(&reply, order("a", true), None, b"a change".to_vec());
+    let reply_context = ReplyContext { form: text_form(), key: b"a", tail: b"" };
+    pipeline.defer(&reply_context, order("a", true), None, b"a change".to_vec());
     assert!(pipeline.conflicts(order("a", false)));
     let mut out = Vec::new();
     for number in reads {
@@ -287,34 +291,34 @@ fn parts(count: u32) -> Vec<ReplyForm> {
     let secret = HashSecret::of_seed(0);
     let context = Context { limits: &limits, now: NOW, hash_secret: &secret, scratch: &scratch };
     let (mut decoder, mut at, mut forms) = (Decoder::default(), 0, Vec::new());
-    while let Step::Request { consumed, reply, .. } = decoder.next(&bytes[at..], &context) {
+    while let Step::Request { consumed, reply_context, .. } = decoder.next(&bytes[at..], &context) {
         at += consumed;
-        forms.push(reply.form);
+        forms.push(reply_context.form);
     }
     assert_eq!((at, forms.len()), (bytes.len(), count as usize));
     forms
 }
 
 fn summary(out: &[u8]) -> (Status, u64) {
-    let (answer, bytes) = ResponseFrame::decode(out).expect("a frame").expect("a whole one");
-    assert_eq!((bytes, answer.opaque, answer.more, answer.index), (out.len(), 7, false, None));
-    (answer.status, u64::from_le_bytes(answer.value.try_into().expect("a number")))
+    let (reply, bytes) = ResponseFrame::decode(out).expect("a frame").expect("a whole one");
+    assert_eq!((bytes, reply.opaque, reply.more, reply.index), (out.len(), 7, false, None));
+    (reply.status, u64::from_le_bytes(reply.value.try_into().expect("a number")))
 }
 
 #[test]
 fn parts_answered_in_any_order_become_one_answer() {
-    let reply = |form| Reply { form, key: b"", tail: b"" };
+    let reply_context = |form| ReplyContext { form, key: b"", tail: b"" };
     for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0], [2, 0, 1]] {
         let (mut pipeline, mut out) = (Pipeline::default(), Vec::new());
         let forms = parts(4);
         // The first is this core's, the others wait for other cores.
         pipeline.push_part(forms[0], &Response::Deleted, &mut out);
         let waiting: Vec<_> =
-            forms[1..].iter().map(|form| pipeline.reserve(&reply(*form))).collect();
-        let answers = [Response::NotFound, Response::Busy, Response::Deleted];
+            forms[1..].iter().map(|form| pipeline.reserve(&reply_context(*form))).collect();
+        let replies = [Response::NotFound, Response::Busy, Response::Deleted];
         for (count, at) in order.into_iter().enumerate() {
             assert!(out.is_empty(), "{count} of three");
-            let completion = Completion::Response(&answers[at]);
+            let completion = Completion::Response(&replies[at]);
             pipeline.complete(waiting[at], completion, NOW, &mut out);
         }
         assert_eq!(summary(&out), (Status::Unavailable, 2), "{order:?}");

@@ -27,7 +27,7 @@ pub struct ClientFilter {
     /// The address to which they have connected.
     pub listen_address: Option<Vec<u8>>,
     /// Not the one that asks.
-    pub skips_asker: bool,
+    pub skips_requester: bool,
     /// Connected for at least this many seconds.
     pub age_seconds_min: u64,
 }
@@ -41,7 +41,7 @@ impl ClientFilter {
             let address = words.next().map(<[u8]>::to_vec);
             return Ok(Self { address, ..Self::default() });
         }
-        let mut filter = Self { skips_asker: action == ClientAction::Kill, ..Self::default() };
+        let mut filter = Self { skips_requester: action == ClientAction::Kill, ..Self::default() };
         while let Some(option) = words.next() {
             let value = words.next().ok_or(SYNTAX)?;
             match &option.to_ascii_uppercase()[..] {
@@ -59,7 +59,7 @@ impl ClientFilter {
                 b"ADDR" => filter.address = Some(value.to_vec()),
                 b"LADDR" => filter.listen_address = Some(value.to_vec()),
                 b"SKIPME" => {
-                    filter.skips_asker = match &value.to_ascii_lowercase()[..] {
+                    filter.skips_requester = match &value.to_ascii_lowercase()[..] {
                         b"yes" => true,
                         b"no" => false,
                         _ => return Err(SYNTAX),
@@ -113,7 +113,7 @@ mod tests {
         let expected = ClientFilter {
             ids: vec![1, 2],
             kind: Some(ClientKind::PubSub),
-            skips_asker: true,
+            skips_requester: true,
             age_seconds_min: 5,
             ..ClientFilter::default()
         };
@@ -121,8 +121,8 @@ mod tests {
         let filter = read(ClientAction::Kill, "ADDR 1.2.3.4:5 LADDR [::1]:6").expect("valid");
         assert_eq!(filter.address.as_deref(), Some(&b"1.2.3.4:5"[..]));
         assert_eq!(filter.listen_address.as_deref(), Some(&b"[::1]:6"[..]));
-        assert!(filter.skips_asker, "unless it says otherwise");
-        assert!(!read(ClientAction::KillAddress, "1.2.3.4:5").expect("valid").skips_asker);
+        assert!(filter.skips_requester, "unless it says otherwise");
+        assert!(!read(ClientAction::KillAddress, "1.2.3.4:5").expect("valid").skips_requester);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::categories::{
 use crate::categories::{READ_GEO, READ_HLL, WRITE_GEO, WRITE_HLL};
 use crate::categories::{READ_STREAM, SORT, WRITE_STREAM, slow};
 use ringlane_types::ValueType;
-use ringlane_types::call::Function;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::command::{Access, Categories, CommandSpec, Gather, Keys, Keyword};
 
 /// A row: what every table says of a command, and how many words it takes.
@@ -30,7 +30,7 @@ pub struct RespCommandSpec {
     /// Number of words, the name included; negative for at least that many.
     pub arity: i8,
     /// The function that it calls with its arguments as they are.
-    pub function: Option<Function>,
+    pub function: Option<KeyCommand>,
 }
 
 macro_rules! row {
@@ -52,7 +52,7 @@ macro_rules! row {
                 summary: $summary.trim_ascii(),
             },
             arity: $arity,
-            function: match [$(Function::$function)?].as_slice() {
+            function: match [$(KeyCommand::$function)?].as_slice() {
                 [function] => Some(*function),
                 _ => None,
             },
@@ -149,7 +149,7 @@ impl RespCommand {
         }
         self.spec().function.is_some_and(|function| {
             matches!(function.value_type(), ValueType::Hash | ValueType::SortedSet)
-                && !matches!(function, Function::HScan | Function::ZScan)
+                && !matches!(function, KeyCommand::HScan | KeyCommand::ZScan)
                 && !self.spec().command.categories.contain(Categories::GEO)
         })
     }

@@ -11,7 +11,7 @@
 //! | that store what comes of other keys' values | `transfer` |
 //! | on several collections | `program` |
 //! | that wait for elements | `waiting` |
-//! | on several keys | `several_keys` |
+//! | on several keys | `multi_key` |
 //! | about the connection | `connection` |
 //! | about slots and nodes | `cluster` |
 //! | about users | `acl`, which also refuses what a user may not say |
@@ -19,13 +19,13 @@
 //! | on a key whatever its type is | `keys` |
 //! | on a string | `strings` |
 //!
-//! The most common ones are recognised before all that: `short_ways`.
+//! The most common ones are recognised before all that: `fast_path`.
 
 use std::sync::Arc;
 
 use super::options::Refusal;
 use super::{RespCommand, RespForm};
-use crate::{Answer, Context, Reply, ReplyForm, Step};
+use crate::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::command::{Access, Categories};
 use ringlane_types::hash::KeyHash;
@@ -36,21 +36,21 @@ use ringlane_types::users::User;
 mod acl;
 mod arrival;
 mod channels;
+mod client_flags;
 mod cluster;
 mod connection;
-mod habits;
+mod fast_path;
 mod invocation;
 mod keys;
 mod line;
 mod login;
 mod long_values;
 mod maintenance;
+mod multi_key;
 mod node;
 mod program;
+mod raw_command;
 mod scripts;
-mod several_keys;
-mod short_ways;
-mod spoken;
 mod strings;
 mod tracking;
 mod transaction;
@@ -62,14 +62,14 @@ pub use maintenance::MovingEndpoint;
 
 use arrival::{Arrival, Scanned, Words};
 use channels::only_for_subscribers;
+use client_flags::ClientFlags;
 pub use connection::ends_pause;
-use habits::Habits;
 use invocation::{
     Invocation, KEY_LENGTH, error, too_long, unknown, unknown_subcommand, wrong_number,
 };
-use login::{UNAUTHENTICATED, check_stranger};
-use several_keys::KeysLeft;
-pub use spoken::{Spoken, SpokenWord};
+use login::{UNAUTHENTICATED, check_unauthenticated};
+use multi_key::KeysLeft;
+pub use raw_command::{RawCommand, RawCommandWord};
 pub use transaction::{Collected, Watched};
 
 /// The decoder of one connection.
@@ -100,7 +100,7 @@ impl Facts {
     /// It understands version 3.
     const VERSION3: u8 = 1;
     /// It has chosen something for all of its requests.
-    const HABITS: u8 = 2;
+    const CLIENT_FLAGS: u8 = 2;
     /// Its last request takes long, so that no other is performed at once with it.
     const PAUSES: u8 = 4;
     /// The number of words behind the long value that is arriving.
@@ -135,8 +135,8 @@ pub struct About {
     guarded: bool,
     /// As whom it has logged in.
     user: Option<Arc<User>>,
-    habits: Habits,
-    /// What [`RespDecoder::take_back`] needs to know.
+    client_flags: ClientFlags,
+    /// What [`RespDecoder::undo_step`] needs to know.
     before: Before,
     /// Prefixes of keys of whose changes it is told.
     prefixes: Vec<Box<[u8]>>,
@@ -161,7 +161,7 @@ struct Before {
     facts: Facts,
     mode: Mode,
     keys: Option<KeysLeft>,
-    habits: Habits,
+    client_flags: ClientFlags,
 }
 
 /// What commands a connection accepts.
@@ -177,7 +177,7 @@ enum Mode {
     /// Those about subscriptions: messages look like answers.
     Subscriptions,
     /// Those by which a client logs in.
-    Stranger,
+    Unauthenticated,
     /// None: the last answer has been given.
     Closing,
 }
@@ -191,7 +191,7 @@ impl RespDecoder {
     /// The decoder of a client that has to log in.
     pub(crate) fn guarded() -> Self {
         let about = About { guarded: true, ..About::default() };
-        Self { about: Some(Box::new(about)), mode: Mode::Stranger, ..Self::default() }
+        Self { about: Some(Box::new(about)), mode: Mode::Unauthenticated, ..Self::default() }
     }
 
     fn is_guarded(&self) -> bool {
@@ -199,9 +199,9 @@ impl RespDecoder {
     }
 
     /// Whether the client has yet to log in.
-    pub(crate) fn is_stranger(&self) -> bool {
+    pub(crate) fn is_unauthenticated(&self) -> bool {
         match (self.mode, &self.about) {
-            (Mode::Stranger, _) => true,
+            (Mode::Unauthenticated, _) => true,
             // It stays until it has read its answers, which can be never.
             (Mode::Closing, Some(about)) => about.guarded && about.user.is_none(),
             _ => false,
@@ -247,9 +247,9 @@ impl RespDecoder {
     }
 
     /// Notes whether the connection has subscribed to anything.
-    pub fn note_subscriptions(&mut self, any: bool) {
+    pub fn record_subscriptions(&mut self, any: bool) {
         self.mode = match (any, self.is_version3()) {
-            _ if matches!(self.mode, Mode::Closing | Mode::Stranger) => self.mode,
+            _ if matches!(self.mode, Mode::Closing | Mode::Unauthenticated) => self.mode,
             (false, _) => Mode::Any,
             (true, true) => Mode::Pushes,
             (true, false) => Mode::Subscriptions,
@@ -262,12 +262,12 @@ impl RespDecoder {
 
     /// Undoes the last step, which could not be performed yet: the next one is the same.
     #[cold]
-    pub fn take_back(&mut self) {
+    pub fn undo_step(&mut self) {
         self.facts.set_words_behind(0);
         if let Some(about) = &mut self.about {
             (self.facts, self.mode, self.keys) =
                 (about.before.facts, about.before.mode, about.before.keys);
-            about.habits = about.before.habits;
+            about.client_flags = about.before.client_flags;
         }
     }
 
@@ -283,16 +283,16 @@ impl RespDecoder {
     fn next_slow<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if let Some(about) = &mut self.about {
             let (facts, mode, keys) = (self.facts, self.mode, self.keys);
-            about.before = Before { facts, mode, keys, habits: about.habits };
+            about.before = Before { facts, mode, keys, client_flags: about.client_flags };
         }
         if self.facts.has(Facts::PAUSES) {
             self.facts.set(Facts::PAUSES, false);
-            return Step::Answer { consumed: 1, answer: Answer::Silence, skip: 0 };
+            return Step::Reply { consumed: 1, reply: ImmediateReply::Silence, skip: 0 };
         }
         if self.has_options_of_value() {
             return self.drop_options(input, context);
         }
-        if self.facts.has(Facts::HABITS) {
+        if self.facts.has(Facts::CLIENT_FLAGS) {
             self.next_by_habit(input, context)
         } else {
             self.next_usual(input, context)
@@ -310,9 +310,9 @@ impl RespDecoder {
             return self.line(input, context);
         }
         // What is collected for a transaction must be whole.
-        let streams = !matches!(self.mode, Mode::Collecting | Mode::Stranger);
-        if self.mode == Mode::Stranger
-            && let Err(refusal) = check_stranger(input, context.limits)
+        let streams = !matches!(self.mode, Mode::Collecting | Mode::Unauthenticated);
+        if self.mode == Mode::Unauthenticated
+            && let Err(refusal) = check_unauthenticated(input, context.limits)
         {
             return self.close_after(refusal, context);
         }
@@ -340,7 +340,7 @@ impl RespDecoder {
         let all = arguments;
         let Some(name) = arguments.next() else {
             // An empty array or line asks nothing.
-            return Step::Answer { consumed: end, answer: Answer::Silence, skip: 0 };
+            return Step::Reply { consumed: end, reply: ImmediateReply::Silence, skip: 0 };
         };
         let command = find(name, &mut arguments);
         self.command = command.as_ref().ok().copied();
@@ -355,21 +355,23 @@ impl RespDecoder {
         let outcome = match command {
             Err(refusal) => Err(self.refuse_unknown(name, refusal)),
             Ok(command) if !command.spec().accepts(words.count) => {
-                self.note_refusal();
+                self.record_refusal();
                 Err(wrong_number(command))
             }
             Ok(command) if self.holds_up(command, words, end, context) => {
-                self.note_refusal();
+                self.record_refusal();
                 if command == RespCommand::Watch {
-                    self.note_unwatched();
+                    self.record_unwatched();
                 }
                 Err(too_long(command, context.limits.command_bytes_max()))
             }
-            Ok(command) if self.mode == Mode::Stranger && !command.is_for_strangers() => {
+            Ok(command)
+                if self.mode == Mode::Unauthenticated && !command.is_allowed_before_login() =>
+            {
                 Err(UNAUTHENTICATED.into())
             }
             Ok(_) if denial.is_some() => {
-                self.note_refusal();
+                self.record_refusal();
                 denial.expect("it is there")
             }
             Ok(command) if self.collects(command) => {
@@ -382,9 +384,9 @@ impl RespDecoder {
                 self.decode(self.invocation(command, words, arguments, end, context), input)
             }
         };
-        outcome.unwrap_or_else(|refusal| Step::Answer {
+        outcome.unwrap_or_else(|refusal| Step::Reply {
             consumed: end,
-            answer: error(&refusal, context),
+            reply: error(&refusal, context),
             skip: 0,
         })
     }
@@ -477,7 +479,7 @@ impl RespDecoder {
         self.mode = Mode::Closing;
         self.command = None;
         // The rest stays, so that the caller calls again and gets the close.
-        Step::Answer { consumed: 1, answer: error(refusal, context), skip: 0 }
+        Step::Reply { consumed: 1, reply: error(refusal, context), skip: 0 }
     }
 }
 
@@ -510,8 +512,8 @@ fn request<'b>(
     consumed: usize,
     context: &Context<'b>,
 ) -> Step<'b> {
-    let (request, reply) = with_reply(key, operation, form, context);
-    Step::request(consumed, request, reply)
+    let (request, reply_context) = with_reply(key, operation, form, context);
+    Step::request(consumed, request, reply_context)
 }
 
 /// A request for a key of the first database, and how it is answered.
@@ -521,7 +523,7 @@ fn with_reply<'b>(
     operation: Operation<'b>,
     form: RespForm,
     context: &Context<'b>,
-) -> (Request<'b>, Reply<'b>) {
+) -> (Request<'b>, ReplyContext<'b>) {
     let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
-    (request, Reply::plain(ReplyForm::Resp(form)))
+    (request, ReplyContext::plain(ReplyForm::Resp(form)))
 }

@@ -3,10 +3,10 @@
 use super::{LISTED, RespCommand, RespForm};
 use crate::gather::{Failure, Gathered};
 use crate::line_buffer::LineBuffer;
-use crate::{AdminAnswer, Output, Reply};
+use crate::{AdminReply, Output, ReplyContext};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Gather;
-use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::limit_errors;
 use ringlane_types::request::{Hit, Response};
 use ringlane_types::time::{Deadline, Instant};
@@ -29,13 +29,13 @@ pub(super) const WRONG_PASSWORD: &str =
 #[inline]
 pub fn encode(
     form: RespForm,
-    _reply: &Reply<'_>,
+    _reply: &ReplyContext<'_>,
     response: &Response<'_>,
     now: Instant,
     out: &mut impl Output,
 ) {
     if form.list > 0 {
-        if !form.is_answered() {
+        if !form.has_reply() {
             return;
         }
         number(b"*", form.list.into(), out);
@@ -127,7 +127,7 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
         Response::Loading => error(LOADING, out),
         Response::Unlogged => error(UNLOGGED, out),
         Response::Data(data) => encode_data(form, &data, out),
-        Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
+        Response::ReplyTooLarge { .. } => unreachable!("the pipeline asks again"),
     }
 }
 
@@ -188,9 +188,9 @@ pub fn encode_no_list(form: RespForm, out: &mut impl Output) {
 
 /// What BLPOP and its like answer if the function that takes an element of `key` has answered `data`. `None` if
 /// there was no element.
-pub fn popped(key: &[u8], data: Data<'_>) -> Option<Vec<u8>> {
-    let mut answer = Vec::new();
-    let mut writer = DataWriter(&mut answer);
+pub fn popped(key: &[u8], data: EncodedResp<'_>) -> Option<Vec<u8>> {
+    let mut reply = Vec::new();
+    let mut writer = DataWriter(&mut reply);
     let mut rest = data;
     match rest.next()? {
         DataItem::Null | DataItem::List(0) => return None,
@@ -203,13 +203,13 @@ pub fn popped(key: &[u8], data: Data<'_>) -> Option<Vec<u8>> {
         }
     }
     writer.bytes(key);
-    answer.extend_from_slice(rest.0);
-    Some(answer)
+    reply.extend_from_slice(rest.0);
+    Some(reply)
 }
 
 /// Writes an answer of any type.
 #[inline]
-pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
+pub fn encode_data(form: RespForm, data: &EncodedResp<'_>, out: &mut impl Output) {
     let is_same_in_both = matches!(data.0, [b':' | b'$' | b'+' | b'-', ..]);
     debug_assert!(!is_same_in_both || data.count() <= 1, "an answer is one item");
     if form.version3 || is_same_in_both {
@@ -224,7 +224,7 @@ pub fn encode_data(form: RespForm, data: &Data<'_>, out: &mut impl Output) {
 }
 
 #[inline(never)]
-fn encode_in_version2(form: RespForm, mut rest: Data<'_>, out: &mut impl Output) {
+fn encode_in_version2(form: RespForm, mut rest: EncodedResp<'_>, out: &mut impl Output) {
     if matches!(form.command, RespCommand::XRead | RespCommand::XReadGroup)
         && let Some(DataItem::Map(streams)) = { rest }.next()
     {
@@ -240,13 +240,13 @@ fn encode_in_version2(form: RespForm, mut rest: Data<'_>, out: &mut impl Output)
 }
 
 /// Writes a part of a list, map or set behind the first one.
-pub(crate) fn encode_further_part(form: RespForm, part: Data<'_>, out: &mut impl Output) {
+pub(crate) fn encode_further_part(form: RespForm, part: EncodedResp<'_>, out: &mut impl Output) {
     // Pairs are the only lists in it.
     if form.version3 { out.bytes(part.0) } else { encode_items(form, part, true, out) }
 }
 
 /// Writes items in version 2.
-fn encode_items(form: RespForm, mut rest: Data<'_>, has_pairs: bool, out: &mut impl Output) {
+fn encode_items(form: RespForm, mut rest: EncodedResp<'_>, has_pairs: bool, out: &mut impl Output) {
     loop {
         // Strings are the same in both versions, and a row of them is copied at once.
         let mut strings = Arguments(rest.0);
@@ -285,7 +285,12 @@ fn encode_items(form: RespForm, mut rest: Data<'_>, has_pairs: bool, out: &mut i
 }
 
 /// Writes the map of XREAD in version 2, where each key and its entries are a list of two.
-fn encode_streams(form: RespForm, streams: usize, mut rest: Data<'_>, out: &mut impl Output) {
+fn encode_streams(
+    form: RespForm,
+    streams: usize,
+    mut rest: EncodedResp<'_>,
+    out: &mut impl Output,
+) {
     rest.next();
     number(b"*", streams as i64, out);
     for _ in 0..streams {
@@ -294,13 +299,13 @@ fn encode_streams(form: RespForm, streams: usize, mut rest: Data<'_>, out: &mut 
             left = left - 1 + if let Some(DataItem::List(count)) = rest.next() { count } else { 0 };
         }
         out.bytes(b"*2\r\n");
-        encode_items(form, Data(&before[..before.len() - rest.0.len()]), false, out);
+        encode_items(form, EncodedResp(&before[..before.len() - rest.0.len()]), false, out);
     }
 }
 
 /// Writes the one answer to a command on several keys.
 pub(crate) fn encode_gathered(form: RespForm, gathered: &Gathered, out: &mut impl Output) {
-    if !form.is_answered() {
+    if !form.has_reply() {
         return;
     }
     match gathered.failure {
@@ -323,21 +328,19 @@ pub(crate) fn encode_gathered(form: RespForm, gathered: &Gathered, out: &mut imp
 }
 
 /// Writes the outcome of a command for the node that is not answered with data.
-pub fn encode_admin(answer: AdminAnswer, out: &mut impl Output) {
-    match answer {
-        AdminAnswer::Done | AdminAnswer::StatsReset | AdminAnswer::LoggedIn => {
-            out.bytes(b"+OK\r\n")
-        }
-        AdminAnswer::Forbidden(denial) => {
+pub fn encode_admin(reply: AdminReply, out: &mut impl Output) {
+    match reply {
+        AdminReply::Done | AdminReply::StatsReset | AdminReply::LoggedIn => out.bytes(b"+OK\r\n"),
+        AdminReply::Forbidden(denial) => {
             error(&format!("NOPERM this user has no permissions for the {}", denial.name()), out);
         }
-        AdminAnswer::Loading => error(LOADING, out),
-        AdminAnswer::Unlogged => error(UNLOGGED, out),
-        AdminAnswer::LoginRefused => error(WRONG_PASSWORD, out),
-        AdminAnswer::FlushNotAllowed => error("NOPERM flushing is switched off", out),
-        AdminAnswer::CacheDumpNotAllowed => error("NOPERM listing keys is switched off", out),
-        AdminAnswer::WatchNotAllowed => error("NOPERM watching is switched off", out),
-        AdminAnswer::TooManyWatchers => error("ERR this node has too many watchers", out),
+        AdminReply::Loading => error(LOADING, out),
+        AdminReply::Unlogged => error(UNLOGGED, out),
+        AdminReply::LoginRefused => error(WRONG_PASSWORD, out),
+        AdminReply::FlushNotAllowed => error("NOPERM flushing is switched off", out),
+        AdminReply::CacheDumpNotAllowed => error("NOPERM listing keys is switched off", out),
+        AdminReply::WatchNotAllowed => error("NOPERM watching is switched off", out),
+        AdminReply::TooManyWatchers => error("ERR this node has too many watchers", out),
         _ => error("ERR not possible", out),
     }
 }

@@ -9,17 +9,17 @@ use ringlane_types::glob::{PATTERN_BYTES_MAX, Pattern};
 use ringlane_types::program::key_count;
 
 /// The answer to COMMAND, or to a subcommand of it, with these arguments.
-pub(super) fn describe(command: RespCommand, names: Arguments<'_>, answer: &mut DataWriter<'_>) {
+pub(super) fn describe(command: RespCommand, names: Arguments<'_>, reply: &mut DataWriter<'_>) {
     let all = || RespCommand::ALL.iter().copied();
     let is_above = |command: &RespCommand| !command.is_subcommand();
     match command {
-        RespCommand::CommandCount => answer.integer(all().filter(is_above).count() as i64),
+        RespCommand::CommandCount => reply.integer(all().filter(is_above).count() as i64),
         RespCommand::CommandInfo if !names.0.is_empty() => {
-            answer.list(names.count());
+            reply.list(names.count());
             for name in names {
                 match find(name) {
-                    Some(command) => information(command, answer),
-                    None => answer.null(),
+                    Some(command) => information(command, reply),
+                    None => reply.null(),
                 }
             }
         }
@@ -28,12 +28,12 @@ pub(super) fn describe(command: RespCommand, names: Arguments<'_>, answer: &mut 
                 true => all().filter(is_above).collect(),
                 false => names.filter_map(find).collect(),
             };
-            answer.map(named.len());
-            named.into_iter().for_each(|command| documentation(command, answer));
+            reply.map(named.len());
+            named.into_iter().for_each(|command| documentation(command, reply));
         }
         _ => {
-            answer.list(all().filter(is_above).count());
-            all().filter(is_above).for_each(|command| information(command, answer));
+            reply.list(all().filter(is_above).count());
+            all().filter(is_above).for_each(|command| information(command, reply));
         }
     }
 }
@@ -63,17 +63,17 @@ pub(super) fn listed(mut words: Arguments<'_>) -> Result<Vec<RespCommand>, Refus
 }
 
 /// The answer to `help`, the subcommand HELP of some command: two lines for each of its siblings.
-pub(super) fn help(help: RespCommand, answer: &mut DataWriter<'_>) {
+pub(super) fn help(help: RespCommand, reply: &mut DataWriter<'_>) {
     let words =
         |command: RespCommand| command.spec().command.name.split_once('|').expect("a subcommand");
     let (above, _) = words(help);
     let siblings = || RespCommand::named(above.as_bytes()).expect("it has a row").subcommands();
-    answer.list(1 + 2 * siblings().count());
-    answer.word(&format!("{above} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
+    reply.list(1 + 2 * siblings().count());
+    reply.word(&format!("{above} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
     for sibling in siblings() {
         let spec = &sibling.spec().command;
-        answer.word(format!("{} {}", words(sibling).1, spec.arguments).trim_end());
-        answer.word(&format!("    {}", spec.summary));
+        reply.word(format!("{} {}", words(sibling).1, spec.arguments).trim_end());
+        reply.word(&format!("    {}", spec.summary));
     }
 }
 
@@ -128,12 +128,12 @@ fn find(name: &[u8]) -> Option<RespCommand> {
 }
 
 /// Writes its name, as Redis spells it.
-pub(super) fn name(command: RespCommand, answer: &mut DataWriter<'_>) {
-    answer.bytes(command.spec().command.name.to_lowercase().as_bytes());
+pub(super) fn name(command: RespCommand, reply: &mut DataWriter<'_>) {
+    reply.bytes(command.spec().command.name.to_lowercase().as_bytes());
 }
 
 /// Name, arity, flags, first key, last key, step, categories, tips, key specifications, subcommands.
-fn information(command: RespCommand, answer: &mut DataWriter<'_>) {
+fn information(command: RespCommand, reply: &mut DataWriter<'_>) {
     let row = command.spec();
     let spec = &row.command;
     let mut flags = Vec::new();
@@ -157,32 +157,32 @@ fn information(command: RespCommand, answer: &mut DataWriter<'_>) {
     if spec.keys.are_movable() {
         flags.push("movablekeys");
     }
-    answer.list(10);
-    name(command, answer);
-    answer.integer(row.arity.into());
-    answer.set(flags.len());
-    flags.iter().for_each(|flag| answer.word(flag));
+    reply.list(10);
+    name(command, reply);
+    reply.integer(row.arity.into());
+    reply.set(flags.len());
+    flags.iter().for_each(|flag| reply.word(flag));
     for position in [spec.keys.first, spec.keys.last, spec.keys.step] {
-        answer.integer(position.into());
+        reply.integer(position.into());
     }
-    answer.set(spec.categories.names().count());
-    spec.categories.names().for_each(|name| answer.word(&format!("@{name}")));
-    (0..2).for_each(|_| answer.list(0));
-    answer.list(command.subcommands().count());
-    command.subcommands().for_each(|below| information(below, answer));
+    reply.set(spec.categories.names().count());
+    spec.categories.names().for_each(|name| reply.word(&format!("@{name}")));
+    (0..2).for_each(|_| reply.list(0));
+    reply.list(command.subcommands().count());
+    command.subcommands().for_each(|below| information(below, reply));
 }
 
-fn documentation(command: RespCommand, answer: &mut DataWriter<'_>) {
+fn documentation(command: RespCommand, reply: &mut DataWriter<'_>) {
     let row = command.spec();
-    name(command, answer);
-    answer.map(2 + usize::from(command.has_subcommands()));
-    answer.bytes(b"summary");
-    answer.bytes(row.command.summary.as_bytes());
-    answer.bytes(b"since");
-    answer.bytes(row.command.since.as_bytes());
+    name(command, reply);
+    reply.map(2 + usize::from(command.has_subcommands()));
+    reply.bytes(b"summary");
+    reply.bytes(row.command.summary.as_bytes());
+    reply.bytes(b"since");
+    reply.bytes(row.command.since.as_bytes());
     if command.has_subcommands() {
-        answer.bytes(b"subcommands");
-        answer.map(command.subcommands().count());
-        command.subcommands().for_each(|below| documentation(below, answer));
+        reply.bytes(b"subcommands");
+        reply.map(command.subcommands().count());
+        command.subcommands().for_each(|below| documentation(below, reply));
     }
 }

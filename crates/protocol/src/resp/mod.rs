@@ -14,8 +14,8 @@ mod channels;
 mod clients;
 mod command;
 mod decode;
+mod deny_oom;
 mod encode;
-mod growth;
 mod introspection;
 mod options;
 #[cfg(test)]
@@ -33,8 +33,8 @@ pub use channels::{
 pub use clients::{ClientFilter, ClientKind};
 pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
 pub use decode::{
-    About, Collected, MovingEndpoint, RespDecoder, Spoken, SpokenWord, ValueOptions, Watched,
-    ends_pause,
+    About, Collected, MovingEndpoint, RawCommand, RawCommandWord, RespDecoder, ValueOptions,
+    Watched, ends_pause,
 };
 pub use encode::{
     OUT_OF_MEMORY, UNLOGGED, encode, encode_admin, encode_data, encode_list_of, encode_no_list,
@@ -79,7 +79,7 @@ pub struct RespForm {
     pub version3: bool,
     /// [`TRACKED`], [`RELAXED`], [`LISTED`], [`NOT_FIRST`] and [`NOT_LAST`], in one byte so that a form has eight.
     marks: u8,
-    /// The elements of the list that begins with this answer; 0 if none does, [`NO_ANSWER`] if nothing is
+    /// The elements of the list that begins with this answer; 0 if none does, [`NO_REPLY`] if nothing is
     /// written.
     list: u32,
 }
@@ -96,7 +96,7 @@ const NOT_FIRST: u8 = 4;
 const NOT_LAST: u8 = 8;
 
 /// Longer than any list.
-const NO_ANSWER: u32 = u32::MAX;
+const NO_REPLY: u32 = u32::MAX;
 
 impl RespForm {
     /// The form of a whole answer to this command.
@@ -106,8 +106,8 @@ impl RespForm {
 
     /// The form of an answer that the client does not want.
     #[must_use]
-    pub(crate) fn unanswered(self) -> Self {
-        Self { list: NO_ANSWER, ..self }
+    pub(crate) fn awaiting_reply(self) -> Self {
+        Self { list: NO_REPLY, ..self }
     }
 
     /// The form of a read whose client wants to hear when the key changes.
@@ -146,8 +146,8 @@ impl RespForm {
 
     /// Whether the client wants an answer.
     #[inline]
-    pub fn is_answered(self) -> bool {
-        self.list != NO_ANSWER
+    pub fn has_reply(self) -> bool {
+        self.list != NO_REPLY
     }
 
     /// The form of one part of `count` whose sum answers the command: those of several cores.

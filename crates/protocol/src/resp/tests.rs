@@ -3,7 +3,7 @@
 
 use super::{NOT_FIRST, NOT_LAST, RESP_COMMANDS, RespDecoder};
 use crate::pieces::{NOW, asked};
-use crate::{Answer, Context, Decoder, Limits, Step};
+use crate::{Context, Decoder, ImmediateReply, Limits, Step};
 use bumpalo::Bump;
 use ringlane_seeded::prelude::*;
 use ringlane_types::call::Arguments;
@@ -110,7 +110,7 @@ fn a_subscriber_is_refused_a_long_value_as_it_is_a_short_one() {
     input.extend(command(&[b"PING"]));
     let steps = |piece| {
         let mut decoder = RespDecoder::default();
-        decoder.note_subscriptions(true);
+        decoder.record_subscriptions(true);
         asked(Decoder::Resp(decoder), &limits(), &input, piece)
     };
     let whole = steps(input.len());
@@ -121,7 +121,7 @@ fn a_subscriber_is_refused_a_long_value_as_it_is_a_short_one() {
 #[test]
 fn a_subscriber_has_reset_nothing_until_its_subscriptions_have_ended() {
     let mut decoder = RespDecoder::default();
-    decoder.note_subscriptions(true);
+    decoder.record_subscriptions(true);
     // Nobody ends them here, as when the client has to read before.
     let twice = command(&[b"RESET"]).repeat(2);
     let steps = asked(Decoder::Resp(decoder), &limits(), &twice, twice.len());
@@ -159,7 +159,7 @@ fn a_key_of_impossible_length_spoils_only_its_command_wherever_it_stands() {
 fn what_a_connection_keeps_of_its_client_is_short() {
     for words in [&[&b"CLIENT"[..], b"SETNAME"][..], &[b"HELLO", b"3", b"SETNAME"]] {
         let ask = |bytes| only(&[words, &[&vec![b'n'; bytes][..]]].concat());
-        let refused = |answer: &str| answer.contains(&format!("{:?}", b"-ERR Client")[..40]);
+        let refused = |reply: &str| reply.contains(&format!("{:?}", b"-ERR Client")[..40]);
         assert!(refused(&ask(251)) && !refused(&ask(250)), "{}", ask(251));
     }
 }
@@ -308,8 +308,8 @@ proptest! {
     }
 }
 
-fn answer(line: &str) -> String {
-    format!("{:?}", Answer::Bytes(format!("{line}\r\n").as_bytes()))
+fn reply(line: &str) -> String {
+    format!("{:?}", ImmediateReply::Bytes(format!("{line}\r\n").as_bytes()))
 }
 
 #[test]
@@ -323,7 +323,7 @@ fn a_transaction_is_collected_as_it_came() {
     .concat();
     for piece in [1, 7, 600, input.len()] {
         let steps = steps(&input, piece);
-        let queued = steps.iter().filter(|step| **step == answer("+QUEUED")).count();
+        let queued = steps.iter().filter(|step| **step == reply("+QUEUED")).count();
         assert_eq!((steps.len(), queued), (4, 2), "{steps:?}");
         assert!(steps[3].starts_with("Execute"));
     }
@@ -335,10 +335,10 @@ fn a_transaction_has_a_limit() {
     let set = command(&[b"SET", b"key", &[b'v'; 900]]);
     let input = [command(&[b"MULTI"]), set.repeat(4), command(&[b"EXEC"])].concat();
     let steps = asked(Decoder::Resp(RespDecoder::default()), &limits, &input, input.len());
-    let refused = answer("-OOM the transaction is too long, and is discarded");
+    let refused = reply("-OOM the transaction is too long, and is discarded");
     assert_eq!(steps.iter().filter(|step| **step == refused).count(), 2, "{steps:?}");
     let aborted = "-EXECABORT Transaction discarded because of previous errors.";
-    assert_eq!(steps[5], answer(aborted));
+    assert_eq!(steps[5], reply(aborted));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use super::encode::number;
 use super::{RespCommand, RespForm};
 use crate::Output;
 use ringlane_types::call::{Arguments, BitOperation, CommonForm};
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::key::Key;
 use ringlane_types::request::Response;
 
@@ -52,7 +52,7 @@ impl TransferOutcome {
     pub fn failure(self, form: RespForm) -> Option<Response<'static>> {
         let is_rename = matches!(form.command, RespCommand::Rename | RespCommand::RenameNx);
         (is_rename && self == Self::NoSource)
-            .then_some(Response::Data(Data(b"-ERR no such key\r\n")))
+            .then_some(Response::Data(EncodedResp(b"-ERR no such key\r\n")))
     }
 }
 

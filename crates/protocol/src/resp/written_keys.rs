@@ -21,7 +21,7 @@ pub struct WrittenKeys {
 impl WrittenKeys {
     /// Notes a write.
     #[inline]
-    pub fn note(&mut self, key: Key<'_>) {
+    pub fn record(&mut self, key: Key<'_>) {
         if key.bytes.len() > WRITTEN_BYTES_KEPT {
             self.lacking_for = KEYS_KEPT;
             return;
@@ -79,7 +79,7 @@ mod tests {
             let names: Vec<String> = (0..300).map(|number| format!("{number:0length$}")).collect();
             let mut written = WrittenKeys::default();
             for (at, name) in names.iter().enumerate() {
-                written.note(key(name.as_bytes()));
+                written.record(key(name.as_bytes()));
                 let keys = written.distinct().unwrap();
                 assert!(keys.len() >= kept.min(at + 1) && written.bytes.len() < 3200);
                 let mut latest = keys.iter().rev().zip(names[..=at].iter().rev());
@@ -91,11 +91,11 @@ mod tests {
     #[test]
     fn a_key_is_named_once_and_a_long_one_is_missed_while_it_is_among_the_latest() {
         let mut written = WrittenKeys::default();
-        written.note(key(b"a"));
-        written.note(key(&[0; WRITTEN_BYTES_KEPT + 1]));
+        written.record(key(b"a"));
+        written.record(key(&[0; WRITTEN_BYTES_KEPT + 1]));
         for _ in 0..KEYS_KEPT {
             assert_eq!(written.distinct(), None);
-            written.note(key(b"a"));
+            written.record(key(b"a"));
         }
         assert_eq!(written.distinct().map(|keys| keys.len()), Some(1));
     }

@@ -1,13 +1,13 @@
 //! Commands for the node: the part of memcached's protocol that operators type by hand.
 //!
 //! Arguments are validated here as far as possible without the node's state; the result is a
-//! [`AdminCommand`], whose [`AdminAnswer`] becomes the line that memcached would send.
+//! [`AdminCommand`], whose [`AdminReply`] becomes the line that memcached would send.
 
 use super::line::{Line, Tokens};
-use super::{TextError, TextForm, answer, refuse, refuse_unless, silence, unknown};
-use crate::admin_command::{AdminAnswer, AdminCommand, MemcachedKnob, SLAB_CLASSES_MAX};
+use super::{TextError, TextForm, refuse, refuse_unless, reply, silence, unknown};
+use crate::admin_command::{AdminCommand, AdminReply, MemcachedKnob, SLAB_CLASSES_MAX};
 use crate::numbers::{strict_i32, strict_u32};
-use crate::{Context, MemcachedCommand, Output, Reply, ReplyForm, Step};
+use crate::{Context, MemcachedCommand, Output, ReplyContext, ReplyForm, Step};
 use ringlane_types::key::Databases;
 use ringlane_types::time::{Deadline, Instant};
 
@@ -37,7 +37,7 @@ pub(super) fn decode<'b>(line: Line<'b>, context: &Context<'b>) -> Step<'b> {
     };
     let noreply = tokens.end_in_noreply();
     let outcome = match command {
-        Version => return answer(line, VERSION_LINE),
+        Version => return reply(line, VERSION_LINE),
         Quit => return Step::Close,
         Stats => return stats(tokens, line),
         Watch => {
@@ -61,7 +61,7 @@ pub(super) fn decode<'b>(line: Line<'b>, context: &Context<'b>) -> Step<'b> {
         Ok(admin) => node(command, admin, noreply, line),
         Err(Refusal::Error(error)) => refuse_unless(noreply, line, error),
         Err(Refusal::Line(_)) if noreply => silence(line),
-        Err(Refusal::Line(text)) => answer(line, text),
+        Err(Refusal::Line(text)) => reply(line, text),
     }
 }
 
@@ -88,7 +88,11 @@ fn node<'b>(
     line: Line<'b>,
 ) -> Step<'b> {
     let form = ReplyForm::Text(TextForm::line(name, noreply));
-    Step::Admin { consumed: line.bytes, command, reply: Reply { form, key: b"", tail: b"" } }
+    Step::Admin {
+        consumed: line.bytes,
+        command,
+        reply_context: ReplyContext { form, key: b"", tail: b"" },
+    }
 }
 
 /// `stats [<argument>]`. `noreply` has no effect.
@@ -99,11 +103,11 @@ fn stats<'b>(tokens: Tokens<'b>, line: Line<'b>) -> Step<'b> {
         return node(MemcachedCommand::Stats, AdminCommand::Stats { argument }, false, line);
     }
     let (Some(class), Some(limit)) = (arguments.next(), arguments.next()) else {
-        return answer(line, b"CLIENT_ERROR bad command line\r\n");
+        return reply(line, b"CLIENT_ERROR bad command line\r\n");
     };
     match (strict_u32(class), strict_u32(limit)) {
         (Some(class), Some(_)) if class >= SLAB_CLASSES_MAX => {
-            answer(line, b"CLIENT_ERROR Illegal slab id\r\n")
+            reply(line, b"CLIENT_ERROR Illegal slab id\r\n")
         }
         (Some(class), Some(limit)) => {
             node(MemcachedCommand::Stats, AdminCommand::CacheDump { class, limit }, false, line)
@@ -257,52 +261,52 @@ fn decimal(token: &[u8]) -> Option<f64> {
 }
 
 /// Writes the outcome of a node command, unless the client suppressed replies.
-pub fn encode_admin(reply: &Reply<'_>, answer: AdminAnswer, out: &mut impl Output) {
-    if !matches!(reply.form, ReplyForm::Text(TextForm { noreply: true, .. })) {
-        out.bytes(node_line(answer));
+pub fn encode_admin(reply_context: &ReplyContext<'_>, reply: AdminReply, out: &mut impl Output) {
+    if !matches!(reply_context.form, ReplyForm::Text(TextForm { noreply: true, .. })) {
+        out.bytes(node_line(reply));
     }
 }
 
 /// The line for each outcome of a node command.
-const fn node_line(answer: AdminAnswer) -> &'static [u8] {
-    match answer {
-        AdminAnswer::Done => b"OK\r\n",
-        AdminAnswer::StatsReset => b"RESET\r\n",
-        AdminAnswer::LoggedIn => b"STORED\r\n",
-        AdminAnswer::Forbidden(_) => super::encode::FORBIDDEN,
-        AdminAnswer::Loading => super::encode::LOADING,
-        AdminAnswer::Unlogged => super::encode::UNLOGGED,
-        AdminAnswer::LoginRefused => b"CLIENT_ERROR authentication failure\r\n",
-        AdminAnswer::Unknown => b"ERROR\r\n",
-        AdminAnswer::DetailUsage => b"CLIENT_ERROR usage: stats detail on|off|dump\r\n",
-        AdminAnswer::DetailNotAllowed => b"CLIENT_ERROR stats detail not allowed\r\n",
-        AdminAnswer::CacheDumpNotAllowed => b"CLIENT_ERROR stats cachedump not allowed\r\n",
-        AdminAnswer::FlushNotAllowed => b"CLIENT_ERROR flush_all not allowed\r\n",
-        AdminAnswer::TlsNotEnabled => b"Error TLS not enabled\r\n",
-        AdminAnswer::CertificatesUnusable => b"SERVER_ERROR unusable TLS files, see the log\r\n",
-        AdminAnswer::ShutdownNotEnabled => b"SERVER_ERROR: shutdown not enabled\r\n",
-        AdminAnswer::ShutdownModeUnknown => b"CLIENT_ERROR invalid shutdown mode\r\n",
-        AdminAnswer::MemoryLimitUnreachable => {
+const fn node_line(reply: AdminReply) -> &'static [u8] {
+    match reply {
+        AdminReply::Done => b"OK\r\n",
+        AdminReply::StatsReset => b"RESET\r\n",
+        AdminReply::LoggedIn => b"STORED\r\n",
+        AdminReply::Forbidden(_) => super::encode::FORBIDDEN,
+        AdminReply::Loading => super::encode::LOADING,
+        AdminReply::Unlogged => super::encode::UNLOGGED,
+        AdminReply::LoginRefused => b"CLIENT_ERROR authentication failure\r\n",
+        AdminReply::Unknown => b"ERROR\r\n",
+        AdminReply::DetailUsage => b"CLIENT_ERROR usage: stats detail on|off|dump\r\n",
+        AdminReply::DetailNotAllowed => b"CLIENT_ERROR stats detail not allowed\r\n",
+        AdminReply::CacheDumpNotAllowed => b"CLIENT_ERROR stats cachedump not allowed\r\n",
+        AdminReply::FlushNotAllowed => b"CLIENT_ERROR flush_all not allowed\r\n",
+        AdminReply::TlsNotEnabled => b"Error TLS not enabled\r\n",
+        AdminReply::CertificatesUnusable => b"SERVER_ERROR unusable TLS files, see the log\r\n",
+        AdminReply::ShutdownNotEnabled => b"SERVER_ERROR: shutdown not enabled\r\n",
+        AdminReply::ShutdownModeUnknown => b"CLIENT_ERROR invalid shutdown mode\r\n",
+        AdminReply::MemoryLimitUnreachable => {
             b"MEMLIMIT_ADJUST_FAILED out of bounds or unable to adjust\r\n"
         }
-        AdminAnswer::BadClass => b"BADCLASS invalid class id\r\n",
-        AdminAnswer::ReassignBadClass => b"BADCLASS invalid src or dst class id\r\n",
-        AdminAnswer::ReassignBusy => b"BUSY currently processing reassign request\r\n",
-        AdminAnswer::ReassignNoSpare => b"NOSPARE source class has no spare pages\r\n",
-        AdminAnswer::ReassignSame => b"SAME src and dst class are identical\r\n",
-        AdminAnswer::CrawlerNotStarted => b"ERROR failed to start lru crawler thread\r\n",
-        AdminAnswer::CrawlerDisabled => b"CLIENT_ERROR lru crawler disabled\r\n",
-        AdminAnswer::CrawlerNothingToDo => b"NOTSTARTED no items to crawl\r\n",
-        AdminAnswer::DumpNotAllowed { keys_only: false } => b"ERROR metadump not allowed\r\n",
-        AdminAnswer::DumpNotAllowed { keys_only: true } => b"ERROR key dump not allowed\r\n",
-        AdminAnswer::DumpPipelined { keys_only: false } => {
+        AdminReply::BadClass => b"BADCLASS invalid class id\r\n",
+        AdminReply::ReassignBadClass => b"BADCLASS invalid src or dst class id\r\n",
+        AdminReply::ReassignBusy => b"BUSY currently processing reassign request\r\n",
+        AdminReply::ReassignNoSpare => b"NOSPARE source class has no spare pages\r\n",
+        AdminReply::ReassignSame => b"SAME src and dst class are identical\r\n",
+        AdminReply::CrawlerNotStarted => b"ERROR failed to start lru crawler thread\r\n",
+        AdminReply::CrawlerDisabled => b"CLIENT_ERROR lru crawler disabled\r\n",
+        AdminReply::CrawlerNothingToDo => b"NOTSTARTED no items to crawl\r\n",
+        AdminReply::DumpNotAllowed { keys_only: false } => b"ERROR metadump not allowed\r\n",
+        AdminReply::DumpNotAllowed { keys_only: true } => b"ERROR key dump not allowed\r\n",
+        AdminReply::DumpPipelined { keys_only: false } => {
             b"ERROR cannot pipeline other commands before metadump\r\n"
         }
-        AdminAnswer::DumpPipelined { keys_only: true } => {
+        AdminReply::DumpPipelined { keys_only: true } => {
             b"ERROR cannot pipeline other commands before mgdump\r\n"
         }
-        AdminAnswer::TooManyWatchers => b"WATCHER_TOO_MANY log watcher limit reached\r\n",
-        AdminAnswer::WatchNotAllowed => b"CLIENT_ERROR watch commands not allowed\r\n",
+        AdminReply::TooManyWatchers => b"WATCHER_TOO_MANY log watcher limit reached\r\n",
+        AdminReply::WatchNotAllowed => b"CLIENT_ERROR watch commands not allowed\r\n",
     }
 }
 

@@ -63,7 +63,7 @@ fn one_line(form: TextForm, response: &Response<'_>, out: &mut impl Output) {
             return quorum_not_reached(*needed, *reached, out);
         }
         Response::Uncertain => UNCERTAIN,
-        Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
+        Response::ReplyTooLarge { .. } => unreachable!("the pipeline asks again"),
         Response::Data(_) => unreachable!("no command here calls a function"),
         Response::Busy => BUSY,
         Response::Loading => LOADING,

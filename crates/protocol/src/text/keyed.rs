@@ -3,7 +3,7 @@
 use super::line::{Line, Tokens};
 use super::{TextError, TextForm, checked_key, refuse, refuse_unless};
 use crate::numbers::{strict_i32, strict_u64};
-use crate::{Context, MemcachedCommand, Reply, ReplyForm, Step};
+use crate::{Context, MemcachedCommand, ReplyContext, ReplyForm, Step};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Arithmetic, Delete, Get, Operation, Purpose, Request};
 use ringlane_types::time::Deadline;
@@ -82,7 +82,7 @@ fn request<'b>(
     Step::Request {
         consumed: line.bytes,
         request: Request { key, hash: KeyHash::of(key, context.hash_secret), operation },
-        reply: Reply::plain(ReplyForm::Text(form)),
+        reply_context: ReplyContext::plain(ReplyForm::Text(form)),
         skip: 0,
     }
 }

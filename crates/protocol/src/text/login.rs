@@ -5,9 +5,9 @@
 //! arrive together.
 
 use super::line::{Line, Tokens};
-use super::{TextForm, answer};
+use super::{TextForm, reply};
 use crate::login_step::{LOGIN_BYTES_MAX, LoginStep};
-use crate::{AdminCommand, MemcachedCommand, Reply, ReplyForm, Step, numbers};
+use crate::{AdminCommand, MemcachedCommand, ReplyContext, ReplyForm, Step, numbers};
 use ringlane_types::users::Credentials;
 
 /// Longest line, as in memcached.
@@ -29,7 +29,7 @@ pub(crate) fn log_in(input: &[u8]) -> LoginStep<'_> {
     let mut tokens = Tokens::new(line.text);
     let is_set = tokens.next() == Some(b"set");
     let Some(value_bytes) = tokens.nth(3).and_then(numbers::strict_u32).filter(|_| is_set) else {
-        return LoginStep::Step(answer(line, UNAUTHENTICATED));
+        return LoginStep::Step(reply(line, UNAUTHENTICATED));
     };
     let value_bytes = value_bytes as usize;
     if value_bytes > LOGIN_BYTES_MAX {
@@ -41,8 +41,8 @@ pub(crate) fn log_in(input: &[u8]) -> LoginStep<'_> {
     let (value, end) = block.split_at(value_bytes);
     let whole = Line { bytes: line.bytes + block.len(), ..line };
     LoginStep::Step(match memchr::memchr(b' ', value) {
-        _ if end != b"\r\n" => answer(whole, WRONG_END),
-        None => answer(whole, WRONG_FORMAT),
+        _ if end != b"\r\n" => reply(whole, WRONG_END),
+        None => reply(whole, WRONG_FORMAT),
         Some(space) => Step::Admin {
             consumed: whole.bytes,
             command: AdminCommand::LogIn {
@@ -50,7 +50,10 @@ pub(crate) fn log_in(input: &[u8]) -> LoginStep<'_> {
                 client_name: None,
             },
             // `noreply` does not count.
-            reply: Reply::plain(ReplyForm::Text(TextForm::line(MemcachedCommand::Set, false))),
+            reply_context: ReplyContext::plain(ReplyForm::Text(TextForm::line(
+                MemcachedCommand::Set,
+                false,
+            ))),
         },
     })
 }

@@ -12,7 +12,9 @@
 
 use std::mem;
 
-use super::{Answer, Context, MemcachedCommand, Reply, ReplyForm, Step, TakeRequest};
+use super::{
+    Context, ImmediateReply, MemcachedCommand, ReplyContext, ReplyForm, Step, TakeRequest,
+};
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use ringlane_types::request::Get;
 
@@ -185,10 +187,10 @@ impl TextDecoder {
 
 /// The answer to a streamed data block that was not followed by `\r\n`: an error, suppressed by
 /// `noreply` but not by meta's `q`.
-pub fn bad_data_chunk(reply: &Reply<'_>) -> Answer<'static> {
-    match reply.form {
-        ReplyForm::Text(TextForm { noreply: true, .. }) => Answer::Silence,
-        _ => Answer::Bytes(TextError::DataChunk.line()),
+pub fn bad_data_chunk(reply_context: &ReplyContext<'_>) -> ImmediateReply<'static> {
+    match reply_context.form {
+        ReplyForm::Text(TextForm { noreply: true, .. }) => ImmediateReply::Silence,
+        _ => ImmediateReply::Bytes(TextError::DataChunk.line()),
     }
 }
 
@@ -222,7 +224,7 @@ fn checked_key(key: &[u8]) -> Result<&[u8], TextError> {
 
 /// A line that is answered with `error`.
 fn refuse<'b>(line: Line<'b>, error: TextError) -> Step<'b> {
-    answer(line, error.line())
+    reply(line, error.line())
 }
 
 /// A line that is answered with `error` unless the client suppressed replies.
@@ -231,13 +233,13 @@ fn refuse_unless<'b>(noreply: bool, line: Line<'b>, error: TextError) -> Step<'b
 }
 
 /// A line that is answered with `bytes`.
-fn answer<'b>(line: Line<'b>, bytes: &'b [u8]) -> Step<'b> {
-    Step::Answer { consumed: line.bytes, answer: Answer::Bytes(bytes), skip: 0 }
+fn reply<'b>(line: Line<'b>, bytes: &'b [u8]) -> Step<'b> {
+    Step::Reply { consumed: line.bytes, reply: ImmediateReply::Bytes(bytes), skip: 0 }
 }
 
 /// A line that is not answered.
 fn silence(line: Line<'_>) -> Step<'_> {
-    Step::Answer { consumed: line.bytes, answer: Answer::Silence, skip: 0 }
+    Step::Reply { consumed: line.bytes, reply: ImmediateReply::Silence, skip: 0 }
 }
 
 #[cfg(test)]

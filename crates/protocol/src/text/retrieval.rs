@@ -3,7 +3,7 @@
 use super::line::{Line, Tokens, first_low, leading_spaces, token_end};
 use super::{TextError, TextForm, checked_key};
 use crate::numbers::strict_i32;
-use crate::{Context, MemcachedCommand, Reply, ReplyForm, Step, TakeRequest};
+use crate::{Context, MemcachedCommand, ReplyContext, ReplyForm, Step, TakeRequest};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use ringlane_types::request::{Get, Operation, Purpose, Request};
@@ -38,7 +38,7 @@ pub(super) fn get<'b, T>(
 ) -> T {
     let hash = KeyHash::of(key, context.hash_secret);
     let request = Request { key, hash, operation: Operation::Get(get) };
-    take(consumed, request, Reply::plain(ReplyForm::Text(form)))
+    take(consumed, request, ReplyContext::plain(ReplyForm::Text(form)))
 }
 
 /// The remaining keys of one line, which has been validated as a whole.

@@ -7,7 +7,9 @@
 use super::line::{Line, Tokens, first_low};
 use super::{TextError, TextForm, bad_data_chunk, checked_key, refuse};
 use crate::numbers::{lenient_exptime, lenient_flags, strict_i32, strict_u64};
-use crate::{Answer, Context, MemcachedCommand, Reply, ReplyForm, Step, TakeRequest};
+use crate::{
+    Context, ImmediateReply, MemcachedCommand, ReplyContext, ReplyForm, Step, TakeRequest,
+};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use ringlane_types::request::{Body, Operation, Request, Store, StoreMode};
@@ -74,7 +76,7 @@ pub(crate) fn set<'b, T>(
     let hash = KeyHash::of(set.key, context.hash_secret);
     let form = ReplyForm::Text(TextForm::line(MemcachedCommand::Set, false));
     let request = Request { key: set.key, hash, operation: Operation::Store(store) };
-    take(set.consumed, request, Reply::plain(form))
+    take(set.consumed, request, ReplyContext::plain(form))
 }
 
 /// A number of one to nine digits that begins at `at` and is followed by `end`; `at` moves past it.
@@ -147,9 +149,9 @@ pub(crate) fn decode<'b>(
     };
     match store() {
         Ok((key, store)) => {
-            with_data(key, store, Reply::plain(form), value_bytes, line, input, context)
+            with_data(key, store, ReplyContext::plain(form), value_bytes, line, input, context)
         }
-        Err(_) if noreply => drop_data(Answer::Silence, value_bytes, line),
+        Err(_) if noreply => drop_data(ImmediateReply::Silence, value_bytes, line),
         Err(error) => refuse_data(error, value_bytes, line),
     }
 }
@@ -161,18 +163,18 @@ pub(crate) fn data_length(token: &[u8]) -> Option<u32> {
 
 /// A line that is answered with `error`, and whose data block is dropped.
 pub(crate) fn refuse_data<'b>(error: TextError, value_bytes: u32, line: Line<'b>) -> Step<'b> {
-    drop_data(Answer::Bytes(error.line()), value_bytes, line)
+    drop_data(ImmediateReply::Bytes(error.line()), value_bytes, line)
 }
 
-fn drop_data<'b>(answer: Answer<'b>, value_bytes: u32, line: Line<'b>) -> Step<'b> {
-    Step::Answer { consumed: line.bytes, answer, skip: block_bytes(value_bytes) as u64 }
+fn drop_data<'b>(reply: ImmediateReply<'b>, value_bytes: u32, line: Line<'b>) -> Step<'b> {
+    Step::Reply { consumed: line.bytes, reply, skip: block_bytes(value_bytes) as u64 }
 }
 
 /// The step for a `store` under `key` whose line has been parsed: `value_bytes` of data follow it.
 pub(crate) fn with_data<'b>(
     key: &'b [u8],
     store: Store<'b>,
-    reply: Reply<'b>,
+    reply_context: ReplyContext<'b>,
     value_bytes: u32,
     line: Line<'b>,
     input: &'b [u8],
@@ -186,7 +188,12 @@ pub(crate) fn with_data<'b>(
     if !context.limits.item_fits(key.len(), store.flags, value_bytes.into()) {
         let store = Store { value: Body::Refused(value_bytes.into()), ..store };
         let skip = block_bytes(value_bytes) as u64;
-        return Step::Request { consumed: line.bytes, request: request(store), reply, skip };
+        return Step::Request {
+            consumed: line.bytes,
+            request: request(store),
+            reply_context,
+            skip,
+        };
     }
     let arrived = &input[line.bytes..];
     if let Some(block) = arrived.get(..block_bytes(value_bytes)) {
@@ -194,16 +201,16 @@ pub(crate) fn with_data<'b>(
         return match block.strip_suffix(DATA_ENDING) {
             Some(value) => {
                 let store = Store { value: Body::Bytes(value), ..store };
-                Step::Request { consumed, request: request(store), reply, skip: 0 }
+                Step::Request { consumed, request: request(store), reply_context, skip: 0 }
             }
-            None => Step::Answer { consumed, answer: bad_data_chunk(&reply), skip: 0 },
+            None => Step::Reply { consumed, reply: bad_data_chunk(&reply_context), skip: 0 },
         };
     }
     if value_bytes >= context.limits.body_bytes_streamed {
         return Step::StoreHeader {
             consumed: line.bytes,
             request: request(store),
-            reply,
+            reply_context,
             value_bytes,
             trailer_bytes: DATA_ENDING.len() as u8,
         };

@@ -28,7 +28,7 @@ impl Driver {
             scratch: &scratch,
         };
         let mut decoder = Decoder::Text(TextDecoder::default());
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         let mut at = 0;
         let mut ends = cuts.iter().map(|cut| cut % (input.len() + 1)).collect::<Vec<_>>();
         ends.push(input.len());
@@ -40,18 +40,18 @@ impl Driver {
                     Step::Incomplete => break,
                     Step::Transaction { .. } => unreachable!("memcached has none"),
                     Step::Close => {
-                        told.push("close".into());
-                        return told;
+                        reported.push("close".into());
+                        return reported;
                     }
-                    Step::Request { consumed, request, reply, skip } => {
+                    Step::Request { consumed, request, reply_context, skip } => {
                         assert!(consumed > 0 && at + consumed <= end, "no progress");
-                        told.push(format!("{request:?} {reply:?}"));
+                        reported.push(format!("{request:?} {reply_context:?}"));
                         at += consumed + skip as usize;
                     }
                     Step::StoreHeader {
                         consumed,
                         mut request,
-                        reply,
+                        reply_context,
                         value_bytes,
                         trailer_bytes,
                     } => {
@@ -59,34 +59,34 @@ impl Driver {
                         at += consumed;
                         let after = at + value_bytes as usize;
                         let Some(trailer) = input.get(after..after + trailer_bytes as usize) else {
-                            return told;
+                            return reported;
                         };
                         let Operation::Store(store) = &mut request.operation else {
                             panic!("only stores have a body")
                         };
                         store.value = Body::Bytes(&input[at..after]);
-                        told.push(if decoder.trailer_is_valid(trailer) {
-                            format!("{request:?} {reply:?}")
+                        reported.push(if decoder.trailer_is_valid(trailer) {
+                            format!("{request:?} {reply_context:?}")
                         } else {
-                            format!("{:?}", bad_data_chunk(&reply))
+                            format!("{:?}", bad_data_chunk(&reply_context))
                         });
                         at = after + trailer_bytes as usize;
                     }
-                    Step::Answer { consumed, answer, skip } => {
+                    Step::Reply { consumed, reply, skip } => {
                         assert!(consumed > 0 && at + consumed <= end, "no progress");
-                        told.push(format!("{answer:?}"));
+                        reported.push(format!("{reply:?}"));
                         at += consumed + skip as usize;
                     }
                     Step::Channel { command, .. } => unreachable!("{command:?} is Redis'"),
-                    Step::Admin { consumed, command, reply } => {
+                    Step::Admin { consumed, command, reply_context } => {
                         assert!(consumed > 0 && at + consumed <= end, "no progress");
-                        told.push(format!("{command:?} {:?}", reply.form));
+                        reported.push(format!("{command:?} {:?}", reply_context.form));
                         at += consumed;
                     }
                 }
             }
         }
-        told
+        reported
     }
 }
 
@@ -96,24 +96,24 @@ fn limits() -> Limits {
 
 /// The first step of a whole input, with the decoder's answer lines as text.
 fn first(input: &[u8]) -> String {
-    let mut told = Driver { limits: limits() }.run(input, &[]);
-    if told.is_empty() { "incomplete".into() } else { told.remove(0) }
+    let mut reported = Driver { limits: limits() }.run(input, &[]);
+    if reported.is_empty() { "incomplete".into() } else { reported.remove(0) }
 }
 
 /// All literal answers to an input.
-fn answers(input: &[u8]) -> Vec<String> {
+fn replies(input: &[u8]) -> Vec<String> {
     Driver { limits: limits() }.run(input, &[])
 }
 
 fn line(error: TextError) -> String {
-    format!("{:?}", Answer::Bytes(error.line()))
+    format!("{:?}", ImmediateReply::Bytes(error.line()))
 }
 
 fn silence() -> String {
-    format!("{:?}", Answer::Silence)
+    format!("{:?}", ImmediateReply::Silence)
 }
 
-fn with_request<R>(input: &[u8], check: impl FnOnce(Request<'_>, Reply<'_>, u64) -> R) -> R {
+fn with_request<R>(input: &[u8], check: impl FnOnce(Request<'_>, ReplyContext<'_>, u64) -> R) -> R {
     let scratch = Bump::new();
     let limits = limits();
     let context = Context {
@@ -123,9 +123,9 @@ fn with_request<R>(input: &[u8], check: impl FnOnce(Request<'_>, Reply<'_>, u64)
         scratch: &scratch,
     };
     match TextDecoder::default().next(input, &context) {
-        Step::Request { consumed, request, reply, skip } => {
+        Step::Request { consumed, request, reply_context, skip } => {
             assert!(consumed <= input.len());
-            check(request, reply, skip)
+            check(request, reply_context, skip)
         }
         other => panic!("{other:?}"),
     }
@@ -141,11 +141,11 @@ fn with_store<R>(input: &[u8], check: impl FnOnce(Store<'_>) -> R) -> R {
 #[test]
 fn a_single_get_is_the_same_with_either_line_ending() {
     for input in [&b"get key\r\n"[..], b"get key\n", b"get   key  \r\n"] {
-        with_request(input, |request, reply, _| {
+        with_request(input, |request, reply_context, _| {
             assert_eq!(request.key, b"key");
             assert_eq!(request.hash, KeyHash::of(b"key", &HashSecret::of_seed(7)));
             assert_eq!(
-                reply.form,
+                reply_context.form,
                 ReplyForm::Text(TextForm::retrieval(MemcachedCommand::Get, true))
             );
             assert!(matches!(request.operation, Operation::Get(get) if get == Get::default()));
@@ -162,21 +162,21 @@ fn keys_may_hold_any_byte_but_space_and_newline() {
 
 #[test]
 fn a_multiget_yields_its_keys_in_order_and_marks_the_last() {
-    let told = answers(b"gets a  b a \r\nget c\r\n");
-    assert_eq!(told.len(), 4);
-    let last: Vec<_> = told.iter().map(|step| step.contains("last: true")).collect();
+    let reported = replies(b"gets a  b a \r\nget c\r\n");
+    assert_eq!(reported.len(), 4);
+    let last: Vec<_> = reported.iter().map(|step| step.contains("last: true")).collect();
     assert_eq!(last, [false, false, true, true]);
-    assert!(told[..3].iter().all(|step| step.contains("command: Gets")));
-    assert!(told[3].contains("command: Get,"));
+    assert!(reported[..3].iter().all(|step| step.contains("command: Gets")));
+    assert!(reported[3].contains("command: Get,"));
 }
 
 #[test]
 fn a_key_too_long_anywhere_in_a_multiget_spoils_all_of_it() {
     let long = "x".repeat(251);
-    assert_eq!(answers(format!("get a {long} b\r\n").as_bytes()), [line(TextError::CommandLine)]);
-    assert_eq!(answers(format!("get {long}\r\n").as_bytes()), [line(TextError::CommandLine)]);
+    assert_eq!(replies(format!("get a {long} b\r\n").as_bytes()), [line(TextError::CommandLine)]);
+    assert_eq!(replies(format!("get {long}\r\n").as_bytes()), [line(TextError::CommandLine)]);
     let longest = "x".repeat(250);
-    assert_eq!(answers(format!("get {longest}\r\n").as_bytes()).len(), 1);
+    assert_eq!(replies(format!("get {longest}\r\n").as_bytes()).len(), 1);
     with_request(format!("get {longest}\n").as_bytes(), |request, _, _| {
         assert_eq!(request.key.len(), 250);
     });
@@ -255,7 +255,7 @@ fn a_store_takes_exactly_the_announced_bytes() {
         assert_eq!((store.flags, store.mode, skip), (5, StoreMode::Set, 0));
         assert!(store.deadline.is_never());
     });
-    assert_eq!(answers(b"set k 5 0 4\r\na\r\nb\r\nget k\r\n").len(), 2);
+    assert_eq!(replies(b"set k 5 0 4\r\na\r\nb\r\nget k\r\n").len(), 2);
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn the_item_size_limit_counts_as_memcached_does() {
 #[test]
 fn an_error_with_a_readable_length_drops_the_data() {
     let long = "x".repeat(251);
-    let after = answers(b"get next\r\n");
+    let after = replies(b"get next\r\n");
     for bad in [
         format!("set {long} 0 0 2"),
         "set k x 0 2".into(),
@@ -312,10 +312,10 @@ fn an_error_with_a_readable_length_drops_the_data() {
         "cas k 0 0 2".into(),
         "cas k 0 0 2 x".into(),
     ] {
-        let told = answers(format!("{bad}\r\nhi\r\nget next\r\n").as_bytes());
-        assert_eq!(told, [vec![line(TextError::CommandLine)], after.clone()].concat(), "{bad}");
-        let told = answers(format!("{bad} noreply\r\nhi\r\nget next\r\n").as_bytes());
-        assert_eq!(told, [vec![silence()], after.clone()].concat(), "{bad} noreply");
+        let reported = replies(format!("{bad}\r\nhi\r\nget next\r\n").as_bytes());
+        assert_eq!(reported, [vec![line(TextError::CommandLine)], after.clone()].concat(), "{bad}");
+        let reported = replies(format!("{bad} noreply\r\nhi\r\nget next\r\n").as_bytes());
+        assert_eq!(reported, [vec![silence()], after.clone()].concat(), "{bad} noreply");
     }
 }
 
@@ -326,8 +326,8 @@ fn an_error_without_a_length_reads_the_data_as_commands() {
             if bad.split(' ').count() < 5 && !noreply.is_empty() {
                 continue;
             }
-            let told = answers(format!("{bad}{noreply}\r\nbogus\r\n").as_bytes());
-            assert_eq!(told, [line(TextError::CommandLine), line(TextError::Unknown)], "{bad}");
+            let reported = replies(format!("{bad}{noreply}\r\nbogus\r\n").as_bytes());
+            assert_eq!(reported, [line(TextError::CommandLine), line(TextError::Unknown)], "{bad}");
         }
     }
     // The word takes the place of the length, which it is not.
@@ -337,11 +337,11 @@ fn an_error_without_a_length_reads_the_data_as_commands() {
 #[test]
 fn a_bad_data_chunk_uses_up_length_plus_two() {
     assert_eq!(
-        answers(b"set k 0 0 2\r\nhiXX\r\n"),
+        replies(b"set k 0 0 2\r\nhiXX\r\n"),
         [line(TextError::DataChunk), line(TextError::CommandLine)]
     );
-    assert_eq!(answers(b"set k 0 0 2 noreply\r\nhiXX"), [silence()]);
-    assert_eq!(answers(b"set k 0 0 2\r\nhi\nX"), [line(TextError::DataChunk)]);
+    assert_eq!(replies(b"set k 0 0 2 noreply\r\nhiXX"), [silence()]);
+    assert_eq!(replies(b"set k 0 0 2\r\nhi\nX"), [line(TextError::DataChunk)]);
     let driver = Driver { limits: limits() };
     let streamed = b"set k 0 0 12\r\n0123456789abXX";
     assert_eq!(driver.run(streamed, &[14]), [line(TextError::DataChunk)]);
@@ -370,18 +370,21 @@ fn a_long_value_is_handed_over_before_it_has_arrived() {
 fn delete_takes_an_old_zero_and_nothing_else() {
     for good in ["delete k\r\n", "delete k 0\r\n", "delete k noreply\r\n", "delete k 0 noreply\r\n"]
     {
-        with_request(good.as_bytes(), |request, reply, _| {
+        with_request(good.as_bytes(), |request, reply_context, _| {
             assert_eq!(request.key, b"k");
             let noreply = good.contains("noreply");
             assert_eq!(
-                reply.form,
+                reply_context.form,
                 ReplyForm::Text(TextForm::line(MemcachedCommand::Delete, noreply))
             );
         });
     }
-    with_request(b"delete noreply\r\n", |request, reply, _| {
+    with_request(b"delete noreply\r\n", |request, reply_context, _| {
         assert_eq!(request.key, b"noreply");
-        assert_eq!(reply.form, ReplyForm::Text(TextForm::line(MemcachedCommand::Delete, true)));
+        assert_eq!(
+            reply_context.form,
+            ReplyForm::Text(TextForm::line(MemcachedCommand::Delete, true))
+        );
     });
     assert_eq!(first(b"delete k 5\r\n"), line(TextError::DeleteUsage));
     assert_eq!(first(b"delete a b c d e\r\n"), line(TextError::DeleteUsage));
@@ -394,10 +397,13 @@ fn arithmetic_wants_an_unsigned_amount() {
         let Operation::Arithmetic(arithmetic) = request.operation else { panic!("{request:?}") };
         assert_eq!(arithmetic, ringlane_types::request::Arithmetic::by(u64::MAX, false));
     });
-    with_request(b"decr k 1 noreply\r\n", |request, reply, _| {
+    with_request(b"decr k 1 noreply\r\n", |request, reply_context, _| {
         let Operation::Arithmetic(arithmetic) = request.operation else { panic!("{request:?}") };
         assert!(arithmetic.decrement);
-        assert_eq!(reply.form, ReplyForm::Text(TextForm::line(MemcachedCommand::Decr, true)));
+        assert_eq!(
+            reply_context.form,
+            ReplyForm::Text(TextForm::line(MemcachedCommand::Decr, true))
+        );
     });
     for bad in ["incr k x\r\n", "incr k -1\r\n", "incr k 18446744073709551616\r\n"] {
         assert_eq!(first(bad.as_bytes()), line(TextError::Delta), "{bad:?}");
@@ -408,15 +414,15 @@ fn arithmetic_wants_an_unsigned_amount() {
 
 #[test]
 fn quit_closes_and_later_requests_are_not_read() {
-    assert_eq!(answers(b"version\r\nquit\r\nversion\r\n").len(), 2);
+    assert_eq!(replies(b"version\r\nquit\r\nversion\r\n").len(), 2);
 }
 
 #[test]
 fn answers_are_written_as_the_command_has_them() {
     let written = |form: TextForm, response: Response<'_>| {
         let mut out = Vec::new();
-        let reply = Reply { form: ReplyForm::Text(form), key: b"k", tail: b"" };
-        encode_any(&reply, &response, NOW, &mut out);
+        let reply_context = ReplyContext { form: ReplyForm::Text(form), key: b"k", tail: b"" };
+        encode_any(&reply_context, &response, NOW, &mut out);
         String::from_utf8(out).unwrap()
     };
     let storage = |response| written(TextForm::line(MemcachedCommand::Set, false), response);
@@ -465,7 +471,7 @@ fn a_hit_is_written_with_flags_length_and_cas() {
     let written = |form, key, hit| {
         let mut out = Vec::new();
         let response = Response::Hit(ringlane_types::request::Hit { key, ..hit });
-        encode_any(&Reply::plain(ReplyForm::Text(form)), &response, NOW, &mut out);
+        encode_any(&ReplyContext::plain(ReplyForm::Text(form)), &response, NOW, &mut out);
         String::from_utf8(out).unwrap()
     };
     let form = |cas, last| {
@@ -485,10 +491,10 @@ fn a_hit_is_written_with_flags_length_and_cas() {
 
 #[test]
 fn a_missing_quorum_is_an_error_line_with_needed_and_reached() {
-    let reply = |form| Reply { form: ReplyForm::Text(form), key: b"k", tail: b"" };
+    let reply_context = |form| ReplyContext { form: ReplyForm::Text(form), key: b"k", tail: b"" };
     let encoded = |form, response: Response<'_>| {
         let mut out = Vec::new();
-        encode_any(&reply(form), &response, NOW, &mut out);
+        encode_any(&reply_context(form), &response, NOW, &mut out);
         String::from_utf8(out).unwrap()
     };
     let missing = Response::QuorumNotReached { needed: 2, reached: 1 };

@@ -71,7 +71,7 @@ pub(crate) fn install(lua: &mut Lua<'_>) -> Fallible {
     }
     lua.push_field(made, "sealed")?;
     lua.set_globals();
-    lua.push_native(server::note_line)?;
+    lua.push_native(server::record_line)?;
     lua.keep(kept::HANDLER);
     lua.push_table(0)?;
     lua.keep(kept::COMPILED);

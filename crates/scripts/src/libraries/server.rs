@@ -1,6 +1,6 @@
 //! `redis`, also called `server`: commands, and what makes answers.
 
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 
 use super::Functions;
 use crate::code::{self, LIBRARY_CHUNK, SCRIPT_CHUNK};
@@ -21,7 +21,7 @@ pub(super) const FUNCTIONS: Functions = &[
 ];
 
 /// The handler of errors that a script does not catch.
-pub(super) fn note_line(lua: &mut Lua<'_>) -> Fallible<Slot> {
+pub(super) fn record_line(lua: &mut Lua<'_>) -> Fallible<Slot> {
     lua.meter.exchange.line.set(lua.line_in(SCRIPT_CHUNK).or_else(|| lua.line_in(LIBRARY_CHUNK)));
     Ok(lua.arguments())
 }
@@ -50,8 +50,8 @@ fn ask(lua: &mut Lua<'_>, event: Event) -> Fallible<bool> {
         buffer = exchange.buffer.take();
     }
     lua.admit(buffer.len())?;
-    lua.push_answer(&mut Data(&buffer))?;
-    let is_error = Data(&buffer).is_error();
+    lua.push_reply(&mut EncodedResp(&buffer))?;
+    let is_error = EncodedResp(&buffer).is_error();
     exchange.buffer.set(buffer);
     Ok(is_error)
 }

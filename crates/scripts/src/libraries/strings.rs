@@ -37,8 +37,8 @@ fn anchored(pattern: &[u8]) -> (bool, &[u8]) {
     pattern.strip_prefix(b"^").map_or((false, pattern), |rest| (true, rest))
 }
 
-/// `find`, which `tells_place`, and `match`.
-fn find(lua: &mut Lua<'_>, tells_place: bool) -> Fallible<Slot> {
+/// `find`, which `reports_place`, and `match`.
+fn find(lua: &mut Lua<'_>, reports_place: bool) -> Fallible<Slot> {
     let (text, pattern) = (lua.text(1)?, lua.text(2)?);
     let (first, length) = (i64::from(lua.integer_or(3, 1)?), text.len() as i64);
     let from = if first < 0 { length + first } else { first - 1 }.clamp(0, length) as usize;
@@ -46,7 +46,7 @@ fn find(lua: &mut Lua<'_>, tells_place: bool) -> Fallible<Slot> {
     let mut matcher = Matcher::new(text, unanchored);
     let is_special = |byte| b"^$*+?.([%-".contains(byte);
     lua.spend(pattern.len())?;
-    let found = if tells_place && (lua.is_true(4) || !pattern.iter().any(is_special)) {
+    let found = if reports_place && (lua.is_true(4) || !pattern.iter().any(is_special)) {
         let start = memchr::memmem::find(&text[from..], pattern);
         lua.spend(start.unwrap_or(text.len() - from) / 16)?;
         start.map(|start| from + start..from + start + pattern.len())
@@ -54,7 +54,7 @@ fn find(lua: &mut Lua<'_>, tells_place: bool) -> Fallible<Slot> {
         matcher.search(lua, from, is_anchored)?
     };
     let Some(found) = found else { return lua.push_nil().map(|_| 1) };
-    if !tells_place {
+    if !reports_place {
         return matcher.push_captures(lua, Some(found));
     }
     lua.push_number(found.start as f64 + 1.0)?;

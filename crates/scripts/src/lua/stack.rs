@@ -70,7 +70,7 @@ pub(crate) struct Lua<'a> {
     /// Slots that cannot be popped now.
     floor: Slot,
     /// Slots that Lua has granted.
-    room: Slot,
+    capacity: Slot,
 }
 
 impl<'a> Lua<'a> {
@@ -79,7 +79,7 @@ impl<'a> Lua<'a> {
     pub(super) unsafe fn of(thread: *mut ffi::lua_State, meter: &'a Meter) -> Self {
         // SAFETY: the caller vouches for the thread.
         let top = unsafe { ffi::lua_gettop(thread) };
-        Self { thread, meter, top, arguments: top, floor: top, room: top + ffi::LUA_MINSTACK }
+        Self { thread, meter, top, arguments: top, floor: top, capacity: top + ffi::LUA_MINSTACK }
     }
 
     pub(crate) fn top(&self) -> Slot {
@@ -115,12 +115,12 @@ impl<'a> Lua<'a> {
 
     /// Makes room for `count` more values.
     pub(crate) fn reserve(&mut self, count: Slot) -> Fallible {
-        if count > self.room - self.top {
+        if count > self.capacity - self.top {
             // SAFETY: Lua refuses too great a count by its result, without raising an error.
             if unsafe { ffi::lua_checkstack(self.thread, count) } == 0 {
                 return Err("stack overflow".into());
             }
-            self.room = self.top + count;
+            self.capacity = self.top + count;
         }
         Ok(())
     }
@@ -129,7 +129,7 @@ impl<'a> Lua<'a> {
     #[inline]
     pub(super) fn grow(&mut self) -> Fallible {
         self.spend(1)?;
-        if self.top == self.room {
+        if self.top == self.capacity {
             self.reserve(1)?;
         }
         self.top += 1;

@@ -7,12 +7,12 @@ use crate::ScriptRun;
 use ringlane_protocol::resp::RespCommand::{FCall, FunctionLoad};
 
 /// Each script must answer something that contains its text, and leave an interpreter that works.
-fn answer(cases: &[(&str, &str)]) {
+fn reply(cases: &[(&str, &str)]) {
     for (script, expected) in cases {
         let is_endless = *expected == "--script-time-limit";
         let run = &mut ScriptRun::new(if is_endless { node() } else { node_with(Duration::MAX) });
-        let answer = eval(run, script);
-        assert!(answer.contains(expected), "{script}: {answer}");
+        let reply = eval(run, script);
+        assert!(reply.contains(expected), "{script}: {reply}");
         assert_eq!(
             eval(run, "return #cjson.encode{redis.call('x', 'ab')}"),
             ":6",
@@ -26,9 +26,9 @@ fn nothing_reaches_outside() {
     // CVE-2022-0543 was `package`; CVE-2024-46981 and CVE-2025-46818 need `newproxy` or `setfenv`.
     let names = "package require module io debug dofile loadfile print newproxy getfenv setfenv";
     for name in names.split(' ') {
-        answer(&[(&format!("return {name}"), "nonexistent global variable")]);
+        reply(&[(&format!("return {name}"), "nonexistent global variable")]);
     }
-    answer(&[
+    reply(&[
         ("return loadstring(string.dump(function() end))", "_"),
         (
             "local code = string.dump(function() end) return select(2, load(function() local c = code code = nil return c end))",
@@ -55,7 +55,7 @@ fn nothing_is_left_for_the_next_script() {
         "loadstring('x = 1')()",
         "coroutine.wrap(function() x = 1 end)()",
     ];
-    answer(&changes.map(|script| (script, "Attempt to modify a readonly table")));
+    reply(&changes.map(|script| (script, "Attempt to modify a readonly table")));
     let run = &mut ScriptRun::new(node());
     eval(run, "cjson.encode_max_depth(1) redis.setresp(3)");
     assert_eq!(eval(run, "return {cjson.encode{{}}, true}"), "*2 $4 [{}] :1");
@@ -71,7 +71,7 @@ fn nothing_is_left_for_the_next_script() {
 #[test]
 fn the_known_overflows_are_none() {
     let many = (0..150).map(|number| format!("a{number},")).collect::<String>();
-    answer(&[
+    reply(&[
         // CVE-2024-31449
         ("return bit.tohex(65535, -2147483648)", "0000FFFF"),
         // CVE-2025-46817
@@ -198,8 +198,8 @@ fn no_loop_outlasts_the_time_limit() {
         "loadstring('local a return ' .. ('a or '):rep(1e3) .. (' '):rep(3e5) .. 'a')",
         "local t, s = {}, (' '):rep(1e6) .. 1 for i = 1, 7000 do t[i] = s end return math.max(unpack(t))",
     ];
-    answer(&loops.map(|script| (script, "--script-time-limit")));
-    answer(&[("return #(''):rep(2^53)", ":0")]);
+    reply(&loops.map(|script| (script, "--script-time-limit")));
+    reply(&[("return #(''):rep(2^53)", ":0")]);
 }
 
 #[test]
@@ -219,5 +219,5 @@ fn nothing_outgrows_the_memory_limit() {
         "local t, s = {}, ('a'):rep(1e5) for i = 1, 99 do t[i] = s end redis.call(unpack(t))",
         "local s = ('a'):rep(5e5) local function f() s = s .. 1 local n = 0 string.gsub('ab', '.', function() n = n + 1 return n == 1 and s or f() end) end f()",
     ];
-    answer(&hogs.map(|script| (script, "--script-memory")));
+    reply(&hogs.map(|script| (script, "--script-memory")));
 }

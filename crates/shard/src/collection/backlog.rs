@@ -14,16 +14,16 @@
 
 use std::collections::VecDeque;
 
-use super::{FIRST_ANSWER_BYTES, LongCall};
+use super::{Continuation, FIRST_REPLY_BYTES};
 use crate::Shard;
 use crate::item::{self, Head};
 use crate::record::naming;
 use ringlane_collections::Pace;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::command::Access;
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::hash::KeyHash;
-use ringlane_types::request::{Allowance, NEEDS_SLICES, Request, Response};
+use ringlane_types::request::{NEEDS_SLICES, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
 /// Work of a turn, and what a slice counts at least.
@@ -34,7 +34,7 @@ const BEGUN_MAX: usize = 8;
 /// What the commands of all backlogs may take. Beyond it clients are refused, and a replica copies the collection.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 /// The same of answers that nobody has asked for yet. Beyond it the oldest are lost.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const REPLY_BYTES_MAX: usize = 4 << 20;
 /// What a command or an answer counts besides its bytes.
 const OVERHEAD_BYTES: usize = 256;
 
@@ -45,8 +45,8 @@ const TOO_MANY: &[u8] = b"-OOM too many long commands are at work: try again\r\n
 pub(crate) struct Backlogs {
     all: VecDeque<Backlog>,
     /// Answers by their tickets, the oldest first, and what they count.
-    answers: VecDeque<(u64, Vec<u8>)>,
-    answer_bytes: usize,
+    replies: VecDeque<(u64, Vec<u8>)>,
+    reply_bytes: usize,
 }
 
 /// What is still to be done to one collection.
@@ -58,11 +58,11 @@ struct Backlog {
     /// What they count.
     bytes: usize,
     /// How far the first one has come.
-    long: LongCall,
+    long: Continuation,
 }
 
 struct Queued {
-    function: Function,
+    function: KeyCommand,
     arguments: Vec<u8>,
     /// The version that the elements have before it, unless it follows another command of the same write.
     base: Option<u64>,
@@ -94,29 +94,29 @@ impl Backlogs {
         self.all.iter().map(|backlog| backlog.bytes).sum::<usize>() > QUEUED_BYTES_MAX
     }
 
-    fn keep_answer(&mut self, ticket: u64, answer: Vec<u8>) {
-        while self.answer_bytes > ANSWER_BYTES_MAX {
-            self.take_answer(0);
+    fn keep_reply(&mut self, ticket: u64, reply: Vec<u8>) {
+        while self.reply_bytes > REPLY_BYTES_MAX {
+            self.take_reply(0);
         }
-        self.answer_bytes += OVERHEAD_BYTES + answer.len();
-        self.answers.push_back((ticket, answer));
+        self.reply_bytes += OVERHEAD_BYTES + reply.len();
+        self.replies.push_back((ticket, reply));
     }
 
-    fn take_answer(&mut self, at: usize) -> Vec<u8> {
-        let (_, answer) = self.answers.remove(at).expect("it is counted");
-        self.answer_bytes -= OVERHEAD_BYTES + answer.len();
-        answer
+    fn take_reply(&mut self, at: usize) -> Vec<u8> {
+        let (_, reply) = self.replies.remove(at).expect("it is counted");
+        self.reply_bytes -= OVERHEAD_BYTES + reply.len();
+        reply
     }
 }
 
-impl LongCall {
+impl Continuation {
     /// Prepares for a command on a large collection with replicas, which has a limited allowance.
     pub(super) fn suit_record(&mut self, call: &Call<'_>) {
-        let is_put_off = call.function.may_have_parts() && !call.allowance.has_time();
+        let is_put_off = call.function.may_have_parts() && !call.reply_limit.has_time();
         if is_put_off || call.function.may_be_queued() {
             self.pace = Pace::IfShort;
         }
-        self.sends_parts = call.allowance == Allowance::IN_PARTS;
+        self.sends_parts = call.reply_limit == ReplyLimit::IN_PARTS;
     }
 }
 
@@ -129,29 +129,29 @@ impl Shard {
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
-        let (allowance, is_alone) = (call.allowance, self.collections.lent.is_none());
-        let may_come_again = is_alone && allowance.is_limited() && !allowance.has_time();
+        let (reply_limit, is_alone) = (call.reply_limit, self.collections.lent.is_none());
+        let may_come_again = is_alone && reply_limit.is_limited() && !reply_limit.has_time();
         if may_come_again && self.is_busy(request.key, request.hash) {
-            self.collections.replication.note_call(false, false);
-            let value_bytes = FIRST_ANSWER_BYTES | NEEDS_SLICES;
-            return Response::OverAllowance { value_bytes, request: &[] };
+            self.collections.replication.record_call(false, false);
+            let value_bytes = FIRST_REPLY_BYTES | NEEDS_SLICES;
+            return Response::ReplyTooLarge { value_bytes, request: &[] };
         }
         self.finish_backlog(request.key, request.hash, now);
-        if !(is_alone && allowance.has_time() && call.function.may_be_queued()) {
+        if !(is_alone && reply_limit.has_time() && call.function.may_be_queued()) {
             return self.call_collection(request, call, now);
         }
         match self.call_collection(request, call, now) {
-            Response::OverAllowance { .. } => {}
-            Response::Data(_) => return Response::Data(Data(&self.scratch.answer)),
+            Response::ReplyTooLarge { .. } => {}
+            Response::Data(_) => return Response::Data(EncodedResp(&self.scratch.reply)),
             Response::WrongType => return Response::WrongType,
             _ => return Response::OutOfMemory,
         }
         if self.collections.backlogs.are_full() {
-            return Response::Data(Data(TOO_MANY));
+            return Response::Data(EncodedResp(TOO_MANY));
         }
         let ticket = self.collections.readings.next_number(now);
         assert!(self.enqueue(request, call, Some(ticket)), "only a large collection takes long");
-        self.answer_later(ticket)
+        self.reply_later(ticket)
     }
 
     /// Repeats a command of another replica, now or in the backlog. False if that has failed.
@@ -159,11 +159,11 @@ impl Shard {
         if self.is_busy(request.key, request.hash) {
             return !self.collections.backlogs.are_full() && self.enqueue(request, call, None);
         }
-        let allowance =
-            if call.function.may_be_queued() { Allowance::IN_SLICES } else { Allowance::FULL };
-        match self.call_collection(request, &Call { allowance, ..*call }, now) {
+        let reply_limit =
+            if call.function.may_be_queued() { ReplyLimit::IN_SLICES } else { ReplyLimit::FULL };
+        match self.call_collection(request, &Call { reply_limit, ..*call }, now) {
             Response::Data(data) => !data.is_error(),
-            Response::OverAllowance { .. } => self.enqueue(request, call, None),
+            Response::ReplyTooLarge { .. } => self.enqueue(request, call, None),
             _ => false,
         }
     }
@@ -175,7 +175,7 @@ impl Shard {
         let Some(chain) = head.chain(self.slab.memory()).filter(|_| is_fit) else { return false };
         let all = &mut self.collections.backlogs.all;
         let at = all.iter().position(|it| it.chain == chain).unwrap_or_else(|| {
-            let (key, hash, long) = (request.key.to_vec(), request.hash, LongCall::sliced());
+            let (key, hash, long) = (request.key.to_vec(), request.hash, Continuation::sliced());
             let bytes = OVERHEAD_BYTES + key.len();
             all.push_back(Backlog { key, hash, chain, calls: VecDeque::new(), bytes, long });
             all.len() - 1
@@ -185,44 +185,44 @@ impl Shard {
         all[at].bytes += OVERHEAD_BYTES + arguments.len();
         all[at].calls.push_back(Queued { function, arguments, base, ticket });
         let writes = function.access() != Access::Read;
-        self.collections.replication.note_call(writes, false);
+        self.collections.replication.record_call(writes, false);
         if writes {
             self.begin_change();
             self.count_changes(1);
             item::set_version(self.slab.memory_mut(), head.item, self.next_cas);
             let call = Call::new(function, call.arguments);
-            self.journal_amendment(request, Some(call), Some(head.version));
+            self.journal_delta(request, Some(call), Some(head.version));
         }
         true
     }
 
     /// An empty part, behind which `ticket` asks again.
-    fn answer_later(&mut self, ticket: u64) -> Response<'_> {
-        self.scratch.answer.clear();
-        DataWriter(&mut self.scratch.answer).make_part(Some(ticket));
-        Response::Data(Data(&self.scratch.answer))
+    fn reply_later(&mut self, ticket: u64) -> Response<'_> {
+        self.scratch.reply.clear();
+        DataWriter(&mut self.scratch.reply).make_part(Some(ticket));
+        Response::Data(EncodedResp(&self.scratch.reply))
     }
 
     /// The answer to the command with this ticket, as far as there is one; a miss if it is lost.
     /// Who has no time is a transaction, which others wait for: a slice is done for it at once.
-    pub(super) fn answer_queued(
+    pub(super) fn reply_to_queued(
         &mut self,
         ticket: u64,
-        allowance: Allowance,
+        reply_limit: ReplyLimit,
         now: Instant,
     ) -> Response<'_> {
         if let Some(at) =
-            self.collections.backlogs.place_of(ticket).filter(|_| !allowance.has_time())
+            self.collections.backlogs.place_of(ticket).filter(|_| !reply_limit.has_time())
         {
             self.advance_backlog(at, now);
         }
         let backlogs = &mut self.collections.backlogs;
-        if let Some(at) = backlogs.answers.iter().position(|(other, _)| *other == ticket) {
-            self.scratch.answer = backlogs.take_answer(at);
-            return Response::Data(Data(&self.scratch.answer));
+        if let Some(at) = backlogs.replies.iter().position(|(other, _)| *other == ticket) {
+            self.scratch.reply = backlogs.take_reply(at);
+            return Response::Data(EncodedResp(&self.scratch.reply));
         }
         match backlogs.place_of(ticket) {
-            Some(_) => self.answer_later(ticket),
+            Some(_) => self.reply_later(ticket),
             None => Response::Miss,
         }
     }
@@ -289,30 +289,30 @@ impl Shard {
         let Some((entry, head)) = self.find_any(key, *hash).filter(is_it) else { return false };
         let call = Call::new(calls[0].function, Arguments(&calls[0].arguments));
         let mut collection = self.take_collection(Some(head), self.type_of(&head));
-        long.begin_slice(true, now, &mut self.scratch.answer);
+        long.begin_slice(true, now, &mut self.scratch.reply);
         let has_changed = self.run_slice(&call, Some(head), &mut collection, long, now);
         let has_elements = collection.count() > 0;
         // Without elements it becomes a tombstone of this version, on every replica.
         self.next_cas = head.version;
         self.return_collection(request, Some((entry, head)), collection, has_changed, now);
         self.drain_inline(now);
-        long.end_slice(true, has_changed, &mut self.scratch.answer);
+        long.end_slice(true, has_changed, &mut self.scratch.reply);
         if long.progress.is_paused() && has_elements {
             return true;
         }
         if long.progress.is_paused() {
             // The last slice of a removal may find nothing left to do.
-            long.begin_slice(true, now, &mut self.scratch.answer);
+            long.begin_slice(true, now, &mut self.scratch.reply);
         }
-        let is_touched = std::mem::replace(long, LongCall::sliced()).has_changed;
+        let is_touched = std::mem::replace(long, Continuation::sliced()).has_changed;
         let done = calls.pop_front().expect("it has been run");
         *bytes -= OVERHEAD_BYTES + done.arguments.len();
-        if Data(&self.scratch.answer).is_error() && done.function.access() != Access::Read {
+        if EncodedResp(&self.scratch.reply).is_error() && done.function.access() != Access::Read {
             self.give_up_backlog(request, done.base.filter(|_| !is_touched), now);
             return false;
         }
         if let Some(ticket) = done.ticket {
-            self.collections.backlogs.keep_answer(ticket, self.scratch.answer.clone());
+            self.collections.backlogs.keep_reply(ticket, self.scratch.reply.clone());
         }
         has_elements && !calls.is_empty()
     }
@@ -323,7 +323,7 @@ impl Shard {
         let Some((base, (_, head))) = base.zip(self.find_any(request.key, request.hash)) else {
             return self.remove_record(request.key, request.hash);
         };
-        self.note_replica(request.key, request.hash, now);
+        self.record_replica(request.key, request.hash, now);
         item::set_version(self.slab.memory_mut(), head.item, base);
     }
 }

@@ -117,16 +117,16 @@ impl Shard {
     fn restore(&mut self, checkpoint: Checkpoint, now: Instant) {
         let Checkpoint { key, hash, head, deadline } = checkpoint;
         let request = naming((&key, hash));
-        self.note_replica(&key, hash, now);
+        self.record_replica(&key, hash, now);
         self.journal_later();
         // Who waits for elements may have found none between two slices.
-        self.note_filled(&request);
+        self.record_filled(&request);
         let bytes = self.restore_blocks(&head);
         self.next_cas = head.version;
         if self.pins.is_dead(head.item) && !self.revive(&request, head.item, now) {
             return self.remove_record(&key, hash);
         }
-        self.note_length(&Head::read(self.slab.memory(), head.item), bytes);
+        self.record_length(&Head::read(self.slab.memory(), head.item), bytes);
         let value = Value::Whole(b"");
         let live = LiveRecord { deadline, flags: 0, marks: head.marks, token: None, value };
         self.stamp(&request, head.version, &live, now)
@@ -139,10 +139,10 @@ impl Shard {
         // The item was counted before, so the limit on items does not apply.
         let items_max = std::mem::replace(&mut self.items_max, u64::MAX);
         let overdraft = self.allow_overdraft(crate::Overdraft::Restore);
-        let has_room = self.make_index_room(request.hash, now);
+        let has_capacity = self.make_index_space(request.hash, now);
         self.allow_overdraft(overdraft);
         self.items_max = items_max;
-        if !has_room {
+        if !has_capacity {
             return false;
         }
         self.pins.revive(item);

@@ -67,7 +67,7 @@ impl Memory for Chunks<'_> {
     }
 
     fn wants_labels(&self) -> bool {
-        self.shard.is_lasting()
+        self.shard.is_persistent()
     }
 
     fn label(&mut self, block: BlockId, label: BlockLabel) {

@@ -5,7 +5,7 @@ use crate::Shard;
 use ringlane_collections::Collection;
 use ringlane_types::ValueType;
 use ringlane_types::call::Call;
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::limit_errors;
 use ringlane_types::request::{ItemRef, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
@@ -27,27 +27,27 @@ impl Shard {
     ) -> Response<'_> {
         let most = if call.arguments.0.is_empty() { usize::MAX } else { SHORT_COPY_BYTES_MAX };
         let found = self.find_settled(request, now).ok();
-        let mut answer = std::mem::take(&mut self.scratch.answer);
-        answer.clear();
+        let mut reply = std::mem::take(&mut self.scratch.reply);
+        reply.clear();
         match found.filter(|(_, head)| self.type_of(head) != ValueType::String) {
-            None => DataWriter(&mut answer).null(),
+            None => DataWriter(&mut reply).null(),
             Some((_, head)) if head.value_bytes(self.slab.memory()) > most => {
-                DataWriter(&mut answer).integer(head.value_bytes(self.slab.memory()) as i64);
+                DataWriter(&mut reply).integer(head.value_bytes(self.slab.memory()) as i64);
             }
             Some((_, head)) if head.value_bytes(self.slab.memory()) > COPIED_BYTES_MAX => {
-                answer.extend_from_slice(TOO_LARGE);
+                reply.extend_from_slice(TOO_LARGE);
             }
             Some((_, head)) => {
                 let deadline = self.deadline_of(&head).as_millis();
                 let mut copy = deadline.to_le_bytes().to_vec();
                 let mut collection = self.take_collection(Some(head), self.type_of(&head));
                 collection.copy_to(&Chunks { shard: self, owner: head.item, now }, &mut copy);
-                DataWriter(&mut answer).bytes(&copy);
+                DataWriter(&mut reply).bytes(&copy);
                 self.return_collection(request, found, collection, false, now);
             }
         }
-        self.scratch.answer = answer;
-        Response::Data(Data(&self.scratch.answer))
+        self.scratch.reply = reply;
+        Response::Data(EncodedResp(&self.scratch.reply))
     }
 
     /// Stores a copy in the place of whatever there is.
@@ -57,7 +57,7 @@ impl Shard {
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
-        if !self.make_index_room(request.hash, now) {
+        if !self.make_index_space(request.hash, now) {
             return Response::OutOfMemory;
         }
         let found = self.find_settled(request, now).ok();

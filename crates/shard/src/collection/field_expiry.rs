@@ -8,12 +8,12 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use super::{Chunks, LongCall};
+use super::{Chunks, Continuation};
 use crate::item::Head;
 use crate::{Entry, Shard};
 use ringlane_collections::{Collection, push_timed_call};
-use ringlane_types::call::{Arguments, Call, Function};
-use ringlane_types::data::Data;
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{ItemRef, Operation, Request, Response};
 use ringlane_types::time::Instant;
@@ -40,7 +40,7 @@ pub(crate) struct FieldExpiry {
     horizon: Option<Instant>,
     /// Where the walk goes on.
     cursor: Option<u64>,
-    /// The arguments with which [`Function::HAt`] repeats the last command, if that depends on its time.
+    /// The arguments with which [`KeyCommand::HAt`] repeats the last command, if that depends on its time.
     pub(crate) timed_call: Vec<u8>,
 }
 
@@ -54,7 +54,7 @@ impl Default for FieldExpiry {
 
 impl FieldExpiry {
     /// Has a hash be swept at this time, unless it is due before.
-    pub(crate) fn note(&mut self, hash: KeyHash, at: Instant) {
+    pub(crate) fn record(&mut self, hash: KeyHash, at: Instant) {
         let bits = hash.to_bits();
         if self.due.get(&bits).is_some_and(|due| *due <= at) {
             return;
@@ -90,7 +90,7 @@ impl Shard {
         while let Some(hash) = self.collections.expiry.take_due(now) {
             self.work = self.work.wrapping_add(HASH_WORK);
             match is_locked(hash) {
-                true => self.collections.expiry.note(hash, now.after(RETRY)),
+                true => self.collections.expiry.record(hash, now.after(RETRY)),
                 false => self.sweep_hash(hash, now),
             }
             if self.work.wrapping_sub(work) >= WORK_MAX {
@@ -120,7 +120,7 @@ impl Shard {
         });
         for head in timed {
             if let Some((_, next)) = self.deadlines_of(&head, now) {
-                self.collections.expiry.note(self.hash_of(&head), next);
+                self.collections.expiry.record(self.hash_of(&head), next);
             }
         }
     }
@@ -133,11 +133,11 @@ impl Shard {
         let key = head.key(memory).to_vec();
         let deadlines = self.is_alive(&head, now).then(|| self.deadlines_of(&head, now));
         let Some((live, next)) = deadlines.flatten() else { return };
-        let call = Call::new(Function::HSweep, Arguments(b""));
+        let call = Call::new(KeyCommand::HSweep, Arguments(b""));
         let request = Request { key: &key, hash, operation: Operation::Call(call) };
         if self.has_tombstones() && live == 0 {
             self.run_deferred_free();
-            self.settle_changes();
+            self.resolve_changes();
             return self.changing(|shard| shard.remove_expired(&head, now));
         }
         let due =
@@ -149,21 +149,21 @@ impl Shard {
             self.execute(&request, now);
         }
         // If it has removed any, the next one is in the agenda already.
-        self.collections.expiry.note(hash, if due <= now { now.after(RETRY) } else { due });
+        self.collections.expiry.record(hash, if due <= now { now.after(RETRY) } else { due });
     }
 
     /// Sweeps a record without changing it: each replica does so for itself, and nobody can tell.
     fn sweep_replica(&mut self, request: &Request<'_>, version: u64, now: Instant) {
         self.run_deferred_free();
-        self.settle_changes();
+        self.resolve_changes();
         self.journal_records();
         let (journal, next_cas) = (self.journal.take(), self.next_cas);
         let mut arguments = Vec::new();
-        let sweep = Call::new(Function::HSweep, Arguments(b""));
+        let sweep = Call::new(KeyCommand::HSweep, Arguments(b""));
         push_timed_call(&sweep, now.before(REPLICA_DELAY), &mut arguments);
         self.next_cas = version;
         self.begin_change();
-        self.call_collection(request, &Call::new(Function::HAt, Arguments(&arguments)), now);
+        self.call_collection(request, &Call::new(KeyCommand::HAt, Arguments(&arguments)), now);
         self.end_change();
         (self.journal, self.next_cas) = (journal, next_cas);
     }
@@ -196,10 +196,15 @@ impl Shard {
 
     /// Has a hash that was changed be swept when its first field expires.
     #[cold]
-    pub(super) fn note_deadlines(&mut self, hash: KeyHash, collection: &Collection, now: Instant) {
+    pub(super) fn record_deadlines(
+        &mut self,
+        hash: KeyHash,
+        collection: &Collection,
+        now: Instant,
+    ) {
         let chunks = Chunks { shard: self, owner: ItemRef(0), now };
         if let Some(next) = collection.next_deadline(&chunks) {
-            self.collections.expiry.note(hash, next);
+            self.collections.expiry.record(hash, next);
         }
     }
 
@@ -213,10 +218,10 @@ impl Shard {
     ) -> Result<(), Response<'static>> {
         let chain = head.chain(self.slab.memory()).filter(|_| self.has_tombstones());
         let hash = chain.and_then(|chain| self.chains[chain as usize].collection.as_ref());
-        if call.function == Function::HLoad || hash.is_none_or(|hash| hash.is_whole_at(time)) {
+        if call.function == KeyCommand::HLoad || hash.is_none_or(|hash| hash.is_whole_at(time)) {
             return Ok(());
         }
-        Err(Response::Data(Data(
+        Err(Response::Data(EncodedResp(
             b"-TRYAGAIN fields have expired since the time of the command\r\n",
         )))
     }
@@ -242,7 +247,7 @@ impl Shard {
     pub(super) fn end_timed_call(
         &mut self,
         request: &Request<'_>,
-        (call, long): (&Call<'_>, &LongCall),
+        (call, long): (&Call<'_>, &Continuation),
         now: Instant,
     ) -> bool {
         if self.journal.is_some() || self.has_tombstones() {

@@ -1,7 +1,7 @@
 //! Reads of collections count as hits and misses, by whether their key exists.
 
 use crate::Shard;
-use ringlane_types::call::{Call, Function};
+use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::command::Access;
 
 impl Shard {
@@ -14,7 +14,7 @@ impl Shard {
     /// Counts a call that has its reply, if it is a read.
     #[inline]
     pub(super) fn count_read(&mut self, call: &Call<'_>, is_hit: bool) {
-        let is_read = call.function.access() == Access::Read && call.function != Function::Dump;
+        let is_read = call.function.access() == Access::Read && call.function != KeyCommand::Dump;
         if !is_read || self.collections.hides_reads {
             return;
         }

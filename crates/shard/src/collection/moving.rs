@@ -1,6 +1,6 @@
 //! A large collection on its way to another node, a piece at a time.
 //!
-//! Its holder *exports* it as it was at one version, [frozen](crate::saving::frozen) as for a snapshot, while
+//! Its holder *exports* it as it was at one version, [frozen](crate::snapshot::frozen) as for a snapshot, while
 //! clients go on changing it. The other node *imports* the pieces into a staged item, beside the record that it has:
 //! that may still be needed for a quorum, so it is replaced only by the whole.
 //!
@@ -12,7 +12,7 @@ use super::{Chunks, Collection, Pace, run};
 use crate::item::{self, HAS_TTL, Shape};
 use crate::loading::adding_call;
 use crate::record::naming;
-use crate::saving::frozen::Frozen;
+use crate::snapshot::frozen::Frozen;
 use crate::{Chain, LiveRecord, PutRecordError, Shard};
 use ringlane_collections::{BlockId, SliceProgress};
 use ringlane_snapshot::put_element;
@@ -98,7 +98,7 @@ impl Shard {
         let (full, mut strings) = (piece.len() + bytes, 0);
         piece.push(export.value_type as u8);
         loop {
-            let has_more = self.show_frozen_block(&mut export.frozen, |string| {
+            let has_more = self.visit_frozen_block(&mut export.frozen, |string| {
                 put_element(string, piece);
                 strings += 1;
             });
@@ -180,17 +180,17 @@ impl Shard {
     ) -> bool {
         let mut collection = self.chains[chain as usize].collection.take().expect("it arrives");
         let (function, arguments) = adding_call(collection.value_type(), content);
-        let (call, mut answer) = (Call::new(function, Arguments(&arguments)), Vec::new());
+        let (call, mut reply) = (Call::new(function, Arguments(&arguments)), Vec::new());
         let context = self.collection_context(Pace::Whole, now);
         let chunks = &mut Chunks { shard: self, owner: item, now };
         if !arguments.is_empty() {
             let progress = &mut SliceProgress::default();
-            run(&call, &mut collection, chunks, &context, &mut answer, progress);
+            run(&call, &mut collection, chunks, &context, &mut reply, progress);
         }
         self.collections.read_bytes.take();
         self.chains[chain as usize].collection = Some(collection);
         self.drain_inline(now);
-        !answer.starts_with(b"-")
+        !reply.starts_with(b"-")
     }
 
     /// Like [`Shard::put_record`] for the collection of an import that has all its pieces.
@@ -204,7 +204,7 @@ impl Shard {
         let import = self.import_with(number).ok_or(PutRecordError::OutOfMemory)?;
         let request = naming(key);
         self.run_deferred_free();
-        self.note_replica(key.0, key.1, now);
+        self.record_replica(key.0, key.1, now);
         self.next_cas = version;
         self.changing(|shard| {
             shard.drop_record(key.0, key.1);
@@ -220,7 +220,7 @@ impl Shard {
 
     /// Makes the staged item that of its key, which has none: its blocks know it already.
     fn link_imported(&mut self, request: &Request<'_>, import: Import, now: Instant) -> bool {
-        if !self.make_index_room(request.hash, now) {
+        if !self.make_index_space(request.hash, now) {
             return false;
         }
         let held = &mut self.chains[import.chain as usize].collection;
@@ -231,14 +231,14 @@ impl Shard {
         let shape = large_shape(request.key.len(), collection.bytes());
         let stored = (collection.value_type(), &shape, import.chain);
         if collection.is_timed() {
-            self.collections.expiry.note(request.hash, now);
+            self.collections.expiry.record(request.hash, now);
             self.collections.replication.spares_fields_until = now.after(FIELDS_SPARED_FOR);
         }
         let deadline = self.write_collection(request, import.item, stored, None, now);
         self.link(request, import.item, &shape, deadline);
         self.slab.unhold(import.item);
         self.collections.replication.imports.retain(|it| it.number != import.number);
-        self.note_filled(request);
+        self.record_filled(request);
         true
     }
 

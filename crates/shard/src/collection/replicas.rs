@@ -39,7 +39,7 @@ pub(crate) struct Replication {
 impl Replication {
     /// Notes what the last command has done.
     #[inline]
-    pub(super) fn note_call(&mut self, has_changed: bool, has_begun_anew: bool) {
+    pub(super) fn record_call(&mut self, has_changed: bool, has_begun_anew: bool) {
         (self.has_changed, self.has_begun_anew) = (has_changed, has_begun_anew);
     }
 
@@ -76,8 +76,7 @@ impl Shard {
         if !self.collections.replication.has_changed {
             return CollectionEffect::Unchanged;
         }
-        let call =
-            Self::repeatable(call, &self.scratch.answer, &self.collections.expiry.timed_call);
+        let call = Self::repeatable(call, &self.scratch.reply, &self.collections.expiry.timed_call);
         call.map_or(CollectionEffect::Unrepeatable, CollectionEffect::Repeatable)
     }
 
@@ -98,7 +97,7 @@ impl Shard {
     ) -> Result<(), PutRecordError> {
         let request = naming(key);
         self.run_deferred_free();
-        self.note_replica(key.0, key.1, now);
+        self.record_replica(key.0, key.1, now);
         self.next_cas = version;
         self.changing(|shard| {
             let outcome = match live.value {
@@ -130,7 +129,7 @@ impl Shard {
         collection: Box<Collection>,
         now: Instant,
     ) -> bool {
-        if !self.make_index_room(request.hash, now) {
+        if !self.make_index_space(request.hash, now) {
             return false;
         }
         let is_alike = |shard: &Self, head: &Head| {
@@ -159,7 +158,7 @@ impl Shard {
         if !is_fresh && self.collection_of(&request, now).is_none() {
             return Err(AmendError::Refused);
         }
-        self.note_replica(key.0, key.1, now);
+        self.record_replica(key.0, key.1, now);
         // The journal gets the commands instead of the record.
         self.journal_later();
         self.next_cas = version;
@@ -203,7 +202,7 @@ impl Shard {
         let facts_before = facts(self, &before);
         let Some(after) = self.stamp(request, version, live, now) else { return false };
         if facts(self, &after) != facts_before {
-            self.journal_amendment(request, None, Some(before.version));
+            self.journal_delta(request, None, Some(before.version));
         }
         true
     }
@@ -229,7 +228,7 @@ impl Shard {
     }
 
     /// Notes that a key has got elements, for those who wait for some.
-    pub(super) fn note_filled(&mut self, request: &Request<'_>) {
+    pub(super) fn record_filled(&mut self, request: &Request<'_>) {
         if self.collections.awaited.contains(&request.hash) {
             // Once is enough until they have been told, which goes through all readers of a stream.
             self.collections.awaited.remove(&request.hash);

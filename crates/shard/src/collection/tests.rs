@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::{Eviction, ShardConfig};
-use ringlane_types::call::{Arguments, Function};
+use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Databases;
 use ringlane_types::request::{Delete, Get, Operation, Store};
@@ -27,21 +27,21 @@ impl Bench {
         (self.random >> 33) % bound
     }
 
-    fn ask(&mut self, key: &str, function: Function, arguments: &[&str]) -> String {
+    fn ask(&mut self, key: &str, function: KeyCommand, arguments: &[&str]) -> String {
         let mut list = Vec::new();
         arguments.iter().for_each(|argument| Arguments::push(&mut list, argument.as_bytes()));
         let call = Call::new(function, Arguments(&list));
-        self.perform(key, Operation::Call(call))
+        self.execute(key, Operation::Call(call))
     }
 
     /// Asks with the latest ticket.
     fn read_on(&mut self, key: &str) -> String {
         let number = self.shard.collections.readings.last_number;
         let ticket = ringlane_types::data::NextPart { number, holder: None }.arguments();
-        self.perform(key, Operation::Call(Call::new(Function::ReadOn, Arguments(&ticket))))
+        self.execute(key, Operation::Call(Call::new(KeyCommand::ContinueReply, Arguments(&ticket))))
     }
 
-    fn perform(&mut self, key: &str, operation: Operation<'_>) -> String {
+    fn execute(&mut self, key: &str, operation: Operation<'_>) -> String {
         let hash = self.shard.hash_key(key.as_bytes());
         let request = Request { key: key.as_bytes(), hash, operation };
         match self.shard.execute(&request, self.now) {
@@ -55,17 +55,17 @@ impl Bench {
 #[test]
 fn a_collection_is_no_string_and_gives_way_to_one() {
     let mut bench = Bench::new(Eviction::Lru, 8 << 20);
-    assert_eq!(bench.ask("a", Function::RPush, &["1", "2"]), ":2");
-    assert_eq!(bench.perform("a", Operation::Get(Get::default())), "WrongType");
-    assert_eq!(bench.ask("a", Function::SAdd, &["1"]), "WrongType");
-    assert_eq!(bench.ask("a", Function::Object, &["TYPE"]), "+list");
-    assert!(bench.perform("a", Operation::Store(Store::set(b"text"))).starts_with("Stored"));
-    assert_eq!(bench.perform("a", Operation::Get(Get::default())), "4 bytes");
-    assert_eq!(bench.ask("a", Function::RPush, &["1"]), "WrongType");
-    assert_eq!(bench.perform("a", Operation::Delete(Delete::default())), "Deleted");
-    assert_eq!(bench.ask("a", Function::RPush, &["1"]), ":1");
-    assert_eq!(bench.ask("a", Function::LPop, &[]), "$1\r\n1");
-    assert_eq!(bench.perform("a", Operation::Get(Get::INSPECT)), "Miss");
+    assert_eq!(bench.ask("a", KeyCommand::RPush, &["1", "2"]), ":2");
+    assert_eq!(bench.execute("a", Operation::Get(Get::default())), "WrongType");
+    assert_eq!(bench.ask("a", KeyCommand::SAdd, &["1"]), "WrongType");
+    assert_eq!(bench.ask("a", KeyCommand::Object, &["TYPE"]), "+list");
+    assert!(bench.execute("a", Operation::Store(Store::set(b"text"))).starts_with("Stored"));
+    assert_eq!(bench.execute("a", Operation::Get(Get::default())), "4 bytes");
+    assert_eq!(bench.ask("a", KeyCommand::RPush, &["1"]), "WrongType");
+    assert_eq!(bench.execute("a", Operation::Delete(Delete::default())), "Deleted");
+    assert_eq!(bench.ask("a", KeyCommand::RPush, &["1"]), ":1");
+    assert_eq!(bench.ask("a", KeyCommand::LPop, &[]), "$1\r\n1");
+    assert_eq!(bench.execute("a", Operation::Get(Get::INSPECT)), "Miss");
     bench.shard.check_invariants();
 }
 
@@ -75,7 +75,7 @@ fn those_who_wait_hear_of_many_changes_once() {
     for _ in 0..2 {
         let hash = bench.shard.hash_key(b"a");
         bench.shard.await_elements(hash, true);
-        (0..3).for_each(|_| _ = bench.ask("a", Function::XAdd, &["1", "*", "field", "value"]));
+        (0..3).for_each(|_| _ = bench.ask("a", KeyCommand::XAdd, &["1", "*", "field", "value"]));
         assert_eq!(std::iter::from_fn(|| bench.shard.take_filled()).count(), 1);
     }
 }
@@ -88,25 +88,25 @@ fn collections_of_all_sizes_live_beside_each_other_in_little_memory() {
         for round in 0..60_000u64 {
             let (which, member) = (bench.below(60), format!("member:{}", bench.below(20_000)));
             let key = format!("key:{}", which * which / 60);
-            let answer = match bench.below(100) {
-                0 => bench.perform(&key, Operation::Delete(Delete::default())),
+            let reply = match bench.below(100) {
+                0 => bench.execute(&key, Operation::Delete(Delete::default())),
                 1 => {
-                    bench.perform(&key, Operation::Store(Store::set(&vec![7; member.len() * 999])))
+                    bench.execute(&key, Operation::Store(Store::set(&vec![7; member.len() * 999])))
                 }
                 2 => {
                     let soon = Deadline::at(bench.now.after(Duration::from_millis(500)));
                     let get = Get { touch: Some(soon), ..Get::INSPECT };
-                    bench.perform(&key, Operation::Get(get))
+                    bench.execute(&key, Operation::Get(get))
                 }
-                3..=9 => bench.ask(&key, Function::LPop, &["5"]),
-                10..=19 => bench.ask(&key, Function::ZRem, &[&member]),
-                20..=50 => bench.ask(&key, Function::ZAdd, &[&round.to_string(), &member]),
+                3..=9 => bench.ask(&key, KeyCommand::LPop, &["5"]),
+                10..=19 => bench.ask(&key, KeyCommand::ZRem, &[&member]),
+                20..=50 => bench.ask(&key, KeyCommand::ZAdd, &[&round.to_string(), &member]),
                 51..=80 => {
-                    bench.ask(&key, Function::HSet, &[&member, &"v".repeat(round as usize % 99)])
+                    bench.ask(&key, KeyCommand::HSet, &[&member, &"v".repeat(round as usize % 99)])
                 }
-                _ => bench.ask(&key, Function::RPush, &[&member]),
+                _ => bench.ask(&key, KeyCommand::RPush, &[&member]),
             };
-            refused += u32::from(answer.contains("OOM") || answer == "OutOfMemory");
+            refused += u32::from(reply.contains("OOM") || reply == "OutOfMemory");
             bench.now = bench.now.after(Duration::from_millis(1));
             if round % 16 == 0 {
                 bench.shard.maintain(bench.now, 64);
@@ -129,21 +129,21 @@ fn a_large_collection_keeps_all_while_its_memory_moves() {
     let mut naive = HashMap::new();
     for round in 0..40_000u64 {
         let (field, value) = (format!("field:{}", bench.below(8000)), round.to_string());
-        bench.ask("hash", Function::HSet, &[&field, &value]);
+        bench.ask("hash", KeyCommand::HSet, &[&field, &value]);
         naive.insert(field, value);
         // Others come and go in all sizes, and pages change hands.
         let other = format!("other:{}", bench.below(3000));
         let bytes = vec![1; bench.below(6000) as usize];
-        bench.perform(&other, Operation::Store(Store::set(&bytes)));
-        bench.ask("hash", Function::HLen, &[]);
+        bench.execute(&other, Operation::Store(Store::set(&bytes)));
+        bench.ask("hash", KeyCommand::HLen, &[]);
         bench.shard.maintain(bench.now, 16);
         bench.now = bench.now.after(Duration::from_millis(5));
     }
     bench.shard.check_invariants();
-    assert_eq!(bench.ask("hash", Function::HLen, &[]), format!(":{}", naive.len()));
+    assert_eq!(bench.ask("hash", KeyCommand::HLen, &[]), format!(":{}", naive.len()));
     for (field, value) in naive {
-        let answer = bench.ask("hash", Function::HGet, &[&field]);
-        assert_eq!(answer, format!("${}\r\n{value}", value.len()));
+        let reply = bench.ask("hash", KeyCommand::HGet, &[&field]);
+        assert_eq!(reply, format!("${}\r\n{value}", value.len()));
     }
 }
 
@@ -151,18 +151,18 @@ fn a_large_collection_keeps_all_while_its_memory_moves() {
 fn a_full_shard_evicts_for_elements_of_any_length() {
     let mut bench = Bench::new(Eviction::Adaptive, 32 << 20);
     for number in 0..40_000 {
-        bench.perform(&format!("string:{number}"), Operation::Store(Store::set(&[7; 1000])));
+        bench.execute(&format!("string:{number}"), Operation::Store(Store::set(&[7; 1000])));
     }
     for bytes in (1000..bench.shard.slab.chunk_bytes_max() - 100).step_by(1000) {
-        let answer = bench.ask(&format!("{bytes}"), Function::HSet, &["f", &"v".repeat(bytes)]);
-        assert_eq!(answer, ":1", "{bytes} bytes");
+        let reply = bench.ask(&format!("{bytes}"), KeyCommand::HSet, &["f", &"v".repeat(bytes)]);
+        assert_eq!(reply, ":1", "{bytes} bytes");
     }
     bench.shard.check_invariants();
 }
 
 #[test]
 fn any_command_may_find_no_memory_at_any_step() {
-    use Function::*;
+    use KeyCommand::*;
     for seed in 0..24 {
         let eviction = [Eviction::None, Eviction::Adaptive, Eviction::Lru][seed % 3];
         let mut bench = Bench::new(eviction, [2, 3, 5, 9][seed % 4] << 20);
@@ -171,7 +171,7 @@ fn any_command_may_find_no_memory_at_any_step() {
             let bits = 5 + bench.below(12);
             let (long, short) =
                 ("v".repeat(bench.below(1 << bits) as usize), bench.below(300).to_string());
-            let commands: [(Function, &[&str]); 16] = [
+            let commands: [(KeyCommand, &[&str]); 16] = [
                 (RPush, &[&*long; 9]),
                 (LPush, &[&long]),
                 (LSet, &[&short, &long]),
@@ -192,8 +192,8 @@ fn any_command_may_find_no_memory_at_any_step() {
             let (function, arguments) = commands[bench.below(16) as usize];
             let key = format!("{:?}{}", function.value_type(), bench.below(4));
             if bench.below(200) == 0 {
-                bench.perform(&key, Operation::Store(Store::set(long.as_bytes())));
-                bench.perform(&key, Operation::Delete(Delete::default()));
+                bench.execute(&key, Operation::Store(Store::set(long.as_bytes())));
+                bench.execute(&key, Operation::Delete(Delete::default()));
             }
             bench.ask(&key, function, arguments);
             if round % 250 == 0 {
@@ -212,8 +212,8 @@ fn more_hashes_than_the_agenda_holds_are_swept_unless_they_are_locked() {
     let mut bench = Bench::new(Eviction::Lru, 8 << 20);
     for number in 0..500 {
         let (key, ttl) = (format!("hash {number}"), (1 + bench.below(900)).to_string());
-        bench.ask(&key, Function::HSet, &["field", "value"]);
-        bench.ask(&key, Function::HPExpire, &[&ttl, "FIELDS", "1", "field"]);
+        bench.ask(&key, KeyCommand::HSet, &["field", "value"]);
+        bench.ask(&key, KeyCommand::HPExpire, &[&ttl, "FIELDS", "1", "field"]);
     }
     let locked = bench.shard.hash_key(b"hash 7");
     for (is_locked, left) in [(true, 1), (false, 0)] {
@@ -230,12 +230,12 @@ fn more_hashes_than_the_agenda_holds_are_swept_unless_they_are_locked() {
 fn a_reading_keeps_a_removed_collection_until_its_client_has_stopped() {
     let mut bench = Bench::new(Eviction::Lru, 8 << 20);
     let (long, small) = ("v".repeat(300), "v".repeat(3000));
-    bench.ask("list", Function::RPush, &[&*long; 4000]);
-    bench.shard.lend_call(LongCall::in_parts());
-    assert!(bench.ask("list", Function::LRange, &["0", "-1"]).starts_with('@'));
-    assert_eq!(bench.perform("list", Operation::Delete(Delete::default())), "Deleted");
+    bench.ask("list", KeyCommand::RPush, &[&*long; 4000]);
+    bench.shard.lend_call(Continuation::in_parts());
+    assert!(bench.ask("list", KeyCommand::LRange, &["0", "-1"]).starts_with('@'));
+    assert_eq!(bench.execute("list", Operation::Delete(Delete::default())), "Deleted");
     for number in 0..6000 {
-        bench.perform(&number.to_string(), Operation::Store(Store::set(small.as_bytes())));
+        bench.execute(&number.to_string(), Operation::Store(Store::set(small.as_bytes())));
         bench.shard.maintain(bench.now, 8);
     }
     bench.shard.check_invariants();
@@ -250,32 +250,32 @@ fn a_reading_keeps_a_removed_collection_until_its_client_has_stopped() {
 #[test]
 fn a_copy_of_a_collection_gets_no_default_ttl() {
     let mut bench = Bench::new(Eviction::Lru, 8 << 20);
-    bench.ask("a", Function::RPush, &["1"]);
+    bench.ask("a", KeyCommand::RPush, &["1"]);
     bench.shard.set_default_ttl(Some(Duration::from_secs(1)));
     let (hash, now) = (bench.shard.hash_key(b"a"), bench.now);
     let request = Request { key: b"a", hash, operation: Operation::Get(Get::INSPECT) };
-    let call = Call::new(Function::CopyOut, Arguments(b""));
-    let Response::Data(Data(copy)) = bench.shard.copy_out(&request, &call, now) else {
+    let call = Call::new(KeyCommand::CopyOut, Arguments(b""));
+    let Response::Data(EncodedResp(copy)) = bench.shard.copy_out(&request, &call, now) else {
         panic!("a copy")
     };
     let copy = copy.to_vec();
-    bench.shard.copy_in(&request, &Call::new(Function::RPush, Arguments(&copy)), now);
+    bench.shard.copy_in(&request, &Call::new(KeyCommand::RPush, Arguments(&copy)), now);
     bench.now = now.after(Duration::from_secs(9));
-    assert_eq!(bench.ask("a", Function::LLen, &[]), ":1");
+    assert_eq!(bench.ask("a", KeyCommand::LLen, &[]), ":1");
 }
 
 #[test]
 fn without_memory_a_push_adds_nothing_and_elements_can_be_removed() {
     let mut bench = Bench::new(Eviction::None, 4 << 20);
-    bench.ask("short", Function::RPush, &["an element of some length"; 20]);
+    bench.ask("short", KeyCommand::RPush, &["an element of some length"; 20]);
     let (element, mut length) = ("e".repeat(1000), 0);
-    while bench.ask("long", Function::RPush, &[&element[..]; 333]).starts_with(':') {
+    while bench.ask("long", KeyCommand::RPush, &[&element[..]; 333]).starts_with(':') {
         length += 333;
     }
-    assert!(bench.ask("long", Function::LPush, &[&element[..]; 333]).starts_with("-OOM"));
-    assert_eq!(bench.ask("long", Function::LLen, &[]), format!(":{length}"));
-    while bench.ask("long", Function::RPush, &[&element]).starts_with(':') {}
-    (0..20).for_each(|_| assert!(bench.ask("short", Function::LPop, &[]).ends_with("length")));
+    assert!(bench.ask("long", KeyCommand::LPush, &[&element[..]; 333]).starts_with("-OOM"));
+    assert_eq!(bench.ask("long", KeyCommand::LLen, &[]), format!(":{length}"));
+    while bench.ask("long", KeyCommand::RPush, &[&element]).starts_with(':') {}
+    (0..20).for_each(|_| assert!(bench.ask("short", KeyCommand::LPop, &[]).ends_with("length")));
 }
 
 #[test]
@@ -286,13 +286,13 @@ fn a_hash_that_is_read_all_the_time_outlives_those_that_nobody_reads() {
     let losses = [Eviction::Adaptive, Eviction::Lru, Eviction::S3Fifo].map(|eviction| {
         let (mut bench, mut made) = (Bench::new(eviction, 16 << 20), 0);
         for cold in 0..400 {
-            if (0..20).any(|_| bench.ask("hot", Function::HLen, &[]) == ":0") {
-                bench.ask("hot", Function::HSet, &words);
+            if (0..20).any(|_| bench.ask("hot", KeyCommand::HLen, &[]) == ":0") {
+                bench.ask("hot", KeyCommand::HSet, &words);
                 made += 1;
                 continue;
             }
             bench.now = bench.now.after(Duration::from_millis(10));
-            bench.ask(&format!("cold{cold}"), Function::HSet, &words[..2000]);
+            bench.ask(&format!("cold{cold}"), KeyCommand::HSet, &words[..2000]);
             bench.shard.maintain(bench.now, 256);
         }
         made - 1
@@ -303,17 +303,17 @@ fn a_hash_that_is_read_all_the_time_outlives_those_that_nobody_reads() {
 #[test]
 fn a_command_begins_anew_if_its_collection_goes_between_two_slices() {
     let mut bench = Bench::new(Eviction::Lru, 8 << 20);
-    bench.ask("list", Function::RPush, &["old"]);
-    let mut unfinished = LongCall::sliced();
+    bench.ask("list", KeyCommand::RPush, &["old"]);
+    let mut unfinished = Continuation::sliced();
     // In slices the second time too, and then at once.
     for _ in 0..2 {
         bench.shard.lend_call(unfinished);
-        bench.ask("list", Function::RPush, &["new"; 5000]);
+        bench.ask("list", KeyCommand::RPush, &["new"; 5000]);
         unfinished = bench.shard.take_unfinished_call().expect("it is long");
-        bench.perform("list", Operation::Delete(Delete::default()));
+        bench.execute("list", Operation::Delete(Delete::default()));
     }
     bench.shard.lend_call(unfinished);
-    assert_eq!(bench.ask("list", Function::RPush, &["new"; 5000]), ":5000");
+    assert_eq!(bench.ask("list", KeyCommand::RPush, &["new"; 5000]), ":5000");
     assert!(bench.shard.take_unfinished_call().is_none());
 }
 
@@ -324,17 +324,17 @@ fn a_push_in_slices_that_finds_no_memory_leaves_nothing() {
     for number in 0..400 {
         let key = format!("list {number}");
         let elements = vec![&"element"[..number % 7]; 200 + 10 * number];
-        let mut call = Some(LongCall::sliced());
-        let mut answer = String::new();
+        let mut call = Some(Continuation::sliced());
+        let mut reply = String::new();
         while let Some(unfinished) = call {
             bench.shard.lend_call(unfinished);
-            answer = bench.ask(&key, Function::RPush, &elements);
+            reply = bench.ask(&key, KeyCommand::RPush, &elements);
             call = bench.shard.take_unfinished_call();
         }
-        let is_refused = !answer.starts_with(':');
+        let is_refused = !reply.starts_with(':');
         refused += u32::from(is_refused);
-        let length = if is_refused { ":0" } else { &answer };
-        assert_eq!(bench.ask(&key, Function::LLen, &[]), length, "{key}: {answer}");
+        let length = if is_refused { ":0" } else { &reply };
+        assert_eq!(bench.ask(&key, KeyCommand::LLen, &[]), length, "{key}: {reply}");
     }
     assert!(refused > 100, "{refused}");
 }
@@ -343,10 +343,10 @@ fn a_push_in_slices_that_finds_no_memory_leaves_nothing() {
 fn a_page_can_be_taken_from_a_collection_that_is_being_sent() {
     let mut bench = Bench::new(Eviction::Lru, 8 << 20);
     for _ in 0..20 {
-        bench.ask("list", Function::RPush, &[&*"e".repeat(500); 100]);
+        bench.ask("list", KeyCommand::RPush, &[&*"e".repeat(500); 100]);
     }
-    bench.shard.lend_call(LongCall::in_parts());
-    bench.ask("list", Function::LRange, &["0", "-1"]);
+    bench.shard.lend_call(Continuation::in_parts());
+    bench.ask("list", KeyCommand::LRange, &["0", "-1"]);
     assert!(!bench.shard.collections.readings.are_none());
     assert!(bench.shard.changing(|shard| shard.take_page(bench.now)));
     assert_eq!(bench.read_on("list"), "Miss");
@@ -358,7 +358,7 @@ fn a_piece_of_a_copy_may_be_longer_than_an_answer() {
     let mut bench = Bench::new(Eviction::Lru, 128 << 20);
     bench.shard.item_bytes_max = 128 << 10;
     let field = "f".repeat(120 << 10);
-    assert_eq!(bench.ask("hash", Function::HSet, &[&field, "value"]), ":1");
-    bench.ask("hash", Function::HExpire, &["100", "FIELDS", "1", &field]);
-    assert_eq!(bench.ask("hash", Function::Dump, &["0"]).matches(&field).count(), 2);
+    assert_eq!(bench.ask("hash", KeyCommand::HSet, &[&field, "value"]), ":1");
+    bench.ask("hash", KeyCommand::HExpire, &["100", "FIELDS", "1", &field]);
+    assert_eq!(bench.ask("hash", KeyCommand::Dump, &["0"]).matches(&field).count(), 2);
 }

@@ -73,7 +73,7 @@ impl Shard {
 
     /// Whether a write that should not fail has run out of addresses.
     pub(super) fn is_last_resort(&self) -> bool {
-        self.may_overdraw() && self.slab.pages_in_use() == self.slab.room_pages()
+        self.may_overdraw() && self.slab.pages_in_use() == self.slab.capacity_pages()
     }
 
     /// Makes a page of the overdraft available, if that is allowed and one is left.
@@ -86,7 +86,7 @@ impl Shard {
         let limit = self.slab.pages_max();
         let least = if limit >= 16 * HEADROOM_PAGES_MIN { HEADROOM_PAGES_MIN } else { 0 };
         let wanted = (limit / HEADROOM_DIVISOR).max(least);
-        let missing = wanted.saturating_sub(self.slab.room_pages() - limit);
+        let missing = wanted.saturating_sub(self.slab.capacity_pages() - limit);
         self.compaction.headroom_pages = if self.evicts_any_key { 0 } else { missing };
         self.compaction.idle_until = Instant::default();
         self.compaction.headroom_pages

@@ -6,7 +6,7 @@ use crate::item::Head;
 use crate::{CollectionState, Eviction, LoadOutcome, Shard, ShardConfig};
 use ringlane_snapshot::saved_elements;
 use ringlane_types::ValueType;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Body, Delete, Get, Operation, Request, Response, Store};
 use ringlane_types::time::{Deadline, Instant};
@@ -34,7 +34,7 @@ impl Bench {
 
     /// Adds spare addresses, which a server has by default.
     fn with_addresses(mut self) -> Self {
-        self.shard.make_room_for(2 * self.shard.gauges().memory_bytes_max);
+        self.shard.make_space_for(2 * self.shard.gauges().memory_bytes_max);
         self
     }
 
@@ -68,7 +68,7 @@ impl Bench {
         let mut store = Store { deadline, refusal_removes: false, ..Store::set(&value) };
         if bytes > 10_000 && bytes.is_multiple_of(2) {
             let mut staging = crate::Staging::new(key.len(), 0, deadline, bytes as u32);
-            let slice = || self.shard.make_room(&mut staging, 256, self.now).transpose();
+            let slice = || self.shard.make_space(&mut staging, 256, self.now).transpose();
             let Some(Ok(staged)) = std::iter::repeat_with(slice).flatten().next() else {
                 return false;
             };
@@ -100,7 +100,7 @@ impl Bench {
     }
 
     /// Returns false if the command is refused.
-    fn call(&mut self, key: &str, function: Function, words: &[&str]) -> bool {
+    fn call(&mut self, key: &str, function: KeyCommand, words: &[&str]) -> bool {
         let mut list = Vec::new();
         words.iter().for_each(|word| Arguments::push(&mut list, word.as_bytes()));
         let reply = self.execute(key, Operation::Call(Call::new(function, Arguments(&list))));
@@ -115,10 +115,10 @@ impl Bench {
             0 => self.set(&format!("long{}", id % 50), long),
             1..50 => self.set(&format!("string{id}"), short),
             50..70 => self.set_expiring(&format!("string{id}"), 8 * short, 86_400),
-            70..100 => self.call(&format!("list{}", id % 60), Function::RPush, &[&text]),
-            100..125 => self.call(&format!("set{}", id % 9), Function::SAdd, &[&text]),
-            125..150 => self.call(&format!("zset{}", id % 9), Function::ZAdd, &[&name, &text]),
-            150..180 => self.call(&format!("hash{}", id % 900), Function::HSet, &[&name, &text]),
+            70..100 => self.call(&format!("list{}", id % 60), KeyCommand::RPush, &[&text]),
+            100..125 => self.call(&format!("set{}", id % 9), KeyCommand::SAdd, &[&text]),
+            125..150 => self.call(&format!("zset{}", id % 9), KeyCommand::ZAdd, &[&name, &text]),
+            150..180 => self.call(&format!("hash{}", id % 900), KeyCommand::HSet, &[&name, &text]),
             _ => {
                 self.delete(&format!("string{id}"));
                 true
@@ -139,7 +139,7 @@ impl Bench {
             shard.index.visit_bucket(shard.memory(), bucket, |item| {
                 let (head, mut parts) = (Head::read(shard.memory(), item), Vec::new());
                 let value_type = shard.type_of(&head);
-                shard.show_records(&head, self.now, &mut buffer, |record| match value_type {
+                shard.visit_records(&head, self.now, &mut buffer, |record| match value_type {
                     ValueType::String => parts.push(record.content.to_vec()),
                     _ => parts.extend(saved_elements(record.content).map(<[u8]>::to_vec)),
                 });

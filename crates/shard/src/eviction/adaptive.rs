@@ -25,8 +25,8 @@
 
 use super::frequency;
 use super::ghost::Ghost;
+use super::hit_density::{USES_MASK, Worth, logarithm, power};
 use super::sweep::{Chunks, Hand, Owners, Random, Round, SCAN_MAX};
-use super::worth::{USES_MASK, Worth, logarithm, power};
 use super::{ChunkState, EvictionView, Head};
 use crate::item;
 use ringlane_types::hash::KeyHash;
@@ -200,7 +200,7 @@ impl Search<'_> {
                         self.cutoff -= PASSED;
                         return Some(head);
                     }
-                    self.note_passed(1, worth, head.item);
+                    self.record_passed(1, worth, head.item);
                 }
             }
         }
@@ -230,14 +230,14 @@ impl Search<'_> {
         if passed > 0 {
             let number = least as u32 as usize;
             let item = item::item_at(item::offset(chunks.first) + number * chunks.chunk_bytes);
-            self.note_passed(passed as u32, least >> 32, item);
+            self.record_passed(passed as u32, least >> 32, item);
         }
         passed as u32
     }
 
     /// Notes that items were passed, of which `item` is worth least.
     #[inline(always)]
-    fn note_passed(&mut self, count: u32, worth: i64, item: ItemRef) {
+    fn record_passed(&mut self, count: u32, worth: i64, item: ItemRef) {
         self.left -= count;
         self.cutoff += i64::from(count);
         if self.least.is_none_or(|(least, _)| worth < least) {

@@ -10,13 +10,13 @@ mod adaptive;
 mod fifo;
 pub(super) mod frequency;
 mod ghost;
+mod hit_density;
 mod lfu;
 mod lru;
 mod random;
 mod s3fifo;
 mod sweep;
 mod volatile;
-mod worth;
 
 use adaptive::Adaptive;
 use fifo::Fifo;
@@ -107,7 +107,7 @@ impl Policy {
     /// The bits of an item's access time that belong to the policy; 0 for most.
     pub(super) fn frequency_mask(&self) -> u32 {
         match self {
-            Policy::Adaptive(_) => worth::USES_MASK,
+            Policy::Adaptive(_) => hit_density::USES_MASK,
             Policy::Lfu(_) | Policy::S3Fifo(_) => frequency::FREQUENCY_MASK,
             _ => 0,
         }
@@ -164,7 +164,9 @@ impl Policy {
     /// The access time of an item that replaces one with `before`.
     pub(super) fn replaced(&mut self, accessed: u32, before: u32, now: Instant) -> u32 {
         match self {
-            Policy::Adaptive(_) => frequency::count(before, worth::USES_MASK, item::stamp(now)),
+            Policy::Adaptive(_) => {
+                frequency::count(before, hit_density::USES_MASK, item::stamp(now))
+            }
             Policy::Lfu(lfu) => lfu.used(before, now),
             Policy::S3Fifo(_) => S3Fifo::replaced(accessed, before, now),
             _ => accessed,

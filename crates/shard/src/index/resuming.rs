@@ -45,11 +45,11 @@ impl Index {
     }
 
     /// Shows all items and counts them. Returns the overflow lines that are not in use; `None` if a chain is broken or
-    /// `show` refuses an item.
+    /// `visit` refuses an item.
     pub(crate) fn survey(
         &mut self,
         memory: &[u8],
-        mut show: impl FnMut(ItemRef) -> Option<()>,
+        mut visit: impl FnMut(ItemRef) -> Option<()>,
     ) -> Option<Vec<usize>> {
         let (page_shift, per_page) =
             (self.segment_shift + BUCKET_BYTES.ilog2(), 1 << self.segment_shift);
@@ -65,7 +65,7 @@ impl Index {
             };
             let lines = self.walk_chain(memory, number, take, |item| {
                 items += 1;
-                show(item)
+                visit(item)
             })?;
             overflow += u64::from(lines - 1);
             longest += u32::from(lines == CHAIN_BUCKETS_MAX);
@@ -89,16 +89,16 @@ impl Index {
         &self,
         memory: &[u8],
         number: u32,
-        mut show_line: impl FnMut(usize) -> Option<()>,
-        mut show_item: impl FnMut(ItemRef) -> Option<()>,
+        mut write_line: impl FnMut(usize) -> Option<()>,
+        mut write_item: impl FnMut(ItemRef) -> Option<()>,
     ) -> Option<u32> {
         let mut at = self.bucket_offset(number);
         for lines in 1..=CHAIN_BUCKETS_MAX {
             let bytes = bucket_bytes(memory, at);
             let items = (0..ENTRIES).map(|entry| read_ref(bytes, entry));
-            items.filter(|item| *item != 0).try_for_each(|item| show_item(ItemRef(item)))?;
+            items.filter(|item| *item != 0).try_for_each(|item| write_item(ItemRef(item)))?;
             let Some(next) = self.overflow_of(bytes) else { return Some(lines) };
-            show_line(next)?;
+            write_line(next)?;
             at = next;
         }
         None

@@ -73,7 +73,7 @@ fn a_full_chain_takes_no_item_until_one_of_it_goes() {
         assert!(!index.is_chain_full(&memory, same));
         index.insert(&mut memory, same, ItemRef(item));
     }
-    assert!(index.is_chain_full(&memory, same) && !index.has_room() && index.has_overflow());
+    assert!(index.is_chain_full(&memory, same) && !index.has_capacity() && index.has_overflow());
     assert!(!index.is_chain_full(&memory, other));
     index.insert(&mut memory, other, ItemRef(1000));
     let hash_of = |item: ItemRef| if item.0 == 1000 { other } else { same };
@@ -89,7 +89,7 @@ fn a_full_chain_takes_no_item_until_one_of_it_goes() {
         index.remove(&mut memory, same, entry);
         index.check_invariants(&memory, hash_of, |_| ());
     }
-    assert!(index.has_room());
+    assert!(index.has_capacity());
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn an_item_costs_at_most_ten_and_a_half_bytes_at_any_size() {
     let mut pages: Vec<usize> = (1..64).map(|page| page * PAGE).rev().collect();
     let mut index = Index::new(0, PAGE);
     for key in 0..200_000 {
-        if !index.has_room() {
+        if !index.has_capacity() {
             index.add_overflow_page(&mut memory, pages.pop().unwrap());
         }
         index.insert(&mut memory, hash(key), ItemRef(key + 1));

@@ -11,7 +11,7 @@ const KERNEL_PAGE_BYTES: usize = 4096;
 
 impl Slab {
     /// The highest limit, in pages.
-    pub(crate) fn room_pages(&self) -> u32 {
+    pub(crate) fn capacity_pages(&self) -> u32 {
         ((self.memory.len() - LINE_BYTES) >> self.page_shift) as u32
     }
 
@@ -34,7 +34,7 @@ impl Slab {
 
     /// Changes the maximum pages in use; pages beyond it have to be drained.
     pub(crate) fn set_pages_max(&mut self, pages_max: u32) {
-        self.pages_max = pages_max.min(self.room_pages());
+        self.pages_max = pages_max.min(self.capacity_pages());
         self.track_pages(self.pages_max);
         let free = (0..self.untouched).rev().filter(|&page| self.is_free(page));
         (self.free_pages, self.surplus) = free.partition(|&page| page < self.pages_max);
@@ -63,7 +63,7 @@ impl Slab {
     /// Lets the next assignment exceed the limit. Returns false if no addresses are left.
     pub(crate) fn grant_page(&mut self) -> bool {
         debug_assert_eq!(self.pages_free(), 0);
-        self.has_grant = self.pages_in_use < self.room_pages();
+        self.has_grant = self.pages_in_use < self.capacity_pages();
         self.has_grant
     }
 
@@ -75,7 +75,7 @@ impl Slab {
         if let Some(number) = self.free_pages.pop().or_else(|| self.surplus.pop()) {
             return number;
         }
-        let number = (self.pages_max..self.room_pages()).find(|&page| self.is_free(page));
+        let number = (self.pages_max..self.capacity_pages()).find(|&page| self.is_free(page));
         let number = number.expect("fewer pages are in use than exist");
         self.untouched = self.untouched.max(number + 1);
         self.track_pages(self.untouched);

@@ -1,8 +1,8 @@
 //! A slab in memory that outlives the process: it tells its ledger whose each page is, and begins from that.
 
 use super::{CLASS_FREE, CLASS_INDEX, LINE_BYTES, Page, Slab, UNUSED_PAGE, page_bytes_for};
-use crate::ledger::{Ledger, PageRole, Word};
 use crate::region::Region;
+use crate::restart_metadata::{PageRole, RestartMetadata, Word};
 use ringlane_types::request::ItemRef;
 
 /// What is in use of a page of chunks.
@@ -14,27 +14,36 @@ pub(crate) struct PageUse {
 }
 
 impl Slab {
-    /// The pages and the bytes of the memory of [`Slab::with_room`].
-    pub(crate) fn extent(memory_bytes: u64, room_bytes: u64) -> (usize, usize) {
+    /// The pages and the bytes of the memory of [`Slab::with_capacity`].
+    pub(crate) fn extent(memory_bytes: u64, capacity_bytes: u64) -> (usize, usize) {
         let page_bytes = u64::from(page_bytes_for(memory_bytes));
-        let pages = memory_bytes.max(room_bytes) / page_bytes;
+        let pages = memory_bytes.max(capacity_bytes) / page_bytes;
         (pages as usize, (pages * page_bytes) as usize + LINE_BYTES)
     }
 
     /// One with a limit of `memory_bytes` that knows nothing yet of what is in its memory.
-    pub(crate) fn lasting(memory_bytes: u64, memory: Region, ledger: Box<Ledger>) -> Self {
-        Self { memory, base: 0, ledger: Some(ledger), ..Self::new(memory_bytes) }
+    pub(crate) fn persistent(
+        memory_bytes: u64,
+        memory: Region,
+        restart_metadata: Box<RestartMetadata>,
+    ) -> Self {
+        Self {
+            memory,
+            base: 0,
+            restart_metadata: Some(restart_metadata),
+            ..Self::new(memory_bytes)
+        }
     }
 
-    /// Gives up what [`Slab::lasting`] was given.
-    pub(crate) fn take_memory(&mut self) -> (Region, Box<Ledger>) {
+    /// Gives up what [`Slab::persistent`] was given.
+    pub(crate) fn take_memory(&mut self) -> (Region, Box<RestartMetadata>) {
         let memory = std::mem::replace(&mut self.memory, Vec::new().into());
-        (memory, self.ledger.take().expect("its memory lasts"))
+        (memory, self.restart_metadata.take().expect("its memory lasts"))
     }
 
     /// Its memory, and its ledger to be written.
-    pub(crate) fn memory_and_ledger(&mut self) -> (&[u8], Option<&mut Ledger>) {
-        (&self.memory, self.ledger.as_deref_mut())
+    pub(crate) fn memory_and_ledger(&mut self) -> (&[u8], Option<&mut RestartMetadata>) {
+        (&self.memory, self.restart_metadata.as_deref_mut())
     }
 
     /// The class with chunks of exactly this size.
@@ -55,15 +64,15 @@ impl Slab {
         self.set_pages_max(self.pages_max.max(uses.len() as u32));
         self.untouched = uses.len() as u32;
         for (number, &PageUse { used, fresh, free_head }) in (0..).zip(uses) {
-            let class = match self.ledger.as_ref()?.page(number) {
+            let class = match self.restart_metadata.as_ref()?.page(number) {
                 PageRole::Segment(_) | PageRole::Overflow => CLASS_INDEX,
                 PageRole::Chunks { bytes, piece_bound } if used > 0 => {
                     let role = PageRole::Chunks { bytes, piece_bound: piece_bound.min(fresh) };
-                    self.ledger.as_mut()?.set_page(number, role);
+                    self.restart_metadata.as_mut()?.set_page(number, role);
                     self.class_with(bytes)?
                 }
                 PageRole::Chunks { .. } | PageRole::Free => {
-                    self.ledger.as_mut()?.set_page(number, PageRole::Free);
+                    self.restart_metadata.as_mut()?.set_page(number, PageRole::Free);
                     continue;
                 }
             };
@@ -81,16 +90,18 @@ impl Slab {
     }
 
     /// Tells the ledger that a chunk is a piece.
-    pub(crate) fn note_piece(&mut self, piece: ItemRef) {
+    pub(crate) fn record_piece(&mut self, piece: ItemRef) {
         let (number, bytes) = (self.page_of(piece), self.chunk_bytes_of(piece) as u32);
         let role = PageRole::Chunks { bytes, piece_bound: self.page(number).fresh };
-        self.ledger.iter_mut().for_each(|ledger| ledger.set_page(number, role));
+        self.restart_metadata
+            .iter_mut()
+            .for_each(|restart_metadata| restart_metadata.set_page(number, role));
     }
 
     /// Tells the ledger that a page has another owner. Which page of the index it is follows with the end of the change.
     #[cold]
-    pub(super) fn note_owner(&mut self, number: u32) {
-        let Some(ledger) = &mut self.ledger else { return };
+    pub(super) fn record_owner(&mut self, number: u32) {
+        let Some(restart_metadata) = &mut self.restart_metadata else { return };
         let role = match self.page_class[number as usize] {
             CLASS_FREE => PageRole::Free,
             CLASS_INDEX => PageRole::Overflow,
@@ -98,8 +109,8 @@ impl Slab {
                 PageRole::Chunks { bytes: self.classes[class as usize].chunk_bytes, piece_bound: 0 }
             }
         };
-        ledger.is_rearranged |= role == PageRole::Overflow;
-        ledger.set_page(number, role);
-        ledger.set(Word::Touched, self.untouched.into());
+        restart_metadata.is_rearranged |= role == PageRole::Overflow;
+        restart_metadata.set_page(number, role);
+        restart_metadata.set(Word::Touched, self.untouched.into());
     }
 }

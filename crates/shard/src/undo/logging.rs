@@ -90,7 +90,7 @@ impl Shard {
 
     /// Moves the new records of withheld keys out of the turn.
     fn divert_records(&mut self) {
-        self.settle_journal();
+        self.journal_last_change();
         let (Some(journal), withheld) = (&mut self.journal, &mut self.undo.withheld) else {
             return;
         };

@@ -2,7 +2,7 @@ use std::rc::Rc;
 
 use super::*;
 use crate::{CollectionState, Eviction, ShardConfig};
-use ringlane_types::call::Function::{self, *};
+use ringlane_types::call::KeyCommand::{self, *};
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Delete, Get, Operation, Store, StoreMode};
@@ -28,7 +28,7 @@ fn shard() -> Shard {
 fn state(shard: &Shard, key: &str) -> Option<(u64, Deadline, Vec<u8>)> {
     let (_, head) = shard.find_any(key.as_bytes(), shard.hash_key(key.as_bytes()))?;
     let mut content = Vec::new();
-    shard.show_records(&head, NOW, &mut Vec::new(), |it| content.extend_from_slice(it.content));
+    shard.visit_records(&head, NOW, &mut Vec::new(), |it| content.extend_from_slice(it.content));
     if shard.type_of(&head) == ValueType::Hash {
         // The order of fields depends on the encoding.
         let strings = Vec::from_iter(ringlane_snapshot::saved_elements(&content));
@@ -58,7 +58,7 @@ impl Node {
         self.shard.execute(&request, NOW);
     }
 
-    fn call(&mut self, undo: &mut UndoLog, key: &str, function: Function, words: &[&str]) {
+    fn call(&mut self, undo: &mut UndoLog, key: &str, function: KeyCommand, words: &[&str]) {
         let mut list = Vec::new();
         words.iter().for_each(|word| Arguments::push(&mut list, word.as_bytes()));
         self.write(undo, key, Operation::Call(Call::new(function, Arguments(&list))));

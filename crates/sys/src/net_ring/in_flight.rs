@@ -104,12 +104,12 @@ impl Sends {
 
 /// An operation that is in flight at most once, such as the accept of a listener.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Lone {
+pub(super) struct Continuation {
     generation: u32,
     armed: bool,
 }
 
-impl Lone {
+impl Continuation {
     /// Begins the operation; returns its generation.
     ///
     /// # Panics
@@ -185,14 +185,14 @@ mod tests {
 
     #[test]
     fn a_completion_of_an_operation_before_is_not_this_ones() {
-        let mut lone = Lone::default();
-        assert!(!lone.completes(0, false), "nothing is under way");
-        let first = lone.arm();
-        assert!(lone.completes(first, true) && lone.completes(first, false));
-        assert!(!lone.completes(first, false), "told twice");
-        let second = lone.arm();
-        assert!(!lone.completes(first, false), "told late");
-        assert!(lone.completes(second, false));
+        let mut continuation = Continuation::default();
+        assert!(!continuation.completes(0, false), "nothing is under way");
+        let first = continuation.arm();
+        assert!(continuation.completes(first, true) && continuation.completes(first, false));
+        assert!(!continuation.completes(first, false), "told twice");
+        let second = continuation.arm();
+        assert!(!continuation.completes(first, false), "told late");
+        assert!(continuation.completes(second, false));
     }
 
     #[test]

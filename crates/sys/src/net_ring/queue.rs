@@ -64,14 +64,14 @@ impl Queue {
     pub(super) unsafe fn push(&mut self, entry: &squeue::Entry) {
         // SAFETY: the caller guarantees the entry.
         while unsafe { self.ring.submission().push(entry) }.is_err() {
-            self.make_room();
+            self.make_space();
         }
     }
 
     /// Submits queued entries before the end of the turn, and reaps completions: the kernel may
     /// have no room for them, and refuse to continue until it has.
     #[cold]
-    fn make_room(&mut self) {
+    fn make_space(&mut self) {
         if let Err(error) = self.submit() {
             panic!("io_uring refused a submission: {error}");
         }
@@ -178,13 +178,13 @@ impl Queue {
     /// of the queue moves, even if success completions are skipped. The location of that completion
     /// varies: if there was no room the kernel keeps it and sets a flag; if there was no memory
     /// either it is lost, which is counted.
-    pub(super) fn all_told(&mut self) -> bool {
+    pub(super) fn all_reported(&mut self) -> bool {
         let submission = self.ring.submission();
-        let told = submission.is_empty() && !submission.cq_overflow();
+        let reported = submission.is_empty() && !submission.cq_overflow();
         drop(submission);
         let lost = self.ring.completion().overflow();
         assert_eq!(lost, 0, "the kernel ran out of memory and dropped io_uring completions");
-        told
+        reported
     }
 }
 

@@ -291,15 +291,15 @@ fn sends_at_once_beyond_the_submission_queue_are_all_told() {
     let mut events = Vec::new();
     net.queue.submit().unwrap();
     net.reap(&mut events);
-    let mut told: Vec<u32> = events
+    let mut reported: Vec<u32> = events
         .iter()
         .map(|event| match event {
             NetEvent::Sent { token, .. } => token.index,
             event => panic!("unexpected {event:?}"),
         })
         .collect();
-    told.sort_unstable();
-    assert_eq!(told, Vec::from_iter(0..20));
+    reported.sort_unstable();
+    assert_eq!(reported, Vec::from_iter(0..20));
 }
 
 /// Waits until a ring has a message; asserts that it slept for it.
@@ -315,15 +315,15 @@ fn woken(net: &mut NetRing) {
 
 #[test]
 fn another_ring_and_a_bell_end_the_sleep() {
-    let (tell, told) = std::sync::mpsc::channel();
+    let (report, reported) = std::sync::mpsc::channel();
     let sleeper = std::thread::spawn(move || {
         let mut net = ring(4, 256);
-        tell.send((net.fd(), net.wakeup.try_clone().unwrap())).unwrap();
+        report.send((net.fd(), net.wakeup.try_clone().unwrap())).unwrap();
         woken(&mut net);
         woken(&mut net);
         woken(&mut net);
     });
-    let (fd, bell) = told.recv().unwrap();
+    let (fd, bell) = reported.recv().unwrap();
     let mut net = ring(4, 256);
     for way in 0..3 {
         std::thread::sleep(Duration::from_millis(20));

@@ -1,11 +1,11 @@
 //! Arbitrary bytes as commands on collections.
 
 use crate::shard_model::Input;
-use ringlane_types::call::Function::{self, *};
+use ringlane_types::call::KeyCommand::{self, *};
 
 /// Commands with their arguments: `i` an index, `c` a count, `n` any small number, `t` a TTL, `e` an element, `E` a run
 /// of them, `V` and `S` the same with values behind them or scores before, `F` with FIELDS and their number.
-const COMMANDS: &[(Function, &str)] = &[
+const COMMANDS: &[(KeyCommand, &str)] = &[
     (LPush, "E"),
     (RPush, "E"),
     (RPush, "e"),
@@ -87,7 +87,7 @@ impl Elements {
         }
     }
 
-    pub(super) fn command(self, input: &mut Input<'_>) -> (Function, Vec<String>) {
+    pub(super) fn command(self, input: &mut Input<'_>) -> (KeyCommand, Vec<String>) {
         let (function, pattern) = COMMANDS[usize::from(input.byte()) % COMMANDS.len()];
         let mut words = Vec::new();
         for word in pattern.split_whitespace() {

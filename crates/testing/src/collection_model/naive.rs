@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlane_types::ValueType;
-use ringlane_types::call::Function::{self, *};
+use ringlane_types::call::KeyCommand::{self, *};
 
 /// One collection of each type. Expired fields are removed before each command.
 #[derive(Debug, Default)]
@@ -42,9 +42,9 @@ fn chosen<T: Clone>(all: &[T], is_chosen: impl Fn(usize) -> bool) -> Vec<T> {
 
 impl Naive {
     /// Performs a command whose arguments are well formed.
-    pub(super) fn perform(
+    pub(super) fn execute(
         &mut self,
-        function: Function,
+        function: KeyCommand,
         words: &[String],
         now: i64,
     ) -> Vec<String> {
@@ -57,7 +57,7 @@ impl Naive {
         }
     }
 
-    fn on_list(&mut self, function: Function, words: &[String]) -> Vec<String> {
+    fn on_list(&mut self, function: KeyCommand, words: &[String]) -> Vec<String> {
         let (count, list) = (self.list.len(), &mut self.list);
         let wanted = || count.min(number(&words[0]).unsigned_abs() as usize);
         let position = || {
@@ -101,7 +101,7 @@ impl Naive {
         one(list.len())
     }
 
-    fn on_set(&mut self, function: Function, words: &[String]) -> Vec<String> {
+    fn on_set(&mut self, function: KeyCommand, words: &[String]) -> Vec<String> {
         let set = &mut self.set;
         match function {
             SAdd => one(words.iter().filter(|it| set.insert(it.to_string())).count()),
@@ -112,7 +112,7 @@ impl Naive {
         }
     }
 
-    fn on_hash(&mut self, function: Function, words: &[String], now: i64) -> Vec<String> {
+    fn on_hash(&mut self, function: KeyCommand, words: &[String], now: i64) -> Vec<String> {
         let hash = &mut self.hash;
         match function {
             HSet => {
@@ -146,7 +146,7 @@ impl Naive {
         }
     }
 
-    fn on_deadline(&mut self, function: Function, asked: (&String, &[String]), now: i64) -> i64 {
+    fn on_deadline(&mut self, function: KeyCommand, asked: (&String, &[String]), now: i64) -> i64 {
         let (field, words) = asked;
         let Some((_, deadline)) = self.hash.get_mut(field) else { return -2 };
         match function {
@@ -170,7 +170,7 @@ impl Naive {
         holds.into()
     }
 
-    fn on_sorted_set(&mut self, function: Function, words: &[String]) -> Vec<String> {
+    fn on_sorted_set(&mut self, function: KeyCommand, words: &[String]) -> Vec<String> {
         let scores = &mut self.scores;
         let mut order: Vec<_> = scores.iter().map(|(name, score)| (*score, name.clone())).collect();
         order.sort();

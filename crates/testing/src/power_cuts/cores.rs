@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bumpalo::Bump;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::node::Answers;
+use crate::node::Replies;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::link::Peer;
 use ringlane_engine::cluster::PeerOutbox;
@@ -16,7 +16,7 @@ use ringlane_protocol::{Context, Limits};
 use ringlane_shard::{Eviction, ShardConfig};
 use ringlane_snapshot::{CoreSummary, SavedRecords};
 use ringlane_types::ValueType;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::{HashSecret, core_of};
 use ringlane_types::key::{Database, Key};
 use ringlane_types::request::{Consistency, Operation, Request, Response};
@@ -86,7 +86,7 @@ impl Outbox for Sent<'_> {
         self.0.push((core, transaction));
     }
 
-    fn asker(&self, sequence: u32) -> ClientRef {
+    fn requester(&self, sequence: u32) -> ClientRef {
         ClientRef { sequence, ..self.1 }
     }
 
@@ -154,12 +154,12 @@ impl Cores {
             }
         }
         let mut batches = vec![Vec::new(); self.engines.len()];
-        let show = |change: &JournalRecord<'_>| match change {
+        let visit = |change: &JournalRecord<'_>| match change {
             JournalRecord::Key(key, _) => change.put(&mut batches[self.owner(key.bytes)]),
             _ => batches.iter_mut().for_each(|batch| change.put(batch)),
         };
         let replay = recovery
-            .replay(disk, (layout, BTreeMap::new()), |_| true, show)
+            .replay(disk, (layout, BTreeMap::new()), |_| true, visit)
             .expect("it was checked");
         for (engine, batch) in self.engines.iter_mut().zip(batches) {
             engine.shard.replay_changes(&batch, now);
@@ -179,7 +179,7 @@ impl Cores {
         self.clients += 1;
         let client =
             ClientRef { core: core as u32, connection: self.clients, ..ClientRef::default() };
-        let mut out = Answers { unread_max: usize::MAX, ..Answers::default() };
+        let mut out = Replies { unread_max: usize::MAX, ..Replies::default() };
         while self.travelling.len() == before && (!input.is_empty() || session.has_transaction()) {
             let mut outbox = Sent(&mut self.travelling, client);
             input = &input
@@ -209,13 +209,15 @@ impl Cores {
         // With the number of strings whose order counts.
         let (function, arguments, ordered): (_, &[u8], _) = match value_type {
             ValueType::String => return seen(xxh3_64(&item.value.to_vec())),
-            ValueType::List => (Function::LRange, b"$1\r\n0\r\n$2\r\n-1\r\n", usize::MAX / 2),
-            ValueType::Stream => (Function::XRange, b"$1\r\n-\r\n$1\r\n+\r\n", usize::MAX / 2),
-            ValueType::Set => (Function::SMembers, b"", 1),
-            ValueType::Hash => (Function::HGetAll, b"", 2),
-            ValueType::SortedSet => {
-                (Function::ZRange, b"$1\r\n0\r\n$2\r\n-1\r\n$10\r\nWITHSCORES\r\n", usize::MAX / 2)
-            }
+            ValueType::List => (KeyCommand::LRange, b"$1\r\n0\r\n$2\r\n-1\r\n", usize::MAX / 2),
+            ValueType::Stream => (KeyCommand::XRange, b"$1\r\n-\r\n$1\r\n+\r\n", usize::MAX / 2),
+            ValueType::Set => (KeyCommand::SMembers, b"", 1),
+            ValueType::Hash => (KeyCommand::HGetAll, b"", 2),
+            ValueType::SortedSet => (
+                KeyCommand::ZRange,
+                b"$1\r\n0\r\n$2\r\n-1\r\n$10\r\nWITHSCORES\r\n",
+                usize::MAX / 2,
+            ),
         };
         let operation = Operation::Call(Call::new(function, Arguments(arguments)));
         let Response::Data(data) = engine.shard.execute(&Request { key, hash, operation }, now)

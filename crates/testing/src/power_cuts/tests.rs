@@ -128,8 +128,8 @@ fn what_follows_a_clear_counts_even_if_its_core_has_cleared_before_the_segment()
     writer.sync().expect("it is sound");
     let plan = JournalRecovery::plan(&disk, None).expect("it can be read");
     let mut expected = [JournalRecord::Clear, tombstone].into_iter();
-    let show = |change: &JournalRecord<'_>| assert_eq!(Some(*change), expected.next());
-    let replay = plan.replay(&disk, Default::default(), |_| true, show).expect("it was checked");
+    let visit = |change: &JournalRecord<'_>| assert_eq!(Some(*change), expected.next());
+    let replay = plan.replay(&disk, Default::default(), |_| true, visit).expect("it was checked");
     assert_eq!((replay.changes, replay.marks), (2, [(0, b"new".to_vec())].into()));
 }
 

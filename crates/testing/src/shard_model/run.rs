@@ -1,9 +1,9 @@
 //! Drives a shard and the model with the same operations, read from arbitrary bytes.
 
-use super::{Answer, Cas, Model, ModelItem};
+use super::{Cas, Model, ModelItem, Reply};
 use ringlane_shard::counters::Counters;
 use ringlane_shard::{Eviction, ScanCursor, Shard, ShardConfig, StageRefusal, Staging};
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::{
@@ -256,7 +256,7 @@ impl<'a> Pair<'a> {
             Staging::new(key.len(), flags, deadline, value.len() as u32).in_database(self.database);
         let slice = 1 + u32::from(choice & 15);
         let staged = loop {
-            match self.shard.make_room(&mut staging, slice, self.now).transpose() {
+            match self.shard.make_space(&mut staging, slice, self.now).transpose() {
                 Some(staged) => break staged,
                 None => self.shard.check_invariants(),
             }
@@ -271,7 +271,7 @@ impl<'a> Pair<'a> {
                     rest = more;
                 }
                 assert!(rest.is_empty());
-                self.note_evictions();
+                self.record_evictions();
                 if choice & 192 == 192 {
                     self.shard.check_invariants();
                     self.shard.discard(staged);
@@ -310,8 +310,8 @@ impl<'a> Pair<'a> {
     fn call(&mut self, input: &mut Input<'_>) {
         let key = input.key();
         // The model knows strings only, whose functions come first.
-        let known = Function::ALL.iter().take_while(|it| **it != Function::CopyOut).count();
-        let function = Function::ALL[input.byte() as usize % known];
+        let known = KeyCommand::ALL.iter().take_while(|it| **it != KeyCommand::CopyOut).count();
+        let function = KeyCommand::ALL[input.byte() as usize % known];
         let mut list = Vec::new();
         for _ in 0..input.byte() % 5 {
             let number = i64::from(input.byte()) - 60;
@@ -329,7 +329,7 @@ impl<'a> Pair<'a> {
                 _ => Arguments::push(&mut list, b"GET"),
             }
         }
-        if function == Function::Expire {
+        if function == KeyCommand::Expire {
             list.clear();
             let deadline = input.deadline(self.now).as_millis().to_string();
             Arguments::push(&mut list, deadline.as_bytes());
@@ -403,7 +403,7 @@ impl<'a> Pair<'a> {
             self.model.counters.cmd_set += u64::from(fits);
         }
         self.model.counters = self.shard.counters().clone();
-        self.note_evictions();
+        self.record_evictions();
     }
 
     /// A walk visits what is there.
@@ -464,19 +464,18 @@ impl<'a> Pair<'a> {
         }
         let request = Request { key, hash: self.hash(key), operation };
         let evictions_before = self.shard.counters().evictions;
-        let answer = Answer::of(&self.shard.execute(&request, self.now), key);
+        let reply = Reply::of(&self.shard.execute(&request, self.now), key);
         let has_evicted = self.shard.counters().evictions > evictions_before;
         let counters_before = self.model.counters.clone();
         let item_before = self.model.items.get(key).cloned();
 
-        let mut expected =
-            self.model.execute(key, &model_operation, self.now).allowing_for(&answer);
-        if expected != answer && answer == Answer::OutOfMemory {
+        let mut expected = self.model.execute(key, &model_operation, self.now).allowing_for(&reply);
+        if expected != reply && reply == Reply::OutOfMemory {
             return self.out_of_memory(key, &model_operation, item_before);
         }
         // The operation may have evicted its own item, and then found the key missing.
         if let Some(before) = item_before
-            && (expected != answer
+            && (expected != reply
                 || !self.counters_agree()
                 || has_evicted && self.item_differs(key))
         {
@@ -484,21 +483,20 @@ impl<'a> Pair<'a> {
             if self.may_be_gone(key) {
                 self.model.items.remove(key);
                 self.model.counters = counters_before.clone();
-                expected =
-                    self.model.execute(key, &model_operation, self.now).allowing_for(&answer);
+                expected = self.model.execute(key, &model_operation, self.now).allowing_for(&reply);
             } else if let Some(after) = after {
                 self.model.items.insert(key.to_vec(), after);
             }
         }
-        let no_room = answer == Answer::Miss && !self.evicts && matches!(expected, Answer::Hit(_));
-        if no_room && matches!(operation, Operation::Get(Get { vivify: Some(_), .. })) {
+        let no_space = reply == Reply::Miss && !self.evicts && matches!(expected, Reply::Hit(_));
+        if no_space && matches!(operation, Operation::Get(Get { vivify: Some(_), .. })) {
             self.model.items.remove(key);
             self.model.counters = self.shard.counters().clone();
             return;
         }
         let first = key[0];
-        assert_eq!(answer, expected, "of key {first} at {:?}: {operation:?}", self.now);
-        self.learn(key, &answer);
+        assert_eq!(reply, expected, "of key {first} at {:?}: {operation:?}", self.now);
+        self.learn(key, &reply);
         assert_eq!(self.comparable_counters(), self.model.counters, "{operation:?}");
     }
 
@@ -521,13 +519,13 @@ impl<'a> Pair<'a> {
             self.model.items.remove(key);
         }
         self.model.counters = self.shard.counters().clone();
-        self.note_evictions();
+        self.record_evictions();
     }
 
     /// Takes over a CAS token that the shard chose.
-    fn learn(&mut self, key: &[u8], answer: &Answer) {
-        self.note_evictions();
-        let Some(Cas::Exactly(cas)) = answer.cas() else { return };
+    fn learn(&mut self, key: &[u8], reply: &Reply) {
+        self.record_evictions();
+        let Some(Cas::Exactly(cas)) = reply.cas() else { return };
         if let Some(item) = self.model.items.get_mut(key)
             && item.cas == Cas::Fresh
         {
@@ -536,12 +534,12 @@ impl<'a> Pair<'a> {
             self.last_cas = cas;
             item.cas = Cas::Exactly(cas);
         }
-        if let (Answer::Hit(found), Some(item)) = (answer, self.model.items.get_mut(key)) {
+        if let (Reply::Hit(found), Some(item)) = (reply, self.model.items.get_mut(key)) {
             item.deadline = found.deadline;
         }
     }
 
-    fn note_evictions(&mut self) {
+    fn record_evictions(&mut self) {
         self.model.evictions = self.shard.counters().evictions;
         // Items stored by this very operation are not older than its evictions.
     }

@@ -11,7 +11,7 @@ struct Pair {
     client: ClientConnection,
     server: TlsSession,
     input: Vec<u8>,
-    answers: Vec<u8>,
+    replies: Vec<u8>,
 }
 
 impl Pair {
@@ -26,7 +26,7 @@ impl Pair {
         let mut client = ClientConnection::new(config, "node".try_into().unwrap()).unwrap();
         client.set_buffer_limit(None);
         let server = TlsSession::new(Arc::new(acceptor.unwrap()));
-        Self { client, server, input: Vec::new(), answers: Vec::new() }
+        Self { client, server, input: Vec::new(), replies: Vec::new() }
     }
 
     fn clients_wire(&mut self) -> Vec<u8> {
@@ -52,14 +52,14 @@ impl Pair {
     }
 
     /// Has the server send. Whether the client has heard its last word.
-    fn answer(&mut self, answers: &[&[u8]]) -> Result<bool, rustls::Error> {
+    fn reply(&mut self, replies: &[&[u8]]) -> Result<bool, rustls::Error> {
         let (mut wire, mut has_ended) = (Vec::new(), false);
-        self.server.send(answers, &mut wire);
+        self.server.send(replies, &mut wire);
         let mut rest = &wire[..];
         while !rest.is_empty() && !has_ended {
             self.client.read_tls(&mut rest).unwrap();
             self.client.process_new_packets()?;
-            has_ended = self.client.reader().read_to_end(&mut self.answers).is_ok();
+            has_ended = self.client.reader().read_to_end(&mut self.replies).is_ok();
         }
         Ok(has_ended)
     }
@@ -69,7 +69,7 @@ impl Pair {
         while self.client.wants_write() {
             let wire = self.clients_wire();
             outcome = self.deliver(&wire, piece_bytes);
-            self.answer(&[]).unwrap();
+            self.reply(&[]).unwrap();
         }
         outcome
     }
@@ -94,17 +94,17 @@ proptest! {
             }
             pair.client.writer().write_all(&message).unwrap();
             prop_assert_eq!(pair.settle(piece_bytes), ReceiveOutcome::Used);
-            prop_assert_eq!(pair.answer(&[&message[..bytes / 3], &message[bytes / 3..]]), Ok(false));
+            prop_assert_eq!(pair.reply(&[&message[..bytes / 3], &message[bytes / 3..]]), Ok(false));
             prop_assert!(pair.server.bytes_held() <= RECEIVED_BYTES_KEPT);
             said.extend(message);
         }
-        prop_assert!(pair.input == said && pair.answers == said);
+        prop_assert!(pair.input == said && pair.replies == said);
         pair.client.send_close_notify();
         prop_assert_eq!(pair.settle(piece_bytes), ReceiveOutcome::Ended);
-        prop_assert_eq!(pair.answer(&[b"still due"]), Ok(false));
+        prop_assert_eq!(pair.reply(&[b"still due"]), Ok(false));
         pair.server.end();
-        prop_assert_eq!(pair.answer(&[]), Ok(true));
-        prop_assert!(pair.answers.ends_with(b"still due"));
+        prop_assert_eq!(pair.reply(&[]), Ok(true));
+        prop_assert!(pair.replies.ends_with(b"still due"));
     }
 
     #[test]
@@ -120,7 +120,7 @@ proptest! {
             wire.get_mut(at).into_iter().for_each(|byte| *byte ^= change);
             at = at.wrapping_sub(wire.len());
             pair.deliver(&wire, 100);
-            let _ = pair.answer(&[]);
+            let _ = pair.reply(&[]);
         }
         pair.server.end();
         prop_assert!(pair.input.is_empty() || pair.input == said);
@@ -134,7 +134,7 @@ fn a_handshake_and_a_flood_of_records_wait_for_a_step_but_a_request_does_not() {
     assert_eq!(pair.receive(&hello, 0), ReceiveOutcome::Postponed);
     assert!(!pair.server.has_output());
     assert_eq!(pair.receive(b"", 1), ReceiveOutcome::Used);
-    pair.answer(&[]).unwrap();
+    pair.reply(&[]).unwrap();
     pair.settle(1000);
     (0..1000).for_each(|_| pair.client.writer().write_all(b"x").unwrap());
     let flood = pair.clients_wire();

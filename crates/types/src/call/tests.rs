@@ -54,8 +54,8 @@ fn malformed_arguments_end_the_list() {
 
 #[test]
 fn codes_of_functions_name_them() {
-    for function in Function::ALL {
-        assert_eq!(Function::from_code(*function as u16), Some(*function));
+    for function in KeyCommand::ALL {
+        assert_eq!(KeyCommand::from_code(*function as u16), Some(*function));
     }
-    assert_eq!(Function::from_code(0), None);
+    assert_eq!(KeyCommand::from_code(0), None);
 }

@@ -1,7 +1,7 @@
 //! The fields that requests and answers announce by a bit and often omit.
 
 use super::CodecError;
-use super::answer;
+use super::reply;
 use crate::time::Deadline;
 use crate::wire::{Reader, SliceWriter, Writer};
 
@@ -57,9 +57,9 @@ impl Reader<'_> {
     }
 
     pub(super) fn deadlines(&mut self, tag: u8) -> Result<(Deadline, Deadline), CodecError> {
-        let after = self.optional_deadline(tag & answer::DEADLINE != 0)?;
+        let after = self.optional_deadline(tag & reply::DEADLINE != 0)?;
         let after = after.unwrap_or(Deadline::NEVER);
-        let before = self.optional_deadline(tag & answer::DEADLINE_BEFORE != 0)?;
+        let before = self.optional_deadline(tag & reply::DEADLINE_BEFORE != 0)?;
         Ok((after, before.unwrap_or(after)))
     }
 }

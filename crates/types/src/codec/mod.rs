@@ -27,8 +27,8 @@
 //! accept any bytes and return [`CodecError`] instead of guessing, because the same messages cross
 //! between nodes. Refused: a general serializer, which would copy every field of every plain get.
 
-mod answer;
 mod fields;
+mod reply;
 mod request;
 mod response;
 
@@ -41,5 +41,5 @@ pub use request::{
     encode_request, encoded_request_bytes,
 };
 pub use response::{
-    append_response, decode_response, encode_response, encoded_response_bytes, over_allowance,
+    append_response, decode_response, encode_response, encoded_response_bytes, reply_too_large,
 };

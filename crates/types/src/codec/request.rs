@@ -2,11 +2,12 @@
 
 use super::CodecError;
 use super::fields::{bit, optional};
-use crate::call::{Arguments, Call, Function};
+use crate::call::{Arguments, Call, KeyCommand};
 use crate::hash::KeyHash;
 use crate::key::MEMCACHED_KEY_BYTES_MAX;
 use crate::request::{
-    Allowance, Arithmetic, Body, Delete, Get, Operation, Purpose, Request, Store, StoreMode, Vivify,
+    Arithmetic, Body, Delete, Get, Operation, Purpose, ReplyLimit, Request, Store, StoreMode,
+    Vivify,
 };
 use crate::time::Deadline;
 use crate::wire::{Reader, SliceWriter, Writer, key_length_byte, long_key_length_bytes};
@@ -44,7 +45,7 @@ mod get {
     pub(super) const VIVIFY_BINARY_KEY: u16 = 1 << 7;
     pub(super) const REFRESH: u16 = 1 << 8;
     pub(super) const REFRESH_FIRST: u16 = 1 << 9;
-    pub(super) const ALLOWANCE: u16 = 1 << 10;
+    pub(super) const REPLY_LIMIT: u16 = 1 << 10;
     pub(super) const OMITS_VALUE: u16 = 1 << 11;
     pub(super) const KNOWN: u16 = (1 << 12) - 1;
 }
@@ -91,7 +92,7 @@ pub fn encoded_request_bytes(request: &Request<'_>) -> usize {
     let key_bytes = request.key.len() + long_key_length_bytes(request.key.len());
     match &request.operation {
         Operation::Get(get) if get.is_plain() => {
-            PLAIN_GET_HEAD_BYTES + optional(get.allowance.is_limited(), 4) + key_bytes
+            PLAIN_GET_HEAD_BYTES + optional(get.reply_limit.is_limited(), 4) + key_bytes
         }
         operation => HEAD_BYTES + key_bytes + operation_bytes(operation),
     }
@@ -103,7 +104,7 @@ fn operation_bytes(operation: &Operation<'_>) -> usize {
             optional(get.touch.is_some(), 8)
                 + get.vivify.map_or(0, |vivify| 8 + optional(vivify.cas.is_some(), 8))
                 + optional(get.refresh_below_seconds.is_some(), 4)
-                + optional(get.allowance.is_limited(), 4)
+                + optional(get.reply_limit.is_limited(), 4)
         }
         Operation::Store(store) => {
             optional(store.flags != 0, 4)
@@ -144,7 +145,7 @@ pub fn encode_request(request: &Request<'_>, out: &mut [u8]) {
     let mut writer = SliceWriter::new(out);
     let tag = match &request.operation {
         Operation::Get(get) if get.is_plain() => {
-            return write_plain_get(request, get.allowance, writer);
+            return write_plain_get(request, get.reply_limit, writer);
         }
         Operation::Get(_) => ask::GET,
         Operation::Store(_) => ask::STORE,
@@ -164,10 +165,10 @@ pub fn encode_request(request: &Request<'_>, out: &mut [u8]) {
 }
 
 #[inline]
-fn write_plain_get(request: &Request<'_>, allowance: Allowance, mut writer: SliceWriter<'_>) {
-    if allowance.is_limited() {
+fn write_plain_get(request: &Request<'_>, reply_limit: ReplyLimit, mut writer: SliceWriter<'_>) {
+    if reply_limit.is_limited() {
         write_head(ask::LIMITED_GET, request, &mut writer);
-        writer.put_u32(allowance.0);
+        writer.put_u32(reply_limit.0);
     } else {
         write_head(ask::PLAIN_GET, request, &mut writer);
     }
@@ -193,7 +194,7 @@ fn write_operation(operation: &Operation<'_>, writer: &mut SliceWriter<'_>) {
         Operation::Arithmetic(arithmetic) => write_arithmetic(arithmetic, writer),
         Operation::Call(call) => {
             writer.put_u16(call.function as u16);
-            writer.put_u32(call.allowance.0);
+            writer.put_u32(call.reply_limit.0);
         }
     }
 }
@@ -214,14 +215,14 @@ fn write_get(get: &Get, writer: &mut SliceWriter<'_>) {
         | bit(get.vivify.is_some_and(|v| v.binary_key), get::VIVIFY_BINARY_KEY)
         | bit(get.refresh_below_seconds.is_some(), get::REFRESH)
         | bit(get.refresh_first, get::REFRESH_FIRST)
-        | bit(get.allowance.is_limited(), get::ALLOWANCE)
+        | bit(get.reply_limit.is_limited(), get::REPLY_LIMIT)
         | bit(get.omits_value, get::OMITS_VALUE);
     writer.put_u16(options);
     writer.optional_deadline(get.touch);
     writer.optional_deadline(get.vivify.map(|vivify| vivify.deadline));
     writer.optional_u64(vivify_cas);
     writer.optional_u32(get.refresh_below_seconds);
-    writer.optional_u32(get.allowance.is_limited().then_some(get.allowance.0));
+    writer.optional_u32(get.reply_limit.is_limited().then_some(get.reply_limit.0));
 }
 
 #[inline]
@@ -294,20 +295,20 @@ fn write_arithmetic(arithmetic: &Arithmetic, writer: &mut SliceWriter<'_>) {
 /// The caller can assemble the request in place: moving a request as a whole right after writing it
 /// field by field stalls on store-to-load forwarding.
 #[inline]
-pub fn decode_plain_get(message: &[u8]) -> Option<(&[u8], KeyHash, Allowance)> {
+pub fn decode_plain_get(message: &[u8]) -> Option<(&[u8], KeyHash, ReplyLimit)> {
     let (head, rest) = message.split_first_chunk::<PLAIN_GET_HEAD_BYTES>()?;
-    let (allowance, key) = match head[0] {
-        ask::PLAIN_GET => (Allowance::FULL, rest),
+    let (reply_limit, key) = match head[0] {
+        ask::PLAIN_GET => (ReplyLimit::FULL, rest),
         ask::LIMITED_GET => {
-            let (allowance, key) = rest.split_first_chunk()?;
-            (Allowance(u32::from_le_bytes(*allowance)), key)
+            let (reply_limit, key) = rest.split_first_chunk()?;
+            (ReplyLimit(u32::from_le_bytes(*reply_limit)), key)
         }
         _ => return None,
     };
     let is_whole =
         key.len() == head[1] as usize && (1..=MEMCACHED_KEY_BYTES_MAX).contains(&key.len());
     let hash = u64::from_le_bytes(*head[2..].first_chunk().expect("the head has eight more bytes"));
-    is_whole.then_some((key, KeyHash::from_bits(hash), allowance))
+    is_whole.then_some((key, KeyHash::from_bits(hash), reply_limit))
 }
 
 /// The key and hash of a request, which suffice to prefetch its item.
@@ -332,10 +333,10 @@ pub fn decode_request(message: &[u8]) -> Result<Request<'_>, CodecError> {
     let hash = KeyHash::from_bits(hash);
     if matches!(head[0], ask::PLAIN_GET | ask::LIMITED_GET) {
         let limited = head[0] == ask::LIMITED_GET;
-        let allowance = reader.optional_u32(limited)?.map_or(Allowance::FULL, Allowance);
+        let reply_limit = reader.optional_u32(limited)?.map_or(ReplyLimit::FULL, ReplyLimit);
         let key = reader.take(key_bytes)?;
         reader.end()?;
-        let operation = Operation::Get(Get { allowance, ..Get::default() });
+        let operation = Operation::Get(Get { reply_limit, ..Get::default() });
         return Ok(Request { key, hash, operation });
     }
     let (key, operation) = read_operation(head[0], key_bytes, &mut reader)?;
@@ -351,11 +352,11 @@ fn read_operation<'b>(
     let options = reader.u16()?;
     let has = |bit: u16| options & bit != 0;
     if tag == ask::CALL {
-        let function = Function::from_code(options).ok_or(CodecError::Unknown)?;
-        let allowance = Allowance(reader.u32()?);
+        let function = KeyCommand::from_code(options).ok_or(CodecError::Unknown)?;
+        let reply_limit = ReplyLimit(reader.u32()?);
         let key = reader.take(key_bytes)?;
         let arguments = Arguments(reader.rest());
-        return Ok((key, Operation::Call(Call { function, arguments, allowance })));
+        return Ok((key, Operation::Call(Call { function, arguments, reply_limit })));
     }
     let known = match tag {
         ask::GET => get::KNOWN,
@@ -409,7 +410,9 @@ fn read_get(options: u16, reader: &mut Reader<'_>) -> Result<Get, CodecError> {
         refresh_below_seconds: reader.optional_u32(has(get::REFRESH))?,
         refresh_first: has(get::REFRESH_FIRST),
         omits_value: has(get::OMITS_VALUE),
-        allowance: reader.optional_u32(has(get::ALLOWANCE))?.map_or(Allowance::FULL, Allowance),
+        reply_limit: reader
+            .optional_u32(has(get::REPLY_LIMIT))?
+            .map_or(ReplyLimit::FULL, ReplyLimit),
     })
 }
 

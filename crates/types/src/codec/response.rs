@@ -1,9 +1,9 @@
 //! The answer of the core that owned the key.
 
 use super::CodecError;
-use super::answer;
 use super::fields::{bit8, optional};
-use crate::data::Data;
+use super::reply;
+use crate::data::EncodedResp;
 use crate::request::{Hit, Marks, Number, Response, Value};
 use crate::wire::{Reader, SliceWriter, Writer, key_length_byte, long_key_length_bytes};
 
@@ -46,7 +46,7 @@ pub fn encoded_response_bytes(response: &Response<'_>) -> usize {
         }
         Response::Stored { .. } => 13,
         Response::QuorumNotReached { .. } => 3,
-        Response::OverAllowance { request, .. } => 5 + request.len(),
+        Response::ReplyTooLarge { request, .. } => 5 + request.len(),
         Response::Data(data) => 1 + data.0.len(),
         _ => 1,
     }
@@ -66,36 +66,36 @@ pub fn encode_response(response: &Response<'_>, out: &mut [u8]) {
         Response::Hit(hit) => return write_hit(hit, writer),
         Response::Number(number) => return write_number(number, writer),
         Response::Stored { cas, value_bytes } => {
-            writer.put(&[answer::STORED]);
+            writer.put(&[reply::STORED]);
             writer.put_u32(*value_bytes);
             writer.put_u64(*cas);
         }
-        Response::Miss => writer.put(&[answer::MISS]),
-        Response::NotStored => writer.put(&[answer::NOT_STORED]),
-        Response::Exists => writer.put(&[answer::EXISTS]),
-        Response::NotFound => writer.put(&[answer::NOT_FOUND]),
-        Response::Deleted => writer.put(&[answer::DELETED]),
-        Response::NonNumeric => writer.put(&[answer::NON_NUMERIC]),
-        Response::WrongType => writer.put(&[answer::WRONG_TYPE]),
-        Response::TooLarge => writer.put(&[answer::TOO_LARGE]),
-        Response::OutOfMemory => writer.put(&[answer::OUT_OF_MEMORY]),
-        Response::NotCreated => writer.put(&[answer::NOT_CREATED]),
+        Response::Miss => writer.put(&[reply::MISS]),
+        Response::NotStored => writer.put(&[reply::NOT_STORED]),
+        Response::Exists => writer.put(&[reply::EXISTS]),
+        Response::NotFound => writer.put(&[reply::NOT_FOUND]),
+        Response::Deleted => writer.put(&[reply::DELETED]),
+        Response::NonNumeric => writer.put(&[reply::NON_NUMERIC]),
+        Response::WrongType => writer.put(&[reply::WRONG_TYPE]),
+        Response::TooLarge => writer.put(&[reply::TOO_LARGE]),
+        Response::OutOfMemory => writer.put(&[reply::OUT_OF_MEMORY]),
+        Response::NotCreated => writer.put(&[reply::NOT_CREATED]),
         Response::QuorumNotReached { needed, reached } => {
-            writer.put(&[answer::QUORUM_NOT_REACHED, *needed, *reached]);
+            writer.put(&[reply::QUORUM_NOT_REACHED, *needed, *reached]);
         }
-        Response::Uncertain => writer.put(&[answer::UNCERTAIN]),
-        Response::OverAllowance { value_bytes, request } => {
-            writer.put(&[answer::OVER_ALLOWANCE]);
+        Response::Uncertain => writer.put(&[reply::UNCERTAIN]),
+        Response::ReplyTooLarge { value_bytes, request } => {
+            writer.put(&[reply::REPLY_TOO_LARGE]);
             writer.put_u32(*value_bytes);
             writer.put(request);
         }
         Response::Forbidden | Response::Loading => {
             unreachable!("the core of the connection says so itself")
         }
-        Response::Busy => writer.put(&[answer::BUSY]),
-        Response::Unlogged => writer.put(&[answer::UNLOGGED]),
+        Response::Busy => writer.put(&[reply::BUSY]),
+        Response::Unlogged => writer.put(&[reply::UNLOGGED]),
         Response::Data(data) => {
-            writer.put(&[answer::DATA]);
+            writer.put(&[reply::DATA]);
             writer.put(data.0);
         }
     }
@@ -104,9 +104,9 @@ pub fn encode_response(response: &Response<'_>, out: &mut [u8]) {
 
 /// The length of the value if `message` says that it exceeds the allowance; a cheap check.
 #[inline]
-pub fn over_allowance(message: &[u8]) -> Option<u32> {
+pub fn reply_too_large(message: &[u8]) -> Option<u32> {
     let (tag, rest) = message.split_first()?;
-    if tag & answer::KIND != answer::OVER_ALLOWANCE {
+    if tag & reply::KIND != reply::REPLY_TOO_LARGE {
         return None;
     }
     rest.first_chunk().map(|bytes| u32::from_le_bytes(*bytes))
@@ -115,11 +115,11 @@ pub fn over_allowance(message: &[u8]) -> Option<u32> {
 #[inline]
 fn write_hit(hit: &Hit<'_>, mut writer: SliceWriter<'_>) {
     let mut head = [0; HIT_HEAD_BYTES];
-    head[0] = answer::HIT
-        | bit8(hit.flags != 0, answer::FLAGS)
-        | bit8(!hit.deadline.is_never(), answer::DEADLINE)
-        | bit8(hit.deadline_before != hit.deadline, answer::DEADLINE_BEFORE)
-        | bit8(hit.idle_seconds != 0, answer::IDLE);
+    head[0] = reply::HIT
+        | bit8(hit.flags != 0, reply::FLAGS)
+        | bit8(!hit.deadline.is_never(), reply::DEADLINE)
+        | bit8(hit.deadline_before != hit.deadline, reply::DEADLINE_BEFORE)
+        | bit8(hit.idle_seconds != 0, reply::IDLE);
     head[1] = hit.marks.to_bits() | bit8(hit.lacks_value(), mark::LACKS_VALUE);
     head[2] = key_length_byte(hit.key.len());
     head[3] = hit.class;
@@ -147,9 +147,9 @@ fn write_parts(value: &Value<'_>, mut writer: SliceWriter<'_>) {
 
 fn write_number(number: &Number<'_>, mut writer: SliceWriter<'_>) {
     writer.put(&[
-        answer::NUMBER
-            | bit8(!number.deadline.is_never(), answer::DEADLINE)
-            | bit8(number.deadline_before != number.deadline, answer::DEADLINE_BEFORE),
+        reply::NUMBER
+            | bit8(!number.deadline.is_never(), reply::DEADLINE)
+            | bit8(number.deadline_before != number.deadline, reply::DEADLINE_BEFORE),
         bit8(number.created, mark::CREATED) | bit8(number.binary_key, mark::BINARY_KEY),
         key_length_byte(number.key.len()),
     ]);
@@ -166,37 +166,37 @@ fn write_number(number: &Number<'_>, mut writer: SliceWriter<'_>) {
 pub fn decode_response(message: &[u8]) -> Result<Response<'_>, CodecError> {
     let mut reader = Reader::new(message);
     let [tag] = reader.array()?;
-    let kind = tag & answer::KIND;
-    if kind == answer::HIT {
+    let kind = tag & reply::KIND;
+    if kind == reply::HIT {
         return Ok(Response::Hit(read_hit(tag, reader)?));
     }
-    if kind == answer::NUMBER {
+    if kind == reply::NUMBER {
         return Ok(Response::Number(read_number(tag, reader)?));
     }
     let response = match tag {
-        answer::STORED => Response::Stored { value_bytes: reader.u32()?, cas: reader.u64()? },
-        answer::MISS => Response::Miss,
-        answer::NOT_STORED => Response::NotStored,
-        answer::EXISTS => Response::Exists,
-        answer::NOT_FOUND => Response::NotFound,
-        answer::DELETED => Response::Deleted,
-        answer::NON_NUMERIC => Response::NonNumeric,
-        answer::WRONG_TYPE => Response::WrongType,
-        answer::TOO_LARGE => Response::TooLarge,
-        answer::OUT_OF_MEMORY => Response::OutOfMemory,
-        answer::NOT_CREATED => Response::NotCreated,
-        answer::QUORUM_NOT_REACHED => {
+        reply::STORED => Response::Stored { value_bytes: reader.u32()?, cas: reader.u64()? },
+        reply::MISS => Response::Miss,
+        reply::NOT_STORED => Response::NotStored,
+        reply::EXISTS => Response::Exists,
+        reply::NOT_FOUND => Response::NotFound,
+        reply::DELETED => Response::Deleted,
+        reply::NON_NUMERIC => Response::NonNumeric,
+        reply::WRONG_TYPE => Response::WrongType,
+        reply::TOO_LARGE => Response::TooLarge,
+        reply::OUT_OF_MEMORY => Response::OutOfMemory,
+        reply::NOT_CREATED => Response::NotCreated,
+        reply::QUORUM_NOT_REACHED => {
             let [needed, reached] = reader.array()?;
             Response::QuorumNotReached { needed, reached }
         }
-        answer::UNCERTAIN => Response::Uncertain,
-        answer::OVER_ALLOWANCE => {
+        reply::UNCERTAIN => Response::Uncertain,
+        reply::REPLY_TOO_LARGE => {
             let value_bytes = reader.u32()?;
-            Response::OverAllowance { value_bytes, request: reader.rest() }
+            Response::ReplyTooLarge { value_bytes, request: reader.rest() }
         }
-        answer::BUSY => Response::Busy,
-        answer::UNLOGGED => Response::Unlogged,
-        answer::DATA => Response::Data(Data(reader.rest())),
+        reply::BUSY => Response::Busy,
+        reply::UNLOGGED => Response::Unlogged,
+        reply::DATA => Response::Data(EncodedResp(reader.rest())),
         _ => return Err(CodecError::Unknown),
     };
     reader.end()?;
@@ -209,9 +209,9 @@ fn read_hit<'b>(tag: u8, mut reader: Reader<'b>) -> Result<Hit<'b>, CodecError> 
     let item_bytes = reader.u32()?;
     let cas = reader.u64()?;
     let key_bytes = reader.key_length(key_length)?;
-    let flags = reader.optional_u32(tag & answer::FLAGS != 0)?.unwrap_or(0);
+    let flags = reader.optional_u32(tag & reply::FLAGS != 0)?.unwrap_or(0);
     let (deadline, deadline_before) = reader.deadlines(tag)?;
-    let idle_seconds = reader.optional_u32(tag & answer::IDLE != 0)?.unwrap_or(0);
+    let idle_seconds = reader.optional_u32(tag & reply::IDLE != 0)?.unwrap_or(0);
     if marks & !mark::HIT_KNOWN != 0 {
         return Err(CodecError::Unknown);
     }
@@ -244,7 +244,7 @@ fn read_number<'b>(tag: u8, mut reader: Reader<'b>) -> Result<Number<'b>, CodecE
     let cas = reader.u64()?;
     let key_bytes = reader.key_length(key_length)?;
     let (deadline, deadline_before) = reader.deadlines(tag)?;
-    if marks & !mark::NUMBER_KNOWN != 0 || tag & (answer::FLAGS | answer::IDLE) != 0 {
+    if marks & !mark::NUMBER_KNOWN != 0 || tag & (reply::FLAGS | reply::IDLE) != 0 {
         return Err(CodecError::Unknown);
     }
     let key = reader.take(key_bytes)?;

@@ -5,15 +5,15 @@ use ringlane_seeded::option;
 use ringlane_seeded::prelude::*;
 use ringlane_seeded::sample::select;
 
-use super::answer;
+use super::reply;
 use super::request::ask;
 use super::*;
-use crate::call::{Arguments, Call, Function};
-use crate::data::Data;
+use crate::call::{Arguments, Call, KeyCommand};
+use crate::data::EncodedResp;
 use crate::hash::{HashSecret, KeyHash};
 use crate::key::{KEY_BYTES_MAX, MEMCACHED_KEY_BYTES_MAX};
 use crate::request::{
-    Allowance, Arithmetic, Body, Delete, Get, Hit, ItemRef, Marks, Number, Operation, Purpose,
+    Arithmetic, Body, Delete, Get, Hit, ItemRef, Marks, Number, Operation, Purpose, ReplyLimit,
     Request, Response, Span, Store, StoreMode, Value, Vivify,
 };
 use crate::time::Deadline;
@@ -71,7 +71,7 @@ fn get_options() -> impl Strategy<Value = Get> {
         option::of(any::<u32>()),
     );
     parts.prop_map(|(purpose, touch, no_use, lease, vivify, refresh, others, bytes)| Get {
-        allowance: bytes.map_or(Allowance::FULL, Allowance),
+        reply_limit: bytes.map_or(ReplyLimit::FULL, ReplyLimit),
         purpose,
         touch,
         no_use,
@@ -176,7 +176,7 @@ fn assert_response_survives(response: &Response<'_>) {
     assert_eq!(format!("{arrived:?}"), format!("{response:?}"));
     let fixed = match response {
         Response::Hit(hit) => message.len() - hit.value.len(),
-        Response::OverAllowance { request, .. } => message.len() - request.len(),
+        Response::ReplyTooLarge { request, .. } => message.len() - request.len(),
         Response::Data(data) => message.len() - data.0.len(),
         _ => message.len(),
     };
@@ -301,7 +301,7 @@ fn answers_without_content_take_one_byte() {
     assert_response_survives(&Response::QuorumNotReached { needed: 2, reached: 1 });
     assert_response_survives(&Response::Busy);
     assert_response_survives(&Response::Stored { cas: u64::MAX, value_bytes: u32::MAX });
-    assert_response_survives(&Response::OverAllowance { value_bytes: 7, request: b"as it came" });
+    assert_response_survives(&Response::ReplyTooLarge { value_bytes: 7, request: b"as it came" });
 }
 
 #[test]
@@ -312,13 +312,13 @@ fn a_plain_get_is_ten_bytes_and_its_key() {
 }
 
 #[test]
-fn a_plain_get_with_an_allowance_is_four_bytes_longer() {
-    let get = Get { allowance: Allowance(1024), ..Get::default() };
+fn a_plain_get_with_an_reply_limit_is_four_bytes_longer() {
+    let get = Get { reply_limit: ReplyLimit(1024), ..Get::default() };
     let request = Request { operation: Operation::Get(get), ..plain_get(b"key") };
     let message = request_bytes(&request);
     assert_eq!(message.len(), LIMITED_GET_HEAD_BYTES + 3);
-    let (key, hash, allowance) = decode_plain_get(&message).expect("it is one");
-    assert_eq!((key, hash, allowance), (&b"key"[..], request.hash, Allowance(1024)));
+    let (key, hash, reply_limit) = decode_plain_get(&message).expect("it is one");
+    assert_eq!((key, hash, reply_limit), (&b"key"[..], request.hash, ReplyLimit(1024)));
     assert_request_survives(&request);
     let cut = &message[..LIMITED_GET_HEAD_BYTES - 1];
     assert!(decode_plain_get(cut).is_none() && decode_request(cut).is_err());
@@ -392,7 +392,7 @@ fn bytes_behind_a_message_without_a_value_are_an_error() {
     let mut message = request_bytes(&plain_get(b"key"));
     message.push(0);
     assert_eq!(decode_request(&message).unwrap_err(), CodecError::Trailing);
-    assert_eq!(decode_response(&[answer::MISS, 0]).unwrap_err(), CodecError::Trailing);
+    assert_eq!(decode_response(&[reply::MISS, 0]).unwrap_err(), CodecError::Trailing);
 }
 
 #[test]
@@ -413,19 +413,19 @@ fn unknown_tags_and_options_are_errors() {
     message[0] = ask::DELETE;
     message[11] = 0x80;
     assert_eq!(decode_request(&message).unwrap_err(), CodecError::Unknown);
-    assert_eq!(decode_response(&[0xf0 | answer::MISS]).unwrap_err(), CodecError::Unknown);
+    assert_eq!(decode_response(&[0xf0 | reply::MISS]).unwrap_err(), CodecError::Unknown);
 }
 
 proptest! {
     #[test]
     fn calls_and_answers_of_any_type_survive(
-        key in key(), arguments in vec(vec(any::<u8>(), 0..40), 0..4), allowance in any::<u32>(),
+        key in key(), arguments in vec(vec(any::<u8>(), 0..40), 0..4), reply_limit in any::<u32>(),
     ) {
         let mut list = Vec::new();
         arguments.iter().for_each(|argument| Arguments::push(&mut list, argument));
-        for function in Function::ALL {
-            let allowance = Allowance(allowance);
-            let call = Call { function: *function, arguments: Arguments(&list), allowance };
+        for function in KeyCommand::ALL {
+            let reply_limit = ReplyLimit(reply_limit);
+            let call = Call { function: *function, arguments: Arguments(&list), reply_limit };
             let request = Request { operation: Operation::Call(call), ..plain_get(&key) };
             let message = request_bytes(&request);
             let read = decode_request(&message).expect("just written");
@@ -434,7 +434,7 @@ proptest! {
             prop_assert_eq!(read, call);
             prop_assert_eq!(decode_key(&message).expect("just written"), (&key[..], request.hash));
         }
-        let message = response_bytes(&Response::Data(Data(&list)));
+        let message = response_bytes(&Response::Data(EncodedResp(&list)));
         let Ok(Response::Data(data)) = decode_response(&message) else { panic!("{message:?}") };
         prop_assert_eq!(data.0, &list[..]);
     }

@@ -1,6 +1,6 @@
 //! The commands that are programs, and which of their arguments are keys.
 
-use crate::call::{Arguments, Call, Function, integer};
+use crate::call::{Arguments, Call, KeyCommand, integer};
 use crate::key::{KEY_BYTES_MAX, hash_tag};
 use crate::request::Operation;
 
@@ -15,7 +15,7 @@ pub struct ProgramCall<'b> {
 
 /// The keys that a program may ask for, and which therefore are locked while it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reach {
+pub enum LockScope {
     /// Those that it names.
     Keys,
     /// All keys of their cores.
@@ -138,7 +138,7 @@ impl ProgramKind {
 }
 
 impl<'b> ProgramCall<'b> {
-    /// The arguments of [`Function::Program`] that stand for it: the code of its kind, and its own.
+    /// The arguments of [`KeyCommand::Program`] that stand for it: the code of its kind, and its own.
     pub fn to_step(self) -> Vec<u8> {
         let mut list = Vec::new();
         Arguments::push(&mut list, &[self.kind.code()]);
@@ -148,7 +148,7 @@ impl<'b> ProgramCall<'b> {
 
     /// The program that an operation stands for, if any.
     pub fn of_step(operation: &Operation<'b>) -> Option<Self> {
-        let Operation::Call(Call { function: Function::Program, mut arguments, .. }) = *operation
+        let Operation::Call(Call { function: KeyCommand::Program, mut arguments, .. }) = *operation
         else {
             return None;
         };
@@ -213,14 +213,14 @@ impl<'b> ProgramCall<'b> {
     }
 
     /// The keys that it may ask for.
-    pub fn reach(self) -> Reach {
+    pub fn reach(self) -> LockScope {
         let reach = |pattern: &[u8]| {
             let fixed = pattern.split(|&byte| byte == b'*').next().unwrap_or_default();
             let (tag, source) = (hash_tag(fixed), self.sources().next().unwrap_or_default());
             let stays = tag.len() < fixed.len() && tag == hash_tag(source);
-            if stays { Reach::Cores } else { Reach::Node }
+            if stays { LockScope::Cores } else { LockScope::Node }
         };
-        self.patterns().map(reach).max().unwrap_or(Reach::Keys)
+        self.patterns().map(reach).max().unwrap_or(LockScope::Keys)
     }
 
     /// Where a large result waits while the target is still being read; `None` if it is not read. The key is
@@ -293,11 +293,11 @@ mod tests {
     #[test]
     fn patterns_reach_as_far_as_their_keys_may_be() {
         for (words, reach) in [
-            ("a BY nosort GET #", Reach::Keys),
-            ("{t}a BY {t}w_* GET o{t}*->field", Reach::Cores),
-            ("{t}a BY w_*{t}", Reach::Node),
-            ("{t}a BY {t}w_* GET {u}*", Reach::Node),
-            ("a BY a*", Reach::Node),
+            ("a BY nosort GET #", LockScope::Keys),
+            ("{t}a BY {t}w_* GET o{t}*->field", LockScope::Cores),
+            ("{t}a BY w_*{t}", LockScope::Node),
+            ("{t}a BY {t}w_* GET {u}*", LockScope::Node),
+            ("a BY a*", LockScope::Node),
         ] {
             assert_eq!(with(Sort, words, |call| call.reach()), reach, "{words}");
         }

@@ -4,18 +4,18 @@ use std::collections::HashMap;
 
 use super::{Link, LinkKind, Role};
 use crate::ValueType;
-use crate::call::{Call, Function, integer};
+use crate::call::{Call, KeyCommand, integer};
 use crate::command::Access;
 use crate::hash::KeyHash;
 use crate::program::ProgramNeeds;
 use crate::request::{Operation, Request, StoreMode};
 
 /// Bytes that an answer without a value may take, beside its key.
-pub const SHORT_ANSWER_BYTES: usize = 64;
+pub const SHORT_REPLY_BYTES: usize = 64;
 
 /// Estimates the answers to the requests of one transaction, in their order.
 #[derive(Debug, Default)]
-pub struct Expected {
+pub struct ReplySizeEstimate {
     /// By how much its requests may lengthen the values that later ones of it read.
     growth: HashMap<KeyHash, usize>,
     /// The longest values that chains may have put under keys.
@@ -27,8 +27,8 @@ pub struct Expected {
     carried_max: usize,
 }
 
-impl Expected {
-    /// The same as [`Expected::value_bytes`], of a request in any role.
+impl ReplySizeEstimate {
+    /// The same as [`ReplySizeEstimate::value_bytes`], of a request in any role.
     pub fn step_bytes(
         &mut self,
         (role, request, bytes): (Role, &Request<'_>, usize),
@@ -76,8 +76,8 @@ impl Expected {
             *gained = read.saturating_mul(times).min(most).max(*gained);
         }
         let work = read.saturating_mul(needs.work_times).min(needs.work_bytes_max);
-        self.carried_max = self.carried_max.max(needs.room_min + work);
-        read.saturating_mul(needs.answer_times).min(most)
+        self.carried_max = self.carried_max.max(needs.capacity_min + work);
+        read.saturating_mul(needs.reply_times).min(most)
     }
 
     /// Most bytes that any of its chains carries.
@@ -116,11 +116,11 @@ fn returns(operation: &mut Operation<'_>) -> (bool, bool) {
     match operation {
         Operation::Call(call) => (
             call.function.returns_value()
-                || matches!(call.function, Function::GetRange | Function::Dump)
+                || matches!(call.function, KeyCommand::GetRange | KeyCommand::Dump)
                 || call.function.value_type() != ValueType::String,
-            matches!(call.function, Function::BitField | Function::BitFieldRead),
+            matches!(call.function, KeyCommand::BitField | KeyCommand::BitFieldRead),
         ),
-        other => (other.allowance().is_some(), false),
+        other => (other.reply_limit().is_some(), false),
     }
 }
 
@@ -131,12 +131,12 @@ fn part_bytes(operation: &Operation<'_>, value_bytes: usize, most: usize) -> usi
     if call.function.value_type() != ValueType::String {
         return element_bytes(call, value_bytes).min(most);
     }
-    if call.function == Function::Dump {
+    if call.function == KeyCommand::Dump {
         // It may be a collection, and a longer one is refused.
         return (value_bytes.saturating_mul(MEMBER_TIMES)).min(most + (64 << 10))
-            + SHORT_ANSWER_BYTES;
+            + SHORT_REPLY_BYTES;
     }
-    if call.function != Function::GetRange {
+    if call.function != KeyCommand::GetRange {
         return value_bytes;
     }
     let mut bounds = { call.arguments }.map(integer);
@@ -152,12 +152,12 @@ fn part_bytes(operation: &Operation<'_>, value_bytes: usize, most: usize) -> usi
 
 /// The same of a collection, which may be asked for one element again and again.
 fn element_bytes(call: &Call<'_>, value_bytes: usize) -> usize {
-    use Function::*;
-    let times = |count: usize, bytes: usize| count.saturating_mul(bytes + SHORT_ANSWER_BYTES);
+    use KeyCommand::*;
+    let times = |count: usize, bytes: usize| count.saturating_mul(bytes + SHORT_REPLY_BYTES);
     match (call.function, { call.arguments }.next().and_then(integer)) {
         (HMGet, _) => times(call.arguments.count(), value_bytes),
         (SMIsMember | ZMScore | GeoHash, _) => times(call.arguments.count(), 0),
-        (GeoPos, _) => times(call.arguments.count(), SHORT_ANSWER_BYTES),
+        (GeoPos, _) => times(call.arguments.count(), SHORT_REPLY_BYTES),
         // A place of nine bytes can be answered with four numbers.
         (GeoSearch | GeoRadius | GeoRadiusByMember, _) => value_bytes.saturating_mul(16),
         (HRandField | SRandMember | ZRandMember, Some(count @ ..0)) => {
@@ -184,30 +184,30 @@ fn growth(operation: &Operation<'_>, bytes: usize, most: usize) -> Option<(usize
             let at =
                 || { call.arguments }.next().and_then(integer).map_or(0, |at| at.max(0) as usize);
             return match call.function {
-                Function::Set => (bytes > SHORT_ANSWER_BYTES).then_some((bytes, false)),
-                Function::SetRange => Some((bytes.saturating_add(at()).min(most), true)),
-                Function::SetBit => Some(((at() / 8 + 1).min(most), true)),
-                Function::BitField => Some((most, false)),
-                Function::PfAdd => Some((most.min(16 << 10), true)),
+                KeyCommand::Set => (bytes > SHORT_REPLY_BYTES).then_some((bytes, false)),
+                KeyCommand::SetRange => Some((bytes.saturating_add(at()).min(most), true)),
+                KeyCommand::SetBit => Some(((at() / 8 + 1).min(most), true)),
+                KeyCommand::BitField => Some((most, false)),
+                KeyCommand::PfAdd => Some((most.min(16 << 10), true)),
                 _ => None,
             };
         }
         _ => return None,
     };
-    (keeps_rest || bytes > SHORT_ANSWER_BYTES).then_some((bytes, keeps_rest))
+    (keeps_rest || bytes > SHORT_REPLY_BYTES).then_some((bytes, keeps_rest))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::call::{Arguments, Call};
-    use crate::request::Allowance;
+    use crate::request::ReplyLimit;
 
     #[test]
     fn a_part_counts_as_much_as_it_has() {
         let part = |arguments: &[u8]| {
-            let (function, arguments) = (Function::GetRange, Arguments(arguments));
-            let call = Call { function, arguments, allowance: Allowance::FULL };
+            let (function, arguments) = (KeyCommand::GetRange, Arguments(arguments));
+            let call = Call { function, arguments, reply_limit: ReplyLimit::FULL };
             part_bytes(&Operation::Call(call), 1000, usize::MAX)
         };
         assert_eq!(part(b"$1\r\n0\r\n$1\r\n7\r\n"), 8);

@@ -143,7 +143,7 @@ impl Logins {
                 // it does not pass for one that was found wrong.
                 let unverified = blake3::hash(attempt.hash.as_bytes());
                 if !tried.contains(&unverified) {
-                    self.note_wrong(source, unverified, now);
+                    self.record_wrong(source, unverified, now);
                 }
                 return Some(Err(LoginRefusal::Busy));
             }
@@ -151,11 +151,11 @@ impl Logins {
             self.verifications.push_back(Verification { attempt, password, hashes });
         }
         // It counts as wrong until it is found right, so that one address cannot fill the queue.
-        self.note_wrong(source, attempt.hash, now);
+        self.record_wrong(source, attempt.hash, now);
         self.outcome(&attempt)
     }
 
-    fn note_wrong(&mut self, source: Option<IpAddr>, hash: blake3::Hash, now: Instant) {
+    fn record_wrong(&mut self, source: Option<IpAddr>, hash: blake3::Hash, now: Instant) {
         if self.wrong.len() >= SOURCES_MAX && !self.wrong.contains_key(&source) {
             self.wrong.clear();
         }

@@ -8,7 +8,7 @@ use futures_lite::future::or;
 
 use super::ClusterDriver;
 use crate::server::control_mesh::StatsRequest;
-use ringlane_cluster::governor::GovernorEvent;
+use ringlane_cluster::manager::ManagerEvent;
 use ringlane_config::ClusterConfig;
 use ringlane_shard::Gauges;
 
@@ -17,7 +17,7 @@ const COUNT_EVERY: Duration = Duration::from_secs(1);
 /// Interval between checks whether other nodes still depend on this one.
 const RELEASE_POLL: Duration = Duration::from_millis(50);
 /// Interval between progress log lines.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 /// A drained node runs on for this long, for whoever watches it to see that it has everything handed over.
 const SHOWN_FOR: Duration = Duration::from_secs(3);
@@ -49,8 +49,8 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     }
     let begun = Instant::now();
     let mut limited_since = begun;
-    driver.event(GovernorEvent::Leave);
-    let (mut now, mut tell_at) = (before, TELL_EVERY);
+    driver.event(ManagerEvent::Leave);
+    let (mut now, mut report_at) = (before, REPORT_EVERY);
     let is_over = || driver.handed_over.get() || driver.node.is_hurried();
     loop {
         if driver.node.is_draining() {
@@ -61,8 +61,8 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
         if has_ended {
             break;
         }
-        if begun.elapsed() >= tell_at {
-            tell_at += TELL_EVERY;
+        if begun.elapsed() >= report_at {
+            report_at += REPORT_EVERY;
             log::info!(kind = "stop"; "leaving: {}", copied(before, now));
         }
         let pause = async {
@@ -81,14 +81,14 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     let level = if warning { log::Level::Warn } else { log::Level::Info };
     log::log!(level, kind = "stop"; "{text}, after {:.1} s", begun.elapsed().as_secs_f64());
     if driver.node.is_draining() && !driver.node.is_hurried() {
-        driver.tell_members();
+        driver.publish_members();
         glommio::timer::sleep(SHOWN_FOR).await;
     }
     stop(&driver).await;
 }
 
 fn is_needed(driver: &ClusterDriver) -> bool {
-    driver.state.borrow().governor.is_needed()
+    driver.state.borrow().manager.is_needed()
 }
 
 /// Waits up to `limit` until the other nodes can serve every key alone. Returns whether it waited.
@@ -96,7 +96,7 @@ async fn wait_until_released(driver: &ClusterDriver, limit: Duration) -> bool {
     let (begun, mut log_at) = (Instant::now(), Duration::ZERO);
     while is_needed(driver) && !driver.node.is_hurried() && begun.elapsed() < limit {
         if begun.elapsed() >= log_at {
-            log_at += TELL_EVERY;
+            log_at += REPORT_EVERY;
             log::info!(kind = "stop"; "leaving: other nodes still need this node's data; a second signal skips the wait");
         }
         glommio::timer::sleep(RELEASE_POLL).await;
@@ -112,7 +112,7 @@ async fn stop(driver: &Rc<ClusterDriver>) {
     while node.connections.load(Ordering::Relaxed) > 0 && node.stopping_for() < CLOSING_MAX {
         glommio::timer::sleep(CLOSING_STEP).await;
     }
-    driver.event(GovernorEvent::Shutdown);
+    driver.event(ManagerEvent::Shutdown);
     // For the datagrams to leave before the links break.
     glommio::timer::sleep(CLOSING_STEP).await;
     node.set_owes_goodbye(false);
@@ -123,10 +123,10 @@ async fn holdings(driver: &ClusterDriver) -> Option<Holdings> {
     if driver.node.is_stopping() {
         return None;
     }
-    let told = driver.mesh.collect(StatsRequest::Totals).await.ok()?;
-    Some(told.iter().fold(Holdings::default(), |sum, told| {
-        let Gauges { items, item_bytes, .. } = told.stats.gauges;
-        let counters = told.stats.cluster.as_deref().map(|cluster| cluster.counters);
+    let reported = driver.mesh.collect(StatsRequest::Totals).await.ok()?;
+    Some(reported.iter().fold(Holdings::default(), |sum, reported| {
+        let Gauges { items, item_bytes, .. } = reported.stats.gauges;
+        let counters = reported.stats.cluster.as_deref().map(|cluster| cluster.counters);
         let counters = counters.unwrap_or_default();
         Holdings {
             items: sum.items + items,

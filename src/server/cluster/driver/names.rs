@@ -11,7 +11,7 @@ use futures_lite::future::or;
 use super::ClusterDriver;
 use crate::server::control_mesh::ControlMesh;
 use crate::server::node::Node;
-use ringlane_cluster::governor::GovernorEvent;
+use ringlane_cluster::manager::ManagerEvent;
 use ringlane_config::ClusterConfig;
 use ringlane_config::node_address::NodeAddress;
 use ringlane_metrics::stats::ClusterView;
@@ -69,7 +69,7 @@ pub(crate) async fn resolve(driver: Rc<ClusterDriver>) {
         for name in names {
             let asked = name.clone();
             let found = glommio::executor().spawn_blocking(move || addresses(&asked)).await;
-            driver.event(GovernorEvent::Resolved { name: &name, addresses: &found });
+            driver.event(ManagerEvent::Resolved { name: &name, addresses: &found });
         }
         glommio::timer::sleep(if is_member { PAUSE } else { PAUSE_ALONE }).await;
     }

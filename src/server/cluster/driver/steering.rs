@@ -8,9 +8,9 @@ use futures_lite::future::or;
 
 use super::ClusterDriver;
 use ringlane_admin::steering::{SteeringCommand, SteeringRequest};
-use ringlane_cluster::governor::{GovernorEvent, SteeringRefusal};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::keys::{AuthKey, Keyring, RotationRound};
+use ringlane_cluster::manager::{ManagerEvent, SteeringRefusal};
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::view::View;
 use ringlane_ring::WEIGHT_MAX;
@@ -56,7 +56,7 @@ impl ClusterDriver {
         if self.node.is_leaving() {
             return Ok(format!("{node} is already leaving the cluster"));
         }
-        match self.state.borrow().governor.check_drain() {
+        match self.state.borrow().manager.check_drain() {
             Err(refusal) if !(is_forced && refusal.yields_to_force()) => {
                 return Err(refused(node, "drained", &refusal));
             }
@@ -66,10 +66,10 @@ impl ClusterDriver {
     }
 
     async fn forget(self: &Rc<Self>, node: &str, is_forced: bool) -> Result<String, String> {
-        let key = self.state.borrow().governor.forgettable(node, is_forced);
+        let key = self.state.borrow().manager.forgettable(node, is_forced);
         let key = key.map_err(|refusal| refused(node, "forgotten", &refusal))?;
-        self.event(GovernorEvent::Forget(key));
-        if let Some(awaits) = self.state.borrow().governor.awaits() {
+        self.event(ManagerEvent::Forget(key));
+        if let Some(awaits) = self.state.borrow().manager.awaits() {
             return Ok(format!("{node} is forgotten; no cluster yet: {awaits}"));
         }
         Ok(match self.decided(|weight| weight.is_none(), key).await {
@@ -85,7 +85,7 @@ impl ClusterDriver {
         if !(1..=WEIGHT_MAX).contains(&weight) {
             return Err(format!("a weight of {weight} is not possible: use 1 to {WEIGHT_MAX}"));
         }
-        self.event(GovernorEvent::SetWeight(weight));
+        self.event(ManagerEvent::SetWeight(weight));
         Ok(match self.decided(|now| now == Some(weight), NodeKey::of(node)).await {
             true => {
                 format!("{node} has weight {weight}: items move until all members have settled")
@@ -95,11 +95,11 @@ impl ClusterDriver {
     }
 
     async fn promote(self: &Rc<Self>, node: &str) -> Result<String, String> {
-        if self.state.borrow().governor.roster().is_none() {
+        if self.state.borrow().manager.roster().is_none() {
             return Err(refused(node, "promoted", &SteeringRefusal::NoCluster));
         }
-        self.event(GovernorEvent::Promote);
-        let is_promoted = || self.state.borrow().governor.is_promoted();
+        self.event(ManagerEvent::Promote);
+        let is_promoted = || self.state.borrow().manager.is_promoted();
         or(self.mesh.until(is_promoted), glommio::timer::sleep(DECISION_WAIT)).await;
         Ok(match is_promoted() {
             true => format!("{node} is the first replica of all its keys"),
@@ -112,11 +112,11 @@ impl ClusterDriver {
     /// # Errors
     /// Why they have not, in one sentence.
     pub(crate) async fn agree_on(self: &Rc<Self>, wanted: Replication) -> Result<(), String> {
-        let checked = self.state.borrow().governor.check_quorums(wanted.larger_quorum());
+        let checked = self.state.borrow().manager.check_quorums(wanted.larger_quorum());
         checked.map_err(|why| format!("the quorums cannot be changed: {why}"))?;
         let agreed = || self.view().map(|view| view.roster().quorums).unwrap_or_default();
         let before = agreed();
-        self.event(GovernorEvent::SetQuorums(wanted.write_quorum(), wanted.read_quorum()));
+        self.event(ManagerEvent::SetQuorums(wanted.write_quorum(), wanted.read_quorum()));
         or(self.mesh.until(|| agreed() != before), glommio::timer::sleep(DECISION_WAIT)).await;
         let why = match agreed() {
             now if wanted.as_agreed(now) == wanted => return Ok(()),
@@ -130,7 +130,7 @@ impl ClusterDriver {
 
     /// The roster with its ring, once there is a cluster.
     pub(crate) fn view(&self) -> Option<Arc<View>> {
-        self.state.borrow().governor.view().cloned()
+        self.state.borrow().manager.view().cloned()
     }
 
     /// The cluster's keys as they are now, if it has any.
@@ -157,7 +157,7 @@ impl ClusterDriver {
         let keys =
             keys.ok_or_else(|| format!("{node} is amid another rotation: finish that first"))?;
         Arc::make_mut(&mut self.party.borrow_mut()).key = Some(keys.clone());
-        self.state.borrow_mut().governor.set_keys(keys);
+        self.state.borrow_mut().manager.set_keys(keys);
         Ok(match round {
             RotationRound::Accept => format!("{node} accepts the new key"),
             RotationRound::Use => format!("{node} uses the new key"),
@@ -169,7 +169,7 @@ impl ClusterDriver {
     async fn decided(&self, is_so: impl Fn(Option<u32>) -> bool, node: NodeKey) -> bool {
         let is_decided = || {
             let state = self.state.borrow();
-            is_so(state.governor.roster().and_then(|roster| Some(roster.member(node)?.weight)))
+            is_so(state.manager.roster().and_then(|roster| Some(roster.member(node)?.weight)))
         };
         or(self.mesh.until(is_decided), glommio::timer::sleep(DECISION_WAIT)).await;
         is_decided()

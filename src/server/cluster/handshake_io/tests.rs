@@ -9,7 +9,7 @@ use ringlane_cluster::handshake::VERSION;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::keys::AuthKey;
 use ringlane_cluster::link::{ClientEndpoint, Peer};
-use ringlane_cluster::membership::Terms;
+use ringlane_cluster::membership::ClusterFingerprint;
 use ringlane_cluster::quorum::Replication;
 use ringlane_ring::RingParameters;
 
@@ -23,7 +23,7 @@ fn party(id: &str, cluster: &str, key: Option<&[u8]>) -> Arc<Party> {
         clients: ClientEndpoint::default(),
         link_version: VERSION,
         affiliation: Default::default(),
-        terms: Terms::new(cluster, RingParameters::default(), Replication::default()),
+        terms: ClusterFingerprint::new(cluster, RingParameters::default(), Replication::default()),
         key: key.map(|key| AuthKey::from_file_contents(key).into()),
         listed: None,
     })
@@ -56,7 +56,7 @@ async fn meet(
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("its address");
     zip(dial(dialler, &a_dial(address), 0), async {
-        answer(acceptor, listener.accept().await.expect("a connection"), |_| true).await
+        reply(acceptor, listener.accept().await.expect("a connection"), |_| true).await
     })
     .await
 }
@@ -66,8 +66,8 @@ fn two_nodes_with_the_same_key_meet_and_their_connection_carries_on() {
     on_executor(async || {
         for key in [None, Some(&b"secret"[..])] {
             let [a, b] = ids().map(|id| party(id, "test", key));
-            let (dialled, answered) = meet(a, b).await;
-            let ((ours, session), (theirs, _)) = (dialled.expect("met"), answered.expect("met"));
+            let (dialled, replied) = meet(a, b).await;
+            let ((ours, session), (theirs, _)) = (dialled.expect("met"), replied.expect("met"));
             assert_eq!(&*session.id, ids()[1]);
             let (mut ours, mut theirs) = (glommio_fd::stream(ours), glommio_fd::stream(theirs));
             ours.write_all(b"frames").await.expect("written");
@@ -89,11 +89,11 @@ fn nodes_that_do_not_belong_together_part_and_both_know_why() {
             (party(a, "test", one), party(b, "test", None), HandshakeRefusal::Key),
             (party(a, "elsewhere", one), party(b, "test", one), HandshakeRefusal::Cluster),
         ] {
-            let (dialled, answered) = meet(dialler, acceptor).await;
-            let (dialled, answered) = (dialled.unwrap_err(), answered.unwrap_err());
+            let (dialled, replied) = meet(dialler, acceptor).await;
+            let (dialled, replied) = (dialled.unwrap_err(), replied.unwrap_err());
             assert!(
-                matches!(&answered, EstablishError::Handshake(HandshakeError::Refused(r)) if *r == reason),
-                "{answered:?}"
+                matches!(&replied, EstablishError::Handshake(HandshakeError::Refused(r)) if *r == reason),
+                "{replied:?}"
             );
             assert!(
                 matches!(&dialled, EstablishError::Handshake(HandshakeError::RefusedBy(r)) if *r == reason),
@@ -133,32 +133,32 @@ fn a_recorded_dialler_gets_nowhere() {
         };
         let accepting = async {
             let stream = back.accept().await.expect("a connection");
-            answer(b.clone(), stream, |_| true).await
+            reply(b.clone(), stream, |_| true).await
         };
         let to_front = a_dial(fronted);
         let dialling = zip(dial(a.clone(), &to_front, 0), between);
-        let ((dialled, recorded), answered) = zip(dialling, accepting).await;
-        assert!(dialled.is_ok() && answered.is_ok(), "the recorded handshake was a good one");
+        let ((dialled, recorded), replied) = zip(dialling, accepting).await;
+        assert!(dialled.is_ok() && replied.is_ok(), "the recorded handshake was a good one");
 
         let replaying = async {
             let mut stream = TcpStream::connect(behind).await.expect("connected");
             for message in &recorded {
                 stream.write_all(message).await.expect("written");
             }
-            let mut answers = Vec::new();
-            let _ = stream.read_to_end(&mut answers).await;
+            let mut replies = Vec::new();
+            let _ = stream.read_to_end(&mut replies).await;
         };
         let accepting = async {
             let stream = back.accept().await.expect("a connection");
-            answer(b.clone(), stream, |_| true).await
+            reply(b.clone(), stream, |_| true).await
         };
-        let ((), answered) = zip(replaying, accepting).await;
+        let ((), replied) = zip(replaying, accepting).await;
         assert!(
             matches!(
-                &answered,
+                &replied,
                 Err(EstablishError::Handshake(HandshakeError::Refused(HandshakeRefusal::Replay)))
             ),
-            "{answered:?}"
+            "{replied:?}"
         );
     });
 }
@@ -174,17 +174,17 @@ fn a_silent_or_foreign_peer_is_given_up() {
         let foreign = async {
             let mut stream = TcpStream::connect(address).await.expect("connected");
             stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("written");
-            let mut answer = Vec::new();
-            let _ = stream.read_to_end(&mut answer).await;
+            let mut reply = Vec::new();
+            let _ = stream.read_to_end(&mut reply).await;
         };
-        let answering = async {
+        let replying = async {
             let stream = listener.accept().await.expect("a connection");
-            answer(b, stream, |_| true).await
+            reply(b, stream, |_| true).await
         };
-        let ((), answered) = zip(foreign, answering).await;
+        let ((), replied) = zip(foreign, replying).await;
         assert!(
-            matches!(answered, Err(EstablishError::Handshake(HandshakeError::Malformed))),
-            "{answered:?}"
+            matches!(replied, Err(EstablishError::Handshake(HandshakeError::Malformed))),
+            "{replied:?}"
         );
     });
 }

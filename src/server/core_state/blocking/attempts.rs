@@ -7,16 +7,16 @@ use crate::server::mesh::Mesh;
 use ringlane_engine::{Transaction, WaitAttempt};
 use ringlane_protocol::resp::popped;
 use ringlane_types::call::Arguments;
-use ringlane_types::data::{Data, DataItem};
+use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::program::{ProgramCall, ProgramKind};
-use ringlane_types::request::{Allowance, Response};
+use ringlane_types::request::{ReplyLimit, Response};
 
 const TOO_LONG: &[u8] = b"-OOM the answer would be too long: nothing was performed\r\n";
 
 impl CoreState {
     /// Asks for an element of key number `at`, or of all keys if a program does. Behind the last one it waits.
     pub(super) fn attempt(&mut self, id: u64, at: usize, mesh: &mut Mesh) {
-        let room_max = self.attempt_room_max();
+        let capacity_max = self.attempt_capacity_max();
         let client = self.waits.clients.get_mut(&id).expect("it waits");
         if client.has_left(&mut self.connections) {
             return self.end_wait(id, None, mesh);
@@ -25,14 +25,14 @@ impl CoreState {
         if at >= client.keys.len().max(1) {
             return self.end_round(id, mesh);
         }
-        self.waits.for_room.remove(&id);
-        let (waiter, allowance) = (client.waiter, client.allowance);
+        self.waits.for_capacity.remove(&id);
+        let (waiter, reply_limit) = (client.waiter, client.reply_limit);
         client.asked = Some(at);
         let attempt = match &client.taking {
             Taking::Function(function) if self.engine.coordinator().is_none() => {
                 let (function, key) = (*function, client.keys[at].clone());
                 let owner = self.engine.core_of(key.get());
-                let pop = WaitMessage::Pop { waiter, function, key, allowance };
+                let pop = WaitMessage::Pop { waiter, function, key, allowance: reply_limit };
                 return mesh.send(owner, CoreMessage::Wait(pop));
             }
             Taking::Function(function) => WaitAttempt::Function(*function, client.keys[at].get()),
@@ -43,26 +43,27 @@ impl CoreState {
             }
         };
         let to = ReplyTo { token: client.token, sequence: client.sequence };
-        let asker = to.asker(self.engine.config().core);
+        let requester = to.requester(self.engine.config().core);
         let (core, transaction) =
-            self.engine.attempt((asker, id), attempt, (allowance.0 as usize, room_max));
+            self.engine.attempt((requester, id), attempt, (reply_limit.0 as usize, capacity_max));
         mesh.send(core, CoreMessage::Transaction(transaction));
     }
 
     /// The most room that an attempt is given.
-    fn attempt_room_max(&self) -> usize {
+    fn attempt_capacity_max(&self) -> usize {
         let config = &self.node.config;
         config.wait_bytes_max().max(2 * config.item_bytes_max as usize)
     }
 
     /// Takes an attempt that has come home as a transaction.
     pub(super) fn end_attempt(&mut self, mut transaction: Box<Transaction>, mesh: &mut Mesh) {
-        let (id, room_max) = (transaction.wait().expect("it is one"), self.attempt_room_max());
+        let (id, capacity_max) =
+            (transaction.wait().expect("it is one"), self.attempt_capacity_max());
         let Some(client) = self.waits.clients.get_mut(&id) else { return };
-        let response = match transaction.answer_attempt() {
+        let response = match transaction.reply_to_attempt() {
             Ok(response) => response,
-            Err(bytes) if bytes > room_max => return self.end_wait(id, Some(TOO_LONG), mesh),
-            Err(bytes) => return self.await_room(id, bytes as u32),
+            Err(bytes) if bytes > capacity_max => return self.end_wait(id, Some(TOO_LONG), mesh),
+            Err(bytes) => return self.await_capacity(id, bytes as u32),
         };
         match (response, &mut client.taking) {
             (Response::Data(data), Taking::Function(_)) => {
@@ -93,27 +94,29 @@ impl CoreState {
         // A key that gets another type meanwhile ends no wait, as in Redis.
         match element.filter(|element| !client.is_listed || *element != WRONG_TYPE) {
             None => self.attempt(id, client.asked.map_or(0, |asked| asked + 1), mesh),
-            Some(element) => self.end_wait_with(id, Some(&Response::Data(Data(element))), mesh),
+            Some(element) => {
+                self.end_wait_with(id, Some(&Response::Data(EncodedResp(element))), mesh)
+            }
         }
     }
 
     /// Has a client wait for this many bytes of connection memory, and then try again.
-    pub(super) fn await_room(&mut self, id: u64, bytes: u32) {
+    pub(super) fn await_capacity(&mut self, id: u64, bytes: u32) {
         let Some(client) = self.waits.clients.get_mut(&id) else { return };
         client.asked = None;
         self.allow(id, SHORT);
-        self.waits.for_room.insert(id, bytes);
+        self.waits.for_capacity.insert(id, bytes);
     }
 
     /// Charges a client for an answer of up to this length, in place of what it was allowed before.
-    pub(super) fn allow(&mut self, id: u64, allowance: Allowance) {
+    pub(super) fn allow(&mut self, id: u64, reply_limit: ReplyLimit) {
         let client = self.waits.clients.get_mut(&id).expect("it waits");
-        if std::mem::replace(&mut client.allowance, allowance) != allowance
+        if std::mem::replace(&mut client.reply_limit, reply_limit) != reply_limit
             && let Some(connection) = self.connections.named(client.token)
         {
-            connection.set_collected(if allowance == SHORT { 0 } else { allowance.0 as usize });
+            connection.set_collected(if reply_limit == SHORT { 0 } else { reply_limit.0 as usize });
             let holding = connection.holding();
-            self.memory.settle(client.token.index, &mut connection.charge, holding);
+            self.memory.reconcile(client.token.index, &mut connection.charge, holding);
         }
     }
 }

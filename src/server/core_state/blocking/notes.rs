@@ -20,7 +20,7 @@ fn send(links: &mut impl PeerOutbox, to: Peer, note: WaitNote) -> bool {
 
 impl CoreState {
     /// Sends a note about a key to the core that lists those who wait for it.
-    pub(super) fn tell_lister(
+    pub(super) fn notify_key_owner(
         &mut self,
         key: KeyBuf,
         note: impl FnOnce(KeyBuf) -> WaitNote,

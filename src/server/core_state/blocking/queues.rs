@@ -1,4 +1,4 @@
-//! The owner's part: it lists who waits for the keys of this core, and calls them. [`WaitingLists`] decides.
+//! The owner's part: it lists who waits for the keys of this core, and calls them. [`BlockedClients`] decides.
 
 use std::ops::Bound;
 
@@ -8,18 +8,18 @@ use crate::server::core_state::CoreState;
 use crate::server::mesh::Mesh;
 use ringlane_cluster::link::Peer;
 use ringlane_cluster::message::{WaitNote, Waiter};
-use ringlane_engine::{Stock, WaitingLists};
+use ringlane_engine::{BlockedClients, Stock};
 use ringlane_protocol::resp::{self, popped};
 use ringlane_types::DatabaseMap;
-use ringlane_types::call::Function;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::key::KeyBuf;
-use ringlane_types::request::{Allowance, Response};
+use ringlane_types::request::{ReplyLimit, Response};
 
 /// Who waits for keys of this core.
 #[derive(Default)]
 pub(super) struct Queues {
     /// By the keys as clients know them.
-    pub(super) lists: WaitingLists,
+    pub(super) lists: BlockedClients,
     /// Where databases were stored when the shard was told of these keys.
     databases: DatabaseMap,
     /// The first key that has not been looked at since they changed places.
@@ -39,16 +39,16 @@ impl CoreState {
         &mut self,
         waiter: Waiter,
         key: &KeyBuf,
-        function: Function,
-        allowance: Allowance,
+        function: KeyCommand,
+        reply_limit: ReplyLimit,
     ) -> Option<WaitMessage> {
         let (id, mut element, mut refusal) = (waiter.id, None, None);
         let stock = self.stock(key).filter(|(value_type, _)| *value_type == function.value_type());
         if !self.waits.queues.lists.leaves_some_for(key, waiter, stock) {
             return Some(WaitMessage::Popped { id, element });
         }
-        self.engine.run_function(key.get(), function, allowance, self.now, |response| {
-            if let Response::OverAllowance { value_bytes: bytes, .. } = *response {
+        self.engine.run_function(key.get(), function, reply_limit, self.now, |response| {
+            if let Response::ReplyTooLarge { value_bytes: bytes, .. } = *response {
                 refusal = Some(WaitMessage::OverAllowance { id, bytes });
             }
             let Response::Data(data) = response else {
@@ -61,7 +61,7 @@ impl CoreState {
             };
             element = popped(&key.bytes, *data);
         })?;
-        if element.as_ref().is_some_and(|answer| !answer.starts_with(b"-")) {
+        if element.as_ref().is_some_and(|reply| !reply.starts_with(b"-")) {
             // The next one need not wait until its home has heard of it.
             self.waits.queues.lists.forget(key, waiter);
         }
@@ -70,7 +70,7 @@ impl CoreState {
 
     /// Calls those whose turn it is for a key, and tells the shard whether anybody still waits.
     pub(super) fn call_next(&mut self, key: &KeyBuf, mesh: &mut Mesh) {
-        self.follow_swaps();
+        self.apply_database_swaps();
         let stock = self.stock(key);
         let Queues { lists, called, .. } = &mut self.waits.queues;
         let is_awaited = lists.call(key, stock, self.now, |waiter| match waiter.node {
@@ -86,11 +86,11 @@ impl CoreState {
     /// Calls clients of keys that have got elements, or whose turn is over. Returns whether some are left for
     /// the next turn.
     #[inline]
-    pub(super) fn tell_of_filled(&mut self, mesh: &mut Mesh) -> bool {
-        self.follow_swaps();
+    pub(super) fn notify_ready_keys(&mut self, mesh: &mut Mesh) -> bool {
+        self.apply_database_swaps();
         while let Some(mut key) = self.engine.shard.take_filled() {
             key.database = self.engine.databases().shown(key.database);
-            self.waits.queues.lists.note_change(&key);
+            self.waits.queues.lists.record_change(&key);
             self.call_next(&key, mesh);
         }
         for _ in 0..KEYS_PER_TURN {
@@ -103,7 +103,7 @@ impl CoreState {
             lists.keys(Bound::Included(&first)).take(KEYS_PER_TURN + 1).cloned().collect();
         *unseen = if some.len() > KEYS_PER_TURN { some.pop() } else { None };
         for key in some {
-            self.waits.queues.lists.note_change(&key);
+            self.waits.queues.lists.record_change(&key);
             self.call_next(&key, mesh);
         }
         true
@@ -111,7 +111,7 @@ impl CoreState {
 
     /// Has all keys looked at again if databases have changed places: their names stand for other items then.
     #[inline]
-    fn follow_swaps(&mut self) {
+    fn apply_database_swaps(&mut self) {
         let queues = &mut self.waits.queues;
         if queues.databases != *self.engine.databases() {
             queues.databases = *self.engine.databases();

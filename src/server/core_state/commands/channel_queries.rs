@@ -8,7 +8,7 @@ use crate::server::core_message::{ChannelsQuery, CoreQuery, Slice};
 use ringlane_pubsub::PubSub;
 use ringlane_types::call::Arguments;
 use ringlane_types::channel::ChannelKind;
-use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::glob::Pattern;
 
 /// Parts of the set of names, of which one grows at a time: all at once would take too long.
@@ -40,11 +40,11 @@ impl Walk for ChannelsWalk {
         CoreQuery::Channels(self.query.clone())
     }
 
-    fn note(&mut self, slice: &mut Slice) {
+    fn record(&mut self, slice: &mut Slice) {
         self.query.from = slice.next.unwrap_or(0) as usize;
         let mut new = Vec::new();
         slice.count = 0;
-        for name in Data(&slice.bytes) {
+        for name in EncodedResp(&slice.bytes) {
             let DataItem::Bytes(name) = name else { unreachable!("a name") };
             if self.known.add(name) {
                 slice.count += 1;
@@ -56,15 +56,15 @@ impl Walk for ChannelsWalk {
         slice.bytes = new;
     }
 
-    fn answer(&self, collected: &Collected, next: Option<u32>) -> Frame {
+    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame {
         let mut head = Vec::new();
-        let mut answer = DataWriter(&mut head);
+        let mut reply = DataWriter(&mut head);
         if next.is_some() {
-            answer.error("ERR too many channels for one answer: use a pattern");
+            reply.error("ERR too many channels for one answer: use a pattern");
         } else if self.is_counted {
-            answer.integer(collected.count as i64);
+            reply.integer(collected.count as i64);
         } else {
-            answer.list(collected.count);
+            reply.list(collected.count);
             return Frame::Around(head, b"");
         }
         Frame::Instead(head)
@@ -108,13 +108,13 @@ pub(super) fn count_subscribers(pubsub: &PubSub, kind: ChannelKind, names: &[u8]
 }
 
 /// The answer to PUBSUB NUMSUB and SHARDNUMSUB.
-pub(super) fn answer_subscribers(names: &[u8], counts: &[usize]) -> Vec<u8> {
+pub(super) fn reply_subscribers(names: &[u8], counts: &[usize]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let mut answer = DataWriter(&mut bytes);
-    answer.list(2 * counts.len());
+    let mut reply = DataWriter(&mut bytes);
+    reply.list(2 * counts.len());
     for (name, count) in Arguments(names).zip(counts) {
-        answer.bytes(name);
-        answer.integer(*count as i64);
+        reply.bytes(name);
+        reply.integer(*count as i64);
     }
     bytes
 }

@@ -25,8 +25,8 @@ const SLOTS_AT_ONCE: usize = 4096;
 pub(super) struct ClientsWalk(ClientsQuery);
 
 impl ClientsWalk {
-    pub(super) fn new(action: ClientAction, filter: ClientFilter, asker: i64) -> Self {
-        Self(ClientsQuery { action, filter: Arc::new(filter), asker, from: 0 })
+    pub(super) fn new(action: ClientAction, filter: ClientFilter, requester: i64) -> Self {
+        Self(ClientsQuery { action, filter: Arc::new(filter), asker: requester, from: 0 })
     }
 }
 
@@ -35,26 +35,26 @@ impl Walk for ClientsWalk {
         CoreQuery::Clients(self.0.clone())
     }
 
-    fn note(&mut self, slice: &mut Slice) {
+    fn record(&mut self, slice: &mut Slice) {
         self.0.from = slice.next.unwrap_or(0) as usize;
     }
 
-    fn answer(&self, collected: &Collected, next: Option<u32>) -> Frame {
+    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame {
         let mut bytes = Vec::new();
-        let mut answer = DataWriter(&mut bytes);
+        let mut reply = DataWriter(&mut bytes);
         match self.0.action {
             _ if next.is_some() => {
-                answer.error("ERR too many clients for one answer: use ID, ADDR or TYPE");
+                reply.error("ERR too many clients for one answer: use ID, ADDR or TYPE");
             }
             ClientAction::List => {
-                answer.begin_bytes(collected.bytes);
+                reply.begin_bytes(collected.bytes);
                 return Frame::Around(bytes, b"\r\n");
             }
-            ClientAction::Kill => answer.integer(collected.count as i64),
+            ClientAction::Kill => reply.integer(collected.count as i64),
             ClientAction::KillAddress if collected.count == 0 => {
-                answer.error("ERR No such client");
+                reply.error("ERR No such client");
             }
-            ClientAction::KillAddress => answer.word("OK"),
+            ClientAction::KillAddress => reply.word("OK"),
         }
         Frame::Instead(bytes)
     }
@@ -75,9 +75,9 @@ impl CoreState {
                 continue;
             }
             looked_at += 1;
-            let is_asker = id == query.asker;
+            let is_requester = id == query.asker;
             if connection.life >= Life::Draining
-                || !self.is_meant(connection, is_asker, &query.filter)
+                || !self.is_meant(connection, is_requester, &query.filter)
             {
                 continue;
             }
@@ -85,7 +85,7 @@ impl CoreState {
             match query.action {
                 ClientAction::List => self.describe_client(connection, &mut lines),
                 // It is told first.
-                _ if is_asker => self.connections.at(index).life.advance(Life::Draining),
+                _ if is_requester => self.connections.at(index).life.advance(Life::Draining),
                 _ => {
                     self.connections.at(index).abort();
                     self.mark_dirty(index);
@@ -111,15 +111,15 @@ impl CoreState {
 
     /// CLIENT INFO.
     pub(super) fn client_info(&self, index: u32) -> Vec<u8> {
-        let (mut line, mut answer) = (String::new(), Vec::new());
+        let (mut line, mut reply) = (String::new(), Vec::new());
         if let Some(connection) = self.connections.get(index) {
             self.describe_client(connection, &mut line);
         }
-        DataWriter(&mut answer).bytes(line.as_bytes());
-        answer
+        DataWriter(&mut reply).bytes(line.as_bytes());
+        reply
     }
 
-    fn is_meant(&self, connection: &Connection, is_asker: bool, filter: &ClientFilter) -> bool {
+    fn is_meant(&self, connection: &Connection, is_requester: bool, filter: &ClientFilter) -> bool {
         let id = client_id(self.engine.config().core, connection.token);
         let is_kind = |kind| match kind {
             ClientKind::Normal => !self.is_subscriber(connection),
@@ -131,7 +131,7 @@ impl CoreState {
         let is_at = |wanted: &Option<Vec<u8>>, which: usize| {
             wanted.as_ref().is_none_or(|wanted| addresses()[which].as_bytes() == &wanted[..])
         };
-        !(is_asker && filter.skips_asker)
+        !(is_requester && filter.skips_requester)
             && (filter.ids.is_empty() || filter.ids.contains(&id))
             && age >= filter.age_seconds_min
             && filter.kind.is_none_or(is_kind)

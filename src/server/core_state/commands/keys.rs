@@ -9,7 +9,7 @@ use crate::server::core_message::{CoreQuery, KeySlots, KeysQuery, Slice};
 use crate::server::core_state::CoreState;
 use ringlane_protocol::resp::Scan;
 use ringlane_sys::random::random_seed;
-use ringlane_types::data::{Data, DataItem, DataWriter};
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::glob::Pattern;
 use ringlane_types::key::Database;
 use ringlane_types::key::is_intent;
@@ -67,7 +67,7 @@ impl Walk for KeysWalk {
         CoreQuery::Keys(KeysQuery { limit, bytes_max, ..self.query.clone() })
     }
 
-    fn note(&mut self, slice: &mut Slice) {
+    fn record(&mut self, slice: &mut Slice) {
         self.query.position = slice.next.unwrap_or(0);
         if let (Some(left), Some(_)) = (&mut self.left, slice.next) {
             *left = left.saturating_sub(RECORDS_AT_ONCE);
@@ -78,18 +78,18 @@ impl Walk for KeysWalk {
         self.left == Some(0)
     }
 
-    fn answer(&self, collected: &Collected, next: Option<u32>) -> Frame {
+    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame {
         let mut head = Vec::new();
-        let mut answer = DataWriter(&mut head);
+        let mut reply = DataWriter(&mut head);
         if self.left.is_some() {
-            answer.list(2);
+            reply.list(2);
             let next = next.map_or(0, |core| cursor(core, self.query.position));
-            answer.bytes(next.to_string().as_bytes());
+            reply.bytes(next.to_string().as_bytes());
         } else if next.is_some() {
-            answer.error("ERR too many keys for one answer: use SCAN");
+            reply.error("ERR too many keys for one answer: use SCAN");
             return Frame::Instead(head);
         }
-        answer.list(collected.count);
+        reply.list(collected.count);
         Frame::Around(head, b"")
     }
 }
@@ -123,9 +123,9 @@ impl Walk for RandomKeyWalk {
         CoreQuery::Keys(KeysQuery { limit, bytes_max, ..self.query.clone() })
     }
 
-    fn note(&mut self, slice: &mut Slice) {
+    fn record(&mut self, slice: &mut Slice) {
         self.query.share = None;
-        for item in Data(&slice.bytes) {
+        for item in EncodedResp(&slice.bytes) {
             let DataItem::Bytes(key) = item else { continue };
             (self.found, self.found_on_core) = (self.found + 1, self.found_on_core + 1);
             if random_seed().is_multiple_of(self.found) {
@@ -145,7 +145,7 @@ impl Walk for RandomKeyWalk {
         slice.bytes.clear();
     }
 
-    fn answer(&self, _: &Collected, _: Option<u32>) -> Frame {
+    fn reply(&self, _: &Collected, _: Option<u32>) -> Frame {
         let mut bytes = Vec::new();
         match self.found {
             0 => DataWriter(&mut bytes).null(),
@@ -180,7 +180,7 @@ impl Walk for SlotKeysWalk {
         CoreQuery::Keys(KeysQuery { limit: RECORDS_AT_ONCE, bytes_max, ..self.query.clone() })
     }
 
-    fn note(&mut self, slice: &mut Slice) {
+    fn record(&mut self, slice: &mut Slice) {
         self.query.position = slice.next.unwrap_or(0);
         if self.counts_only {
             slice.bytes.clear();
@@ -193,15 +193,15 @@ impl Walk for SlotKeysWalk {
         self.query.keys_max == 0
     }
 
-    fn answer(&self, collected: &Collected, next: Option<u32>) -> Frame {
+    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame {
         let mut bytes = Vec::new();
-        let mut answer = DataWriter(&mut bytes);
+        let mut reply = DataWriter(&mut bytes);
         if self.counts_only {
-            answer.integer(collected.count as i64);
+            reply.integer(collected.count as i64);
         } else if next.is_some() && !self.has_enough() {
-            answer.error("ERR too many keys for one answer: ask for fewer");
+            reply.error("ERR too many keys for one answer: ask for fewer");
         } else {
-            answer.list(collected.count);
+            reply.list(collected.count);
             return Frame::Around(bytes, b"");
         }
         Frame::Instead(bytes)

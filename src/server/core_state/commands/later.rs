@@ -23,12 +23,12 @@ pub(in crate::server::core_state) struct Later(Vec<(Instant, Token, u32)>);
 
 impl CoreState {
     /// Has request `sequence` answered a second later.
-    pub(super) fn answer_later(&mut self, token: Token, sequence: u32) {
+    pub(super) fn reply_later(&mut self, token: Token, sequence: u32) {
         self.later.0.push((self.now.after(LATER), token, sequence));
     }
 
     /// Gives the answers that are due.
-    pub(in crate::server::core_state) fn answer_due(&mut self) {
+    pub(in crate::server::core_state) fn reply_due(&mut self) {
         if IS_HELD.load(Ordering::Relaxed) {
             return;
         }
@@ -48,9 +48,9 @@ fn connect(address: SocketAddr) -> TcpStream {
 }
 
 fn expect(stream: &mut TcpStream, expected: &str) {
-    let mut answer = vec![0; expected.len()];
-    stream.read_exact(&mut answer).expect("an answer");
-    assert_eq!(String::from_utf8_lossy(&answer), expected);
+    let mut reply = vec![0; expected.len()];
+    stream.read_exact(&mut reply).expect("an answer");
+    assert_eq!(String::from_utf8_lossy(&reply), expected);
 }
 
 #[test]
@@ -75,16 +75,16 @@ fn an_answer_may_come_a_second_later_and_holds_up_nothing_but_those_behind_it() 
     expect(&mut patient, "END\r\n");
     // What stands behind it is done, though not answered.
     for key in 0..20 {
-        let answer = loop {
+        let reply = loop {
             other.write_all(format!("get key{key}\r\n").as_bytes()).expect("open");
-            let mut answer = [0; 5];
-            other.read_exact(&mut answer).expect("an answer");
-            if answer != *b"END\r\n" {
-                break answer;
+            let mut reply = [0; 5];
+            other.read_exact(&mut reply).expect("an answer");
+            if reply != *b"END\r\n" {
+                break reply;
             }
             assert!(begun.elapsed() < ringlane_harness::PATIENCE, "key{key} is never stored");
         };
-        assert_eq!(answer, *b"VALUE");
+        assert_eq!(reply, *b"VALUE");
         expect(&mut other, &format!(" key{key} 0 1\r\nx\r\nEND\r\n"));
     }
     patient.set_nonblocking(true).expect("a socket");

@@ -17,7 +17,7 @@ use ringlane_metrics::stats::{
     ConnectionAddress, ConnectionState, ConnectionStats, render_connections,
 };
 use ringlane_protocol::text::Dump;
-use ringlane_protocol::{Output, Reply, ReplyForm, encode_stat, encode_stats_end};
+use ringlane_protocol::{Output, ReplyContext, ReplyForm, encode_stat, encode_stats_end};
 use ringlane_shard::ScanCursor;
 use ringlane_sys::net_ring::Token;
 
@@ -115,9 +115,9 @@ impl CoreState {
             lines = &lines[..ends.last().map_or(0, |end| end + 1)];
         }
         *left -= count.min(*left);
-        let room = (CACHE_DUMP_BYTES_MAX - query.dump.closing().len()).saturating_sub(*bytes);
-        if query.dump == Dump::Cache && lines.len() > room {
-            lines = &lines[..memchr::memrchr(b'\n', &lines[..room]).map_or(0, |end| end + 1)];
+        let capacity = (CACHE_DUMP_BYTES_MAX - query.dump.closing().len()).saturating_sub(*bytes);
+        if query.dump == Dump::Cache && lines.len() > capacity {
+            lines = &lines[..memchr::memrchr(b'\n', &lines[..capacity]).map_or(0, |end| end + 1)];
             *left = 0;
         }
         *bytes += lines.len();
@@ -136,7 +136,7 @@ impl CoreState {
             unreachable!("it asked for connections");
         };
         *from = next.unwrap_or_default();
-        let reply = Reply { form: *form, key: b"", tail: b"" };
+        let reply = ReplyContext { form: *form, key: b"", tail: b"" };
         let write = |out: &mut Outgoing| {
             render_connections(connections, &mut |name, value| {
                 let (name, value) = (name.to_string(), value.to_string());
@@ -165,9 +165,9 @@ impl CoreState {
             let Gather::List(Listing { listed, .. }) = command.kind else {
                 unreachable!("looked at above");
             };
-            self.finish(token, sequence, &|reply, mut out| match &listed {
+            self.finish(token, sequence, &|reply_context, mut out| match &listed {
                 Listed::Items { query, .. } => out.bytes(query.dump.closing()),
-                Listed::Connections { .. } => encode_stats_end(reply, &mut out),
+                Listed::Connections { .. } => encode_stats_end(reply_context, &mut out),
             });
         } else if is_full {
             self.node_commands.awaiting_reader.push(number);
@@ -177,7 +177,7 @@ impl CoreState {
     }
 
     /// Continues with answers whose clients have read enough.
-    pub(in crate::server) fn resume_answers(&mut self, mesh: &mut Mesh) {
+    pub(in crate::server) fn resume_replies(&mut self, mesh: &mut Mesh) {
         for number in std::mem::take(&mut self.node_commands.awaiting_reader) {
             let PendingCommand { token, kind, .. } = &self.node_commands.pending[number as usize];
             let (token, is_collected) = (*token, matches!(kind, Gather::Delivery(_)));
@@ -186,7 +186,7 @@ impl CoreState {
                 Some(connection) if connection.is_output_full() => {
                     self.node_commands.awaiting_reader.push(number);
                 }
-                Some(_) if is_collected => self.deliver_answer(number),
+                Some(_) if is_collected => self.deliver_reply(number),
                 Some(_) => self.ask_for_lines(number, mesh),
             }
         }

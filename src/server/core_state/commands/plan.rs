@@ -18,11 +18,11 @@ use crate::server::shared_snapshots::SaveTicket;
 use ringlane_config::live::redis;
 use ringlane_metrics::stats::keyspace::KeysTopic;
 use ringlane_metrics::stats::{Snapshot, Topic, memory, stalls};
-use ringlane_protocol::admin_command::{AdminAnswer, AdminCommand, Classes};
+use ringlane_protocol::admin_command::{AdminCommand, AdminReply, Classes};
 use ringlane_protocol::resp::{ChannelQuery, ClientFilter, RespCommand, RespQuery};
 use ringlane_protocol::text::Dump;
 use ringlane_protocol::watch::WatchFilter;
-use ringlane_protocol::{Reply, ReplyForm};
+use ringlane_protocol::{ReplyContext, ReplyForm};
 use ringlane_shard::ScanCursor;
 use ringlane_tls::Reload;
 use ringlane_types::call::Arguments;
@@ -33,7 +33,7 @@ use ringlane_types::time::Instant;
 /// What a command needs before it can be answered.
 pub(super) enum CommandPlan {
     /// Nothing: this is the answer.
-    Answer(AdminAnswer),
+    Reply(AdminReply),
     /// The topology, for HELLO.
     Topology,
     /// This data.
@@ -78,42 +78,42 @@ impl CoreState {
             AdminCommand::Hello => CommandPlan::Topology,
             AdminCommand::Resp(_) | AdminCommand::LogIn { .. } => unreachable!("planned apart"),
             AdminCommand::Stats { argument } => match Topic::parse(argument) {
-                None => CommandPlan::Answer(AdminAnswer::Unknown),
+                None => CommandPlan::Reply(AdminReply::Unknown),
                 Some(topic) => self.plan_stats(topic),
             },
             AdminCommand::FlushAll { .. } if !permissions.flush => {
                 self.counters.cmd_flush += 1;
-                CommandPlan::Answer(AdminAnswer::FlushNotAllowed)
+                CommandPlan::Reply(AdminReply::FlushNotAllowed)
             }
             AdminCommand::FlushAll { databases, at } => self.plan_flush(databases, at),
-            AdminCommand::SetConsistency(_) => CommandPlan::Answer(AdminAnswer::Done),
+            AdminCommand::SetConsistency(_) => CommandPlan::Reply(AdminReply::Done),
             AdminCommand::Verbosity(level) => {
                 self.node.set_verbosity(level);
-                CommandPlan::Answer(AdminAnswer::Done)
+                CommandPlan::Reply(AdminReply::Done)
             }
             AdminCommand::MemoryLimit { mebibytes } => self.plan_memory_limit(mebibytes),
             AdminCommand::Shutdown { .. } if !permissions.shutdown => {
-                CommandPlan::Answer(AdminAnswer::ShutdownNotEnabled)
+                CommandPlan::Reply(AdminReply::ShutdownNotEnabled)
             }
             AdminCommand::Shutdown { mode_is_known: false } => {
-                CommandPlan::Answer(AdminAnswer::ShutdownModeUnknown)
+                CommandPlan::Reply(AdminReply::ShutdownModeUnknown)
             }
             AdminCommand::Shutdown { mode_is_known: true } => CommandPlan::Stop,
             AdminCommand::Dump { .. } if !self.node.knobs().crawler => {
-                CommandPlan::Answer(AdminAnswer::CrawlerDisabled)
+                CommandPlan::Reply(AdminReply::CrawlerDisabled)
             }
             AdminCommand::Dump { keys_only, .. } if !permissions.dump => {
-                CommandPlan::Answer(AdminAnswer::DumpNotAllowed { keys_only })
+                CommandPlan::Reply(AdminReply::DumpNotAllowed { keys_only })
             }
             AdminCommand::Dump { keys_only, classes } => match Classes::parse(classes) {
-                None => CommandPlan::Answer(AdminAnswer::BadClass),
+                None => CommandPlan::Reply(AdminReply::BadClass),
                 Some(classes) => {
                     let dump = if keys_only { Dump::Requests } else { Dump::Metadata };
                     CommandPlan::ListItems(items(dump, classes), u32::MAX)
                 }
             },
             AdminCommand::CacheDump { .. } if !permissions.dump => {
-                CommandPlan::Answer(AdminAnswer::CacheDumpNotAllowed)
+                CommandPlan::Reply(AdminReply::CacheDumpNotAllowed)
             }
             AdminCommand::CacheDump { class, limit } => {
                 let limit = if limit == 0 { u32::MAX } else { limit };
@@ -122,7 +122,7 @@ impl CoreState {
             #[cfg(test)]
             AdminCommand::Watch { names: b"later" } => CommandPlan::Later,
             AdminCommand::Watch { names } => {
-                CommandPlan::Answer(self.begin_watch(index, WatchFilter::of_watch(names)))
+                CommandPlan::Reply(self.begin_watch(index, WatchFilter::of_watch(names)))
             }
             AdminCommand::ReassignPage { from, to } => {
                 CommandPlan::AskOne(Gather::Reassign, CoreQuery::ReassignPage(from, to))
@@ -133,7 +133,7 @@ impl CoreState {
             ),
             AdminCommand::ReloadCertificates => self.plan_reload(),
             AdminCommand::Denied(_) => unreachable!("the engine has answered it"),
-            AdminCommand::SetKnob(knob) => CommandPlan::Answer(self.node.knobs().apply(knob)),
+            AdminCommand::SetKnob(knob) => CommandPlan::Reply(self.node.knobs().apply(knob)),
         }
     }
 
@@ -148,13 +148,17 @@ impl CoreState {
     }
 
     /// Plans the answer to a client that has just logged in.
-    pub(super) fn plan_welcome(&mut self, index: u32, reply: &Reply<'_>) -> CommandPlan {
-        match reply.form {
+    pub(super) fn plan_welcome(
+        &mut self,
+        index: u32,
+        reply_context: &ReplyContext<'_>,
+    ) -> CommandPlan {
+        match reply_context.form {
             ReplyForm::Compact(_) => CommandPlan::Topology,
             ReplyForm::Resp(form) if form.command == RespCommand::Hello => {
-                self.plan_query(RespQuery::Hello, index, reply)
+                self.plan_query(RespQuery::Hello, index, reply_context)
             }
-            _ => CommandPlan::Answer(AdminAnswer::LoggedIn),
+            _ => CommandPlan::Reply(AdminReply::LoggedIn),
         }
     }
 
@@ -162,9 +166,9 @@ impl CoreState {
         if self.engine.coordinator().is_none() {
             return CommandPlan::Swap(databases);
         }
-        let mut answer = Vec::new();
-        DataWriter(&mut answer).error("ERR SWAPDB needs a standalone node");
-        CommandPlan::Data(answer)
+        let mut reply = Vec::new();
+        DataWriter(&mut reply).error("ERR SWAPDB needs a standalone node");
+        CommandPlan::Data(reply)
     }
 
     /// Plans a query of Redis' protocol by the connection in slot `index`.
@@ -172,60 +176,60 @@ impl CoreState {
         &mut self,
         query: RespQuery<'_>,
         index: u32,
-        reply: &Reply<'_>,
+        reply_context: &ReplyContext<'_>,
     ) -> CommandPlan {
         let core = self.engine.config().core;
         let connection = self.connection_at(index);
         let (token, listener) = (connection.token, connection.listener);
         let redis_cluster = self.node.config.shows_redis_cluster(listener);
-        let version3 = matches!(reply.form, ReplyForm::Resp(form) if form.version3);
+        let version3 = matches!(reply_context.form, ReplyForm::Resp(form) if form.version3);
         match query {
             RespQuery::Hello => {
                 let settings = self.node.settings();
                 let (id, zone) = (resp_queries::client_id(core, token), settings.zone());
-                CommandPlan::Data(resp_queries::answer_hello(id, zone, version3, redis_cluster))
+                CommandPlan::Data(resp_queries::reply_to_hello(id, zone, version3, redis_cluster))
             }
             RespQuery::Redirect(tracking) => self.plan_redirect(tracking, index),
             RespQuery::Unblock { id, is_error } => {
                 CommandPlan::AskOne(Gather::Unblock, CoreQuery::Unblock(id, is_error))
             }
-            RespQuery::KeySlot(key) => CommandPlan::Data(resp_queries::answer_slot(key)),
+            RespQuery::KeySlot(key) => CommandPlan::Data(resp_queries::reply_slot(key)),
             RespQuery::Cluster(query) => self.plan_cluster_query(query, index, version3),
-            RespQuery::ClientId => CommandPlan::Data(resp_queries::answer_client_id(core, token)),
+            RespQuery::ClientId => CommandPlan::Data(resp_queries::reply_client_id(core, token)),
             RespQuery::ClientInfo => CommandPlan::Data(self.client_info(index)),
             RespQuery::Clients(action, arguments) => {
                 let filter = ClientFilter::read(action, arguments).expect("checked by the decoder");
-                let asker = resp_queries::client_id(core, token);
-                CommandPlan::Walk(Box::new(ClientsWalk::new(action, filter, asker)), 0)
+                let requester = resp_queries::client_id(core, token);
+                CommandPlan::Walk(Box::new(ClientsWalk::new(action, filter, requester)), 0)
             }
             RespQuery::Config(patterns) => {
-                CommandPlan::Data(resp_queries::answer_config(&self.node, patterns))
+                CommandPlan::Data(resp_queries::reply_to_config(&self.node, patterns))
             }
             RespQuery::Pause(millis) => {
                 let until = self.now.after(Duration::from_millis(millis.into()));
-                CommandPlan::AskOne(Gather::Acknowledge(AdminAnswer::Done), CoreQuery::Pause(until))
+                CommandPlan::AskOne(Gather::Acknowledge(AdminReply::Done), CoreQuery::Pause(until))
             }
             RespQuery::SetConfig(arguments) => self.plan_change(arguments),
             RespQuery::Pop(query) => CommandPlan::Wait(query.into()),
             RespQuery::Await(query) => CommandPlan::Wait(query.into()),
             RespQuery::SwapDatabases(databases) => self.plan_swap(databases),
             RespQuery::SlowLog(query) => {
-                CommandPlan::Data(resp_queries::answer_slow_log(&self.node, query))
+                CommandPlan::Data(resp_queries::reply_to_slow_log(&self.node, query))
             }
             RespQuery::Monitor(options) => {
-                CommandPlan::Answer(self.begin_watch(index, WatchFilter::of_monitor(options)))
+                CommandPlan::Reply(self.begin_watch(index, WatchFilter::of_monitor(options)))
             }
             RespQuery::Save(query) => self.plan_save(query),
             RespQuery::Stalls(query) => {
-                CommandPlan::Data(stalls::answer(&mut self.node.stalls(), query, self.now))
+                CommandPlan::Data(stalls::reply(&mut self.node.stalls(), query, self.now))
             }
             RespQuery::Acl(query) => self.plan_acl(query, index),
             RespQuery::AwaitReplicas { replicas, millis } => self
                 .replica_query(index, replicas, millis)
                 .map_or_else(CommandPlan::Data, CommandPlan::AwaitReplicas),
             RespQuery::Maintenance => {
-                self.note_listener(index);
-                CommandPlan::Answer(AdminAnswer::Done)
+                self.record_listener(index);
+                CommandPlan::Reply(AdminReply::Done)
             }
             RespQuery::Info(sections) => {
                 let gather = Gather::Info(sections.0.to_vec(), redis_cluster);
@@ -249,7 +253,7 @@ impl CoreState {
     /// Plans a walk over keys.
     fn plan_key_walk(&mut self, query: RespQuery<'_>, index: u32) -> CommandPlan {
         if !self.node.config.permissions.dump {
-            return CommandPlan::Answer(AdminAnswer::CacheDumpNotAllowed);
+            return CommandPlan::Reply(AdminReply::CacheDumpNotAllowed);
         }
         let slots = self.shown_slots(index);
         match query {
@@ -271,7 +275,7 @@ impl CoreState {
         let wanted = [("memory".into(), mebibytes.to_string())];
         match self.node.change_settings(&wanted, "cache_memlimit") {
             Ok(_) => done_everywhere(),
-            Err(_) => CommandPlan::Answer(AdminAnswer::MemoryLimitUnreachable),
+            Err(_) => CommandPlan::Reply(AdminReply::MemoryLimitUnreachable),
         }
     }
 
@@ -286,33 +290,31 @@ impl CoreState {
             })
         });
         let Err(refusal) = outcome else { return done_everywhere() };
-        let mut answer = Vec::new();
-        DataWriter(&mut answer).error(&refusal);
-        CommandPlan::Data(answer)
+        let mut reply = Vec::new();
+        DataWriter(&mut reply).error(&refusal);
+        CommandPlan::Data(reply)
     }
 
     fn plan_stats(&mut self, topic: Topic) -> CommandPlan {
         let dump_allowed = self.node.config.permissions.dump;
         match topic {
             Topic::Reset => CommandPlan::Ask(
-                Gather::Acknowledge(AdminAnswer::StatsReset),
+                Gather::Acknowledge(AdminReply::StatsReset),
                 &[|| CoreQuery::ResetCounters],
             ),
             Topic::Detail(_) | Topic::DetailDump | Topic::DetailUsage if !dump_allowed => {
-                CommandPlan::Answer(AdminAnswer::DetailNotAllowed)
+                CommandPlan::Reply(AdminReply::DetailNotAllowed)
             }
-            Topic::DetailUsage => CommandPlan::Answer(AdminAnswer::DetailUsage),
+            Topic::DetailUsage => CommandPlan::Reply(AdminReply::DetailUsage),
             Topic::Detail(on) => {
                 self.node.knobs().detail = on;
                 CommandPlan::AskOne(
-                    Gather::Acknowledge(AdminAnswer::Done),
+                    Gather::Acknowledge(AdminReply::Done),
                     CoreQuery::CountPrefixes(on),
                 )
             }
             Topic::DetailDump => CommandPlan::Ask(Gather::Prefixes, &[|| CoreQuery::Prefixes]),
-            Topic::Keys(_) if !dump_allowed => {
-                CommandPlan::Answer(AdminAnswer::CacheDumpNotAllowed)
-            }
+            Topic::Keys(_) if !dump_allowed => CommandPlan::Reply(AdminReply::CacheDumpNotAllowed),
             Topic::Keys(topic) => CommandPlan::Survey(topic),
             Topic::Connections => CommandPlan::ListConnections,
             _ => CommandPlan::Ask(Gather::Stats(topic), &[|| CoreQuery::Stats]),
@@ -326,7 +328,7 @@ fn plan_report(write: fn(&Snapshot<'_>, &mut DataWriter<'_>)) -> CommandPlan {
 
 /// Answers once every core follows the settings that have just changed.
 fn done_everywhere() -> CommandPlan {
-    CommandPlan::AskOne(Gather::Acknowledge(AdminAnswer::Done), CoreQuery::FollowSettings)
+    CommandPlan::AskOne(Gather::Acknowledge(AdminReply::Done), CoreQuery::FollowSettings)
 }
 
 fn plan_channel_query(query: ChannelQuery<'_>) -> CommandPlan {

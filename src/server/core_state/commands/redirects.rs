@@ -42,13 +42,13 @@ impl CoreState {
         let Redirect { mode, no_loop, to, .. } = *redirect;
         let tracking =
             Tracking { mode, no_loop, prefixes: Arguments(&redirect.prefixes), redirect: to };
-        let asker = client.asker(self.engine.config().core);
+        let requester = client.requester(self.engine.config().core);
         let Some(connection) = self.connections.named(client.token) else { return };
-        let answer = match exists {
-            true => self.engine.choose_tracking(&mut connection.session, &tracking, asker),
+        let reply = match exists {
+            true => self.engine.choose_tracking(&mut connection.session, &tracking, requester),
             false => NO_SUCH_CLIENT,
         };
-        self.answer_data(client.token, client.sequence, answer);
+        self.reply_data(client.token, client.sequence, reply);
     }
 
     /// The connection `id`, if it has the user of that in slot `index`.

@@ -9,7 +9,7 @@ use crate::server::connection::Connection;
 use crate::server::core_message::KeySlots;
 use crate::server::core_state::CoreState;
 use ringlane_metrics::stats::slot_map::{SlotMap, redis_id, redis_shard_id};
-use ringlane_protocol::admin_command::AdminAnswer;
+use ringlane_protocol::admin_command::AdminReply;
 use ringlane_protocol::resp::ClusterQuery;
 use ringlane_types::data::DataWriter;
 
@@ -22,9 +22,9 @@ impl CoreState {
         version3: bool,
     ) -> CommandPlan {
         let mut data = Vec::new();
-        let mut answer = DataWriter(&mut data);
+        let mut reply = DataWriter(&mut data);
         if !self.shows_redis_cluster(index) {
-            answer.error("ERR This instance has cluster support disabled");
+            reply.error("ERR This instance has cluster support disabled");
             return CommandPlan::Data(data);
         }
         match query {
@@ -40,21 +40,21 @@ impl CoreState {
             ClusterQuery::KeyCount(..) | ClusterQuery::Keys(..)
                 if !self.node.config.permissions.dump =>
             {
-                return CommandPlan::Answer(AdminAnswer::CacheDumpNotAllowed);
+                return CommandPlan::Reply(AdminReply::CacheDumpNotAllowed);
             }
             ClusterQuery::KeyCount(database, slot) => {
                 return CommandPlan::Walk(Box::new(SlotKeysWalk::count(database, slot)), 0);
             }
-            ClusterQuery::Keys(_, _, 0) => answer.list(0),
+            ClusterQuery::Keys(_, _, 0) => reply.list(0),
             ClusterQuery::Keys(database, slot, count) => {
                 return CommandPlan::Walk(Box::new(SlotKeysWalk::keys(database, slot, count)), 0);
             }
-            ClusterQuery::Info => answer.bytes(self.slot_map(index).info().as_bytes()),
-            ClusterQuery::NodeId => answer.bytes(redis_id(&self.node_id()).as_bytes()),
-            ClusterQuery::ShardId => answer.bytes(redis_shard_id(&self.node_id()).as_bytes()),
-            ClusterQuery::Failures(id) if self.slot_map(index).knows(id) => answer.integer(0),
+            ClusterQuery::Info => reply.bytes(self.slot_map(index).info().as_bytes()),
+            ClusterQuery::NodeId => reply.bytes(redis_id(&self.node_id()).as_bytes()),
+            ClusterQuery::ShardId => reply.bytes(redis_shard_id(&self.node_id()).as_bytes()),
+            ClusterQuery::Failures(id) if self.slot_map(index).knows(id) => reply.integer(0),
             ClusterQuery::Failures(id) => {
-                answer.error(&format!("ERR Unknown node {}", id.escape_ascii()));
+                reply.error(&format!("ERR Unknown node {}", id.escape_ascii()));
             }
         }
         CommandPlan::Data(data)

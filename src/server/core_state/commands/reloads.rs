@@ -4,7 +4,7 @@ use std::mem;
 
 use super::plan::CommandPlan;
 use crate::server::core_state::CoreState;
-use ringlane_protocol::admin_command::AdminAnswer;
+use ringlane_protocol::admin_command::AdminReply;
 use ringlane_protocol::encode_admin;
 use ringlane_sys::net_ring::Token;
 use ringlane_tls::Reload;
@@ -13,7 +13,7 @@ impl CoreState {
     pub(super) fn plan_reload(&self) -> CommandPlan {
         match &self.node.tls {
             Some(tls) => CommandPlan::Reload(tls.request_reload()),
-            None => CommandPlan::Answer(AdminAnswer::TlsNotEnabled),
+            None => CommandPlan::Reply(AdminReply::TlsNotEnabled),
         }
     }
 
@@ -24,15 +24,17 @@ impl CoreState {
     }
 
     /// Answers those whose reload has ended, and forgets those who have left.
-    pub(in crate::server) fn answer_reloads(&mut self) {
+    pub(in crate::server) fn reply_to_reloads(&mut self) {
         let mut reloads = mem::take(&mut self.node_commands.reloads);
         reloads.retain(|&(token, sequence, reload)| {
-            let answer = match self.node.tls.as_ref().and_then(|tls| tls.has_succeeded(reload)) {
+            let reply = match self.node.tls.as_ref().and_then(|tls| tls.has_succeeded(reload)) {
                 None => return self.connection(token).is_some(),
-                Some(true) => AdminAnswer::Done,
-                Some(false) => AdminAnswer::CertificatesUnusable,
+                Some(true) => AdminReply::Done,
+                Some(false) => AdminReply::CertificatesUnusable,
             };
-            self.finish(token, sequence, &|reply, mut out| encode_admin(reply, answer, &mut out));
+            self.finish(token, sequence, &|reply_context, mut out| {
+                encode_admin(reply_context, reply, &mut out)
+            });
             false
         });
         self.node_commands.reloads = reloads;

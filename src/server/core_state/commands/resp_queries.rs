@@ -16,7 +16,7 @@ use ringlane_types::glob::Pattern;
 
 /// The number of a connection: unique on its node, never 0.
 pub(super) fn client_id(core: u32, token: Token) -> i64 {
-    ReplyTo { token, sequence: 0 }.asker(core).number() as i64
+    ReplyTo { token, sequence: 0 }.requester(core).number() as i64
 }
 
 /// The core and the slot that a connection with this number would have.
@@ -25,68 +25,68 @@ pub(super) fn place_of(id: i64) -> (u32, u32) {
 }
 
 /// CLIENT ID.
-pub(super) fn answer_client_id(core: u32, token: Token) -> Vec<u8> {
-    let mut answer = Vec::new();
-    DataWriter(&mut answer).integer(client_id(core, token));
-    answer
+pub(super) fn reply_client_id(core: u32, token: Token) -> Vec<u8> {
+    let mut reply = Vec::new();
+    DataWriter(&mut reply).integer(client_id(core, token));
+    reply
 }
 
 /// CLUSTER KEYSLOT.
-pub(super) fn answer_slot(key: &[u8]) -> Vec<u8> {
-    let mut answer = Vec::new();
-    DataWriter(&mut answer).integer(slot_of(key).into());
-    answer
+pub(super) fn reply_slot(key: &[u8]) -> Vec<u8> {
+    let mut reply = Vec::new();
+    DataWriter(&mut reply).integer(slot_of(key).into());
+    reply
 }
 
 /// HELLO.
-pub(super) fn answer_hello(
+pub(super) fn reply_to_hello(
     id: i64,
     zone: Option<&str>,
     version3: bool,
     redis_cluster: bool,
 ) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let mut answer = DataWriter(&mut bytes);
-    answer.map(7 + usize::from(zone.is_some()));
+    let mut reply = DataWriter(&mut bytes);
+    reply.map(7 + usize::from(zone.is_some()));
     for (name, text) in [
         ("server", "redis"),
         ("version", REDIS_VERSION),
         ("mode", mode_name(redis_cluster)),
         ("role", "master"),
     ] {
-        answer.bytes(name.as_bytes());
-        answer.bytes(text.as_bytes());
+        reply.bytes(name.as_bytes());
+        reply.bytes(text.as_bytes());
     }
-    answer.bytes(b"proto");
-    answer.integer(if version3 { 3 } else { 2 });
-    answer.bytes(b"id");
-    answer.integer(id);
-    answer.bytes(b"modules");
-    answer.list(0);
+    reply.bytes(b"proto");
+    reply.integer(if version3 { 3 } else { 2 });
+    reply.bytes(b"id");
+    reply.integer(id);
+    reply.bytes(b"modules");
+    reply.list(0);
     if let Some(zone) = zone {
-        answer.bytes(b"availability_zone");
-        answer.bytes(zone.as_bytes());
+        reply.bytes(b"availability_zone");
+        reply.bytes(zone.as_bytes());
     }
     bytes
 }
 
 /// SLOWLOG.
-pub(super) fn answer_slow_log(node: &Node, query: SlowLogQuery) -> Vec<u8> {
+pub(super) fn reply_to_slow_log(node: &Node, query: SlowLogQuery) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let mut answer = DataWriter(&mut bytes);
+    let mut reply = DataWriter(&mut bytes);
     match query {
-        SlowLogQuery::Get(count) => slow_log::write_entries(&node.slow_log(), count, &mut answer),
-        SlowLogQuery::Length => answer.integer(node.slow_log().entries().len() as i64),
+        SlowLogQuery::Get(count) => slow_log::write_entries(&node.slow_log(), count, &mut reply),
+        SlowLogQuery::Length => reply.integer(node.slow_log().entries().len() as i64),
         SlowLogQuery::Reset => {
             node.change_slow_log(SlowLog::clear);
-            answer.word("OK");
+            reply.word("OK");
         }
     }
     bytes
 }
 
 /// CONFIG GET: what Redis has too and is true here, and all that CONFIG SET takes.
-pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
+pub(super) fn reply_to_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
     let mut settings = redis::parameters(&node.settings());
     settings.push((
         "latency-monitor-threshold",
@@ -98,11 +98,11 @@ pub(super) fn answer_config(node: &Node, patterns: Arguments<'_>) -> Vec<u8> {
     let is_wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
     let found: Vec<_> = settings.iter().filter(|(name, _)| is_wanted(name)).collect();
     let mut bytes = Vec::new();
-    let mut answer = DataWriter(&mut bytes);
-    answer.map(found.len());
+    let mut reply = DataWriter(&mut bytes);
+    reply.map(found.len());
     for (name, value) in found {
-        answer.bytes(name.as_bytes());
-        answer.bytes(value.as_bytes());
+        reply.bytes(name.as_bytes());
+        reply.bytes(value.as_bytes());
     }
     bytes
 }

@@ -13,32 +13,32 @@ use ringlane_types::data::DataWriter;
 impl CoreState {
     pub(super) fn plan_save(&self, query: SaveQuery) -> CommandPlan {
         let mut bytes = Vec::new();
-        let mut answer = DataWriter(&mut bytes);
+        let mut reply = DataWriter(&mut bytes);
         match (query, &self.node.snapshots) {
             (SaveQuery::Last, _) => {
                 // As in Redis, the start counts until there is one.
                 let saved_at = self.node.snapshot_status().and_then(|status| status.saved_at);
-                answer.integer(saved_at.map_or(self.node.boot.0 / 1000, |at| at.as_secs()) as i64);
+                reply.integer(saved_at.map_or(self.node.boot.0 / 1000, |at| at.as_secs()) as i64);
             }
             (SaveQuery::Rewrite, _) if self.node.journal.is_none() => {
-                answer.error("ERR this node has no log: start it with --log-dir");
+                reply.error("ERR this node has no log: start it with --log-dir");
             }
             (SaveQuery::Rewrite, Some(snapshots)) => {
                 let when = if snapshots.is_busy() { "scheduled" } else { "started" };
                 snapshots.request();
-                answer.word(&format!("Background append only file rewriting {when}"));
+                reply.word(&format!("Background append only file rewriting {when}"));
             }
             (_, None) => {
-                answer.error("ERR this node takes no snapshots: start it with --snapshot-dir")
+                reply.error("ERR this node takes no snapshots: start it with --snapshot-dir")
             }
             (SaveQuery::Wait, Some(snapshots)) => return CommandPlan::Save(snapshots.request()),
             (SaveQuery::Begin, Some(snapshots)) if snapshots.is_busy() => {
-                answer.error("ERR Background save already in progress");
+                reply.error("ERR Background save already in progress");
             }
             (SaveQuery::Begin | SaveQuery::Schedule, Some(snapshots)) => {
                 let is_busy = snapshots.is_busy();
                 snapshots.request();
-                answer.word(if is_busy {
+                reply.word(if is_busy {
                     "Background saving scheduled"
                 } else {
                     "Background saving started"
@@ -55,16 +55,16 @@ impl CoreState {
     }
 
     /// Answers those whose snapshot has ended, and forgets those who have left.
-    pub(in crate::server) fn answer_saves(&mut self) {
+    pub(in crate::server) fn reply_to_saves(&mut self) {
         let mut saves = mem::take(&mut self.node_commands.saves);
         saves.retain(|&(token, sequence, ticket)| {
-            let mut answer = Vec::new();
+            let mut reply = Vec::new();
             match self.node.snapshots.as_ref().and_then(|snapshots| snapshots.outcome(ticket)) {
                 None => return self.connection(token).is_some(),
-                Some(Ok(())) => DataWriter(&mut answer).word("OK"),
-                Some(Err(why)) => DataWriter(&mut answer).error(&format!("ERR {why}")),
+                Some(Ok(())) => DataWriter(&mut reply).word("OK"),
+                Some(Err(why)) => DataWriter(&mut reply).error(&format!("ERR {why}")),
             }
-            self.answer_data(token, sequence, &answer);
+            self.reply_data(token, sequence, &reply);
             false
         });
         self.node_commands.saves = saves;

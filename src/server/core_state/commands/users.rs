@@ -17,9 +17,9 @@ use crate::server::connection::{Life, List};
 use crate::server::core_state::CoreState;
 use crate::server::mesh::Mesh;
 use ringlane_engine::Denied;
-use ringlane_protocol::admin_command::AdminAnswer;
+use ringlane_protocol::admin_command::AdminReply;
 use ringlane_protocol::resp::AclQuery;
-use ringlane_protocol::{Decoder, Reply, ReplyForm, is_command};
+use ringlane_protocol::{Decoder, ReplyContext, ReplyForm, is_command};
 use ringlane_sys::net_ring::Token;
 use ringlane_types::data::DataWriter;
 use ringlane_types::log_limiter::LogKind;
@@ -70,7 +70,7 @@ impl CoreState {
         // One that has gone would not hear whether it was right.
         let (Ok(source), Some(mut logins)) = (self.client_address(index), self.node.logins())
         else {
-            return Some(CommandPlan::Answer(AdminAnswer::LoginRefused));
+            return Some(CommandPlan::Reply(AdminReply::LoginRefused));
         };
         let outcome = logins.check(credentials, source, self.now);
         drop(logins);
@@ -99,12 +99,12 @@ impl CoreState {
                 let connection = self.connection_at(login.token.index);
                 connection.session.admit(user, login.form, login.client_name.as_deref());
                 connection.lists.leave(List::LoggedOut);
-                return self.plan_welcome(login.token.index, &Reply::plain(login.form));
+                return self.plan_welcome(login.token.index, &ReplyContext::plain(login.form));
             }
             Err(refusal) => refusal,
         };
         self.counters.auth_errors += 1;
-        self.node.note_refused_login(&login.attempt.user, login.source, refusal);
+        self.node.record_refused_login(&login.attempt.user, login.source, refusal);
         match (refusal, &mut self.connections.at(login.token.index).session.decoder) {
             (LoginRefusal::OverQuota, Decoder::Resp(_)) => {
                 return CommandPlan::Data(OVER_QUOTA.into());
@@ -114,16 +114,16 @@ impl CoreState {
             (_, Decoder::Http(decoder)) => decoder.forget_password(),
             _ => {}
         }
-        CommandPlan::Answer(AdminAnswer::LoginRefused)
+        CommandPlan::Reply(AdminReply::LoginRefused)
     }
 
     /// Acts on what other threads have found out about users and passwords since the last turn.
     #[inline]
-    pub(in crate::server) fn follow_users(&mut self, mesh: &mut Mesh) {
+    pub(in crate::server) fn poll_users(&mut self, mesh: &mut Mesh) {
         let news = self.node.user_news();
         if mem::replace(&mut self.node_commands.logins.news, news) != news {
             self.close_revoked();
-            self.answer_verified(mesh);
+            self.reply_verified(mesh);
         }
     }
 
@@ -140,7 +140,7 @@ impl CoreState {
             let Some(connection) = self.connections.get_mut(index) else { continue };
             if !connection.session.user().is_none_or(is_current) {
                 connection.abort();
-                self.agenda.mark_dirty(connection);
+                self.ready_lists.mark_dirty(connection);
             } else if let Decoder::Http(decoder) = &mut connection.session.decoder {
                 decoder.forget_password();
             }
@@ -148,7 +148,7 @@ impl CoreState {
     }
 
     #[cold]
-    fn answer_verified(&mut self, mesh: &mut Mesh) {
+    fn reply_verified(&mut self, mesh: &mut Mesh) {
         for login in mem::take(&mut self.node_commands.logins.waiting) {
             if self.connection(login.token).is_none_or(|it| it.life == Life::Aborted) {
                 continue;
@@ -156,7 +156,7 @@ impl CoreState {
             let outcome = self.node.logins().and_then(|logins| logins.outcome(&login.attempt));
             match outcome.map(|outcome| self.end_login(&login, outcome)) {
                 Some(plan) => {
-                    self.carry_out(login.token.index, plan, &Reply::plain(login.form), mesh)
+                    self.carry_out(login.token.index, plan, &ReplyContext::plain(login.form), mesh)
                 }
                 None => self.node_commands.logins.waiting.push(login),
             }
@@ -174,7 +174,7 @@ impl CoreState {
                 [("user", &name), ("command", &command), ("reason", &reason)];
             self.node.log_fields(Level::Warn, (LogKind::Denial, &user.name), &fields, line);
             let event = AuditEvent { reason, command, user: user.name.clone() };
-            self.node.audit().note(event, count, self.now);
+            self.node.audit().record(event, count, self.now);
         }
     }
 
@@ -187,50 +187,50 @@ impl CoreState {
 
     /// Plans a subcommand of ACL.
     pub(super) fn plan_acl(&mut self, query: AclQuery<'_>, index: u32) -> CommandPlan {
-        let mut answer = Vec::new();
-        if let Err(error) = self.answer_acl(query, index, &mut DataWriter(&mut answer)) {
-            answer.clear();
-            DataWriter(&mut answer).error(&error);
+        let mut reply = Vec::new();
+        if let Err(error) = self.reply_to_acl(query, index, &mut DataWriter(&mut reply)) {
+            reply.clear();
+            DataWriter(&mut reply).error(&error);
         }
-        CommandPlan::Data(answer)
+        CommandPlan::Data(reply)
     }
 
-    fn answer_acl(
+    fn reply_to_acl(
         &mut self,
         query: AclQuery<'_>,
         index: u32,
-        answer: &mut DataWriter<'_>,
+        reply: &mut DataWriter<'_>,
     ) -> Result<(), String> {
         self.audit_denials();
         let logins = || self.node.logins().ok_or(NO_USERS);
         match query {
             AclQuery::WhoAmI => {
                 let user = self.connections.at(index).session.user();
-                answer.bytes(user.map_or(DEFAULT_USER, |user| &user.name));
+                reply.bytes(user.map_or(DEFAULT_USER, |user| &user.name));
             }
-            AclQuery::Names => list(logins()?.users().names(), answer)?,
-            AclQuery::Rules => list(logins()?.users().descriptions(), answer)?,
+            AclQuery::Names => list(logins()?.users().names(), reply)?,
+            AclQuery::Rules => list(logins()?.users().descriptions(), reply)?,
             AclQuery::Set(name, rules) => {
                 logins()?.change(|users| users.set(name, rules, is_command))?;
-                self.note_user_changed(name);
-                answer.word("OK");
+                self.record_user_changed(name);
+                reply.word("OK");
             }
             AclQuery::Delete(names) => {
                 let removed: Vec<&[u8]> =
                     logins()?.change(|users| names.filter(|name| users.remove(name)).collect());
-                removed.iter().for_each(|name| self.note_user_changed(name));
-                answer.integer(removed.len() as i64);
+                removed.iter().for_each(|name| self.record_user_changed(name));
+                reply.integer(removed.len() as i64);
             }
-            AclQuery::Log(entries) => self.node.audit().write(entries, self.now, answer),
+            AclQuery::Log(entries) => self.node.audit().write(entries, self.now, reply),
             AclQuery::ResetLog => {
                 *self.node.audit() = AuditLog::default();
-                answer.word("OK");
+                reply.word("OK");
             }
         }
         Ok(())
     }
 
-    fn note_user_changed(&self, name: &[u8]) {
+    fn record_user_changed(&self, name: &[u8]) {
         let shown = name.escape_ascii();
         let line = format_args!(
             "a client changed user {shown}; the change lasts until --auth-file is reloaded"
@@ -242,12 +242,12 @@ impl CoreState {
 
 fn list(
     entries: impl ExactSizeIterator<Item = impl AsRef<[u8]>>,
-    answer: &mut DataWriter<'_>,
+    reply: &mut DataWriter<'_>,
 ) -> Result<(), &'static str> {
-    answer.list(entries.len());
+    reply.list(entries.len());
     for entry in entries {
-        answer.bytes(entry.as_ref());
-        if answer.0.len() > LIST_BYTES_MAX {
+        reply.bytes(entry.as_ref());
+        if reply.0.len() > LIST_BYTES_MAX {
             return Err("ERR too many users to be listed: look into their file");
         }
     }

@@ -37,7 +37,7 @@ pub(super) trait Walk {
     fn query(&self, bytes_max: usize) -> CoreQuery;
 
     /// Takes note of a slice, and may leave out some of it.
-    fn note(&mut self, slice: &mut Slice);
+    fn record(&mut self, slice: &mut Slice);
 
     /// Whether the client wants no more.
     fn has_enough(&self) -> bool {
@@ -46,14 +46,14 @@ pub(super) trait Walk {
 
     /// The answer, of which all was collected, or as much as there is memory for. In the latter case, and if
     /// the client wants no more, `next` is the core with which to go on.
-    fn answer(&self, collected: &Collected, next: Option<u32>) -> Frame;
+    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame;
 }
 
 /// How an answer is made of what was collected.
 pub(super) enum Frame {
     /// This comes before it, and this behind, in whatever version of the protocol.
     Around(Vec<u8>, &'static [u8]),
-    /// This is the answer, as [`Data`](ringlane_types::data::Data).
+    /// This is the answer, as [`EncodedResp`](ringlane_types::data::EncodedResp).
     Instead(Vec<u8>),
 }
 
@@ -79,12 +79,12 @@ impl Delivery {
     /// Writes some of it, and returns how many bytes are left to its client alone; `None` at the end.
     fn write_some(&mut self, out: &mut Outgoing) -> Option<usize> {
         match self {
-            Self::Collected(answer) => {
-                if let Some(slice) = answer.slices.pop_front() {
+            Self::Collected(reply) => {
+                if let Some(slice) = reply.slices.pop_front() {
                     out.bytes(&slice);
-                    answer.bytes -= slice.len();
+                    reply.bytes -= slice.len();
                 }
-                (!answer.slices.is_empty()).then_some(answer.bytes)
+                (!reply.slices.is_empty()).then_some(reply.bytes)
             }
             Self::Shared(text, written) => {
                 let end = text.len().min(*written + SHARED_AT_ONCE);
@@ -134,10 +134,10 @@ impl CoreState {
 
     fn continue_walk(&mut self, number: u32, mesh: &mut Mesh) {
         let long_slices = self.node_commands.long_slices;
-        let has_room = long_slices < LONG_SLICES_MAX && self.memory.has_room(SLICE_BYTES);
-        self.node_commands.long_slices += usize::from(has_room);
+        let has_capacity = long_slices < LONG_SLICES_MAX && self.memory.has_capacity(SLICE_BYTES);
+        self.node_commands.long_slices += usize::from(has_capacity);
         let WalkInProgress { walk, core, slice_bytes, .. } = self.walk(number);
-        *slice_bytes = if has_room { SLICE_BYTES } else { SHORT_SLICE_BYTES };
+        *slice_bytes = if has_capacity { SLICE_BYTES } else { SHORT_SLICE_BYTES };
         mesh.send(*core, CoreMessage::Query(number, walk.query(*slice_bytes)));
     }
 
@@ -148,7 +148,7 @@ impl CoreState {
         let Some(connection) = self.connections.named(token) else { return false };
         connection.set_collected(bytes);
         let holding = connection.holding();
-        self.memory.settle(token.index, &mut connection.charge, holding);
+        self.memory.reconcile(token.index, &mut connection.charge, holding);
         true
     }
 
@@ -169,7 +169,7 @@ impl CoreState {
             };
         }
         let WalkInProgress { walk, core, collected, .. } = self.walk(number);
-        walk.note(&mut slice);
+        walk.record(&mut slice);
         *core += u32::from(slice.next.is_none());
         let bytes = slice.bytes.len();
         collected.bytes += bytes;
@@ -193,40 +193,40 @@ impl CoreState {
     fn refuse_walk(&mut self, number: u32) {
         let PendingCommand { token, sequence, .. } = self.node_commands.pending[number as usize];
         self.forget_command(number);
-        let mut answer = Vec::new();
-        DataWriter(&mut answer).error("ERR connection memory is used up: try again");
-        self.answer_data(token, sequence, &answer);
+        let mut reply = Vec::new();
+        DataWriter(&mut reply).error("ERR connection memory is used up: try again");
+        self.reply_data(token, sequence, &reply);
     }
 
     /// Makes the answer, which leaves as the client reads.
     fn end_walk(&mut self, number: u32, next: Option<u32>) {
         let WalkInProgress { walk, collected, .. } = self.walk(number);
-        match walk.answer(collected, next) {
+        match walk.reply(collected, next) {
             Frame::Around(head, tail) => {
                 let around = head.len() + tail.len();
                 collected.slices.push_front(head);
                 collected.slices.push_back(tail.to_vec());
                 collected.bytes += around;
-                let answer = std::mem::take(collected);
+                let reply = std::mem::take(collected);
                 self.node_commands.pending[number as usize].kind =
-                    Gather::Delivery(Delivery::Collected(answer));
-                self.deliver_answer(number);
+                    Gather::Delivery(Delivery::Collected(reply));
+                self.deliver_reply(number);
             }
-            Frame::Instead(answer) => {
+            Frame::Instead(reply) => {
                 let PendingCommand { token, sequence, .. } =
                     self.node_commands.pending[number as usize];
                 self.forget_command(number);
-                self.answer_data(token, sequence, &answer);
+                self.reply_data(token, sequence, &reply);
             }
         }
     }
 
     /// Writes what there is room for. The rest waits until the client has read.
-    pub(super) fn deliver_answer(&mut self, number: u32) {
+    pub(super) fn deliver_reply(&mut self, number: u32) {
         let Self { node_commands, connections, spare_outputs, .. } = self;
         let PendingCommand { token, sequence, kind, .. } =
             &mut node_commands.pending[number as usize];
-        let Gather::Delivery(answer) = kind else {
+        let Gather::Delivery(reply) = kind else {
             unreachable!("only whole answers are delivered")
         };
         let (token, sequence) = (*token, *sequence);
@@ -235,7 +235,7 @@ impl CoreState {
         };
         connection.out.ensure_buffer(spare_outputs);
         loop {
-            let Some(bytes_left) = answer.write_some(&mut connection.out) else {
+            let Some(bytes_left) = reply.write_some(&mut connection.out) else {
                 self.forget_command(number);
                 return self.finish(token, sequence, &|_, _| {});
             };
@@ -250,10 +250,10 @@ impl CoreState {
     /// Begins to write an answer that others get, too, to a connection whose pipeline holds only this request.
     pub(super) fn deliver_shared(&mut self, token: Token, sequence: u32, text: Arc<[u8]>) {
         self.connection_at(token.index).input.await_node();
-        let answer = Gather::Delivery(Delivery::Shared(text, 0));
-        let command = PendingCommand::new(token, sequence, answer, 0);
+        let reply = Gather::Delivery(Delivery::Shared(text, 0));
+        let command = PendingCommand::new(token, sequence, reply, 0);
         let number = self.node_commands.pending.insert(command) as u32;
-        self.deliver_answer(number);
+        self.deliver_reply(number);
     }
 
     /// Ends a command that is answered, or whose client has left.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::{CoreSnapshots, LoadTerms};
 use crate::server::node::Node;
 use crate::server::snapshots::shared;
-use ringlane_engine::{Engine, Service};
+use ringlane_engine::{Engine, LoadingState};
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_shard::LoadOutcome;
 use ringlane_sys::prefault::Prefaulter;
@@ -43,15 +43,15 @@ impl CoreSnapshots {
         // Items that are there already cannot be told from loaded ones.
         if serves && engine.shard.record_count() == 0 {
             engine.shard.hide_loaded(node.clock.now());
-            engine.set_service(Service::Misses);
+            engine.set_service(LoadingState::Misses);
         } else {
-            engine.set_service(Service::Refusals);
+            engine.set_service(LoadingState::Refusals);
         }
         let begun = std::time::Instant::now();
-        while engine.service() != Service::Full && begun.elapsed() < PATIENCE {
+        while engine.service() != LoadingState::Full && begun.elapsed() < PATIENCE {
             let now = node.clock.now();
             if self.load_batch(engine, now) {
-                prefaulter.note_used(engine.shard.touched_bytes(), now);
+                prefaulter.record_used(engine.shard.touched_bytes(), now);
                 continue;
             }
             match self.orders.recv_timeout(PATIENCE / 8) {
@@ -78,7 +78,7 @@ impl CoreSnapshots {
             );
         }
         if is_overrun.load(Relaxed) {
-            engine.set_service(Service::Refusals);
+            engine.set_service(LoadingState::Refusals);
         }
         self.load_batch(engine, now)
     }
@@ -93,7 +93,7 @@ impl CoreSnapshots {
             Ok(batch) => engine.shard.load_records(&batch, now, |outcome| match outcome {
                 LoadOutcome::Done => {}
                 LoadOutcome::Expired => tally.expired += 1,
-                LoadOutcome::NoRoom => tally.left_out += 1,
+                LoadOutcome::NoSpace => tally.left_out += 1,
             }),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {

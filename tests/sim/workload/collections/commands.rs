@@ -1,7 +1,7 @@
 //! What is asked of a collection, and what its answers say. The name of its key tells what it is.
 
-use ringlane_types::call::{Arguments, Function, integer};
-use ringlane_types::data::{Data, DataItem};
+use ringlane_types::call::{Arguments, KeyCommand, integer};
+use ringlane_types::data::{DataItem, EncodedResp};
 
 use crate::workload::{Kind, Owned};
 
@@ -75,8 +75,8 @@ impl Command {
         Owned { key: self.key().clone(), value, kind: Kind::Call(function) }
     }
 
-    fn call(&self) -> (Function, Vec<String>) {
-        use Function::*;
+    fn call(&self) -> (KeyCommand, Vec<String>) {
+        use KeyCommand::*;
         let shape = Shape::of(self.key());
         let bytes = if self.key().contains("long") { LONG_ELEMENT_BYTES } else { ELEMENT_BYTES };
         let element = |number: &u64| format!("{number:0DIGITS$}") + &"x".repeat(bytes - DIGITS);
@@ -113,7 +113,7 @@ pub fn numbers_in(data: &[u8]) -> Vec<u64> {
         let digits = str::from_utf8(&text[..text.len().min(DIGITS)]).ok();
         digits.and_then(|digits| digits.parse().ok()).unwrap_or(u64::MAX)
     };
-    let (mut numbers, mut field, mut items) = (Vec::new(), None, Data(data));
+    let (mut numbers, mut field, mut items) = (Vec::new(), None, EncodedResp(data));
     let (is_hash, count) = match items.next() {
         Some(DataItem::Map(count)) => (true, count),
         Some(DataItem::List(count) | DataItem::Set(count)) => (false, count),

@@ -11,9 +11,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::attempts::Attempts;
 use super::super::shared::Shared;
 use super::super::topology::Topology;
+use super::super::unconfirmed_writes::UnconfirmedWrites;
 use super::super::{Effects, Timer, Turn};
 use super::RETRY_AFTER;
 use crate::identity::NodeKey;
@@ -202,7 +202,7 @@ impl FinalSync {
 /// The reply to an offer: for each entry, whether it is newer than this core's record.
 pub(super) fn needed_entries<S: ReplicaStore, O>(
     entries: &[u8],
-    attempts: &mut Attempts,
+    attempts: &mut UnconfirmedWrites,
     turn: &mut Turn<'_, S, O>,
 ) -> Result<Vec<u8>, CodecError> {
     let (mut reader, mut needed) = (Reader::new(entries), Vec::new());

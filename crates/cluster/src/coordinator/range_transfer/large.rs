@@ -1,6 +1,6 @@
 //! The large collections of a range transfer: a part only names them, and the next is asked for when they are here.
 
-use super::super::leads::Lead;
+use super::super::catch_up_queue::CatchUpTarget;
 use super::{Effects, Peer, Pull, RangeTransfers, ReplicaStore, Shared, Turn};
 use crate::version::Version;
 use ringlane_types::key::{Key, KeyBuf};
@@ -14,7 +14,7 @@ pub(in crate::coordinator) struct Arrival<'k> {
     pub key: Key<'k>,
     pub bytes: usize,
     /// What it has followed, if nothing more can be had of that.
-    pub ended: Option<Lead>,
+    pub ended: Option<CatchUpTarget>,
 }
 
 impl Pull {
@@ -39,7 +39,7 @@ impl RangeTransfers {
         self.bucket.arrived(bytes, shared.settings.fill_bytes_per_second, turn.now);
         let held = turn.held_version(key);
         self.stop_awaiting(shared, turn, |source, other, version, _| {
-            let is_ended = |lead: Lead| lead.source == source && lead.version >= version;
+            let is_ended = |lead: CatchUpTarget| lead.source == source && lead.version >= version;
             other == key && (held >= version || ended.is_some_and(is_ended))
         });
         self.set_timer(shared);
@@ -55,7 +55,7 @@ impl RangeTransfers {
         for pull in self.pulls.iter_mut().filter(|it| it.due <= now && !it.awaited.is_empty()) {
             pull.due = now.after(super::ASK_AGAIN_AFTER);
             for (key, version) in &pull.awaited {
-                shared.catch_up(key.get(), Lead::of(pull.source(), *version), now);
+                shared.catch_up(key.get(), CatchUpTarget::of(pull.source(), *version), now);
             }
         }
         let resting: Vec<KeyBuf> = (self.pulls.iter().flat_map(|pull| &pull.awaited))

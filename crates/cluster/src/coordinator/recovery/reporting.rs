@@ -62,14 +62,14 @@ impl Coordinator {
 
     /// Notes that `holder` has a version of `key` whose write may not have reached this core.
     #[cold]
-    pub(in crate::coordinator) fn note_sighting(
+    pub(in crate::coordinator) fn record_sighting(
         &mut self,
         key: Key<'_>,
         version: Version,
         holder: Peer,
     ) {
         if self.has_atomic_commit() {
-            self.evidence.note(self.hash(key), version, Some(holder.node));
+            self.evidence.record(self.hash(key), version, Some(holder.node));
         }
     }
 

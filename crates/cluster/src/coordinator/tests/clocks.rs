@@ -80,11 +80,11 @@ fn an_answer_with_an_absurd_version_counts_for_nobody() {
         let asked = bench.ask(1, 0, &key, get());
         let Message::Read { operation, .. } = asked.first() else { panic!("no read") };
         let said = bench.hear(&Message::ReadReply { operation, outcome });
-        assert!(said.answers.is_empty(), "{:?}", said.answers());
+        assert!(said.replies.is_empty(), "{:?}", said.replies());
         let Message::Read { operation, .. } = said.first() else { panic!("the next is asked") };
         let nothing = Message::ReadReply { operation, outcome: ReadOutcome::Nothing };
         let other = bench.others[1];
-        assert_eq!(bench.hear_from(other, &nothing).answers(), ["Miss"]);
+        assert_eq!(bench.hear_from(other, &nothing).replies(), ["Miss"]);
     }
     for outcome in [WriteOutcome::Superseded(absurd), WriteOutcome::Conflict(absurd)] {
         let mut bench = three();
@@ -92,10 +92,10 @@ fn an_answer_with_an_absurd_version_counts_for_nobody() {
         let asked = bench.ask(1, 0, &key, set(b"v"));
         let Message::Write { operation, .. } = asked.first() else { panic!("no write") };
         let said = bench.hear(&Message::WriteReply { operation, outcome });
-        assert!(said.messages.is_empty() && said.answers.is_empty(), "it is not repeated");
+        assert!(said.messages.is_empty() && said.replies.is_empty(), "it is not repeated");
         let (other, outcome) = (bench.others[1], WriteOutcome::Applied);
         let said = bench.hear_from(other, &Message::WriteReply { operation, outcome });
-        assert_eq!(said.answers(), ["Stored"]);
+        assert_eq!(said.replies(), ["Stored"]);
         assert_eq!(bench.coordinator.next_version(NOW).instant(), NOW);
     }
 }

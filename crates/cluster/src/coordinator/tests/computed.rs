@@ -54,7 +54,7 @@ fn a_step_that_meets_another_from_the_same_value_is_taken_back() {
         let (operation, ours) = step(&mut bench, &key);
         assert_eq!(held(&mut bench, &key), b"25");
         let said = refuse(&mut bench, operation, outcome(Version(ours.0 + 1)));
-        assert!(said.answers.is_empty(), "{:?}", said.answers());
+        assert!(said.replies.is_empty(), "{:?}", said.replies());
         assert_eq!(held(&mut bench, &key), b"24");
         assert_eq!(bench.coordinator.operations(), 1, "it is to be begun again");
     }
@@ -82,7 +82,7 @@ fn a_meta_get_is_a_read_until_there_is_a_lease_to_win() {
     };
     let same = |operation| Message::ReadReply { operation, outcome: ReadOutcome::Same };
     let said = bench.hear_from_the_asked(&same(operation));
-    assert!(said.messages.is_empty() && said.answers() == ["24"]);
+    assert!(said.messages.is_empty() && said.replies() == ["24"]);
 
     let version = bench.coordinator.next_version(NOW);
     let stale = Live {
@@ -104,7 +104,7 @@ fn a_meta_get_is_a_read_until_there_is_a_lease_to_win() {
     };
     let asked = bench.hear_from_the_asked(&same(operation));
     let Message::Read { operation, promise, .. } = asked.first() else { panic!("not computed") };
-    assert!(promise > version && asked.answers.is_empty(), "it writes that the lease is taken");
+    assert!(promise > version && asked.replies.is_empty(), "it writes that the lease is taken");
     let written = bench.hear_from_the_asked(&same(operation));
     let Message::Write { record, .. } = written.first() else { panic!("no write") };
     let Content::Live(live) = record.content else { panic!("it is still there") };
@@ -122,7 +122,7 @@ fn a_step_that_the_only_other_living_replica_refuses_is_taken_back() {
     let Message::Write { operation, .. } = written.first() else { panic!("no write") };
     let said =
         bench.hear(&Message::WriteReply { operation, outcome: WriteOutcome::Conflict(promise) });
-    assert!(said.answers.is_empty(), "it is computed again");
+    assert!(said.replies.is_empty(), "it is computed again");
     assert_eq!(bench.coordinator.hints().1, 0, "nobody is to get it");
 }
 
@@ -138,7 +138,7 @@ fn a_read_that_was_repeated_does_not_keep_a_step_from_being_taken_back() {
     let Message::Write { operation, record, .. } = said.first() else { panic!("no write") };
     let newer = Version(record.version.0 + 1);
     let said = refuse(&mut bench, operation, WriteOutcome::Conflict(newer));
-    assert!(said.answers.is_empty(), "{:?}", said.answers());
+    assert!(said.replies.is_empty(), "{:?}", said.replies());
     assert_eq!(held(&mut bench, &key), b"24");
 }
 
@@ -154,7 +154,7 @@ fn a_step_that_others_may_have_from_the_one_before_it_is_not_taken_back() {
         if hinted {
             // No replica takes the first. Each gets a hint with the current record: the second.
             let said = refuse(&mut bench, first, conflict);
-            assert_eq!(said.answers(), ["Uncertain"]);
+            assert_eq!(said.replies(), ["Uncertain"]);
         } else {
             // The first is sent once more, as what was computed from it.
             let outcome = WriteOutcome::NotReady;
@@ -165,7 +165,7 @@ fn a_step_that_others_may_have_from_the_one_before_it_is_not_taken_back() {
             assert_eq!(record.version, ours);
         }
         let said = refuse(&mut bench, second, conflict);
-        assert_eq!(said.answers(), ["Uncertain"]);
+        assert_eq!(said.replies(), ["Uncertain"]);
         assert_eq!(held(&mut bench, &key), b"26");
     }
 }
@@ -180,7 +180,7 @@ fn a_read_that_knew_of_a_write_taken_back_asks_again() {
     refuse(&mut bench, operation, WriteOutcome::Conflict(Version(ours.0 - 1)));
     let outcome = ReadOutcome::Older(Version(ours.0 - 1));
     let said = bench.hear(&Message::ReadReply { operation: read, outcome });
-    assert!(said.answers.is_empty(), "what is held here is older than that");
+    assert!(said.replies.is_empty(), "what is held here is older than that");
     let Message::Read { known, promise, .. } = said.first() else { panic!("no second read") };
     assert!(known < ours && promise == Version::NONE);
 }
@@ -246,5 +246,5 @@ fn a_step_that_a_later_one_was_computed_from_counts_where_that_is_held() {
     let (first, (_, newest)) = (steps[0].0, steps[1]);
     let outcome = WriteOutcome::Superseded(newest);
     let said = bench.hear_from(others[1], &Message::WriteReply { operation: first, outcome });
-    assert_eq!(said.answers(), ["Number(Number"], "the second step knows of the first");
+    assert_eq!(said.replies(), ["Number(Number"], "the second step knows of the first");
 }

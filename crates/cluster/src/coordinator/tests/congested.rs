@@ -20,7 +20,7 @@ fn requests_wait_for_room_in_their_order_and_nobody_failed() {
     bench.full = true;
     for connection in 0..20 {
         let said = bench.ask(connection, 0, &key, get());
-        assert!(said.messages.is_empty() && said.answers.is_empty());
+        assert!(said.messages.is_empty() && said.replies.is_empty());
     }
     bench.now = NOW.after(Duration::from_secs(1));
     assert!(bench.with(|coordinator, turn| coordinator.tick(turn)).messages.is_empty());
@@ -53,7 +53,7 @@ fn a_request_that_never_finds_room_is_refused_as_busy_in_its_time() {
     bench.with(|coordinator, turn| coordinator.heard(peer, true, turn.now));
     bench.now = NOW.after(RetentionTimes::default().operation);
     let said = bench.with(|coordinator, turn| coordinator.tick(turn));
-    assert_eq!(said.answers(), ["Busy"; 20]);
+    assert_eq!(said.replies(), ["Busy"; 20]);
     assert_eq!(bench.coordinator.breakers(bench.now)[0].1, BreakerState::Closed);
     bench.full = false;
     let said = bench.with(|coordinator, turn| coordinator.on_buffer_available(peer, turn));
@@ -102,11 +102,11 @@ fn what_requests_under_way_hold_is_bounded() {
     let mut refused = 0;
     for connection in 0..100 {
         let said = bench.ask(connection, 0, &key, set(&value));
-        refused += said.answers().iter().filter(|answer| **answer == "Busy").count();
+        refused += said.replies().iter().filter(|reply| **reply == "Busy").count();
         assert!(bench.coordinator.operation_bytes() <= limit + value.len() + 1024);
     }
     assert_eq!(refused, 100 - (limit >> 20), "{}", bench.coordinator.operation_bytes());
-    assert!(bench.ask(100, 0, &key, get()).answers.is_empty(), "what is short is taken");
+    assert!(bench.ask(100, 0, &key, get()).replies.is_empty(), "what is short is taken");
     bench.now = NOW.after(RetentionTimes::default().operation);
     bench.with(|coordinator, turn| coordinator.tick(turn));
     assert_eq!(bench.coordinator.operation_bytes(), 0);
@@ -120,14 +120,14 @@ fn long_keys_count_as_often_as_they_are_held() {
     bench.coordinator.settings.operation_bytes_max = 1 << 20;
     // The tag in braces keeps them on the other node.
     let long = |number: u32| format!("{{{first}}}{number:065000}");
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for connection in 0..20 {
-        told.extend(bench.ask(connection, 0, &long(connection), get()).answers);
+        reported.extend(bench.ask(connection, 0, &long(connection), get()).replies);
         let held = bench.coordinator.operation_bytes();
         assert!(held <= (1 << 20) + 2 * 66_000, "{held}");
     }
     // Each holds its key twice: to find the replicas, and in the request.
-    assert_eq!(told.len(), 20 - (1 << 20) / (2 * 65_000) - 1, "the others are refused");
+    assert_eq!(reported.len(), 20 - (1 << 20) / (2 * 65_000) - 1, "the others are refused");
     assert!(bench.coordinator.operations.is_counted_right());
     bench.now = NOW.after(RetentionTimes::default().operation);
     bench.with(|coordinator, turn| coordinator.tick(turn));
@@ -142,17 +142,17 @@ fn what_other_nodes_hand_on_has_room_of_its_own() {
     let value = vec![7; 1 << 20];
     let key = bench.own_key();
     let asked: Vec<String> = (0..3)
-        .flat_map(|connection| bench.ask(connection, 0, &key, set(&value)).answers)
-        .map(|(_, answer)| answer)
+        .flat_map(|connection| bench.ask(connection, 0, &key, set(&value)).replies)
+        .map(|(_, reply)| reply)
         .collect();
     assert_eq!(asked, ["Busy"], "two are under way");
-    assert_eq!(bench.coordinator.forward_room(), limit);
+    assert_eq!(bench.coordinator.forward_capacity(), limit);
     let stamp = bench.view.stamp();
     let said = bench.forward(stamp, set(&value));
     let Message::Write { operation, .. } = said.first() else { panic!("{:?}", said.first()) };
-    assert!(bench.coordinator.forward_room() < 1 << 20);
+    assert!(bench.coordinator.forward_capacity() < 1 << 20);
     bench.hear(&Message::WriteReply { operation, outcome: WriteOutcome::Applied });
-    assert_eq!(bench.coordinator.forward_room(), limit);
+    assert_eq!(bench.coordinator.forward_capacity(), limit);
 }
 
 #[test]
@@ -168,8 +168,8 @@ fn a_touch_of_a_long_value_is_refused_where_it_would_hold_too_much() {
         let touch = Get { touch: Some(deadline), ..Get::default() };
         let said = bench.ask(connection, 0, &key, Command::Get(touch));
         // Each holds what it answers and what was there before.
-        let refused = said.answers() == ["Busy"];
-        assert_eq!(refused, connection > 2, "{connection}: {:?}", said.answers());
+        let refused = said.replies() == ["Busy"];
+        assert_eq!(refused, connection > 2, "{connection}: {:?}", said.replies());
     }
     assert!(bench.coordinator.operation_bytes() <= 5 << 20);
 }
@@ -210,7 +210,7 @@ fn a_long_answer_waits_for_room_and_a_short_one_does_not() {
     bench.full = false;
     let said = bench.with(|coordinator, turn| coordinator.on_buffer_available(peer, turn));
     let Message::ForwardReply { outcome, response, .. } = said.first() else { panic!("no reply") };
-    assert_eq!(outcome, ForwardOutcome::Answered);
+    assert_eq!(outcome, ForwardOutcome::Replied);
     assert!(response.len() > 100_000);
     assert_eq!(bench.coordinator.operations(), 0);
 }
@@ -222,18 +222,18 @@ fn a_replica_that_is_slow_is_waited_for_until_the_operation_timeout() {
     let mut asked = 0;
     for connection in 0..30 {
         let said = bench.ask(connection, 0, &format!("key{connection}"), set(b"v"));
-        assert!(said.answers.is_empty());
+        assert!(said.replies.is_empty());
         asked += Messages::new(&said.messages).count();
     }
     assert_eq!(asked, 30);
-    let mut answers = Vec::new();
+    let mut replies = Vec::new();
     let operation = RetentionTimes::default().operation;
     for millis in (0..operation.as_millis() as u64).step_by(50) {
         bench.now = NOW.after(Duration::from_millis(millis));
         let said = bench.with(|coordinator, turn| coordinator.tick(turn));
-        answers.extend(said.answers().iter().map(|answer| (*answer).to_owned()));
+        replies.extend(said.replies().iter().map(|reply| (*reply).to_owned()));
     }
-    assert_eq!(answers, Vec::<String>::new(), "nobody is refused before the time is over");
+    assert_eq!(replies, Vec::<String>::new(), "nobody is refused before the time is over");
     assert_eq!(bench.coordinator.breakers(bench.now)[0].1, BreakerState::Open, "it is silent");
     // It answers after all.
     let under_way: Vec<OperationId> = bench.coordinator.operations.ids(|_| true);
@@ -241,7 +241,7 @@ fn a_replica_that_is_slow_is_waited_for_until_the_operation_timeout() {
         let operation = bench.coordinator.operations.get(id).expect("it waits").task.round_id();
         let outcome = WriteOutcome::Applied;
         let said = bench.hear_from(node, &Message::WriteReply { operation, outcome });
-        assert_eq!(said.answers(), ["Stored"]);
+        assert_eq!(said.replies(), ["Stored"]);
     }
     assert_eq!(bench.coordinator.breakers(bench.now)[0].1, BreakerState::Closed);
     let counters = bench.coordinator.breaker_counters();

@@ -45,24 +45,24 @@ fn reply(
 ) -> Said {
     let mut response = vec![0; codec::encoded_response_bytes(&Response::Miss)];
     codec::encode_response(&Response::Miss, &mut response);
-    let response = if outcome == ForwardOutcome::Answered { &response[..] } else { b"" };
+    let response = if outcome == ForwardOutcome::Replied { &response[..] } else { b"" };
     let version = Version::NONE;
     bench.hear_from(from, &Message::ForwardReply { operation, outcome, version, response })
 }
 
 #[test]
 fn a_late_read_is_sent_to_another_replica_and_the_first_answer_counts() {
-    for first_to_answer in 0..2 {
+    for first_to_reply in 0..2 {
         let (mut bench, key) = elsewhere();
         let replicas = replicas(&bench, &key);
         let operation = asked(&bench.ask(1, 0, &key, get()))[0];
         assert_eq!(asked(&wait(&mut bench)), [operation], "the second one");
         assert!(asked(&wait(&mut bench)).is_empty(), "no third one");
-        let answered = ForwardOutcome::Answered;
-        let said = reply(&mut bench, replicas[first_to_answer], operation, answered);
-        assert_eq!(said.answers(), ["Miss"]);
-        let said = reply(&mut bench, replicas[1 - first_to_answer], operation, answered);
-        assert!(said.answers.is_empty() && bench.coordinator.operations() == 0);
+        let replied = ForwardOutcome::Replied;
+        let said = reply(&mut bench, replicas[first_to_reply], operation, replied);
+        assert_eq!(said.replies(), ["Miss"]);
+        let said = reply(&mut bench, replicas[1 - first_to_reply], operation, replied);
+        assert!(said.replies.is_empty() && bench.coordinator.operations() == 0);
     }
 }
 
@@ -75,19 +75,20 @@ fn a_silent_node_is_asked_last_until_it_is_heard_of() {
         (0..20).any(|_| {
             let operation = asked(&bench.ask(1, 0, &key, get()))[0];
             let is_silent =
-                reply(bench, other, operation, ForwardOutcome::Answered).answers.is_empty();
+                reply(bench, other, operation, ForwardOutcome::Replied).replies.is_empty();
             if is_silent {
-                reply(bench, silent, operation, ForwardOutcome::Answered);
+                reply(bench, silent, operation, ForwardOutcome::Replied);
             }
             is_silent
         })
     };
     assert!(is_asked(&mut bench));
-    while !asked(&wait(&mut bench)).into_iter().any(|hedged| {
-        !reply(&mut bench, other, hedged, ForwardOutcome::Answered).answers.is_empty()
-    }) {
+    while !asked(&wait(&mut bench))
+        .into_iter()
+        .any(|hedged| !reply(&mut bench, other, hedged, ForwardOutcome::Replied).replies.is_empty())
+    {
         let operation = asked(&bench.ask(2, 0, &key, get()))[0];
-        reply(&mut bench, other, operation, ForwardOutcome::Answered);
+        reply(&mut bench, other, operation, ForwardOutcome::Replied);
     }
     assert!(!is_asked(&mut bench));
     let peer = Peer { node: silent, core: 0 };
@@ -106,9 +107,9 @@ fn a_read_ends_without_a_quorum_only_when_two_nodes_say_so() {
         }
         let short = ForwardOutcome::QuorumNotReached { needed: 1, reached: 0 };
         let said = reply(&mut bench, replicas[0], operation, short);
-        assert_eq!((said.answers.len(), asked(&said).len()), (0, usize::from(!is_late)));
+        assert_eq!((said.replies.len(), asked(&said).len()), (0, usize::from(!is_late)));
         let said = reply(&mut bench, replicas[1], operation, short);
-        assert_eq!(said.answers(), ["QuorumNotReached"]);
+        assert_eq!(said.replies(), ["QuorumNotReached"]);
     }
 }
 
@@ -119,7 +120,7 @@ fn a_read_that_is_never_answered_has_no_uncertain_outcome() {
         bench.ask(1, 0, &key, command);
         bench.now = NOW.after(RetentionTimes::default().operation);
         let said = bench.with(|coordinator, turn| coordinator.tick(turn));
-        assert_eq!(said.answers(), [ending]);
+        assert_eq!(said.replies(), [ending]);
     }
 }
 
@@ -134,7 +135,7 @@ fn a_set_is_repeated_under_its_version_and_a_newer_record_makes_it_uncertain() {
     assert!(first.is_fixed && second.is_fixed && first.after == second.after);
     let [_, other] = replicas(&bench, &key);
     let said = reply(&mut bench, other, second.operation, ForwardOutcome::Outdated);
-    assert_eq!(said.answers(), ["Uncertain"]);
+    assert_eq!(said.replies(), ["Uncertain"]);
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Reads whose value is longer than their requester can take.
 
 use super::*;
-use ringlane_types::call::{Arguments, Call, Function};
-use ringlane_types::request::Allowance;
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::request::ReplyLimit;
 
 fn limited(bytes: u32) -> Command<'static> {
-    Command::Get(Get { allowance: Allowance(bytes), ..Get::default() })
+    Command::Get(Get { reply_limit: ReplyLimit(bytes), ..Get::default() })
 }
 
 fn alone() -> Replication {
@@ -21,10 +21,10 @@ fn forwarded(said: &Said) -> OperationId {
 }
 
 /// Lets the other node answer `operation` by `response`.
-fn answer(bench: &mut Bench, operation: OperationId, response: &Response<'_>) -> Said {
+fn reply(bench: &mut Bench, operation: OperationId, response: &Response<'_>) -> Said {
     let mut bytes = vec![0; codec::encoded_response_bytes(response)];
     codec::encode_response(response, &mut bytes);
-    let (outcome, version) = (ForwardOutcome::Answered, Version::NONE);
+    let (outcome, version) = (ForwardOutcome::Replied, Version::NONE);
     bench.hear(&Message::ForwardReply { operation, outcome, version, response: &bytes })
 }
 
@@ -39,27 +39,27 @@ fn a_value_longer_than_its_forwarded_read_was_allowed_does_not_leave_its_node() 
     let mut bench = Bench::new(1);
     let stamp = bench.view.stamp();
     bench.forwarded(stamp, set(&[b'v'; 100]));
-    for (allowance, comes) in [(0, false), (99, false), (100, true), (u32::MAX, true)] {
-        let (outcome, response) = bench.forwarded(stamp, limited(allowance));
-        assert_eq!(outcome, ForwardOutcome::Answered);
+    for (reply_limit, comes) in [(0, false), (99, false), (100, true), (u32::MAX, true)] {
+        let (outcome, response) = bench.forwarded(stamp, limited(reply_limit));
+        assert_eq!(outcome, ForwardOutcome::Replied);
         match codec::decode_response(&response) {
-            Ok(Response::Hit(hit)) => assert!(comes && hit.value.len() == 100, "{allowance}"),
-            Ok(Response::OverAllowance { value_bytes: 100, request: [] }) => assert!(!comes),
-            other => panic!("{allowance}: {other:?}"),
+            Ok(Response::Hit(hit)) => assert!(comes && hit.value.len() == 100, "{reply_limit}"),
+            Ok(Response::ReplyTooLarge { value_bytes: 100, request: [] }) => assert!(!comes),
+            other => panic!("{reply_limit}: {other:?}"),
         }
     }
 }
 
 #[test]
-fn a_read_over_its_allowance_comes_back_as_its_client_made_it() {
+fn a_read_over_its_reply_limit_comes_back_as_its_client_made_it() {
     let mut bench = Bench::with_replication(2, alone());
     let key = bench.key_of(bench.others[0]);
     let said = bench.ask(1, 0, &key, limited(1000));
     let Message::Forward(forward) = said.first() else { panic!("{:?}", said.first()) };
-    let told = codec::decode_request(forward.request).expect("whole");
-    assert!(matches!(told.operation, Command::Get(get) if get.allowance == Allowance(1000)));
-    let over = Response::OverAllowance { value_bytes: 1001, request: &[] };
-    let said = answer(&mut bench, forward.operation, &over);
+    let reported = codec::decode_request(forward.request).expect("whole");
+    assert!(matches!(reported.operation, Command::Get(get) if get.reply_limit == ReplyLimit(1000)));
+    let over = Response::ReplyTooLarge { value_bytes: 1001, request: &[] };
+    let said = reply(&mut bench, forward.operation, &over);
     let (request, value_bytes) = put_off(&said);
     assert_eq!((request.key, value_bytes), (key.as_bytes(), 1001));
     assert_eq!(request.hash, KeyHash::of(key.as_bytes(), &HashSecret::of_seed(0)));
@@ -74,24 +74,29 @@ fn a_node_that_refuses_what_was_allowed_is_not_believed() {
     for (command, ending) in [(get(), refused), (limited(1000), refused), (set(b"v"), "Uncertain")]
     {
         let asked = forwarded(&bench.ask(1, 0, &key, command));
-        let over = Response::OverAllowance { value_bytes: 1000, request: &[] };
-        let said = answer(&mut bench, asked, &over);
-        assert_eq!((said.answers(), said.put_off.len()), (vec![ending], 0));
+        let over = Response::ReplyTooLarge { value_bytes: 1000, request: &[] };
+        let said = reply(&mut bench, asked, &over);
+        assert_eq!((said.replies(), said.put_off.len()), (vec![ending], 0));
     }
     assert_eq!(bench.coordinator.counters().malformed, 3);
 }
 
 #[test]
-fn a_replicated_read_over_its_allowance_is_not_performed() {
+fn a_replicated_read_over_its_reply_limit_is_not_executed() {
     let mut bench = Bench::with_replication(2, Replication::new(2, 2, 1).expect("valid"));
     let key = bench.own_key();
     bench.ask(1, 0, &key, set(&[b'v'; 100]));
     let touch = |bytes| {
         let deadline = Deadline::at(NOW.after(Duration::from_secs(60)));
-        Command::Get(Get { touch: Some(deadline), allowance: Allowance(bytes), ..Get::default() })
+        Command::Get(Get {
+            touch: Some(deadline),
+            reply_limit: ReplyLimit(bytes),
+            ..Get::default()
+        })
     };
     let held = bench.store.read(key.as_bytes().into(), NOW).expect("it was set").version;
-    let get_del = Call { allowance: Allowance(99), ..Call::new(Function::GetDel, Arguments(b"")) };
+    let get_del =
+        Call { reply_limit: ReplyLimit(99), ..Call::new(KeyCommand::GetDel, Arguments(b"")) };
     let commands = [limited(99), touch(99), Command::Call(get_del)];
     for (sequence, command) in (1..).zip(commands) {
         let said = bench.ask(2, sequence, &key, command);
@@ -99,7 +104,7 @@ fn a_replicated_read_over_its_allowance_is_not_performed() {
     }
     let after = bench.store.read(key.as_bytes().into(), NOW).expect("it was set").version;
     assert_eq!(held, after, "none was performed");
-    assert_eq!(bench.ask(3, 0, &key, limited(100)).answers(), ["v".repeat(100)]);
+    assert_eq!(bench.ask(3, 0, &key, limited(100)).replies(), ["v".repeat(100)]);
 }
 
 #[test]
@@ -122,9 +127,9 @@ fn a_copy_of_a_hot_key_is_as_long_as_what_it_copies() {
     });
     for _ in 0..HotKeySettings::default().threshold {
         let asked = forwarded(&bench.ask(1, 0, &key, get()));
-        answer(&mut bench, asked, &hit);
+        reply(&mut bench, asked, &hit);
     }
-    assert_eq!(bench.ask(1, 0, &key, limited(100)).answers().len(), 1);
+    assert_eq!(bench.ask(1, 0, &key, limited(100)).replies().len(), 1);
     assert_eq!(put_off(&bench.ask(1, 0, &key, limited(99))).1, 100);
 }
 
@@ -136,7 +141,7 @@ fn an_answer_that_omits_the_value_is_short_and_waits_for_no_room() {
     bench.full = true;
     let omits = Get { omits_value: true, ..Get::default() };
     let (outcome, response) = bench.forwarded(stamp, Command::Get(omits));
-    assert_eq!(outcome, ForwardOutcome::Answered);
+    assert_eq!(outcome, ForwardOutcome::Replied);
     assert!(response.len() < 100, "{} bytes", response.len());
     let Ok(Response::Hit(hit)) = codec::decode_response(&response) else { panic!("a hit") };
     assert_eq!((hit.value_bytes, hit.value.len()), (1 << 20, 0));

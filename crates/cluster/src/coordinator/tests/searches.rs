@@ -12,7 +12,7 @@ fn three() -> (Bench, String) {
 /// The read of `key` that others are asked for.
 fn search(bench: &mut Bench, key: &str, operation: Command<'_>) -> OperationId {
     let said = bench.ask(1, 0, key, operation);
-    assert!(said.answers.is_empty(), "{:?}", said.answers());
+    assert!(said.replies.is_empty(), "{:?}", said.replies());
     let asked = Messages::new(&said.messages).flatten().map(Message::read);
     let reads = asked.map(|message| match message {
         Ok(Message::Read { operation, .. }) => operation,
@@ -30,10 +30,10 @@ fn a_copy_that_another_replica_has_is_no_miss() {
         let operation = search(&mut bench, &key, command);
         let [first, second] = bench.others[..] else { panic!("two others") };
         let nothing = Message::ReadReply { operation, outcome: ReadOutcome::Nothing };
-        assert!(bench.hear_from(first, &nothing).answers.is_empty(), "the other may have it");
+        assert!(bench.hear_from(first, &nothing).replies.is_empty(), "the other may have it");
         let outcome = ReadOutcome::Record(Record::live(Version(5), b"value", Deadline::NEVER));
         let said = bench.hear_from(second, &Message::ReadReply { operation, outcome });
-        assert!(matches!(said.answers()[..], ["value" | "Deleted"]), "{:?}", said.answers());
+        assert!(matches!(said.replies()[..], ["value" | "Deleted"]), "{:?}", said.replies());
     }
 }
 
@@ -44,7 +44,7 @@ fn a_key_that_nobody_has_is_a_miss_and_a_silent_replica_delays_it_a_little() {
     let [first, second] = bench.others[..] else { panic!("two others") };
     let nothing = Message::ReadReply { operation, outcome: ReadOutcome::Nothing };
     bench.hear_from(first, &nothing);
-    assert_eq!(bench.hear_from(second, &nothing).answers(), ["Miss"]);
+    assert_eq!(bench.hear_from(second, &nothing).replies(), ["Miss"]);
 
     let operation = search(&mut bench, &key, get());
     bench.hear_from(first, &Message::ReadReply { operation, outcome: ReadOutcome::Nothing });
@@ -53,11 +53,11 @@ fn a_key_that_nobody_has_is_a_miss_and_a_silent_replica_delays_it_a_little() {
         waited += CHECK_EVERY;
         bench.now = NOW.after(waited);
         let said = bench.with(|coordinator, turn| coordinator.tick(turn));
-        if !said.answers.is_empty() {
+        if !said.replies.is_empty() {
             break said;
         }
     };
-    assert_eq!(said.answers(), ["Miss"]);
+    assert_eq!(said.replies(), ["Miss"]);
     assert!(waited > CHECK_EVERY && waited < SILENT_AFTER, "after {waited:?}");
 }
 
@@ -65,6 +65,6 @@ fn a_key_that_nobody_has_is_a_miss_and_a_silent_replica_delays_it_a_little() {
 fn a_write_that_needs_no_former_value_asks_nobody_first() {
     let (mut bench, key) = three();
     let said = bench.ask(1, 0, &key, set(b"value"));
-    assert_eq!(said.answers(), ["Stored"]);
+    assert_eq!(said.replies(), ["Stored"]);
     assert!(matches!(said.first(), Message::Write { .. }), "{:?}", said.first());
 }

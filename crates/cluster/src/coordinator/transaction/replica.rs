@@ -1,14 +1,14 @@
 //! A replica's side of transactions: it promises for all keys or none, and applies all records or none.
 //!
-//! A message that is too much for one turn is gone through in slices, while its tag is held (`holding`).
+//! A message that is too much for one turn is gone through in slices, while its tag is held (`tag_lock`).
 
 use super::super::commit::Clearance;
 use super::super::replica::{reply_read, reply_write};
 use super::work::{
     ARGUMENT_BYTES_PER_WORK, Budget, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK,
 };
-use super::{Coordinator, Effects, Lead, Peer, ReplicaStore, Turn, Version};
-use crate::amendment::SentAmendment;
+use super::{CatchUpTarget, Coordinator, Effects, Peer, ReplicaStore, Turn, Version};
+use crate::delta::SentDelta;
 use crate::identity::NodeKey;
 use crate::message::{
     CommitState, Entry, OperationId, ReadOutcome, TransactionMessage, WriteOutcome,
@@ -68,7 +68,7 @@ impl ReplicaWork {
 fn work_of(entry: &Entry<'_>) -> usize {
     match &entry.record {
         None => LOOK_WORK,
-        Some(record) if SentAmendment::of(record).is_some() => {
+        Some(record) if SentDelta::of(record).is_some() => {
             REQUEST_WORK + record.value_bytes() / ARGUMENT_BYTES_PER_WORK
         }
         Some(record) => REQUEST_WORK + record.value_bytes() / COPIED_BYTES_PER_WORK,
@@ -178,14 +178,14 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let budget = &mut Budget::new(pace, self.settings.slice_work, turn);
-        turn.store.note_slice(SliceMark::Begins);
+        turn.store.record_slice(SliceMark::Begins);
         while !budget.is_spent(turn) {
             if self.take_entry(&mut work.pass, &work.entries, budget, turn) {
-                return turn.store.note_slice(SliceMark::Ends);
+                return turn.store.record_slice(SliceMark::Ends);
             }
         }
         let is_whole = !matches!(work.pass.stage, Stage::Applying { .. });
-        turn.store.note_slice(if is_whole { SliceMark::Ends } else { SliceMark::Pauses });
+        turn.store.record_slice(if is_whole { SliceMark::Ends } else { SliceMark::Pauses });
         self.hold_as_replica(work);
     }
 
@@ -271,7 +271,7 @@ impl Coordinator {
             (Stage::Judging { .. }, Some(id)) => reply_write(to, id, WriteOutcome::Behind, turn),
             (Stage::Applying { outcome, .. }, Some(id)) => reply_write(to, id, *outcome, turn),
             (&Stage::Promising { records: ref entries, is_complete }, Some(operation)) => {
-                if entries.len() > self.settings.long_bytes && !turn.effects.takes_long_answer(to) {
+                if entries.len() > self.settings.long_bytes && !turn.effects.takes_long_reply(to) {
                     reply_read(to, operation, ReadOutcome::NotReady, turn);
                 } else if let Some(out) = turn.effects.buffer_for(to) {
                     TransactionMessage::Records { operation, is_complete, entries }.write(out);
@@ -293,7 +293,7 @@ impl Coordinator {
         let record = self.attempts.disclose(key, turn.store, turn.now);
         let stored = record.map_or(Version::NONE, |record| record.version);
         if stored < known {
-            self.note_sighting(key, known, from);
+            self.record_sighting(key, known, from);
         }
         if stored < known && self.has_atomic_commit() && !self.catch_ups.is_resting(key, turn.now) {
             Entry { key, known: stored, record: None }.write(records);
@@ -336,16 +336,19 @@ impl Coordinator {
     ) -> bool {
         let Some(record) = record.map(|record| record.at(turn.now)) else { return false };
         let held = turn.store.read(key, turn.now);
-        let lacks =
-            SentAmendment::of(&record).map_or(record.is_large(), |it| !it.fits(held.as_ref()));
+        let lacks = SentDelta::of(&record).map_or(record.is_large(), |it| !it.fits(held.as_ref()));
         let newest = held.map_or(Version::NONE, |held| held.version);
         let is_behind =
-            lacks && record.version > newest.max(self.vouched.flushed.upto(key.database));
+            lacks && record.version > newest.max(self.watermark.flushed.upto(key.database));
         if is_behind && record.is_large() && matches!(state, CommitState::Undecided(_)) {
             return !self.stage(from, key, record.version, turn);
         }
         if is_behind {
-            self.duties().shared.catch_up(key, Lead::urgent(from, record.version), turn.now);
+            self.background_tasks().shared.catch_up(
+                key,
+                CatchUpTarget::urgent(from, record.version),
+                turn.now,
+            );
         }
         is_behind
     }
@@ -362,7 +365,7 @@ impl Coordinator {
         let (is_first, mut bytes) = (*repeated == 0, Vec::new());
         // A slice has several, since a short command may take long.
         let part_bytes = self.settings.slice_work * ARGUMENT_BYTES_PER_WORK / 8;
-        let (part, next) = SentAmendment::part_of(record, *repeated, part_bytes, &mut bytes);
+        let (part, next) = SentDelta::part_of(record, *repeated, part_bytes, &mut bytes);
         budget.spend(work_of(&Entry { key, known: Version::NONE, record: Some(part) }));
         let merged = match is_first {
             true => (self.merge_staged(key, record.version, turn))

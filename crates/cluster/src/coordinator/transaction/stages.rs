@@ -5,7 +5,7 @@
 //!     '------------'-------------'-------> Removing -> Restoring -> refused, or begun again
 //! ```
 
-use super::performing::Steps;
+use super::executing::Steps;
 use super::work::{Budget, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK, Refusal, Work};
 use super::{Coordinator, Effects, Entry, KeyState, Members, ReplicaStore, Transaction, Turn};
 use crate::coordinator::operation::{Ending, Operation, Step, Task};
@@ -13,7 +13,7 @@ use crate::coordinator::phase::Phase;
 use crate::store::SliceMark;
 use crate::version::Version;
 use ringlane_types::codec;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{TOO_LARGE, TransactionOutcome, steps_of};
@@ -31,12 +31,12 @@ const OTHER_TAG: &[u8] =
 const TOO_SLOW: &[u8] =
     b"-ERR it takes longer than --operation-timeout allows: nothing was performed\r\n";
 
-/// What is being done. All but `Performing` go through the keys.
+/// What is being done. All but `Executing` go through the keys.
 #[derive(Clone, Copy, Debug)]
 enum Stage {
     /// Looks whether anything has happened to them since replicas have promised its version.
     Preparing,
-    Performing,
+    Executing,
     /// Makes what replicas are sent.
     Collecting,
     Committing,
@@ -82,7 +82,7 @@ impl Run {
         match self.stage {
             // What its keys say of an earlier run has been undone already.
             Stage::Preparing => (self.stage, self.at) = (Stage::Restoring(refusal), usize::MAX),
-            Stage::Performing | Stage::Collecting => {
+            Stage::Executing | Stage::Collecting => {
                 turn.store.end_checkpoints(true, turn.now);
                 let may_pass = self.steps.is_trial && !matches!(refusal, Refusal::TooSlow);
                 self.enter(Stage::Removing(if may_pass { Refusal::Overtaken } else { refusal }));
@@ -102,7 +102,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
         let task = &mut operation.task;
-        turn.store.note_slice(SliceMark::Begins);
+        turn.store.record_slice(SliceMark::Begins);
         let timeout = self.settings.retention.operation;
         if pace == Pace::Settle {
             run.refuse(Refusal::Overtaken, turn);
@@ -138,11 +138,15 @@ impl Coordinator {
         if let Some(Ok(())) = outcome {
             self.open_own_intent(task, &mut transaction, &run.members, turn);
         }
-        turn.store.note_slice(if outcome.is_some() { SliceMark::Ends } else { SliceMark::Pauses });
+        turn.store.record_slice(if outcome.is_some() {
+            SliceMark::Ends
+        } else {
+            SliceMark::Pauses
+        });
         let transaction = task.transaction.insert(transaction);
         let Some(outcome) = outcome else {
             transaction.run_bytes = turn.store.undo_bytes() + run.steps.bytes();
-            operation.phase = Phase::Performing;
+            operation.phase = Phase::Executing;
             self.hold_for_steps(task, run);
             return Step::Wait;
         };
@@ -155,25 +159,28 @@ impl Coordinator {
                 task.needs_decided_keys = true;
                 return Step::Route;
             }
-            Ok(()) => Some(TransactionOutcome::Performed(&run.steps.answers).to_data()),
+            Ok(()) => Some(TransactionOutcome::Executed(&run.steps.replies).to_data()),
             Err(Refusal::Overtaken) if transaction.failed_runs > PROMPT_RERUNS_MAX => {
                 return self.park_for_a_turn(operation);
             }
             Err(Refusal::Overtaken) => return Step::Route,
             Err(Refusal::Busy) => return Step::End(Ending::Busy),
             Err(Refusal::Changed) => Some(TransactionOutcome::Changed.to_data()),
-            Err(Refusal::NeedsRoom(it)) => Some(TransactionOutcome::NeedsRoom(it as u32).to_data()),
+            Err(Refusal::NeedsCapacity(it)) => {
+                Some(TransactionOutcome::NeedsCapacity(it as u32).to_data())
+            }
             Err(Refusal::OtherTag) => Some(OTHER_TAG.to_vec()),
             Err(Refusal::TooLarge) => Some(TOO_LARGE.to_vec()),
             Err(Refusal::Limit) => Some(run.steps.limit_error.clone()),
             Err(Refusal::TooSlow) => Some(TOO_SLOW.to_vec()),
             Err(Refusal::NoMemory) => None,
         };
-        let answer = data.as_ref().map_or(Response::OutOfMemory, |data| Response::Data(Data(data)));
+        let reply =
+            data.as_ref().map_or(Response::OutOfMemory, |data| Response::Data(EncodedResp(data)));
         task.response.clear();
-        codec::append_response(&answer, &mut task.response);
+        codec::append_response(&reply, &mut task.response);
         if !is_written {
-            return Step::End(Ending::Performed);
+            return Step::End(Ending::Executed);
         }
         // Each key has a base of its own.
         let base = self.is_guarded(task.asked.kind).then_some(Version::NONE);
@@ -197,7 +204,7 @@ impl Coordinator {
                 work.transaction.frees_first = None;
                 done = self.end_preparation(run, task, turn);
             }
-            (Stage::Performing, _) => done = self.perform_stage(run, work, task, turn),
+            (Stage::Executing, _) => done = self.execute_stage(run, work, task, turn),
             (Stage::Collecting, Some(at)) => done = self.collect_key((work, at), task, turn),
             (Stage::Collecting, None) => {
                 turn.store.end_checkpoints(false, turn.now);
@@ -260,22 +267,22 @@ impl Coordinator {
             let could_fit = run.value_bytes <= self.run_bytes_max();
             return Err(if could_fit { Refusal::Busy } else { Refusal::TooLarge });
         }
-        self.check_steps(steps_in(task), task.allowance().0 as usize, turn)?;
-        run.enter(Stage::Performing);
+        self.check_steps(steps_in(task), task.reply_limit().0 as usize, turn)?;
+        run.enter(Stage::Executing);
         Ok(())
     }
 
-    fn perform_stage<S: ReplicaStore, O: Effects>(
+    fn execute_stage<S: ReplicaStore, O: Effects>(
         &mut self,
         run: &mut Run,
         work: &mut Work<'_>,
         task: &Task,
         turn: &mut Turn<'_, S, O>,
     ) -> Result<(), Refusal> {
-        if !self.perform_steps(&mut run.steps, work, steps_in(task), turn)? {
+        if !self.execute_steps(&mut run.steps, work, steps_in(task), turn)? {
             return Ok(());
         }
-        run.steps.check_room(task.allowance().0 as usize)?;
+        run.steps.check_capacity(task.reply_limit().0 as usize)?;
         if run.steps.is_trial {
             return Err(Refusal::Overtaken);
         }

@@ -22,7 +22,7 @@ pub(in crate::coordinator) enum Pace {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Refusal {
     Changed,
-    NeedsRoom(usize),
+    NeedsCapacity(usize),
     TooLarge,
     /// A command has met a limit, and the steps hold its error.
     Limit,

@@ -145,8 +145,8 @@ fn nobody_is_sent_more_than_was_asked_with_in_his_name() {
                     out.resize(out.len() + padding, 0);
                 });
                 let effects = reaction(&mut world, address(9), 1, &bytes);
-                let answered = sent_bytes(&effects);
-                assert!(answered <= bytes.len(), "{answered} for {}: {effects:?}", bytes.len());
+                let replied = sent_bytes(&effects);
+                assert!(replied <= bytes.len(), "{replied} for {}: {effects:?}", bytes.len());
             }
         }
     }

@@ -163,7 +163,7 @@ pub fn delimiter(text: &str) -> Result<u8, String> {
 pub fn events(text: &str) -> Result<KeyspaceEvents, String> {
     let letters = "use K, E or both with A or some of g$xen, such as KEA or Ex";
     match text.parse::<KeyspaceEvents>() {
-        Ok(events) if text.is_empty() || events.are_told() => Ok(events),
+        Ok(events) if text.is_empty() || events.are_enabled() => Ok(events),
         Ok(_) => Err(format!("names no channels or no events: {letters}")),
         Err(_) => Err(format!("is not a set of events: {letters}")),
     }

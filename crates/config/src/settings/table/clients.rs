@@ -218,7 +218,7 @@ pub(super) static ROWS: &[Setting] = &[
         .as_in_redis(Set::Value(|text| Ok(text.parse::<KeyspaceEvents>()?.to_string())))
         .line_with("keyspace events", |config| {
             let events = config.notifications.keyspace_events;
-            Some(if events.are_told() { events.to_string() } else { "none".into() })
+            Some(if events.are_enabled() { events.to_string() } else { "none".into() })
         }),
     setting("change-channel", Keys, field!(notifications.change_channel, NAME))
         .help(

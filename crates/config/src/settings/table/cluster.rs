@@ -33,7 +33,7 @@ pub(super) static ROWS: &[Setting] = &[
              several, like a headless service",
         )
         .line_with("join", |config| {
-            let join: Vec<_> = cluster(config)?.join.iter().map(NODE_ADDRESSES.show).collect();
+            let join: Vec<_> = cluster(config)?.join.iter().map(NODE_ADDRESSES.format).collect();
             (!join.is_empty()).then(|| join.join(", "))
         }),
     setting("members", Membership, LISTED_MEMBERS)
@@ -41,7 +41,7 @@ pub(super) static ROWS: &[Setting] = &[
         .unset_means("any node")
         .line_with("members", |config| {
             let members = cluster(config)?.members.as_ref()?;
-            Some(members.iter().map(MEMBERS.show).collect::<Vec<_>>().join(", "))
+            Some(members.iter().map(MEMBERS.format).collect::<Vec<_>>().join(", "))
         }),
     setting("cluster-key-file", Membership, KEY)
         .help(

@@ -1,11 +1,11 @@
 //! Long searches and removals: what others see of a collection while its elements lag behind its version.
 
 use super::*;
-use ringlane_cluster::amendment::SentAmendment;
-use ringlane_shard::{CollectionState, LastingMemory, MemoryLoss};
-use ringlane_types::call::{Arguments, Call, Function};
-use ringlane_types::data::Data;
-use ringlane_types::request::Allowance;
+use ringlane_cluster::delta::SentDelta;
+use ringlane_shard::{CollectionState, MemoryLoss, PersistentMemory};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::data::EncodedResp;
+use ringlane_types::request::ReplyLimit;
 
 const MEMORY_BYTES: u64 = 4 << 20;
 /// Searching all of them takes several turns.
@@ -32,13 +32,14 @@ impl Bench {
         let mut words =
             Vec::from_iter((0..COUNT).map(|it| if it % 100 == 0 { "rare" } else { "usual" }));
         words[COUNT - 1] = "last";
-        self.ask(nth(1), Function::RPush, &list_of(&words));
+        self.ask(nth(1), KeyCommand::RPush, &list_of(&words));
         self
     }
 
     /// Asks as one who has time.
-    fn ask(&mut self, version: Version, function: Function, list: &[u8]) -> Option<Vec<u8>> {
-        let call = Call { function, arguments: Arguments(list), allowance: Allowance::IN_SLICES };
+    fn ask(&mut self, version: Version, function: KeyCommand, list: &[u8]) -> Option<Vec<u8>> {
+        let call =
+            Call { function, arguments: Arguments(list), reply_limit: ReplyLimit::IN_SLICES };
         let hash = self.shard.hash_key(&b"k"[..]);
         let request = Request { key: b"k", hash, operation: Operation::Call(call) };
         let response = self.shard.execute_as(&request, version.0, START);
@@ -46,16 +47,16 @@ impl Bench {
     }
 
     /// Begins a long command, and returns the arguments that ask for its answer.
-    fn begin(&mut self, function: Function, words: &[&str]) -> Vec<u8> {
-        let answer = self.ask(nth(2), function, &list_of(words)).unwrap();
+    fn begin(&mut self, function: KeyCommand, words: &[&str]) -> Vec<u8> {
+        let reply = self.ask(nth(2), function, &list_of(words)).unwrap();
         assert!(self.store().is_busy(b"k".into()));
-        Data(&answer).part().unwrap().1.unwrap().arguments()
+        EncodedResp(&reply).part().unwrap().1.unwrap().arguments()
     }
 
     /// Repeats a command as a replica.
-    fn amend(&mut self, number: u64, function: Function, words: &[&str]) -> Merged {
+    fn amend(&mut self, number: u64, function: KeyCommand, words: &[&str]) -> Merged {
         let mut bytes = [&nth(number - 1).0.to_le_bytes()[..], &[0]].concat();
-        SentAmendment::add_call(&Call::new(function, Arguments(&list_of(words))), &mut bytes);
+        SentDelta::add_call(&Call::new(function, Arguments(&list_of(words))), &mut bytes);
         let mut record = Record::live(nth(number), &bytes, Deadline::NEVER);
         if let Content::Live(live) = &mut record.content {
             live.form = Form::Amended;
@@ -64,7 +65,7 @@ impl Bench {
     }
 
     fn has_length(&mut self, count: usize) -> bool {
-        self.ask(Version::NONE, Function::LLen, b"") == Some(format!(":{count}\r\n").into_bytes())
+        self.ask(Version::NONE, KeyCommand::LLen, b"") == Some(format!(":{count}\r\n").into_bytes())
     }
 
     fn turns_left(&mut self) -> usize {
@@ -75,21 +76,25 @@ impl Bench {
 #[test]
 fn a_long_removal_has_its_version_at_once_and_its_answer_after_many_turns() {
     let mut bench = empty().filled();
-    let ticket = bench.begin(Function::LRem, &["0", "rare"]);
+    let ticket = bench.begin(KeyCommand::LRem, &["0", "rare"]);
     assert_eq!(bench.version("k"), Some(nth(2)));
     assert_eq!(bench.store().begin_export(b"k".into(), START), None);
-    assert!(Data(&bench.ask(Version::NONE, Function::ReadOn, &ticket).unwrap()).part().is_some());
+    assert!(
+        EncodedResp(&bench.ask(Version::NONE, KeyCommand::ContinueReply, &ticket).unwrap())
+            .part()
+            .is_some()
+    );
     assert!(bench.turns_left() > 3);
-    assert_eq!(bench.ask(Version::NONE, Function::ReadOn, &ticket).unwrap(), b":600\r\n");
-    assert_eq!(bench.ask(Version::NONE, Function::ReadOn, &ticket), None);
+    assert_eq!(bench.ask(Version::NONE, KeyCommand::ContinueReply, &ticket).unwrap(), b":600\r\n");
+    assert_eq!(bench.ask(Version::NONE, KeyCommand::ContinueReply, &ticket), None);
     assert!(bench.has_length(COUNT - 600) && bench.version("k") == Some(nth(2)));
 }
 
 #[test]
 fn who_does_not_wait_for_a_backlog_finds_all_of_it_done_in_order() {
     let mut bench = empty().filled();
-    assert_eq!(bench.amend(2, Function::LRem, &["0", "rare"]), Merged::Stored);
-    assert_eq!(bench.amend(3, Function::RPush, &["rare"]), Merged::Stored);
+    assert_eq!(bench.amend(2, KeyCommand::LRem, &["0", "rare"]), Merged::Stored);
+    assert_eq!(bench.amend(3, KeyCommand::RPush, &["rare"]), Merged::Stored);
     assert!(bench.shard.advance_backlogs(START) && bench.version("k") == Some(nth(3)));
     assert!(bench.has_length(COUNT - 600 + 1) && !bench.shard.has_backlogs());
 }
@@ -97,24 +102,25 @@ fn who_does_not_wait_for_a_backlog_finds_all_of_it_done_in_order() {
 #[test]
 fn a_dump_comes_again_instead_of_finishing_a_backlog_in_its_turn() {
     let mut bench = empty().filled();
-    bench.begin(Function::LRem, &["0", "usual"]);
-    let operation = Operation::Call(Call::new(Function::Dump, Arguments(b"")));
+    bench.begin(KeyCommand::LRem, &["0", "usual"]);
+    let operation = Operation::Call(Call::new(KeyCommand::Dump, Arguments(b"")));
     let request = Request { key: b"k", hash: bench.shard.hash_key(&b"k"[..]), operation };
-    let response = bench.shard.execute_as(&request.with_allowance(Allowance::of(1024)), 0, START);
-    assert!(matches!(response, Response::OverAllowance { .. }));
+    let response =
+        bench.shard.execute_as(&request.with_reply_limit(ReplyLimit::of(1024)), 0, START);
+    assert!(matches!(response, Response::ReplyTooLarge { .. }));
     assert!(bench.shard.has_backlogs());
 }
 
 #[test]
 fn a_backlog_ends_with_its_collection() {
     let mut bench = empty().filled();
-    let ticket = bench.begin(Function::LRem, &["0", "usual"]);
+    let ticket = bench.begin(KeyCommand::LRem, &["0", "usual"]);
     bench.shard.advance_backlogs(START);
     bench.put("k", &Record::deleted(nth(3)));
-    bench.ask(nth(4), Function::RPush, &list_of(&["usual"; 2000]));
+    bench.ask(nth(4), KeyCommand::RPush, &list_of(&["usual"; 2000]));
     bench.turns_left();
     assert!(bench.has_length(2000));
-    assert_eq!(bench.ask(Version::NONE, Function::ReadOn, &ticket), None);
+    assert_eq!(bench.ask(Version::NONE, KeyCommand::ContinueReply, &ticket), None);
     bench.shard.check_invariants();
 }
 
@@ -130,16 +136,16 @@ fn an_insertion_that_finds_no_memory_leaves_the_version_before() {
             START,
         );
     }
-    let ticket = bench.begin(Function::LInsert, &["BEFORE", "last", &value]);
+    let ticket = bench.begin(KeyCommand::LInsert, &["BEFORE", "last", &value]);
     bench.turns_left();
-    assert_eq!(bench.ask(Version::NONE, Function::ReadOn, &ticket), None);
+    assert_eq!(bench.ask(Version::NONE, KeyCommand::ContinueReply, &ticket), None);
     assert!(bench.has_length(COUNT) && bench.version("k") == Some(nth(1)));
 }
 
 #[test]
 fn a_snapshot_has_no_part_of_a_backlog() {
     let (mut bench, mut records) = (empty().filled(), Vec::new());
-    bench.begin(Function::LRem, &["0", "usual"]);
+    bench.begin(KeyCommand::LRem, &["0", "usual"]);
     bench.shard.begin_save();
     while bench.shard.save_slice(&mut records, START, |_| CollectionState::Whole) {}
     let mut loaded = empty();
@@ -150,11 +156,15 @@ fn a_snapshot_has_no_part_of_a_backlog() {
 #[test]
 fn lasting_memory_is_within_a_change_until_a_backlog_has_ended() {
     for is_finished in [false, true] {
-        let regions = LastingMemory::sizes(MEMORY_BYTES, 0, Some(0)).map(|it| vec![0; it].into());
+        let regions =
+            PersistentMemory::sizes(MEMORY_BYTES, 0, Some(0)).map(|it| vec![0; it].into());
         let mut bench = empty();
-        bench.shard.move_into(LastingMemory::new(regions).unwrap(), false, START, |_| {}).unwrap();
+        bench
+            .shard
+            .move_into(PersistentMemory::new(regions).unwrap(), false, START, |_| {})
+            .unwrap();
         let mut bench = bench.filled();
-        bench.begin(Function::LRem, &["0", "usual"]);
+        bench.begin(KeyCommand::LRem, &["0", "usual"]);
         while bench.shard.maintain(START, 64) && is_finished {}
         let verdict = bench.shard.into_memory().unwrap().check();
         assert_eq!(verdict, if is_finished { Ok(()) } else { Err(MemoryLoss::Caught) });

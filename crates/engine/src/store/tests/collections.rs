@@ -1,15 +1,15 @@
 //! Large collections between two stores that hash differently.
 
 use super::*;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::key::Key;
 
 /// What adds to each type, and what shows all of it.
-const TYPES: [(Function, Function, &[&str]); 4] = [
-    (Function::RPush, Function::LRange, &["0", "-1"]),
-    (Function::SAdd, Function::SMembers, &[]),
-    (Function::HSet, Function::HGetAll, &[]),
-    (Function::ZAdd, Function::ZRange, &["0", "-1", "WITHSCORES"]),
+const TYPES: [(KeyCommand, KeyCommand, &[&str]); 4] = [
+    (KeyCommand::RPush, KeyCommand::LRange, &["0", "-1"]),
+    (KeyCommand::SAdd, KeyCommand::SMembers, &[]),
+    (KeyCommand::HSet, KeyCommand::HGetAll, &[]),
+    (KeyCommand::ZAdd, KeyCommand::ZRange, &["0", "-1", "WITHSCORES"]),
 ];
 
 fn key() -> Key<'static> {
@@ -29,7 +29,12 @@ fn bench(seed: u64) -> Bench {
 }
 
 impl Bench {
-    fn call(&mut self, version: Version, function: Function, words: &[impl AsRef<str>]) -> String {
+    fn call(
+        &mut self,
+        version: Version,
+        function: KeyCommand,
+        words: &[impl AsRef<str>],
+    ) -> String {
         let mut list = Vec::new();
         words.iter().for_each(|word| Arguments::push(&mut list, word.as_ref().as_bytes()));
         match self.run("k", version, Operation::Call(Call::new(function, Arguments(&list)))) {
@@ -41,11 +46,11 @@ impl Bench {
     }
 
     /// Adds numbers, which serve as elements, fields and scores alike.
-    fn add(&mut self, version: Version, function: Function, numbers: std::ops::Range<u32>) {
+    fn add(&mut self, version: Version, function: KeyCommand, numbers: std::ops::Range<u32>) {
         self.call(version, function, &Vec::from_iter(numbers.map(|it| format!("{it}.5"))));
     }
 
-    fn shown(&mut self, function: Function, words: &[&str]) -> Vec<String> {
+    fn shown(&mut self, function: KeyCommand, words: &[&str]) -> Vec<String> {
         let all = self.call(Version::NONE, function, words);
         let mut lines: Vec<_> = all.lines().map(String::from).collect();
         if words.is_empty() {
@@ -57,11 +62,11 @@ impl Bench {
 
 #[test]
 fn a_copy_is_of_one_version_however_the_collection_changes_meanwhile() {
-    for (add, show, words) in TYPES {
+    for (add, visit, words) in TYPES {
         let (mut source, mut target) = (bench(1), bench(2));
         target.add(nth(1), add, 0..1000);
         source.add(nth(2), add, 0..6000);
-        let (expected, record) = (source.shown(show, words), source.read("k").unwrap());
+        let (expected, record) = (source.shown(visit, words), source.read("k").unwrap());
         assert_eq!(target.merge("k", &record.get()), Merged::Behind);
         let export = source.store().begin_export(key(), START).unwrap();
         let (mut import, mut has_more, mut pieces) = (None, true, 0);
@@ -77,20 +82,21 @@ fn a_copy_is_of_one_version_however_the_collection_changes_meanwhile() {
                 add,
                 10_000 * pieces as u32..10_000 * pieces as u32 + 100,
             );
-            let removal = [Function::RPop, Function::SPop, Function::HDel, Function::ZPopMax];
+            let removal =
+                [KeyCommand::RPop, KeyCommand::SPop, KeyCommand::HDel, KeyCommand::ZPopMax];
             let at = TYPES.iter().position(|it| it.0 == add).unwrap();
             source.call(nth(2 * pieces + 2), removal[at], &["150"]);
         }
         let merged = target.store().merge_imported(key(), import.unwrap(), &record.get(), START);
         assert_eq!((merged, target.version("k")), (Merged::Stored, Some(nth(2))));
-        assert!(pieces > 5 && target.shown(show, words) == expected, "{add:?}");
+        assert!(pieces > 5 && target.shown(visit, words) == expected, "{add:?}");
     }
 }
 
 #[test]
 fn a_copy_ends_with_its_collection_and_leaves_nothing() {
     let (mut source, mut target, mut piece) = (bench(1), bench(2), Vec::new());
-    source.add(nth(1), Function::RPush, 0..6000);
+    source.add(nth(1), KeyCommand::RPush, 0..6000);
     let export = source.store().begin_export(key(), START).unwrap();
     assert_eq!(source.store().export(export, 8192, &mut piece), Some(true));
     let import = target.store().import(key(), None, &piece, START);
@@ -103,27 +109,28 @@ fn a_copy_ends_with_its_collection_and_leaves_nothing() {
 
 #[test]
 fn a_checkpoint_brings_back_what_any_steps_have_changed_and_the_log_knows_nothing_of_them() {
-    let steps: [fn(&mut Bench, Function); 4] = [
+    let steps: [fn(&mut Bench, KeyCommand); 4] = [
         |bench, add| bench.add(nth(2), add, 2000..5000),
-        |bench, _| _ = bench.call(nth(2), Function::Expire, &["1700000001000"]),
+        |bench, _| _ = bench.call(nth(2), KeyCommand::Expire, &["1700000001000"]),
         |bench, _| bench.set("k", nth(2), "a string", Deadline::NEVER),
         |bench, add| {
             bench.delete("k", nth(2));
             bench.add(nth(2), add, 7000..9000);
         },
     ];
-    for ((add, show, words), step) in TYPES.into_iter().flat_map(|it| steps.map(|step| (it, step)))
+    for ((add, visit, words), step) in TYPES.into_iter().flat_map(|it| steps.map(|step| (it, step)))
     {
         let mut bench = bench(1);
         bench.shard.begin_journal(false);
         bench.add(nth(1), add, 0..3000);
-        let (expected, logged) = (bench.shown(show, words), bench.shard.journal_records().to_vec());
+        let (expected, logged) =
+            (bench.shown(visit, words), bench.shard.journal_records().to_vec());
         bench.store().checkpoint(key(), START);
         step(&mut bench, add);
         assert_eq!(bench.version("k"), Some(nth(2)));
         bench.store().end_checkpoints(true, START);
         bench.pass(Duration::from_secs(5));
-        assert!(bench.version("k") == Some(nth(1)) && bench.shown(show, words) == expected);
+        assert!(bench.version("k") == Some(nth(1)) && bench.shown(visit, words) == expected);
         assert!(bench.shard.journal_records() == logged);
     }
 }
@@ -132,21 +139,21 @@ fn a_checkpoint_brings_back_what_any_steps_have_changed_and_the_log_knows_nothin
 fn the_steps_of_a_transaction_are_replayed_once_whether_or_not_a_snapshot_has_them() {
     let steps = |bench: &mut Bench| {
         for _ in 0..3 {
-            bench.add(nth(2), Function::RPush, 0..2);
+            bench.add(nth(2), KeyCommand::RPush, 0..2);
             let increment =
                 Arithmetic { create: Some((1, Deadline::NEVER)), ..Arithmetic::by(1, false) };
             bench.run("n", nth(2), Operation::Arithmetic(increment));
         }
     };
     let mut benches = [bench(1), bench(2), bench(3)];
-    benches.iter_mut().for_each(|bench| bench.add(nth(1), Function::RPush, 0..1000));
+    benches.iter_mut().for_each(|bench| bench.add(nth(1), KeyCommand::RPush, 0..1000));
     let [logging, older, newer] = &mut benches;
     logging.shard.begin_journal(false);
     steps(logging);
     steps(newer);
     for bench in [older, newer] {
         assert_eq!(bench.shard.replay_changes(logging.shard.journal_records(), START), 0);
-        assert_eq!(bench.call(Version::NONE, Function::LLen, &[""; 0]), ":1006\r\n");
+        assert_eq!(bench.call(Version::NONE, KeyCommand::LLen, &[""; 0]), ":1006\r\n");
         assert_eq!(bench.value("n").unwrap(), b"3");
     }
 }
@@ -169,30 +176,30 @@ fn a_packed_form_that_is_cut_short_is_not_stored() {
 
 #[test]
 fn a_command_that_is_refused_for_its_count_has_no_effect_whatever_came_before() {
-    let (mut bench, mut list, mut amendment) = (bench(1), Vec::new(), Vec::new());
-    bench.add(nth(1), Function::RPush, 0..1000);
+    let (mut bench, mut list, mut delta) = (bench(1), Vec::new(), Vec::new());
+    bench.add(nth(1), KeyCommand::RPush, 0..1000);
     Arguments::push(&mut list, b"-1");
-    let call = Call::new(Function::SPop, Arguments(&list));
+    let call = Call::new(KeyCommand::SPop, Arguments(&list));
     assert!(matches!(bench.run("k", nth(1), Operation::Call(call)), Response::Data(_)));
-    assert!(bench.store().add_effect(&call, &mut amendment) && amendment.is_empty());
+    assert!(bench.store().add_effect(&call, &mut delta) && delta.is_empty());
 }
 
 #[test]
 fn a_write_to_a_hash_whose_fields_have_all_expired_begins_anew() {
     let mut bench = bench(1);
-    bench.add(nth(1), Function::HSet, 0..2);
-    bench.call(nth(2), Function::HExpire, &["1", "FIELDS", "1", "0.5"]);
+    bench.add(nth(1), KeyCommand::HSet, 0..2);
+    bench.call(nth(2), KeyCommand::HExpire, &["1", "FIELDS", "1", "0.5"]);
     assert!(!bench.store().has_begun_anew());
     bench.now = START.after(seconds(2));
     assert!(bench.read("k").unwrap().get().is_collection());
-    bench.add(nth(3), Function::HSet, 0..1000);
+    bench.add(nth(3), KeyCommand::HSet, 0..1000);
     assert!(bench.store().has_begun_anew());
 }
 
 #[test]
 fn a_packed_sorted_set_that_contradicts_itself_is_not_stored() {
     let mut source = bench(1);
-    source.call(nth(1), Function::ZAdd, &["1", "a", "2", "b"]);
+    source.call(nth(1), KeyCommand::ZAdd, &["1", "a", "2", "b"]);
     let record = source.read("k").unwrap();
     let Content::Live(live) = record.get().content else { unreachable!() };
     for (score, name, is_sound) in

@@ -7,32 +7,32 @@ use crate::{Engine, Outbox};
 use ringlane_programs::Copying;
 use ringlane_types::call::Arguments;
 use ringlane_types::key::Key;
-use ringlane_types::program::{ProgramNeeds, Reach};
+use ringlane_types::program::{LockScope, ProgramNeeds};
 
 impl Engine {
     /// Plans the program for a transfer that [needs pieces](Transaction::needs_pieces).
     pub(super) fn plan_copying(&self, execution: &mut Execution, outbox: &impl Outbox) {
-        let Stage::Answering(done) = &execution.stage else { unreachable!("it has come home") };
+        let Stage::Replying(done) = &execution.stage else { unreachable!("it has come home") };
         let transfer = done.transfer.as_ref().expect("it is one");
         let (target, terms) = transfer.copied_to();
         let bytes = Arguments(&execution.commands).next().expect("it has a source");
         let source = Key { database: execution.database, bytes };
         let needs = ProgramNeeds {
-            reach: Reach::Keys,
+            reach: LockScope::Keys,
             writes: true,
             own_bytes: source.len() + target.len(),
-            room_min: 0,
-            answer_times: 0,
+            capacity_min: 0,
+            reply_times: 0,
             work_times: 0,
             work_bytes_max: 0,
             target: None,
         };
         let program = Box::new(Copying::new((source, target), terms, transfer.event));
-        let mut transaction = Box::new(Transaction::new(outbox.asker(0), false));
+        let mut transaction = Box::new(Transaction::new(outbox.requester(0), false));
         let keys = [source, target].into_iter();
         self.plan_program_across(&mut transaction, (program, needs), keys, execution.database);
         transaction.leave_program_alone();
-        transaction.room_max = done.room_max;
+        transaction.capacity_max = done.capacity_max;
         (execution.purpose, execution.stage) = (Purpose::Program, Stage::Planning(transaction));
     }
 }

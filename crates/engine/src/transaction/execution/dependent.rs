@@ -9,18 +9,20 @@ use super::super::script::Leg;
 use super::super::transfer::{compared, event_of};
 use super::super::{OWN, Transaction, messages::encoded};
 use super::{Execution, Stage, inspection};
-use crate::adjusting::limit_deadline;
-use crate::defer::write_answer;
+use crate::defer::write_reply;
+use crate::preprocess::limit_deadline;
 use crate::{BoundedOutput, Engine, Session, quantum};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{
     PopQuery, RespForm, RespQuery, TransactionCommand, Transfer, TransferKind, TransferOutcome,
     encode_no_list, encode_transfer, popped,
 };
-use ringlane_protocol::{AdminAnswer, AdminCommand, Context, Reply, ReplyForm, Step, encode_admin};
+use ringlane_protocol::{
+    AdminCommand, AdminReply, Context, ReplyContext, ReplyForm, Step, encode_admin,
+};
 use ringlane_types::call::{Arguments, Call, CommonForm};
 use ringlane_types::codec;
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Delete, Get, Operation, Request, Response, Store};
@@ -112,8 +114,10 @@ impl<'b> Chained<'b> {
     }
 }
 
-fn form_of(reply: &Reply<'_>) -> RespForm {
-    let ReplyForm::Resp(form) = reply.form else { unreachable!("only Redis has transactions") };
+fn form_of(reply_context: &ReplyContext<'_>) -> RespForm {
+    let ReplyForm::Resp(form) = reply_context.form else {
+        unreachable!("only Redis has transactions")
+    };
     form
 }
 
@@ -179,7 +183,7 @@ impl Engine {
     /// Adds what such a command of a connection with this `database` does. The error refuses the transaction.
     pub(super) fn plan_dependent(
         &self,
-        (dependent, reply): (Dependent<'_>, &Reply<'_>),
+        (dependent, reply_context): (Dependent<'_>, &ReplyContext<'_>),
         database: Database,
         (transaction, has_looked): (&mut Transaction, &mut bool),
         context: &Context<'_>,
@@ -197,7 +201,7 @@ impl Engine {
         }
         match dependent {
             Dependent::Chain(chained) => {
-                self.plan_chain((chained, form_of(reply)), database, transaction, context);
+                self.plan_chain((chained, form_of(reply_context)), database, transaction, context);
             }
             Dependent::Program(call) => self.plan_call(transaction, call, database),
             Dependent::Comparison(_, keys) => {
@@ -251,9 +255,9 @@ impl Engine {
     }
 
     /// Answers such a command, unless it is performed [later](Dependent::Later).
-    pub(super) fn answer_dependent(
+    pub(super) fn reply_to_dependent(
         &mut self,
-        (dependent, reply): (Dependent<'_>, &Reply<'_>),
+        (dependent, reply_context): (Dependent<'_>, &ReplyContext<'_>),
         (database, transaction): (Database, &mut Transaction),
         session: &mut Session,
         context: &Context<'_>,
@@ -261,12 +265,12 @@ impl Engine {
     ) {
         // What is no response of a shard, and not the same in both versions of the protocol.
         let mut bytes = Vec::new();
-        let data = |data: &[u8]| Some(encoded(&Response::Data(Data(data))));
+        let data = |data: &[u8]| Some(encoded(&Response::Data(EncodedResp(data))));
         let response = match dependent {
             Dependent::Chain(chained) => {
                 let decision = self.decision_of(chained, database, transaction, context);
-                answer_chain(
-                    (matches!(chained, Chained::Pop(_)), form_of(reply)),
+                reply_to_chain(
+                    (matches!(chained, Chained::Pop(_)), form_of(reply_context)),
                     decision,
                     &mut bytes,
                 )
@@ -274,37 +278,37 @@ impl Engine {
             Dependent::Comparison(form, keys) => {
                 let (mut values, mut failure) = (Vec::new(), None);
                 for key in keys {
-                    match transaction.next_answer(self.core_of(Key { database, bytes: key })) {
+                    match transaction.next_reply(self.core_of(Key { database, bytes: key })) {
                         Response::Hit(hit) => values.push(hit.value.to_vec()),
                         Response::Miss => values.push(Vec::new()),
                         Response::WrongType => {}
                         other => failure = Some(encoded(&other)),
                     }
                 }
-                let (answer, work) = compared(form, &values);
+                let (reply, work) = compared(form, &values);
                 session.spend(work + quantum::of_input(values.iter().map(Vec::len).sum()));
-                failure.or_else(|| data(&answer))
+                failure.or_else(|| data(&reply))
             }
-            Dependent::Program(_) => Some(encoded(&transaction.next_program_answer())),
+            Dependent::Program(_) => Some(encoded(&transaction.next_program_reply())),
             Dependent::Count(_) => {
                 DataWriter(&mut bytes).integer(transaction.next_count() as i64);
                 None
             }
             Dependent::Flush(_) | Dependent::Swap(_) => data(b"+OK\r\n"),
             Dependent::ForbiddenFlush => {
-                encode_admin(reply, AdminAnswer::FlushNotAllowed, &mut bytes);
+                encode_admin(reply_context, AdminReply::FlushNotAllowed, &mut bytes);
                 None
             }
             Dependent::Later { .. } => unreachable!("the node answers it"),
         };
-        self.commands.call(&reply.form);
+        self.commands.call(&reply_context.form);
         if let Some(response) = response {
             session.spend(quantum::of_input(response.len()));
             let response = codec::decode_response(&response).expect(OWN);
-            self.commands.end(Failure::of(&reply.form, &response));
-            write_answer(reply, &response, &mut session.pipeline, context.now, out);
-        } else if reply.form.is_answered() {
-            self.answer(&mut session.pipeline, out, |out| out.bytes(&bytes));
+            self.commands.end(Failure::of(&reply_context.form, &response));
+            write_reply(reply_context, &response, &mut session.pipeline, context.now, out);
+        } else if reply_context.form.has_reply() {
+            self.reply(&mut session.pipeline, out, |out| out.bytes(&bytes));
         }
     }
 
@@ -318,7 +322,7 @@ impl Engine {
     ) -> Option<(Vec<u8>, &'b [u8])> {
         let mut decision = None;
         chained.links(database, context, |_, request| {
-            let response = transaction.next_answer(self.owner(&request));
+            let response = transaction.next_reply(self.owner(&request));
             if decision.is_none() && !matches!(response, Response::Miss) {
                 decision = Some((encoded(&response), request.key));
             }
@@ -333,7 +337,7 @@ pub(super) fn check_write(has_looked: bool) -> Result<(), &'static str> {
 }
 
 /// Writes the answer to a chain's command, or returns the response that answers it, encoded.
-fn answer_chain(
+fn reply_to_chain(
     (pops, form): (bool, RespForm),
     decision: Option<(Vec<u8>, &[u8])>,
     bytes: &mut Vec<u8>,
@@ -348,7 +352,7 @@ fn answer_chain(
     let outcome = match (pops, codec::decode_response(&response).expect(OWN)) {
         (true, Response::Data(data)) => {
             let element = popped(key, data).unwrap_or_else(|| data.0.to_vec());
-            return Some(encoded(&Response::Data(Data(&element))));
+            return Some(encoded(&Response::Data(EncodedResp(&element))));
         }
         (_, Response::Stored { value_bytes, .. }) => TransferOutcome::Stored(value_bytes as usize),
         (_, Response::NotFound) => TransferOutcome::NoSource,

@@ -3,16 +3,16 @@
 use super::super::{Transaction, Verdict};
 use super::dependent::{Dependent, check_write};
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
-use crate::adjusting::limit_deadline;
+use crate::preprocess::limit_deadline;
 use crate::{Engine, Session, quantum};
 use ringlane_protocol::resp::{RespForm, TransactionCommand, Watched};
-use ringlane_protocol::{Answer, Context, Reply, ReplyForm, Step};
+use ringlane_protocol::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::command::Access;
 use ringlane_types::limit_errors::is_limit_error;
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Delete, Get, Operation, Request, Store};
 use ringlane_types::time::Deadline;
-use ringlane_types::transaction::Seen;
+use ringlane_types::transaction::WatchedState;
 
 impl Engine {
     /// Decodes what is to be done. False if that goes on in another turn.
@@ -57,7 +57,7 @@ impl Engine {
                 };
                 take_word(commands, position).expect("pairs");
                 let request = inspection(key, *database, context);
-                transaction.expect(self.owner(&request), &request, Seen::Nothing);
+                transaction.expect(self.owner(&request), &request, WatchedState::Nothing);
             }
         }
         true
@@ -87,7 +87,7 @@ impl Engine {
         let mut request = inspection(key, *database, context);
         if *purpose == Purpose::Transfer {
             if form.is_tracked() {
-                self.note_read(session, key);
+                self.record_read(session, key);
             }
             transaction.read_value(self.owner(&request), key, request.hash);
             return true;
@@ -119,18 +119,22 @@ impl Engine {
         }
         let chosen = decoder.database();
         match decoder.next_planned(&commands[*position..], context) {
-            Step::Request { consumed, request, reply, .. } => {
+            Step::Request { consumed, request, reply_context, .. } => {
                 *position += consumed;
                 check_write(*has_looked && request.operation.may_change())?;
-                if form.is_tracked() && reads(&reply) {
-                    self.note_read(session, request.key);
+                if form.is_tracked() && reads(&reply_context) {
+                    self.record_read(session, request.key);
                 }
                 self.plan_request(request, transaction, context);
             }
-            Step::Answer { answer: Answer::Bytes(reply), .. } if is_limit_error(reply) => {
-                return Err(String::from_utf8_lossy(reply[1..].trim_ascii_end()).into_owned());
+            Step::Reply { reply: ImmediateReply::Bytes(reply_context), .. }
+                if is_limit_error(reply_context) =>
+            {
+                return Err(
+                    String::from_utf8_lossy(reply_context[1..].trim_ascii_end()).into_owned()
+                );
             }
-            Step::Answer { consumed, .. } | Step::Channel { consumed, .. } => *position += consumed,
+            Step::Reply { consumed, .. } | Step::Channel { consumed, .. } => *position += consumed,
             Step::Transaction {
                 consumed,
                 command: TransactionCommand::Script(command, arguments),
@@ -141,10 +145,10 @@ impl Engine {
                 self.plan_script(transaction, session, (*form, command, arguments), chosen)?;
                 session.spend(quantum::of_words(consumed));
             }
-            mut step @ (Step::Transaction { consumed, reply, .. }
-            | Step::Admin { consumed, reply, .. }) => {
+            mut step @ (Step::Transaction { consumed, reply_context, .. }
+            | Step::Admin { consumed, reply_context, .. }) => {
                 *position += consumed;
-                self.authorize_step(session, (&mut step, &reply)).map_err(|denial| {
+                self.authorize_step(session, (&mut step, &reply_context)).map_err(|denial| {
                     let name = denial.name();
                     format!(
                         "NOPERM this user has no permissions for the {name}: nothing was performed"
@@ -154,13 +158,13 @@ impl Engine {
                 if let Dependent::Comparison(_, keys) = dependent
                     && form.is_tracked()
                 {
-                    keys.for_each(|key| self.note_read(session, key));
+                    keys.for_each(|key| self.record_read(session, key));
                 }
                 if let Dependent::Program(call) = dependent {
-                    self.note_keys_of(session, call, *form);
+                    self.record_keys_of(session, call, *form);
                 }
                 let planned = (&mut **transaction, has_looked);
-                self.plan_dependent((dependent, &reply), chosen, planned, context)?;
+                self.plan_dependent((dependent, &reply_context), chosen, planned, context)?;
                 session.spend(quantum::of_words(consumed));
             }
             Step::Incomplete => {
@@ -175,17 +179,17 @@ impl Engine {
     }
 
     /// Notes the keys of a program: for a client that wants to hear when what it has read changes, and for WAIT.
-    pub(super) fn note_keys_of(
+    pub(super) fn record_keys_of(
         &mut self,
         session: &mut Session,
         call: ProgramCall<'_>,
         form: RespForm,
     ) {
         if form.is_tracked() && !call.writes() {
-            call.keys().for_each(|key| self.note_read(session, key));
+            call.keys().for_each(|key| self.record_read(session, key));
         }
         let database = resp(&mut session.decoder).database();
-        self.note_changed_by(session, call, database);
+        self.record_changed_by(session, call, database);
     }
 
     fn plan_request(
@@ -202,6 +206,6 @@ impl Engine {
 }
 
 /// Whether a command only reads.
-fn reads(reply: &Reply<'_>) -> bool {
-    matches!(reply.form, ReplyForm::Resp(form) if form.command.spec().command.access_max == Access::Read)
+fn reads(reply_context: &ReplyContext<'_>) -> bool {
+    matches!(reply_context.form, ReplyForm::Resp(form) if form.command.spec().command.access_max == Access::Read)
 }

@@ -19,7 +19,7 @@ mod busy;
 mod runner;
 mod step;
 
-pub(crate) use runner::{Runner, published_and_answer};
+pub(crate) use runner::{Runner, published_and_reply};
 
 /// Interpreters that a core keeps: one for scripts, and one for a library that is loaded meanwhile.
 const IDLE_MAX: usize = 2;
@@ -106,8 +106,8 @@ impl LentRunner {
         self.runner.as_mut().expect("it has begun").next(&self.host, context)
     }
 
-    fn answered(&mut self, response: &Response<'_>) {
-        self.runner.as_mut().expect("it has asked").answered(&self.host, response);
+    fn replied(&mut self, response: &Response<'_>) {
+        self.runner.as_mut().expect("it has asked").replied(&self.host, response);
     }
 }
 
@@ -163,8 +163,8 @@ impl Program for ScriptProgram {
         self.lent.next(context)
     }
 
-    fn answered(&mut self, response: &Response<'_>) {
-        self.lent.answered(response);
+    fn replied(&mut self, response: &Response<'_>) {
+        self.lent.replied(response);
     }
 
     fn is_script(&self) -> bool {

@@ -11,25 +11,25 @@
 
 use std::sync::Arc;
 
-use super::scripting::{Runner, ScriptCall, ScriptHost, ScriptProgram, published_and_answer};
-use super::{Execution, Purpose, ROOM_BYTES_MIN, Stage, resp};
-use crate::adjusting::limit_deadline;
-use crate::defer::{encoded, write_answer};
+use super::scripting::{Runner, ScriptCall, ScriptHost, ScriptProgram, published_and_reply};
+use super::{CAPACITY_BYTES_MIN, Execution, Purpose, Stage, resp};
+use crate::defer::{encoded, write_reply};
+use crate::preprocess::limit_deadline;
 use crate::transaction::program::UNDECLARED;
 use crate::transaction::{OWN, Phase, Transaction};
-use crate::{BoundedOutput, Engine, Outbox, Session, Upcoming, quantum};
+use crate::{BoundedOutput, Engine, InputState, Outbox, Session, quantum};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{ChannelCommand, RespCommand, RespDecoder, RespForm};
-use ringlane_protocol::{Context, Reply, ReplyForm, Step};
+use ringlane_protocol::{Context, ReplyContext, ReplyForm, Step};
 use ringlane_shard::UndoLog;
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::command::Access;
-use ringlane_types::data::Data;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
-use ringlane_types::program::{Ask, ProgramNeeds, ProgramStep, Reach, Told};
+use ringlane_types::program::{Ask, EventOverride, LockScope, ProgramNeeds, ProgramStep};
 use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -39,7 +39,7 @@ pub(super) const SWITCHED_OFF: &str =
 const AT_ONCE_REQUESTS: u32 = 512;
 
 /// A request that takes slices, encoded.
-type Pending = Option<(Vec<u8>, Told)>;
+type Pending = Option<(Vec<u8>, EventOverride)>;
 
 impl Engine {
     /// What a connection asks of scripts.
@@ -50,11 +50,11 @@ impl Engine {
         database: Database,
     ) -> ScriptCall<Arguments<'b>> {
         if form.is_tracked() {
-            command.script_keys(arguments).for_each(|key| self.note_read(session, key));
+            command.script_keys(arguments).for_each(|key| self.record_read(session, key));
         }
         if self.cluster_part.is_some() && command.spec().command.access_max > Access::Read {
             let keys = command.script_keys(arguments).map(|bytes| Key { database, bytes });
-            self.note_written(session, keys);
+            self.record_written(session, keys);
         }
         let user = session.user.as_ref().filter(|user| user.limited_rights().is_some()).cloned();
         let mut call =
@@ -113,7 +113,7 @@ impl Engine {
             );
         }
         let step = host.step_of(call, self.config.default_ttl)?;
-        let operation = Operation::Call(Call::new(Function::Script, Arguments(&step)));
+        let operation = Operation::Call(Call::new(KeyCommand::Script, Arguments(&step)));
         let hash = KeyHash::of_key(key, &self.config.hash_secret);
         self.plan_step(transaction, &Request { key: key.bytes, hash, operation });
         Ok(())
@@ -124,19 +124,19 @@ impl Engine {
         transaction: &mut Transaction,
         host: Arc<ScriptHost>,
         call: ScriptCall<Arguments<'_>>,
-        room_min: usize,
+        capacity_min: usize,
     ) {
         let (keys, database) = (self.script_keys(&call), call.database);
         // It begins at the last core that it locks.
         let (reach, core) =
             match keys.clone().map(|bytes| self.core_of(Key { database, bytes })).max() {
-                Some(core) => (Reach::Cores, core),
+                Some(core) => (LockScope::Cores, core),
                 None if call.command.runs_script() && self.cluster_part.is_none() => {
-                    (Reach::Node, self.config.core_count - 1)
+                    (LockScope::Node, self.config.core_count - 1)
                 }
-                None => (Reach::Keys, self.config.core),
+                None => (LockScope::Keys, self.config.core),
             };
-        let needs = ProgramNeeds { room_min, ..needs_of(&call, reach) };
+        let needs = ProgramNeeds { capacity_min, ..needs_of(&call, reach) };
         let program = Box::new(ScriptProgram::new(host, core, call));
         self.plan_program(transaction, (program, needs), keys, database);
     }
@@ -153,14 +153,14 @@ impl Engine {
         let (form, database) = (asked.0, resp(&mut session.decoder).database());
         // Lent, not shared: all cores would write to its count of references.
         let host = match self.transactions.scripts.take() {
-            Some(host) if self.service != crate::Service::Refusals => host,
+            Some(host) if self.service != crate::LoadingState::Refusals => host,
             host => {
                 let off = format!("-{SWITCHED_OFF}\r\n");
                 let refusal = if host.is_some() { crate::loading::LOADING } else { off.as_bytes() };
                 self.transactions.scripts = host;
-                return self.answer_script(
+                return self.reply_to_script(
                     session,
-                    (form, &Response::Data(Data(refusal))),
+                    (form, &Response::Data(EncodedResp(refusal))),
                     context,
                     out,
                     outbox,
@@ -172,7 +172,7 @@ impl Engine {
             let stage = self.send_script(&host, call, context, outbox);
             await_script(session, asked, context.now, stage);
         } else {
-            let (needs, here) = (needs_of(&call, Reach::Cores), self.config.core);
+            let (needs, here) = (needs_of(&call, LockScope::Cores), self.config.core);
             let logged = self.shard.journal_position();
             session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
             let mut runner = host.begin(here, call);
@@ -187,11 +187,11 @@ impl Engine {
                 outbox,
             ) {
                 Ok(()) => {
-                    self.settle_now(undo, runner.is_aborted(), context.now);
+                    self.commit_or_roll_back_now(undo, runner.is_aborted(), context.now);
                     host.end(here, runner);
                 }
                 Err(pending) => {
-                    let mut transaction = self.lone_transaction(context, outbox);
+                    let mut transaction = self.continuation_transaction(context, outbox);
                     let program = Box::new(ScriptProgram::of(Arc::clone(&host), here, runner));
                     self.plan_program(
                         &mut transaction,
@@ -218,9 +218,9 @@ impl Engine {
         context: &Context<'_>,
         outbox: &mut impl Outbox,
     ) -> Stage {
-        let mut transaction = self.lone_transaction(context, outbox);
+        let mut transaction = self.continuation_transaction(context, outbox);
         let planned_bytes = super::PLANNED_TIMES * call.arguments.0.len();
-        if planned_bytes > super::ROOM_BYTES && !outbox.admits(planned_bytes) {
+        if planned_bytes > super::CAPACITY_BYTES && !outbox.admits(planned_bytes) {
             transaction.fail(super::NO_CONNECTION_MEMORY);
             return Stage::Planning(transaction);
         }
@@ -238,7 +238,7 @@ impl Engine {
             return Stage::Planning(transaction);
         }
         // It has no keys, neither here nor at replicas.
-        transaction.start(ROOM_BYTES_MIN);
+        transaction.start(CAPACITY_BYTES_MIN);
         transaction.enter(Phase::Following);
         outbox.transact(self.config.core, transaction);
         Stage::Away
@@ -264,20 +264,24 @@ impl Engine {
             && !self.shard.snapshot_awaits_commit()
     }
 
-    fn lone_transaction(&self, context: &Context<'_>, outbox: &impl Outbox) -> Box<Transaction> {
-        let mut transaction = Box::new(Transaction::new(outbox.asker(0), false));
-        transaction.room_max = super::answer_bytes_max(context);
+    fn continuation_transaction(
+        &self,
+        context: &Context<'_>,
+        outbox: &impl Outbox,
+    ) -> Box<Transaction> {
+        let mut transaction = Box::new(Transaction::new(outbox.requester(0), false));
+        transaction.capacity_max = super::reply_bytes_max(context);
         transaction
     }
 
     /// Puts the transaction of a script that has begun at once into the state that it would have by now.
     fn take_over(&mut self, transaction: &mut Transaction, pending: Pending, logged: usize) {
         transaction.leave_program_alone();
-        transaction.start(ROOM_BYTES_MIN);
+        transaction.start(CAPACITY_BYTES_MIN);
         transaction.enter(Phase::Following);
         assert!(self.transactions.locks.take_all(transaction.client), "nobody has had a turn");
-        if let Some((request, told)) = pending {
-            transaction.set_due_request(request, (self.config.core, told));
+        if let Some((request, reported)) = pending {
+            transaction.set_due_request(request, (self.config.core, reported));
         }
         if self.shard.journal_position() > logged {
             self.open_in_journal(transaction);
@@ -294,9 +298,9 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Result<(), Pending> {
-        let room = super::answer_bytes_max(context);
+        let capacity = super::reply_bytes_max(context);
         let (program_context, owner) =
-            (self.program_context(context.now, room, room), outbox.asker(0));
+            (self.program_context(context.now, capacity, capacity), outbox.requester(0));
         let (mut spent, mut request) =
             (0u32, std::mem::take(&mut self.transactions.script_message));
         let outcome = loop {
@@ -305,29 +309,29 @@ impl Engine {
             }
             let requests = match runner.next(host, &program_context) {
                 ProgramStep::Worked(requests) => requests,
-                ProgramStep::NeedsRoom(_) => unreachable!("a script does not begin anew"),
+                ProgramStep::NeedsCapacity(_) => unreachable!("a script does not begin anew"),
                 ProgramStep::Done(response) => {
-                    self.transactions.locks.note_all_whole();
-                    self.answer_script(session, (form, &response), context, out, outbox);
+                    self.transactions.locks.record_all_whole();
+                    self.reply_to_script(session, (form, &response), context, out, outbox);
                     break Ok(());
                 }
                 ProgramStep::Ask(ask) => {
                     // The request borrows from the runner, so the response waits here.
-                    let (told, noted) = (ask.told, self.shard.changes_noted());
+                    let (reported, recorded) = (ask.reported, self.shard.changes_recorded());
                     let asked = (ask, owner);
-                    let Some(requests) = self.perform_at_once(asked, undo, context, &mut request)
+                    let Some(requests) = self.execute_at_once(asked, undo, context, &mut request)
                     else {
-                        break Err(Some((std::mem::take(&mut request), told)));
+                        break Err(Some((std::mem::take(&mut request), reported)));
                     };
-                    self.shard.sign_changes(noted, owner.number());
-                    self.shard.tell_changes(noted, told);
-                    runner.answered(host, &codec::decode_response(&request).expect(OWN));
+                    self.shard.set_change_origin(recorded, owner.number());
+                    self.shard.notify_changes(recorded, reported);
+                    runner.replied(host, &codec::decode_response(&request).expect(OWN));
                     requests
                 }
             };
             spent = spent.saturating_add(requests);
         };
-        if request.capacity() <= ROOM_BYTES_MIN {
+        if request.capacity() <= CAPACITY_BYTES_MIN {
             self.transactions.script_message = request;
         }
         session.spend(spent.min(2 * AT_ONCE_REQUESTS));
@@ -336,14 +340,14 @@ impl Engine {
 
     /// Performs a request, and returns for how many it counts; `message` is its response then. If it takes slices,
     /// `message` is the request.
-    fn perform_at_once(
+    fn execute_at_once(
         &mut self,
         (ask, owner): (Ask<'_>, ClientRef),
         undo: &mut UndoLog,
         context: &Context<'_>,
         message: &mut Vec<u8>,
     ) -> Option<u32> {
-        let Ask { key, database, mut operation, told } = ask;
+        let Ask { key, database, mut operation, reported } = ask;
         if let Some(ttl) = self.config.default_ttl {
             limit_deadline(&mut operation, Deadline::at(context.now.after(ttl)));
         }
@@ -353,17 +357,17 @@ impl Engine {
         let (work, mut needs_slices) = (self.shard.work(), false);
         let mut keep = |response: &Response<'_>| {
             needs_slices =
-                matches!(response, Response::OverAllowance { value_bytes: NEEDS_SLICES.., .. });
+                matches!(response, Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. });
             message.resize(codec::encoded_response_bytes(response), 0);
             codec::encode_response(response, message);
         };
         if self.config.core_count == 1 || self.owner(&asked) == self.config.core {
-            self.perform_undoably(undo, &request, context.now, keep);
+            self.execute_undoably(undo, &request, context.now, keep);
         } else {
-            keep(&Response::Data(Data(UNDECLARED)));
+            keep(&Response::Data(EncodedResp(UNDECLARED)));
         }
-        if told != Told::AsUsual {
-            self.transactions.locks.note_piece(&request, owner);
+        if reported != EventOverride::AsUsual {
+            self.transactions.locks.record_piece(&request, owner);
         }
         if needs_slices {
             *message = encoded(&asked);
@@ -375,7 +379,7 @@ impl Engine {
     }
 
     /// Writes the answer of a script, and publishes its messages.
-    pub(super) fn answer_script(
+    pub(super) fn reply_to_script(
         &mut self,
         session: &mut Session,
         (form, response): (RespForm, &Response<'_>),
@@ -385,48 +389,48 @@ impl Engine {
     ) {
         let (mut messages, response) = match *response {
             Response::Data(data) => {
-                let (messages, answer) = published_and_answer(data);
+                let (messages, reply) = published_and_reply(data);
                 session.spend(quantum::of_input(data.0.len()));
-                (messages, Response::Data(answer))
+                (messages, Response::Data(reply))
             }
             other => (&b""[..], other),
         };
-        let reply = Reply::plain(ReplyForm::Resp(form));
-        self.commands.end(Failure::of(&reply.form, &response));
-        if let Response::Data(Data([b'-', error @ ..])) = response {
-            self.commands.note_code(error);
+        let reply_context = ReplyContext::plain(ReplyForm::Resp(form));
+        self.commands.end(Failure::of(&reply_context.form, &response));
+        if let Response::Data(EncodedResp([b'-', error @ ..])) = response {
+            self.commands.record_code(error);
         }
-        write_answer(&reply, &response, &mut session.pipeline, context.now, out);
+        write_reply(&reply_context, &response, &mut session.pipeline, context.now, out);
         while !messages.is_empty() {
             let database = resp(&mut session.decoder).database();
             let mut decoder = RespDecoder::of_script(session.user.clone(), database);
-            let mut step = decoder.next_collected(messages, context).unanswered();
+            let mut step = decoder.next_collected(messages, context).awaiting_reply();
             let Step::Channel {
                 consumed,
                 command: command @ ChannelCommand::Publish { .. },
-                reply,
+                reply_context,
             } = step
             else {
-                if let Step::Admin { reply, .. } = step {
+                if let Step::Admin { reply_context, .. } = step {
                     // Only to have it logged.
-                    let _ = self.authorize_step(session, (&mut step, &reply));
+                    let _ = self.authorize_step(session, (&mut step, &reply_context));
                 }
                 break;
             };
-            self.perform_on_channel(session, command, &reply, context.now, out, outbox);
-            self.commands.call(&reply.form);
+            self.execute_on_channel(session, command, &reply_context, context.now, out, outbox);
+            self.commands.call(&reply_context.form);
             messages = &messages[consumed..];
         }
     }
 }
 
-fn needs_of(call: &ScriptCall<Arguments<'_>>, reach: Reach) -> ProgramNeeds {
+fn needs_of(call: &ScriptCall<Arguments<'_>>, reach: LockScope) -> ProgramNeeds {
     ProgramNeeds {
         reach,
         writes: call.command.spec().command.access == Access::Write,
         own_bytes: call.arguments.0.len(),
-        room_min: 0,
-        answer_times: 0,
+        capacity_min: 0,
+        reply_times: 0,
         work_times: 0,
         work_bytes_max: 0,
         target: None,
@@ -440,7 +444,7 @@ fn await_script(
     now: Instant,
     stage: Stage,
 ) {
-    session.upcoming = Upcoming::Transaction(Box::new(Execution {
+    session.upcoming = InputState::Transaction(Box::new(Execution {
         purpose: Purpose::Script,
         form,
         commands: arguments.0.to_vec(),

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use super::{Node, Value, performed, transaction};
+use super::{Node, Value, executed, transaction};
 
 const PLACES: u32 = 6;
 
@@ -15,8 +15,8 @@ fn passer(
     newest: Rc<Cell<i64>>,
 ) -> impl FnMut(Vec<Value>) -> Vec<String> {
     let mut number = 0;
-    move |answers| {
-        if let [Value::Word] = answers[..]
+    move |replies| {
+        if let [Value::Word] = replies[..]
             && newest.get() < number
         {
             newest.set(number);
@@ -40,13 +40,13 @@ fn flusher(
     newest: Rc<Cell<i64>>,
 ) -> impl FnMut(Vec<Value>) -> Vec<String> {
     let mut flushed = None;
-    move |answers| {
-        if answers == [Value::Word] {
+    move |replies| {
+        if replies == [Value::Word] {
             let places = (0..PLACES).map(|place| format!(" place{name}:{place}"));
             return transaction(&[format!("MGET{}", places.collect::<String>())]);
         }
-        if let (Some(flushed), Some(answers)) = (flushed, performed(answers)) {
-            for value in answers.into_iter().flat_map(Value::list) {
+        if let (Some(flushed), Some(replies)) = (flushed, executed(replies)) {
+            for value in replies.into_iter().flat_map(Value::list) {
                 assert!(value == Value::Nothing || value.number() > flushed, "{value:?}");
             }
         }
@@ -62,14 +62,14 @@ fn flusher(
 /// Gives `count` keys the same number in one transaction, and reads them in another: all have it, or none.
 fn writer(name: u64, count: usize, mut rounds: u32) -> impl FnMut(Vec<Value>) -> Vec<String> {
     let mut is_written = false;
-    move |answers| {
+    move |replies| {
         is_written = !is_written;
         if !is_written {
             let keys = (0..count).map(|key| format!(" key{name}:{key}"));
             return transaction(&[format!("MGET{}", keys.collect::<String>())]);
         }
-        if let Some(answers) = performed(answers) {
-            let numbers = answers.into_iter().flat_map(Value::list).collect::<Vec<_>>();
+        if let Some(replies) = executed(replies) {
+            let numbers = replies.into_iter().flat_map(Value::list).collect::<Vec<_>>();
             assert!(numbers.iter().all(|number| *number == numbers[0]), "{numbers:?}");
         }
         if rounds == 0 {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ringlane_snapshot::{SavedRecords, saved_elements};
 
-use super::{CORES, NOW, Node, Value, performed, transaction};
+use super::{CORES, NOW, Node, Value, executed, transaction};
 
 const ELEMENTS: i64 = 12;
 
@@ -14,9 +14,9 @@ fn client(
     commands: impl Fn(u64) -> Vec<String>,
     check: impl Fn(Vec<Value>),
 ) -> impl FnMut(Vec<Value>) -> Vec<String> {
-    move |answers| {
-        if !answers.is_empty() {
-            check(answers);
+    move |replies| {
+        if !replies.is_empty() {
+            check(replies);
         }
         let Some(round) = rounds.checked_sub(1) else { return Vec::new() };
         rounds = round;
@@ -31,8 +31,8 @@ fn prepared(seed: u64, command: impl Fn(u64) -> String + 'static) -> Node {
     node
 }
 
-fn sum(answers: Vec<Value>) -> i64 {
-    performed(answers).expect("nothing is watched").iter().map(Value::number).sum()
+fn sum(replies: Vec<Value>) -> i64 {
+    executed(replies).expect("nothing is watched").iter().map(Value::number).sum()
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn an_element_that_is_moved_is_always_in_one_list() {
             ));
         }
         let lengths = |_| transaction(&[0, 1, 2, 3, 4].map(|at| format!("LLEN list{at}")));
-        node.add(client(40, lengths, |answers| assert_eq!(sum(answers), ELEMENTS)));
+        node.add(client(40, lengths, |replies| assert_eq!(sum(replies), ELEMENTS)));
         node.run();
     }
 }
@@ -65,9 +65,9 @@ fn a_union_sees_every_member_that_is_moved_and_is_stored_at_once() {
                 move |it| vec![format!("SMOVE set{} set{} {}", it % 4, it * step / 2 % 4, it % 12)];
             node.add(client(40, way, drop));
         }
-        let is_all = |answers| assert_eq!(answers, [Value::Number(ELEMENTS)]);
+        let is_all = |replies| assert_eq!(replies, [Value::Number(ELEMENTS)]);
         node.add(client(20, |_| vec![format!("SUNIONSTORE all {SETS}")], is_all));
-        let is_whole = |answers: Vec<Value>| assert_eq!(answers[0].number() % ELEMENTS, 0);
+        let is_whole = |replies: Vec<Value>| assert_eq!(replies[0].number() % ELEMENTS, 0);
         node.add(client(60, |_| vec!["SCARD all".into()], is_whole));
         node.run();
     }
@@ -81,7 +81,7 @@ fn keys_that_patterns_make_do_not_change_while_they_are_read() {
             let pay =
                 |it| [format!("DECR account{}", it % 12), format!("INCR account{}", it * 5 % 11)];
             node.add(client(30, move |round| transaction(&pay(round)), drop));
-            let is_even = |answers| assert_eq!(sum(answers), 0);
+            let is_even = |replies| assert_eq!(sum(replies), 0);
             node.add(client(10, |_| vec!["SORT list GET account*".into()], is_even));
         }
         node.run();
@@ -94,8 +94,8 @@ fn there_is_room_for_what_a_later_command_reads_of_a_result() {
     let mut node = prepared(0, move |it| format!("SADD set{}{}", it % 2, members(200 * it)));
     let commands =
         ["ZUNIONSTORE all 2 set0 set1", "ZRANGE all 0 -1 WITHSCORES", "ZDIFF 2 all set0"];
-    let check = |answers| {
-        let lists = performed(answers).expect("nothing is watched").into_iter().skip(1);
+    let check = |replies| {
+        let lists = executed(replies).expect("nothing is watched").into_iter().skip(1);
         assert_eq!(Vec::from_iter(lists.map(|list| list.list().len())), [4800, 1200]);
     };
     node.add(client(1, move |_| transaction(&commands.map(String::from)), check));

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use ringlane_seeded::prelude::*;
 
 use super::{
-    CORES, GUESTS, Mail, NOW, Node, PLACES, Value, counter_of_guests, mover_of_guests, performed,
+    CORES, GUESTS, Mail, NOW, Node, PLACES, Value, counter_of_guests, executed, mover_of_guests,
     transaction,
 };
 
@@ -16,8 +16,8 @@ fn rounds(
     mut commands: impl FnMut(u64) -> Vec<String>,
     mut check: impl FnMut(Vec<Value>),
 ) -> impl FnMut(Vec<Value>) -> Vec<String> {
-    move |answers| {
-        performed(answers).map(&mut check);
+    move |replies| {
+        executed(replies).map(&mut check);
         let Some(round) = rounds.checked_sub(1) else { return Vec::new() };
         rounds = round;
         transaction(&commands(round))
@@ -25,11 +25,11 @@ fn rounds(
 }
 
 /// The answers to these commands, of a client that is alone and gives one after the other.
-fn told(node: &mut Node, commands: Vec<String>) -> Vec<Value> {
+fn reported(node: &mut Node, commands: Vec<String>) -> Vec<Value> {
     let all = Rc::new(RefCell::new(Vec::new()));
     let (mut commands, kept) = (commands.into_iter(), all.clone());
-    node.add(move |answers| {
-        kept.borrow_mut().extend(answers);
+    node.add(move |replies| {
+        kept.borrow_mut().extend(replies);
         commands.next().into_iter().collect()
     });
     node.run();
@@ -40,7 +40,7 @@ fn told(node: &mut Node, commands: Vec<String>) -> Vec<Value> {
 fn keys_that_change_places_by_three_renamings_are_never_seen_on_their_way() {
     for seed in 0..20 {
         let mut node = Node::new(seed);
-        told(&mut node, (0..GUESTS).map(|at| format!("SET place{at} {}", at + 1)).collect());
+        reported(&mut node, (0..GUESTS).map(|at| format!("SET place{at} {}", at + 1)).collect());
         for client in 0..3 {
             let exchange = move |round: u64| {
                 let [one, other] = [round + client, round * 5 + seed].map(|at| at % PLACES);
@@ -52,7 +52,7 @@ fn keys_that_change_places_by_three_renamings_are_never_seen_on_their_way() {
             node.add(mover_of_guests(seed * 10 + client, 30));
             node.add(counter_of_guests(30));
         }
-        let count = |answers| assert_eq!(answers, [Value::Number(GUESTS as i64)]);
+        let count = |replies| assert_eq!(replies, [Value::Number(GUESTS as i64)]);
         node.add(rounds(30, |_| vec!["DBSIZE".into()], count));
         node.run();
     }
@@ -64,17 +64,17 @@ fn keys_that_are_flushed_and_stored_again_are_never_missing() {
     let stores = |round| (0..KEYS).map(move |key| format!("SET key{key} {}", round + 1));
     for seed in 0..20 {
         let mut node = Node::new(seed);
-        told(&mut node, stores(0).collect());
+        reported(&mut node, stores(0).collect());
         for first in ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"] {
             let refill = move |round| [first.into()].into_iter().chain(stores(round)).collect();
             node.add(rounds(20, refill, drop));
-            let count = |answers| assert_eq!(answers, [Value::Number(KEYS as i64)]);
+            let count = |replies| assert_eq!(replies, [Value::Number(KEYS as i64)]);
             node.add(rounds(20, |_| vec!["DBSIZE".into()], count));
             let all = |_| (0..KEYS).map(|key| format!("GET key{key}")).collect();
-            node.add(rounds(20, all, |answers| {
+            node.add(rounds(20, all, |replies| {
                 assert!(
-                    answers.iter().all(|it| *it == answers[0] && it.number() > 0),
-                    "{answers:?}"
+                    replies.iter().all(|it| *it == replies[0] && it.number() > 0),
+                    "{replies:?}"
                 );
             }));
         }
@@ -86,12 +86,12 @@ fn keys_that_are_flushed_and_stored_again_are_never_missing() {
 fn a_plain_read_waits_for_a_transaction_that_has_all_keys() {
     for seed in 0..20 {
         let mut node = Node::new(seed);
-        told(&mut node, vec!["SET kept 1".into()]);
+        reported(&mut node, vec!["SET kept 1".into()]);
         node.add(rounds(30, |_| ["FLUSHALL", "SET kept 1"].map(String::from).into(), drop));
         for _ in 0..3 {
             let mut reads = 0..100;
-            node.add(move |answers| {
-                assert!(!answers.contains(&Value::Nothing));
+            node.add(move |replies| {
+                assert!(!replies.contains(&Value::Nothing));
                 reads.next().map(|_| "GET kept".into()).into_iter().collect()
             });
         }
@@ -156,11 +156,11 @@ proptest! {
         let (before, within) = commands.split_at(before.min(commands.len()));
         let look = |database| [format!("SELECT {database}"), "MGET key0 key1 key2 key3".into()];
         let behind: Vec<String> = (0..3).flat_map(look).collect();
-        let expected = told(&mut Node::new(1), [before, within, &behind].concat());
-        let mut answers = told(&mut Node::new(2), [before, &transaction(within), &behind].concat());
+        let expected = reported(&mut Node::new(1), [before, within, &behind].concat());
+        let mut replies = reported(&mut Node::new(2), [before, &transaction(within), &behind].concat());
         let queued = before.len()..before.len() + within.len() + 2;
-        let performed = answers[queued.end - 1].clone().list();
-        answers.splice(queued, performed);
-        prop_assert_eq!(answers, expected);
+        let executed = replies[queued.end - 1].clone().list();
+        replies.splice(queued, executed);
+        prop_assert_eq!(replies, expected);
     }
 }

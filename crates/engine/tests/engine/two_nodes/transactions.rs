@@ -84,8 +84,8 @@ fn transaction(steps: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 fn assert_as_alone(pair: &mut Pair, commands: &[String]) {
-    let (told, expected) = (pair.ask(commands), alone(&encoded(commands)));
-    assert_eq!(told, String::from_utf8_lossy(&expected));
+    let (reported, expected) = (pair.ask(commands), alone(&encoded(commands)));
+    assert_eq!(reported, String::from_utf8_lossy(&expected));
 }
 
 fn drawn(kinds: u8) -> impl Strategy<Value = Vec<(u8, u8, usize)>> {
@@ -158,8 +158,8 @@ fn a_command_on_keys_of_one_tag_is_part_of_a_transaction_that_is_split() {
 fn no_transaction_of_a_cluster_flushes() {
     let mut pair = pair((2, 2, 1));
     for command in ["FLUSHALL", "SWAPDB 0 1", "DBSIZE; DEL a a"] {
-        let told = pair.say(&format!("MULTI; SET a 1; {command}; EXEC; EXISTS a"));
-        assert!(told.ends_with("nothing was performed\r\n:0\r\n"), "{told}");
+        let reported = pair.say(&format!("MULTI; SET a 1; {command}; EXEC; EXISTS a"));
+        assert!(reported.ends_with("nothing was performed\r\n:0\r\n"), "{reported}");
     }
 }
 
@@ -168,13 +168,16 @@ fn a_tag_that_is_refused_fails_its_commands_only() {
     let mut pair = pair((2, 2, 1));
     pair.nodes[0].engine.splits_transactions = true;
     let many = std::iter::repeat_n("MSET {a}1 1 {a}2 2".to_owned(), 257);
-    let told = pair.ask(&transaction(many.chain(["DEL {a}1 b".into(), "SET c 1".into()])));
-    assert!(told.matches("-ERR ").count() == 258 && told.ends_with("\r\n+OK\r\n"), "{told}");
+    let reported = pair.ask(&transaction(many.chain(["DEL {a}1 b".into(), "SET c 1".into()])));
+    assert!(
+        reported.matches("-ERR ").count() == 258 && reported.ends_with("\r\n+OK\r\n"),
+        "{reported}"
+    );
     assert_eq!(pair.say("EXISTS {a}2 c"), ":1\r\n");
 }
 
 #[test]
-fn many_small_steps_on_one_long_value_are_performed() {
+fn many_small_steps_on_one_long_value_are_executed() {
     let steps =
         (0..100).flat_map(|bit| [format!("SETBIT bits {bit} 1"), "GETRANGE bits 0 1".into()]);
     let commands = [vec!["SETBIT bits 400000 1".into()], transaction(steps)].concat();

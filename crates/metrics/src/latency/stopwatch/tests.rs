@@ -6,15 +6,18 @@ const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 
 /// Has connection 0 make `count` calls in a turn that begins at `micros`.
 fn call(watch: &mut Stopwatch, micros: u32, command: RespCommand, count: u32, end: u32) {
-    let is_lone = command == RespCommand::Exec;
+    let is_continuation = command == RespCommand::Exec;
     let command = CommandId::of(&ReplyForm::Resp(RespForm::new(command, false)));
     watch.begin_turn(micros);
     watch.arrive(0, 20);
-    watch.start(0, &TimedCalls { command, count, key: b"key", end, are_pending: true, is_lone });
+    watch.start(
+        0,
+        &TimedCalls { command, count, key: b"key", end, are_pending: true, is_continuation },
+    );
 }
 
-fn send(watch: &mut Stopwatch, micros: u32, answered: u32) {
-    while watch.has_answered(0, answered, || true) {
+fn send(watch: &mut Stopwatch, micros: u32, replied: u32) {
+    while watch.has_replied(0, replied, || true) {
         watch.stop(0, HandOver { micros, second: NOW.as_secs(), slow_micros: u64::MAX });
     }
 }
@@ -67,7 +70,7 @@ fn a_client_that_reads_nothing_takes_few_entries_and_leaves_none() {
     (0..200).for_each(|turn| call(&mut watch, turn, RespCommand::Get, 1, turn));
     assert_eq!((watch.open.len(), watch.report(NOW).untimed), (OPEN_OF_ONE_MAX, 72));
     watch.forget(0);
-    assert!(watch.open.is_empty() && !watch.has_answered(0, 200, || false));
+    assert!(watch.open.is_empty() && !watch.has_replied(0, 200, || false));
 }
 
 #[test]
@@ -90,7 +93,7 @@ fn a_slow_call_tells_where_its_time_went() {
         key: &[b'k'; 70],
         end: 2,
         are_pending: true,
-        is_lone: false,
+        is_continuation: false,
     };
     let mut stop = |slow_micros| {
         watch.begin_turn(100);

@@ -81,18 +81,18 @@ pub(super) fn render(aliases: Aliases, snapshot: &Snapshot<'_>, page: &mut Page)
 }
 
 fn memcached(snapshot: &Snapshot<'_>, page: &mut Page) {
-    let mut told = HashMap::new();
+    let mut reported = HashMap::new();
     stats::render(Topic::General, snapshot, &mut |name, value| {
-        told.insert(name.to_string(), value.to_string());
+        reported.insert(name.to_string(), value.to_string());
     });
     family(page, "memcached_up", [("", 1)]);
-    let version = format!("{{version=\"{}\"}}", told["version"]);
+    let version = format!("{{version=\"{}\"}}", reported["version"]);
     family(page, "memcached_version", [(version, 1)]);
     for (alias, name) in MEMCACHED {
-        family(page, alias, told.get(name).map(|value| ("", value)));
+        family(page, alias, reported.get(name).map(|value| ("", value)));
     }
 
-    let count = |name: &str| told[name].parse::<u64>().expect("a count");
+    let count = |name: &str| reported[name].parse::<u64>().expect("a count");
     let mut commands = Vec::new();
     for command in ["get", "delete", "incr", "decr", "cas", "touch"] {
         commands.push((command, "hit", count(&format!("{command}_hits"))));
@@ -117,10 +117,10 @@ fn memcached(snapshot: &Snapshot<'_>, page: &mut Page) {
 
 fn redis(snapshot: &Snapshot<'_>, page: &mut Page) {
     let text = info::render(std::iter::empty(), snapshot);
-    let told: HashMap<_, _> = text.lines().filter_map(|line| line.split_once(':')).collect();
+    let reported: HashMap<_, _> = text.lines().filter_map(|line| line.split_once(':')).collect();
     family(page, "redis_up", [("", 1)]);
     for (alias, name) in REDIS {
-        family(page, alias, told.get(name).map(|value| ("", value)));
+        family(page, alias, reported.get(name).map(|value| ("", value)));
     }
 
     let commands = snapshot.commands().commands();

@@ -2,10 +2,10 @@
 
 use super::{Page, Seconds};
 use crate::stats::cluster::{arriving_share, breaker, health, replication_lag, sum};
-use crate::stats::cluster_figures::FIGURES;
+use crate::stats::cluster_stats::STATS;
 use crate::stats::kind::Kind;
 use crate::stats::{ClusterView, Snapshot};
-use ringlane_cluster::governor::MemberStatus;
+use ringlane_cluster::manager::MemberStatus;
 use ringlane_cluster::membership::Health;
 
 /// Renders them, if this node is to be in a cluster.
@@ -29,7 +29,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
         let help = format!("Bytes of gossip {name}.");
         page.single(&format!("cluster_gossip_bytes_{name}"), Kind::Counter, &help, bytes);
     }
-    for (name, kind, help, value) in FIGURES {
+    for (name, kind, help, value) in STATS {
         page.single(&format!("cluster_{name}"), kind, help, sum(snapshot, value));
     }
 }

@@ -3,7 +3,7 @@
 use super::super::opcode::{ENTRY_HEAD_BYTES, REQUEST_FIELD_BYTES, request_flags};
 use super::super::{Agreement, CompactForm, Entry, Opcode};
 use super::Head;
-use super::operation::{Fields, reply, request};
+use super::operation::{Fields, reply_context, request};
 use crate::{Context, Step};
 use ringlane_types::key::KEY_BYTES_MAX;
 use ringlane_types::request::{Get, Operation};
@@ -59,7 +59,7 @@ pub(super) fn inner_key<'b>(
     Some(Step::Request {
         consumed,
         request: request(key, Operation::Get(Get::default()), context),
-        reply: reply(form),
+        reply_context: reply_context(form),
         skip: 0,
     })
 }

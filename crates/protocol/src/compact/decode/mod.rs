@@ -6,7 +6,7 @@
 
 use super::opcode::{HEADER_BYTES, REQUEST_FIELD_BYTES, request_flags, response_flags};
 use super::{Agreement, CompactForm, Entry, Kind, Opcode, OpcodeSpec};
-use crate::{AdminCommand, Answer, Context, Step};
+use crate::{AdminCommand, Context, ImmediateReply, Step};
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::key::{Database, Databases, KEY_BYTES_MAX};
 use ringlane_types::request::{Body, Delete, Get, Operation};
@@ -18,7 +18,7 @@ mod operation;
 use entries::{Entries, inner_key, read_mget_entry, read_mset_entry};
 pub use error::FrameError;
 pub(super) use error::error_frame;
-pub(super) use operation::reply;
+pub(super) use operation::reply_context;
 use operation::{Fields, operation, request, store};
 
 /// Maximum bytes of a faulty frame that are dropped to keep the connection, unless they are the
@@ -124,7 +124,7 @@ impl CompactDecoder {
                     Ok(operation) => Step::Request {
                         consumed: value_at + value.len(),
                         request: request(key, operation, context),
-                        reply: reply(form),
+                        reply_context: reply_context(form),
                         skip: 0,
                     },
                     Err(error) => self.refuse(error, header, context),
@@ -137,7 +137,7 @@ impl CompactDecoder {
                     Operation::Call(Call::new(function, Arguments::default())),
                     context,
                 ),
-                reply: reply(form),
+                reply_context: reply_context(form),
                 skip: 0,
             },
             Kind::ReadMany | Kind::StoreMany | Kind::WriteMany => {
@@ -208,7 +208,7 @@ impl CompactDecoder {
                 Some(index),
                 context,
             );
-            return Step::Answer { consumed, answer: Answer::Bytes(bytes), skip };
+            return Step::Reply { consumed, reply: ImmediateReply::Bytes(bytes), skip };
         };
         let entry_bytes = head.value_at as u64 + u64::from(head.value_bytes);
         head.value_at += at;
@@ -225,7 +225,7 @@ impl CompactDecoder {
             Some(operation) => Step::Request {
                 consumed: head.value_at,
                 request: request(head.key, operation, context),
-                reply: reply(form),
+                reply_context: reply_context(form),
                 skip: 0,
             },
             None => store_step(form, head, input, context),
@@ -258,13 +258,13 @@ impl CompactDecoder {
         };
         let opaque = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
         let bytes = error_frame(error, [header[0], 0], opaque, None, context);
-        let answer = Answer::Bytes(bytes);
+        let reply = ImmediateReply::Bytes(bytes);
         if matches!(error, FrameError::NoFrame | FrameError::TooLong) {
             self.state = State::Closing;
             // The rest of the header stays, so that the caller calls again and gets the close.
-            return Step::Answer { consumed: 1, answer, skip: 0 };
+            return Step::Reply { consumed: 1, reply, skip: 0 };
         }
-        Step::Answer { consumed: HEADER_BYTES, answer, skip: length }
+        Step::Reply { consumed: HEADER_BYTES, reply, skip: length }
     }
 }
 
@@ -294,7 +294,7 @@ fn plain_get<'b>(input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
     Some(Step::Request {
         consumed: HEADER_BYTES + key_bytes,
         request: request(key, Operation::Get(Get::default()), context),
-        reply: reply(form),
+        reply_context: reply_context(form),
         skip: 0,
     })
 }
@@ -346,7 +346,7 @@ fn store_step<'b>(
             return Step::StoreHeader {
                 consumed: value_at,
                 request: request(key, operation, context),
-                reply: reply(form),
+                reply_context: reply_context(form),
                 value_bytes,
                 trailer_bytes: 0,
             };
@@ -357,7 +357,7 @@ fn store_step<'b>(
     Step::Request {
         consumed: value_at + taken,
         request: request(key, store(form.opcode, &fields, body, context), context),
-        reply: reply(form),
+        reply_context: reply_context(form),
         skip,
     }
 }
@@ -381,9 +381,9 @@ fn admin_step<'b>(
             let mut frame = [0; HEADER_BYTES];
             frame[0] = form.opcode as u8;
             frame[8..].copy_from_slice(&form.opaque.to_le_bytes());
-            let answer = Answer::Bytes(context.scratch.alloc(frame));
-            return Step::Answer { consumed, answer, skip: 0 };
+            let reply = ImmediateReply::Bytes(context.scratch.alloc(frame));
+            return Step::Reply { consumed, reply, skip: 0 };
         }
     };
-    Step::Admin { consumed, command, reply: reply(form) }
+    Step::Admin { consumed, command, reply_context: reply_context(form) }
 }

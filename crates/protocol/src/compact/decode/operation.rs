@@ -3,7 +3,7 @@
 use super::super::opcode::request_flags;
 use super::super::{CompactForm, Opcode};
 use super::FrameError;
-use crate::{Context, Reply, ReplyForm};
+use crate::{Context, ReplyContext, ReplyForm};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{
     Arithmetic, Body, Delete, Get, Operation, Purpose, Request, Store, StoreMode,
@@ -128,8 +128,8 @@ fn number(value: &[u8]) -> u64 {
 
 /// No answer repeats the key, so it is not stored for one.
 #[inline]
-pub(in crate::compact) fn reply<'b>(form: CompactForm) -> Reply<'b> {
-    Reply { form: ReplyForm::Compact(form), key: &[], tail: &[] }
+pub(in crate::compact) fn reply_context<'b>(form: CompactForm) -> ReplyContext<'b> {
+    ReplyContext { form: ReplyForm::Compact(form), key: &[], tail: &[] }
 }
 
 #[inline]

@@ -5,10 +5,10 @@ use super::{HttpDecoder, Stage};
 use crate::http::batch::Batch;
 use crate::http::chunked::{Arrival, CHUNKED_BYTES_MAX, Expected, Scan};
 use crate::http::head::Head;
-use crate::http::json_answer::NO_RESULTS;
 use crate::http::json_body::{Content, JSON_BYTES_MAX};
+use crate::http::json_reply::NO_RESULTS;
 use crate::http::{Framing, Persistence, Refusal};
-use crate::{Answer, Context, Reply, Step};
+use crate::{Context, ImmediateReply, ReplyContext, Step};
 use ringlane_types::request::{Body, Consistency, Operation, Request};
 
 const JSON_TOO_LONG: Refusal =
@@ -47,7 +47,10 @@ impl HttpDecoder {
                 Ok(Some(line)) => {
                     *expected = line.next.unwrap_or_default();
                     let (consumed, skip) = (line.bytes, line.data_bytes.into());
-                    (Step::Answer { consumed, answer: Answer::Silence, skip }, line.next.is_none())
+                    (
+                        Step::Reply { consumed, reply: ImmediateReply::Silence, skip },
+                        line.next.is_none(),
+                    )
                 }
                 Err(_) => {
                     self.stage = Stage::Ended;
@@ -65,7 +68,7 @@ impl HttpDecoder {
     #[cold]
     pub(super) fn store_whole<'b>(
         &mut self,
-        (mut request, reply): (Request<'b>, Reply<'b>),
+        (mut request, reply_context): (Request<'b>, ReplyContext<'b>),
         head: &Head<'b>,
         input: &'b [u8],
         context: &Context<'b>,
@@ -83,7 +86,9 @@ impl HttpDecoder {
             Err(Lack::TooLong(bytes)) if fits(bytes) => {
                 return self.refuse(head, NEEDS_LENGTH, context);
             }
-            Err(Lack::TooLong(bytes)) => return self.refuse_value((request, reply), head, bytes),
+            Err(Lack::TooLong(bytes)) => {
+                return self.refuse_value((request, reply_context), head, bytes);
+            }
         };
         let Operation::Store(store) = &mut request.operation else { unreachable!("only stores") };
         if head.has_json {
@@ -97,7 +102,7 @@ impl HttpDecoder {
             store.value = Body::Refused(body.len() as u64);
         }
         self.end_request(head.framing);
-        Step::Request { consumed: head.bytes + body_bytes, request, reply, skip: 0 }
+        Step::Request { consumed: head.bytes + body_bytes, request, reply_context, skip: 0 }
     }
 
     /// The first step of a batch. `input` begins behind its head.

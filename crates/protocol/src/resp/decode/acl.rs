@@ -9,7 +9,7 @@ use super::invocation::{Invocation, too_long};
 use super::{About, Decoded, RespDecoder, WORDS_AT_ONCE_MAX};
 use crate::resp::options::{integer, shown};
 use crate::resp::{AclQuery, RESP_COMMANDS, RespCommand, RespForm, RespQuery, introspection};
-use crate::{AdminCommand, Context, Reply, ReplyForm, Step};
+use crate::{AdminCommand, Context, ReplyContext, ReplyForm, Step};
 use ringlane_types::call::{self, Arguments};
 use ringlane_types::command::{Categories, Keys};
 use ringlane_types::key::{Database, Databases};
@@ -42,8 +42,9 @@ impl RespDecoder {
             return Some(Err(too_long(command, context.limits.command_bytes_max())));
         }
         let denial = check(self.limited_rights()?, command, (count, words), self.database).err()?;
-        let reply = Reply::plain(ReplyForm::Resp(RespForm::new(command, self.is_version3())));
-        Some(Ok(Step::Admin { consumed, command: AdminCommand::Denied(denial), reply }))
+        let reply_context =
+            ReplyContext::plain(ReplyForm::Resp(RespForm::new(command, self.is_version3())));
+        Some(Ok(Step::Admin { consumed, command: AdminCommand::Denied(denial), reply_context }))
     }
 }
 
@@ -57,7 +58,7 @@ pub(super) fn check(
         ClientTracking, PSubscribe, Publish, SPublish, SSubscribe, Select, Subscribe,
     };
     use RespCommand::{PubSubChannels, PubSubShardChannels, SwapDb};
-    if command.is_for_strangers() {
+    if command.is_allowed_before_login() {
         return Ok(());
     }
     let spec = &command.spec().command;
@@ -141,9 +142,9 @@ impl<'b> Invocation<'b, '_> {
                 specs.filter(|spec| spec.categories.contain(category)).map(|it| it.name).collect()
             }
         };
-        Ok(self.data(|answer| {
-            answer.list(names.len());
-            names.iter().for_each(|name| answer.bytes(name.to_lowercase().as_bytes()));
+        Ok(self.data(|reply| {
+            reply.list(names.len());
+            names.iter().for_each(|name| reply.bytes(name.to_lowercase().as_bytes()));
         }))
     }
 }

@@ -72,7 +72,7 @@ impl RespDecoder {
 
 impl<'b> Invocation<'b, '_> {
     pub(super) fn channel(&self, command: ChannelCommand<'b>) -> Step<'b> {
-        Step::Channel { consumed: self.consumed, command, reply: self.reply() }
+        Step::Channel { consumed: self.consumed, command, reply_context: self.reply_context() }
     }
 
     /// `PUBSUB subcommand ...`

@@ -8,7 +8,7 @@ use crate::resp::options::{Refusal, SYNTAX, integer, is_on, shown};
 use crate::resp::{
     ChannelCommand, ClientAction, ClientFilter, RespCommand, RespQuery, introspection,
 };
-use crate::{Answer, Step};
+use crate::{ImmediateReply, Step};
 use ringlane_types::call::{self, Arguments};
 use ringlane_types::users::{Credentials, DEFAULT_USER};
 
@@ -19,19 +19,19 @@ impl<'b> Invocation<'b, '_> {
         Ok(match self.command {
             RespCommand::CommandGetKeys => {
                 let keys = introspection::keys_of(words)?;
-                self.data(|answer| {
-                    answer.list(keys.len());
-                    keys.iter().for_each(|key| answer.bytes(key));
+                self.data(|reply| {
+                    reply.list(keys.len());
+                    keys.iter().for_each(|key| reply.bytes(key));
                 })
             }
             RespCommand::CommandList => {
                 let commands = introspection::listed(words)?;
-                self.data(|answer| {
-                    answer.list(commands.len());
-                    commands.iter().for_each(|command| introspection::name(*command, answer));
+                self.data(|reply| {
+                    reply.list(commands.len());
+                    commands.iter().for_each(|command| introspection::name(*command, reply));
                 })
             }
-            command => self.data(|answer| introspection::describe(command, words, answer)),
+            command => self.data(|reply| introspection::describe(command, words, reply)),
         })
     }
 }
@@ -54,13 +54,13 @@ impl RespDecoder {
             Quit => {
                 self.mode = Mode::Closing;
                 // A byte stays, so that the caller calls again and gets the close.
-                let answer = Answer::Bytes(b"+OK\r\n");
-                Ok(Step::Answer { consumed: consumed - 1, answer, skip: 0 })
+                let reply = ImmediateReply::Bytes(b"+OK\r\n");
+                Ok(Step::Reply { consumed: consumed - 1, reply, skip: 0 })
             }
             Reset => {
                 let reset = Invocation { version3: false, ..call };
                 let has_subscribed =
-                    matches!(self.lasting_mode(), Mode::Pushes | Mode::Subscriptions);
+                    matches!(self.persistent_mode(), Mode::Pushes | Mode::Subscriptions);
                 if has_subscribed || self.is_tracking() {
                     // This can have to wait for the client to read: until then nothing is forgotten.
                     return Ok(reset.channel(ChannelCommand::Forget));
@@ -75,10 +75,10 @@ impl RespDecoder {
             ClientMaintenance => self.choose_notifications(call),
             Ping if self.mode == Mode::Subscriptions => {
                 let message = arguments.next().unwrap_or(b"");
-                Ok(call.data(|answer| {
-                    answer.list(2);
-                    answer.bytes(b"pong");
-                    answer.bytes(message);
+                Ok(call.data(|reply| {
+                    reply.list(2);
+                    reply.bytes(b"pong");
+                    reply.bytes(message);
                 }))
             }
             Ping => match (arguments.next(), arguments.next()) {
@@ -93,11 +93,11 @@ impl RespDecoder {
                 self.choose_consistency(command == ReadOnly);
                 Ok(call.word("OK"))
             }
-            Time => Ok(call.data(|answer| {
-                answer.list(2);
+            Time => Ok(call.data(|reply| {
+                reply.list(2);
                 let millis = context.now.as_millis();
-                answer.bytes((millis / 1000).to_string().as_bytes());
-                answer.bytes((millis % 1000 * 1000).to_string().as_bytes());
+                reply.bytes((millis / 1000).to_string().as_bytes());
+                reply.bytes((millis % 1000 * 1000).to_string().as_bytes());
             })),
             ClientHelp | CommandHelp => call.on_node(),
             Command | CommandCount | CommandDocs | CommandGetKeys | CommandInfo | CommandList => {
@@ -145,7 +145,7 @@ impl RespDecoder {
         if let Some(credentials) = credentials {
             return Ok(call.log_in(credentials, name));
         }
-        if self.is_stranger() {
+        if self.is_unauthenticated() {
             return Err(HELLO_UNAUTHENTICATED.into());
         }
         self.greet(version3, name);
@@ -165,15 +165,15 @@ impl RespDecoder {
             }
             ClientKill => return clients(&call, ClientAction::Kill),
             ClientGetName => {
-                return Ok(call.data(|answer| match &self.about {
-                    Some(about) if !about.name.is_empty() => answer.bytes(&about.name),
-                    _ => answer.null(),
+                return Ok(call.data(|reply| match &self.about {
+                    Some(about) if !about.name.is_empty() => reply.bytes(&about.name),
+                    _ => reply.null(),
                 }));
             }
             ClientReply => {
-                if !self.choose_answers(call.argument()?)? {
-                    let (consumed, answer) = (call.consumed, Answer::Silence);
-                    return Ok(Step::Answer { consumed, answer, skip: 0 });
+                if !self.choose_replies(call.argument()?)? {
+                    let (consumed, reply) = (call.consumed, ImmediateReply::Silence);
+                    return Ok(Step::Reply { consumed, reply, skip: 0 });
                 }
             }
             ClientNoTouch => self.choose_traces(call.argument()?)?,
@@ -182,7 +182,7 @@ impl RespDecoder {
             ClientNoEvict => drop(is_on(call.argument()?)?),
             ClientTracking => return self.choose_tracking(call),
             ClientCaching => self.choose_caching(call.argument()?)?,
-            ClientGetRedir => return Ok(call.data(|answer| answer.integer(self.redirect()))),
+            ClientGetRedir => return Ok(call.data(|reply| reply.integer(self.redirect()))),
             ClientUnblock => return Ok(call.ask(unblock(call.arguments)?)),
             ClientTrackingInfo => return Ok(self.describe_tracking(&call)),
             ClientSetName => {

@@ -3,9 +3,9 @@
 use super::{WORDS_AT_ONCE_MAX, Words};
 use crate::resp::options::{Refusal, SHOWN_BYTES_MAX, SYNTAX, shown};
 use crate::resp::{RespCommand, RespForm, RespQuery, encode_data};
-use crate::{AdminCommand, Answer, Context, Reply, ReplyForm, Step};
+use crate::{AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::call::Arguments;
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::key::Database;
 use ringlane_types::limit_errors;
 
@@ -66,13 +66,13 @@ impl<'b> Invocation<'b, '_> {
         Arguments(list)
     }
 
-    pub(super) fn reply(&self) -> Reply<'b> {
+    pub(super) fn reply_context(&self) -> ReplyContext<'b> {
         let form = RespForm::new(self.command, self.version3);
-        Reply { form: ReplyForm::Resp(form), key: &[], tail: &[] }
+        ReplyContext { form: ReplyForm::Resp(form), key: &[], tail: &[] }
     }
 
     pub(super) fn admin(&self, command: AdminCommand<'b>) -> Step<'b> {
-        Step::Admin { consumed: self.consumed, command, reply: self.reply() }
+        Step::Admin { consumed: self.consumed, command, reply_context: self.reply_context() }
     }
 
     pub(super) fn ask(&self, query: RespQuery<'b>) -> Step<'b> {
@@ -80,13 +80,13 @@ impl<'b> Invocation<'b, '_> {
     }
 
     pub(super) fn word(&self, word: &str) -> Step<'b> {
-        self.data(|answer| answer.word(word))
+        self.data(|reply| reply.word(word))
     }
 
     /// The only argument as the answer. It has the form of one already.
     pub(super) fn echo(&self) -> Step<'b> {
-        let answer = Answer::Bytes(self.arguments.0);
-        Step::Answer { consumed: self.consumed, answer, skip: 0 }
+        let reply = ImmediateReply::Bytes(self.arguments.0);
+        Step::Reply { consumed: self.consumed, reply, skip: 0 }
     }
 
     /// An answer of any type that needs nothing but the command.
@@ -94,15 +94,15 @@ impl<'b> Invocation<'b, '_> {
         let (mut data, mut out) = (Vec::new(), Vec::new());
         write(&mut DataWriter(&mut data));
         let form = RespForm::new(self.command, self.version3);
-        encode_data(form, &Data(&data), &mut out);
-        let answer = Answer::Bytes(self.context.scratch.alloc_slice_copy(&out));
-        Step::Answer { consumed: self.consumed, answer, skip: 0 }
+        encode_data(form, &EncodedResp(&data), &mut out);
+        let reply = ImmediateReply::Bytes(self.context.scratch.alloc_slice_copy(&out));
+        Step::Reply { consumed: self.consumed, reply, skip: 0 }
     }
 }
 
 /// An error, in the turn's scratch memory.
-pub(super) fn error<'b>(refusal: &str, context: &Context<'b>) -> Answer<'b> {
-    Answer::Bytes(error_line(refusal, context))
+pub(super) fn error<'b>(refusal: &str, context: &Context<'b>) -> ImmediateReply<'b> {
+    ImmediateReply::Bytes(error_line(refusal, context))
 }
 
 /// The bytes of such an error.

@@ -6,7 +6,7 @@ use super::invocation::{Invocation, wrong_number};
 use super::stored;
 use crate::resp::RespCommand;
 use crate::resp::options::{Refusal, SYNTAX, Unit, expire_conditions, integer};
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::dump::restored;
 use ringlane_types::request::{Get as Read, Operation, Store, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
@@ -36,25 +36,25 @@ impl<'b> Invocation<'b, '_> {
 
     /// What OBJECT calls: the function has the names of its subcommands.
     fn describe(&self, what: &[u8]) -> Operation<'b> {
-        Operation::Call(Call::new(Function::Object, self.list(&[what])))
+        Operation::Call(Call::new(KeyCommand::Object, self.list(&[what])))
     }
 
     /// XADD, or a command about consumer groups. The time goes with it, so that it can be repeated elsewhere.
     pub(super) fn on_stream(&self) -> Operation<'b> {
         let function = match self.command {
-            RespCommand::XAdd => Function::XAdd,
-            RespCommand::XAck => Function::XAck,
-            RespCommand::XClaim => Function::XClaim,
-            RespCommand::XAutoClaim => Function::XAutoClaim,
-            RespCommand::XPending => Function::XPending,
-            RespCommand::XGroupCreate => Function::XGroupCreate,
-            RespCommand::XGroupSetId => Function::XGroupSetId,
-            RespCommand::XGroupDestroy => Function::XGroupDestroy,
-            RespCommand::XGroupCreateConsumer => Function::XGroupCreateConsumer,
-            RespCommand::XGroupDelConsumer => Function::XGroupDelConsumer,
-            RespCommand::XInfoStream => Function::XInfoStream,
-            RespCommand::XInfoGroups => Function::XInfoGroups,
-            RespCommand::XInfoConsumers => Function::XInfoConsumers,
+            RespCommand::XAdd => KeyCommand::XAdd,
+            RespCommand::XAck => KeyCommand::XAck,
+            RespCommand::XClaim => KeyCommand::XClaim,
+            RespCommand::XAutoClaim => KeyCommand::XAutoClaim,
+            RespCommand::XPending => KeyCommand::XPending,
+            RespCommand::XGroupCreate => KeyCommand::XGroupCreate,
+            RespCommand::XGroupSetId => KeyCommand::XGroupSetId,
+            RespCommand::XGroupDestroy => KeyCommand::XGroupDestroy,
+            RespCommand::XGroupCreateConsumer => KeyCommand::XGroupCreateConsumer,
+            RespCommand::XGroupDelConsumer => KeyCommand::XGroupDelConsumer,
+            RespCommand::XInfoStream => KeyCommand::XInfoStream,
+            RespCommand::XInfoGroups => KeyCommand::XInfoGroups,
+            RespCommand::XInfoConsumers => KeyCommand::XInfoConsumers,
             other => unreachable!("{other:?} needs no time"),
         };
         let mut digits = itoa::Buffer::new();
@@ -78,12 +78,12 @@ impl<'b> Invocation<'b, '_> {
             format!("ERR invalid expire time in '{}' command", name.to_lowercase())
         })?;
         let Some(conditions) = conditions else {
-            return Ok(Operation::Call(Call::new(Function::Expire, self.list_of_number(millis))));
+            return Ok(Operation::Call(Call::new(KeyCommand::Expire, self.list_of_number(millis))));
         };
         let (mut digits, mut words) = (itoa::Buffer::new(), ArrayVec::<_, 5>::new());
         words.push(digits.format(millis).as_bytes());
         words.extend(conditions.iter().map(|condition| condition.as_bytes()));
-        Ok(Operation::Call(Call::new(Function::Expire, self.list(&words))))
+        Ok(Operation::Call(Call::new(KeyCommand::Expire, self.list(&words))))
     }
 
     /// `RESTORE key millis payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ number]`

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use super::arrival::LINE_BYTES_MAX;
-use super::login::STRANGERS_BYTES_MAX;
+use super::login::UNAUTHENTICATED_BYTES_MAX;
 use super::{Arrival, Mode, RespDecoder, Words};
 use crate::{Context, Step};
 use ringlane_types::call::Arguments;
@@ -136,8 +136,8 @@ impl RespDecoder {
         // Where the last look ended.
         let seen = self.arrival.scanned as usize;
         let end = memchr::memchr(b'\n', &input[seen..]).map(|at| seen + at);
-        let is_stranger = self.mode == Mode::Stranger;
-        let bytes_max = if is_stranger { STRANGERS_BYTES_MAX } else { LINE_BYTES_MAX };
+        let is_unauthenticated = self.mode == Mode::Unauthenticated;
+        let bytes_max = if is_unauthenticated { UNAUTHENTICATED_BYTES_MAX } else { LINE_BYTES_MAX };
         if end.unwrap_or(input.len()) > bytes_max {
             return self.close_after("ERR Protocol error: too big inline request", context);
         }

@@ -17,14 +17,14 @@ pub(super) const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with
     select the RESP protocol version at the same time";
 
 /// Most words of a stranger's command, and bytes of a word, as in Redis.
-const STRANGERS_WORDS_MAX: usize = 10;
-const STRANGERS_WORD_BYTES_MAX: usize = 16 << 10;
+const UNAUTHENTICATED_WORDS_MAX: usize = 10;
+const UNAUTHENTICATED_WORD_BYTES_MAX: usize = 16 << 10;
 /// Most bytes of such a command or line.
-pub(super) const STRANGERS_BYTES_MAX: usize = STRANGERS_WORD_BYTES_MAX + 1024;
+pub(super) const UNAUTHENTICATED_BYTES_MAX: usize = UNAUTHENTICATED_WORD_BYTES_MAX + 1024;
 
 impl RespCommand {
     /// Whether a client may say it that has yet to log in.
-    pub(super) fn is_for_strangers(self) -> bool {
+    pub(super) fn is_allowed_before_login(self) -> bool {
         use RespCommand::*;
         matches!(self, Auth | Hello | Quit | Reset)
     }
@@ -32,7 +32,7 @@ impl RespCommand {
 
 /// Refuses a command that is longer than those which log in. Redis' words.
 #[cold]
-pub(super) fn check_stranger(input: &[u8], limits: &Limits) -> Result<(), &'static str> {
+pub(super) fn check_unauthenticated(input: &[u8], limits: &Limits) -> Result<(), &'static str> {
     const WORDS: &str = "ERR Protocol error: unauthenticated multibulk length";
     const BYTES: &str = "ERR Protocol error: unauthenticated bulk length";
     if is_overlong(input) {
@@ -40,7 +40,7 @@ pub(super) fn check_stranger(input: &[u8], limits: &Limits) -> Result<(), &'stat
     }
     // What is malformed besides is found by those who read it.
     let Ok(Some((words, mut at))) = word_count(input, limits.words_max) else { return Ok(()) };
-    if words > STRANGERS_WORDS_MAX {
+    if words > UNAUTHENTICATED_WORDS_MAX {
         return Err(WORDS);
     }
     for _ in 0..words {
@@ -50,7 +50,7 @@ pub(super) fn check_stranger(input: &[u8], limits: &Limits) -> Result<(), &'stat
         }
         let Ok(Some((bytes, line))) = word_length(rest) else { break };
         at += line + bytes + 2;
-        if bytes > STRANGERS_WORD_BYTES_MAX || at > STRANGERS_BYTES_MAX {
+        if bytes > UNAUTHENTICATED_WORD_BYTES_MAX || at > UNAUTHENTICATED_BYTES_MAX {
             return Err(BYTES);
         }
     }
@@ -60,7 +60,7 @@ pub(super) fn check_stranger(input: &[u8], limits: &Limits) -> Result<(), &'stat
 impl RespDecoder {
     /// Lets the client in that has asked for it by a command of this form.
     pub(crate) fn admit(&mut self, user: Arc<User>, form: RespForm, client_name: Option<&[u8]>) {
-        if self.mode == Mode::Stranger {
+        if self.mode == Mode::Unauthenticated {
             self.mode = Mode::Any;
         }
         self.about.get_or_insert_default().user = Some(user);
@@ -97,7 +97,7 @@ impl RespDecoder {
     /// Does what HELLO asks for.
     pub(super) fn greet(&mut self, version3: bool, client_name: Option<&[u8]>) {
         self.facts.set(Facts::VERSION3, version3);
-        self.note_subscriptions(self.mode != Mode::Any);
+        self.record_subscriptions(self.mode != Mode::Any);
         if let Some(name) = client_name {
             self.about.get_or_insert_default().name = name.to_vec();
         }

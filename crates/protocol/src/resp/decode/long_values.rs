@@ -10,7 +10,7 @@ use super::invocation::{KEY_LENGTH, error, error_line};
 use super::{Facts, Mode, RespDecoder, is_key, stored, with_reply};
 use crate::resp::RespCommand;
 use crate::resp::options::Refusal;
-use crate::{Answer, Context, Step};
+use crate::{Context, ImmediateReply, Step};
 use ringlane_types::call::{Arguments, bulk_length};
 use ringlane_types::data::DataWriter;
 use ringlane_types::request::{Body, Operation, Store, Value};
@@ -79,13 +79,13 @@ impl RespDecoder {
             return None;
         }
         let operation = self.operation_of(command, [words.0, NO_VALUE], context).ok()?;
-        let (request, reply) = with_reply(key, operation, self.begin(command), context);
+        let (request, reply_context) = with_reply(key, operation, self.begin(command), context);
         self.facts.set_words_behind(left - 1);
         let value_bytes = value_bytes as u32;
         Some(Step::StoreHeader {
             consumed,
             request,
-            reply,
+            reply_context,
             value_bytes,
             trailer_bytes: TRAILER_BYTES,
         })
@@ -106,15 +106,16 @@ impl RespDecoder {
         };
         if let Some(refusal) = refusal {
             self.begin(RespCommand::Set);
-            return Some(Step::Answer { consumed, answer: error(&refusal, context), skip });
+            return Some(Step::Reply { consumed, reply: error(&refusal, context), skip });
         }
         if context.limits.value_fits(value_bytes) {
             return None;
         }
         let operation =
             Operation::Store(Store { value: Body::Refused(value_bytes as u64), ..stored(b"") });
-        let (request, reply) = with_reply(key, operation, self.begin(RespCommand::Set), context);
-        Some(Step::Request { consumed, request, reply, skip })
+        let (request, reply_context) =
+            with_reply(key, operation, self.begin(RespCommand::Set), context);
+        Some(Step::Request { consumed, request, reply_context, skip })
     }
 
     /// What `command` does with the arguments behind its key, which are in two parts.
@@ -160,7 +161,7 @@ impl RespDecoder {
     pub(super) fn drop_options<'b>(&mut self, input: &[u8], context: &Context<'b>) -> Step<'b> {
         match self.take_words_behind(input, context) {
             Ok(None) => Step::Incomplete,
-            Ok(Some(consumed)) => Step::Answer { consumed, answer: Answer::Silence, skip: 0 },
+            Ok(Some(consumed)) => Step::Reply { consumed, reply: ImmediateReply::Silence, skip: 0 },
             Err(refusal) => self.close_after(&refusal, context),
         }
     }

@@ -21,7 +21,7 @@ impl<'b> Invocation<'b, '_> {
             Keys => {
                 let pattern = self.argument()?;
                 if is_too_deep(pattern) {
-                    return Ok(self.data(|answer| answer.list(0)));
+                    return Ok(self.data(|reply| reply.list(0)));
                 }
                 self.ask(RespQuery::Keys(self.database, checked_pattern(pattern)?))
             }
@@ -46,20 +46,20 @@ impl<'b> Invocation<'b, '_> {
                 let replicas = replicas.clamp(0, u8::MAX.into()) as u8;
                 self.ask(RespQuery::AwaitReplicas { replicas, millis: millis as u64 })
             }
-            Role => self.data(|answer| {
-                answer.list(3);
-                answer.bytes(b"master");
-                answer.integer(0);
-                answer.list(0);
+            Role => self.data(|reply| {
+                reply.list(3);
+                reply.bytes(b"master");
+                reply.integer(0);
+                reply.list(0);
             }),
             LatencyLatest | LatencyHistory | LatencyReset | LatencyDoctor => {
                 return self.about_stalls();
             }
-            ModuleList => self.data(|answer| answer.list(0)),
+            ModuleList => self.data(|reply| reply.list(0)),
             AclHelp | ClientHelp | ClusterHelp | CommandHelp | ConfigHelp | LatencyHelp
             | MemoryHelp | ModuleHelp | ObjectHelp | PubSubHelp | SlowLogHelp | ScriptHelp
             | FunctionHelp | XGroupHelp | XInfoHelp => {
-                self.data(|answer| introspection::help(self.command, answer))
+                self.data(|reply| introspection::help(self.command, reply))
             }
             SlowLogGet => self.ask(RespQuery::SlowLog(read_slow_count(self.arguments)?)),
             SlowLogLen => self.ask(RespQuery::SlowLog(SlowLogQuery::Length)),

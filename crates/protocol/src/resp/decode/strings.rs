@@ -8,7 +8,7 @@ use crate::resp::RespCommand;
 use crate::resp::options::{
     IncrExOptions, Refusal, SYNTAX, SetOptions, Unit, deadline, getex_deadline, integer,
 };
-use ringlane_types::call::{Arguments, Call, Function};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::request::{Body, Get as Read, Operation, Store, StoreMode};
 use ringlane_types::time::Deadline;
 
@@ -39,7 +39,7 @@ impl<'b> Invocation<'b, '_> {
             }
             GetSet => {
                 let value = self.argument()?;
-                call(Function::Set, self.list(&[value, b"GET"]))
+                call(KeyCommand::Set, self.list(&[value, b"GET"]))
             }
             Append => {
                 let value = self.argument()?;
@@ -47,13 +47,13 @@ impl<'b> Invocation<'b, '_> {
                 let append = Store { mode: StoreMode::Append, vivify, ..stored(value) };
                 Ok(Operation::Store(append))
             }
-            IncrEx => call(Function::IncrEx, self.increx_options()?),
-            Incr => call(Function::IncrBy, Arguments(b"$1\r\n1\r\n")),
-            Decr => call(Function::IncrBy, Arguments(b"$2\r\n-1\r\n")),
+            IncrEx => call(KeyCommand::IncrEx, self.increx_options()?),
+            Incr => call(KeyCommand::IncrBy, Arguments(b"$1\r\n1\r\n")),
+            Decr => call(KeyCommand::IncrBy, Arguments(b"$2\r\n-1\r\n")),
             DecrBy => {
                 let amount = integer(self.argument()?)?.checked_neg();
                 let amount = amount.ok_or("ERR decrement would overflow")?;
-                call(Function::IncrBy, self.list_of_number(amount))
+                call(KeyCommand::IncrBy, self.list_of_number(amount))
             }
             _ => unreachable!("{name} is not for strings"),
         }
@@ -75,7 +75,7 @@ impl<'b> Invocation<'b, '_> {
         }
         if options.deadline.is_none() {
             // Without a time to convert they are passed on as they are: the value may be long.
-            return Ok(Operation::Call(Call::new(Function::Set, all)));
+            return Ok(Operation::Call(Call::new(KeyCommand::Set, all)));
         }
         let (mut digits, mut words) = (itoa::Buffer::new(), ArrayVec::<_, 9>::new());
         let millis = digits.format(deadline.as_millis());
@@ -94,7 +94,7 @@ impl<'b> Invocation<'b, '_> {
             words.extend([b"IFEQ", wanted]);
         }
         words.extend([b"PXAT", millis.as_bytes()]);
-        Ok(Operation::Call(Call::new(Function::Set, self.list(&words))))
+        Ok(Operation::Call(Call::new(KeyCommand::Set, self.list(&words))))
     }
 
     /// The options of INCREX with their names in capitals, and with the time at which it expires.

@@ -139,7 +139,7 @@ impl RespDecoder {
     }
 
     /// Notes what holds from now on.
-    pub fn note_tracking(&mut self, tracking: &Tracking<'_>) {
+    pub fn record_tracking(&mut self, tracking: &Tracking<'_>) {
         let Tracking { mode, no_loop, prefixes, redirect } = *tracking;
         self.set_tracked(Tracked { mode, no_loop, is_exception: false });
         let about = self.about.get_or_insert_default();
@@ -188,19 +188,19 @@ impl RespDecoder {
             (no_loop, "noloop"),
         ];
         let prefixes = self.about.as_ref().map_or(&[][..], |about| &about.prefixes);
-        call.data(|answer| {
-            answer.map(3);
-            answer.bytes(b"flags");
-            answer.set(flags.iter().filter(|(holds, _)| *holds).count());
+        call.data(|reply| {
+            reply.map(3);
+            reply.bytes(b"flags");
+            reply.set(flags.iter().filter(|(holds, _)| *holds).count());
             flags
                 .iter()
                 .filter(|(holds, _)| *holds)
-                .for_each(|(_, flag)| answer.bytes(flag.as_bytes()));
-            answer.bytes(b"redirect");
-            answer.integer(self.redirect());
-            answer.bytes(b"prefixes");
-            answer.list(prefixes.len());
-            prefixes.iter().for_each(|prefix| answer.bytes(prefix));
+                .for_each(|(_, flag)| reply.bytes(flag.as_bytes()));
+            reply.bytes(b"redirect");
+            reply.integer(self.redirect());
+            reply.bytes(b"prefixes");
+            reply.list(prefixes.len());
+            prefixes.iter().for_each(|prefix| reply.bytes(prefix));
         })
     }
 

@@ -9,13 +9,13 @@ use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
 use super::{Decoded, Facts, Mode, RespDecoder, is_key};
 use crate::resp::options::Refusal;
 use crate::resp::{RespCommand, TransactionCommand};
-use crate::{Answer, Context, Limits, Step};
+use crate::{Context, ImmediateReply, Limits, Step};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Database;
 use ringlane_types::limit_errors;
-use ringlane_types::transaction::Seen;
+use ringlane_types::transaction::WatchedState;
 
 /// What a connection has said since MULTI or WATCH.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ pub struct Watched {
     /// Its hash, which also names the database.
     pub hash: KeyHash,
     /// What was there.
-    pub seen: Seen,
+    pub seen: WatchedState,
 }
 
 const DISCARDED: &str = "EXECABORT Transaction discarded because of previous errors.";
@@ -110,13 +110,13 @@ impl RespDecoder {
     }
 
     /// The command that has been kept for EXEC, if that is what the latest step answers.
-    pub fn collected_by(&self, answer: Answer<'_>) -> Option<RespCommand> {
-        self.transaction.as_ref()?.last.filter(|_| matches!(answer, Answer::Bytes(QUEUED)))
+    pub fn collected_by(&self, reply: ImmediateReply<'_>) -> Option<RespCommand> {
+        self.transaction.as_ref()?.last.filter(|_| matches!(reply, ImmediateReply::Bytes(QUEUED)))
     }
 
     /// Whether this answers the EXEC of a transaction that had been discarded.
-    pub fn is_discarded_by(answer: Answer<'_>) -> bool {
-        matches!(answer, Answer::Bytes([b'-', text @ ..]) if text.starts_with(DISCARDED.as_bytes()))
+    pub fn is_discarded_by(reply: ImmediateReply<'_>) -> bool {
+        matches!(reply, ImmediateReply::Bytes([b'-', text @ ..]) if text.starts_with(DISCARDED.as_bytes()))
     }
 
     /// The number of watched keys.
@@ -166,13 +166,13 @@ impl RespDecoder {
         {
             words.by_ref().take(count - 1).for_each(drop);
             let consumed = commands.len() - words.0.len();
-            return Step::Answer { consumed, answer: Answer::Silence, skip: 0 };
+            return Step::Reply { consumed, reply: ImmediateReply::Silence, skip: 0 };
         }
         self.next_collected(commands, context)
     }
 
     /// Notes that a command has been answered, within which others may have been decoded.
-    pub fn note_answered(&mut self, command: RespCommand) {
+    pub fn record_replied(&mut self, command: RespCommand) {
         self.command = Some(command);
     }
 
@@ -193,7 +193,7 @@ impl RespDecoder {
 
     /// Notes that a limit which Redis lacks has refused WATCH. EXEC may be on its way, and must not go unguarded.
     #[cold]
-    pub fn note_unwatched(&mut self) {
+    pub fn record_unwatched(&mut self) {
         self.transaction.get_or_insert_default().refuse(DISCARDED);
     }
 
@@ -203,7 +203,7 @@ impl RespDecoder {
     }
 
     /// What the connection accepts when no transaction is open.
-    pub(super) fn lasting_mode(&self) -> Mode {
+    pub(super) fn persistent_mode(&self) -> Mode {
         match (self.mode, &self.transaction) {
             (Mode::Collecting, Some(collected)) => collected.mode_before,
             (mode, _) => mode,
@@ -211,12 +211,12 @@ impl RespDecoder {
     }
 
     fn end_transaction(&mut self) -> Option<Box<Collected>> {
-        self.mode = self.lasting_mode();
+        self.mode = self.persistent_mode();
         self.transaction.take()
     }
 
     /// Notes that a command between MULTI and EXEC was refused.
-    pub fn note_refusal(&mut self) {
+    pub fn record_refusal(&mut self) {
         if self.mode == Mode::Collecting
             && let Some(collected) = &mut self.transaction
         {
@@ -227,7 +227,7 @@ impl RespDecoder {
     /// Notes that a command of this `name` is unknown. What Redis has but refuses between MULTI and EXEC is refused
     /// there in its words.
     pub(super) fn refuse_unknown(&mut self, name: &[u8], refusal: Refusal) -> Refusal {
-        self.note_refusal();
+        self.record_refusal();
         let is_barred = name.eq_ignore_ascii_case(b"SHUTDOWN");
         if is_barred && self.mode == Mode::Collecting { NOT_WITHIN.into() } else { refusal }
     }
@@ -275,7 +275,7 @@ impl RespDecoder {
         collected.last = Some(command);
         // It counts when it is performed.
         self.command = None;
-        Ok(Step::Answer { consumed, answer: Answer::Bytes(QUEUED), skip: 0 })
+        Ok(Step::Reply { consumed, reply: ImmediateReply::Bytes(QUEUED), skip: 0 })
     }
 
     /// Performs a command of the category `transaction`.
@@ -284,7 +284,7 @@ impl RespDecoder {
         let is_open = self.mode == Mode::Collecting;
         match call.command {
             Multi if is_open => {
-                self.note_refusal();
+                self.record_refusal();
                 Err("ERR MULTI calls can not be nested".into())
             }
             Multi => {
@@ -315,7 +315,7 @@ impl RespDecoder {
                 Ok(call.transact(TransactionCommand::Watch(call.arguments)))
             }
             Watch => {
-                self.note_unwatched();
+                self.record_unwatched();
                 Err(KEY_LENGTH)
             }
             other => unreachable!("{other:?} is not about transactions"),
@@ -335,7 +335,7 @@ impl Collected {
 
 impl<'b> Invocation<'b, '_> {
     pub(super) fn transact(&self, command: TransactionCommand<'b>) -> Step<'b> {
-        Step::Transaction { consumed: self.consumed, command, reply: self.reply() }
+        Step::Transaction { consumed: self.consumed, command, reply_context: self.reply_context() }
     }
 
     /// `MSETNX key value ...`

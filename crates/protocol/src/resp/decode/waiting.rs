@@ -3,7 +3,7 @@
 use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, Refusal, is_key};
 use crate::resp::{PopQuery, ProgramQuery, RespCommand, RespQuery};
-use ringlane_types::call::{Arguments, Function};
+use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::program::{ProgramCall, ProgramKind, StreamReading};
 
 /// Bytes of all keys: they are kept while the client waits.
@@ -72,10 +72,10 @@ impl<'b> Invocation<'b, '_> {
             return waiting(call, millis_of(timeout)?);
         }
         let function = match self.command {
-            RespCommand::BLPop => Function::LPop,
-            RespCommand::BRPop => Function::RPop,
-            RespCommand::BZPopMin => Function::ZPopMin,
-            RespCommand::BZPopMax => Function::ZPopMax,
+            RespCommand::BLPop => KeyCommand::LPop,
+            RespCommand::BRPop => KeyCommand::RPop,
+            RespCommand::BZPopMin => KeyCommand::ZPopMin,
+            RespCommand::BZPopMax => KeyCommand::ZPopMax,
             _ => {
                 let call = self.command.program(all).expect("it reads streams");
                 let millis = StreamReading::of(all)?.millis;

@@ -1,13 +1,13 @@
 use super::*;
 use crate::admin_command::{Classes, MemcachedKnobs};
-use crate::{Answer, Limits};
+use crate::{ImmediateReply, Limits};
 use bumpalo::Bump;
 use ringlane_types::hash::HashSecret;
 
 const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 
 /// What a line asks of the node, or what is answered at once.
-fn told(text: &str) -> String {
+fn reported(text: &str) -> String {
     let (scratch, limits) = (Bump::new(), Limits::default());
     let context = Context {
         limits: &limits,
@@ -17,16 +17,17 @@ fn told(text: &str) -> String {
     };
     let input = format!("{text}\r\n");
     match crate::text::TextDecoder::default().next(input.as_bytes(), &context) {
-        Step::Admin { consumed, command, reply } => {
+        Step::Admin { consumed, command, reply_context } => {
             assert_eq!(consumed, input.len());
-            let quiet = matches!(reply.form, ReplyForm::Text(TextForm { noreply: true, .. }));
+            let quiet =
+                matches!(reply_context.form, ReplyForm::Text(TextForm { noreply: true, .. }));
             format!("{command:?}{}", if quiet { " quietly" } else { "" })
         }
-        Step::Answer { consumed, answer, skip: 0 } => {
+        Step::Reply { consumed, reply, skip: 0 } => {
             assert_eq!(consumed, input.len());
-            match answer {
-                Answer::Silence => "silence".into(),
-                Answer::Bytes(bytes) => String::from_utf8(bytes.to_vec()).unwrap(),
+            match reply {
+                ImmediateReply::Silence => "silence".into(),
+                ImmediateReply::Bytes(bytes) => String::from_utf8(bytes.to_vec()).unwrap(),
             }
         }
         Step::Close => "close".into(),
@@ -35,22 +36,22 @@ fn told(text: &str) -> String {
 }
 
 fn asks(text: &str, command: AdminCommand<'_>) {
-    assert_eq!(told(text), format!("{command:?}"), "{text}");
+    assert_eq!(reported(text), format!("{command:?}"), "{text}");
 }
 
 #[test]
 fn version_and_quit_ignore_their_arguments() {
     let version = format!("VERSION {}\r\n", crate::VERSION);
-    assert_eq!(told("version"), version);
-    assert_eq!(told("version noreply"), version);
-    assert_eq!(told("quit noreply"), "close");
+    assert_eq!(reported("version"), version);
+    assert_eq!(reported("version noreply"), version);
+    assert_eq!(reported("quit noreply"), "close");
 }
 
 #[test]
 fn administration_is_recognised_behind_leading_spaces() {
     asks("  verbosity 1", AdminCommand::Verbosity(1));
-    assert_eq!(told(" get k"), "ERROR\r\n");
-    assert_eq!(told(" mg k"), "ERROR\r\n");
+    assert_eq!(reported(" get k"), "ERROR\r\n");
+    assert_eq!(reported(" mg k"), "ERROR\r\n");
 }
 
 #[test]
@@ -66,30 +67,30 @@ fn flush_all_resolves_its_delay_like_an_exptime() {
         AdminCommand::FlushAll { databases: Databases::FIRST, at: absolute },
     );
     assert_eq!(
-        told("flush_all noreply"),
+        reported("flush_all noreply"),
         format!("{:?} quietly", AdminCommand::FlushAll { databases: Databases::FIRST, at: NOW })
     );
-    assert!(told("flush_all 10 noreply").ends_with("quietly"));
-    assert_eq!(told("flush_all x"), "CLIENT_ERROR invalid exptime argument\r\n");
-    assert_eq!(told("flush_all x noreply"), "silence");
+    assert!(reported("flush_all 10 noreply").ends_with("quietly"));
+    assert_eq!(reported("flush_all x"), "CLIENT_ERROR invalid exptime argument\r\n");
+    assert_eq!(reported("flush_all x noreply"), "silence");
 }
 
 #[test]
 fn verbosity_above_two_means_two() {
     asks("verbosity 7", AdminCommand::Verbosity(2));
     for bad in ["verbosity", "verbosity x", "verbosity -1"] {
-        assert_eq!(told(bad), "CLIENT_ERROR bad command line format\r\n", "{bad}");
+        assert_eq!(reported(bad), "CLIENT_ERROR bad command line format\r\n", "{bad}");
     }
-    assert_eq!(told("verbosity noreply"), "silence");
+    assert_eq!(reported("verbosity noreply"), "silence");
 }
 
 #[test]
 fn memory_limit_is_judged_by_its_range() {
     asks("cache_memlimit 8", AdminCommand::MemoryLimit { mebibytes: 8 });
-    assert!(told("cache_memlimit 7").starts_with("MEMLIMIT_TOO_SMALL "));
-    assert!(told("cache_memlimit 1000000001").contains("megabytes not bytes"));
-    assert_eq!(told("cache_memlimit x"), "ERROR\r\n");
-    assert_eq!(told("cache_memlimit"), "ERROR\r\n");
+    assert!(reported("cache_memlimit 7").starts_with("MEMLIMIT_TOO_SMALL "));
+    assert!(reported("cache_memlimit 1000000001").contains("megabytes not bytes"));
+    assert_eq!(reported("cache_memlimit x"), "ERROR\r\n");
+    assert_eq!(reported("cache_memlimit"), "ERROR\r\n");
 }
 
 #[test]
@@ -105,9 +106,9 @@ fn stats_arguments_are_passed_on_and_cachedump_is_checked() {
     asks("stats  detail  on ", AdminCommand::Stats { argument: b"detail  on" });
     asks("stats noreply", AdminCommand::Stats { argument: b"noreply" });
     asks("stats cachedump 1 0", AdminCommand::CacheDump { class: 1, limit: 0 });
-    assert_eq!(told("stats cachedump 1"), "CLIENT_ERROR bad command line\r\n");
-    assert_eq!(told("stats cachedump 256 0"), "CLIENT_ERROR Illegal slab id\r\n");
-    assert_eq!(told("stats cachedump x 0"), "CLIENT_ERROR bad command line format\r\n");
+    assert_eq!(reported("stats cachedump 1"), "CLIENT_ERROR bad command line\r\n");
+    assert_eq!(reported("stats cachedump 256 0"), "CLIENT_ERROR Illegal slab id\r\n");
+    assert_eq!(reported("stats cachedump x 0"), "CLIENT_ERROR bad command line format\r\n");
 }
 
 #[test]
@@ -124,12 +125,15 @@ fn lru_knobs_are_checked_before_they_are_turned() {
             warm_age_hundredths: 200,
         }),
     );
-    assert_eq!(told("lru tune 60 25 0.1 2.0"), "ERROR hot and warm pcts must not exceed 80\r\n");
-    assert!(told("lru tune 10 25 0 2.0").contains("must be greater than 0"));
+    assert_eq!(
+        reported("lru tune 60 25 0.1 2.0"),
+        "ERROR hot and warm pcts must not exceed 80\r\n"
+    );
+    assert!(reported("lru tune 10 25 0 2.0").contains("must be greater than 0"));
     for bad in
         ["lru", "lru mode", "lru mode x", "lru temp_ttl x", "lru tune 1 2 3", "lru tune 1 2 nan 1"]
     {
-        assert_eq!(told(bad), "ERROR\r\n", "{bad}");
+        assert_eq!(reported(bad), "ERROR\r\n", "{bad}");
     }
 }
 
@@ -144,10 +148,10 @@ fn crawler_commands_want_their_exact_arguments() {
         "lru_crawler sleep 1000000",
         AdminCommand::SetKnob(MemcachedKnob::CrawlerSleep(1_000_000)),
     );
-    assert!(told("lru_crawler sleep 1000001").contains("one second or less"));
-    assert_eq!(told("lru_crawler sleep x"), "CLIENT_ERROR bad command line format\r\n");
+    assert!(reported("lru_crawler sleep 1000001").contains("one second or less"));
+    assert_eq!(reported("lru_crawler sleep x"), "CLIENT_ERROR bad command line format\r\n");
     for bad in ["lru_crawler", "lru_crawler x", "lru_crawler crawl", "lru_crawler crawl 1 2"] {
-        assert_eq!(told(bad), "ERROR\r\n", "{bad}");
+        assert_eq!(reported(bad), "ERROR\r\n", "{bad}");
     }
 }
 
@@ -158,25 +162,25 @@ fn slab_commands_are_checked() {
     asks("slabs automove 2", AdminCommand::SetKnob(MemcachedKnob::Automove(2)));
     asks("slabs automove ratio 0.75", AdminCommand::SetKnob(MemcachedKnob::AutomoveRatio(75)));
     asks("slabs automove window 30", AdminCommand::SetKnob(MemcachedKnob::AutomoveWindow(30)));
-    assert!(told("slabs automove window 2").contains("too low or too high"));
-    assert_eq!(told("slabs automove 3"), "ERROR\r\n");
-    assert_eq!(told("slabs automove x"), "CLIENT_ERROR bad command line format\r\n");
-    assert_eq!(told("slabs reassign x 2"), "CLIENT_ERROR bad command line format\r\n");
+    assert!(reported("slabs automove window 2").contains("too low or too high"));
+    assert_eq!(reported("slabs automove 3"), "ERROR\r\n");
+    assert_eq!(reported("slabs automove x"), "CLIENT_ERROR bad command line format\r\n");
+    assert_eq!(reported("slabs reassign x 2"), "CLIENT_ERROR bad command line format\r\n");
     for bad in ["slabs", "slabs reassign 1", "slabs automove", "slabs x y"] {
-        assert_eq!(told(bad), "ERROR\r\n", "{bad}");
+        assert_eq!(reported(bad), "ERROR\r\n", "{bad}");
     }
 }
 
 #[test]
 fn the_crawler_can_only_be_started_when_it_is_stopped() {
     let mut knobs = MemcachedKnobs::default();
-    assert_eq!(knobs.apply(MemcachedKnob::Crawler(true)), AdminAnswer::CrawlerNotStarted);
-    assert_eq!(knobs.apply(MemcachedKnob::Crawler(false)), AdminAnswer::Done);
-    assert_eq!(knobs.crawl(b"all", 1), AdminAnswer::CrawlerDisabled);
-    assert_eq!(knobs.apply(MemcachedKnob::Crawler(true)), AdminAnswer::Done);
-    assert_eq!(knobs.crawl(b"all", 1), AdminAnswer::Done);
-    assert_eq!(knobs.crawl(b"1,2", 0), AdminAnswer::CrawlerNothingToDo);
-    assert_eq!(knobs.crawl(b"256", 1), AdminAnswer::BadClass);
+    assert_eq!(knobs.apply(MemcachedKnob::Crawler(true)), AdminReply::CrawlerNotStarted);
+    assert_eq!(knobs.apply(MemcachedKnob::Crawler(false)), AdminReply::Done);
+    assert_eq!(knobs.crawl(b"all", 1), AdminReply::CrawlerDisabled);
+    assert_eq!(knobs.apply(MemcachedKnob::Crawler(true)), AdminReply::Done);
+    assert_eq!(knobs.crawl(b"all", 1), AdminReply::Done);
+    assert_eq!(knobs.crawl(b"1,2", 0), AdminReply::CrawlerNothingToDo);
+    assert_eq!(knobs.crawl(b"256", 1), AdminReply::BadClass);
 }
 
 #[test]
@@ -194,14 +198,14 @@ fn classes_are_all_or_some_that_can_exist() {
 #[test]
 fn every_answer_is_one_line_and_noreply_silences_it() {
     let mut out = Vec::new();
-    let reply = |noreply| Reply {
+    let reply_context = |noreply| ReplyContext {
         form: ReplyForm::Text(TextForm::line(MemcachedCommand::FlushAll, noreply)),
         key: b"",
         tail: b"",
     };
-    encode_admin(&reply(false), AdminAnswer::ShutdownNotEnabled, &mut out);
+    encode_admin(&reply_context(false), AdminReply::ShutdownNotEnabled, &mut out);
     assert_eq!(out, b"SERVER_ERROR: shutdown not enabled\r\n");
     out.clear();
-    encode_admin(&reply(true), AdminAnswer::Done, &mut out);
+    encode_admin(&reply_context(true), AdminReply::Done, &mut out);
     assert_eq!(out, b"");
 }

@@ -5,11 +5,11 @@ use arrayvec::ArrayVec;
 use super::flags::{self, Flags};
 use super::{MetaForm, TAIL_BYTES_MAX};
 use crate::text::line::{Line, Tokens};
-use crate::text::{TextError, answer, refuse, storage};
-use crate::{Context, MemcachedCommand, Reply, ReplyForm, Step};
+use crate::text::{TextError, refuse, reply, storage};
+use crate::{Context, MemcachedCommand, ReplyContext, ReplyForm, Step};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{
-    Allowance, Arithmetic, Delete, Get, Operation, Purpose, Request, Store, StoreMode, Vivify,
+    Arithmetic, Delete, Get, Operation, Purpose, ReplyLimit, Request, Store, StoreMode, Vivify,
 };
 use ringlane_types::time::Deadline;
 
@@ -27,24 +27,24 @@ pub(crate) fn decode<'b>(
         MemcachedCommand::MetaDelete => delete(tokens, context),
         MemcachedCommand::MetaArithmetic => arithmetic(tokens, context),
         MemcachedCommand::MetaDebug => inspect(tokens, context),
-        _ => return answer(line, b"MN\r\n"),
+        _ => return reply(line, b"MN\r\n"),
     };
     match decoded {
         Err(error) => refuse(line, error),
-        Ok((operation, reply)) => Step::Request {
+        Ok((operation, reply_context)) => Step::Request {
             consumed: line.bytes,
             request: Request {
-                key: reply.key,
-                hash: KeyHash::of(reply.key, context.hash_secret),
+                key: reply_context.key,
+                hash: KeyHash::of(reply_context.key, context.hash_secret),
                 operation,
             },
-            reply,
+            reply_context,
             skip: 0,
         },
     }
 }
 
-type Decoded<'b> = Result<(Operation<'b>, Reply<'b>), TextError>;
+type Decoded<'b> = Result<(Operation<'b>, ReplyContext<'b>), TextError>;
 
 /// `mg <key> <flag>*`
 fn get<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> {
@@ -65,7 +65,7 @@ fn get<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> {
         refresh_below_seconds: flags.refresh_below_seconds,
         refresh_first: flags.refresh_first && flags.deadline.is_some(),
         omits_value: !flags.value,
-        allowance: Allowance::FULL,
+        reply_limit: ReplyLimit::FULL,
     };
     let form = MetaForm::Get {
         value: flags.value,
@@ -73,7 +73,7 @@ fn get<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> {
         quiet: flags.quiet,
         binary_key: flags.binary_key,
     };
-    Ok((Operation::Get(get), reply(form, &flags, tokens, context)))
+    Ok((Operation::Get(get), reply_context(form, &flags, tokens, context)))
 }
 
 /// `ms <key> <bytes> <flag>*` and the data.
@@ -122,12 +122,18 @@ fn set<'b>(
             ..Store::set(b"")
         };
         let form = MetaForm::Set { quiet: flags.quiet, binary_key: flags.binary_key, value_bytes };
-        Ok((store, reply(form, &flags, tokens, context)))
+        Ok((store, reply_context(form, &flags, tokens, context)))
     };
     match store() {
-        Ok((store, reply)) => {
-            storage::with_data(reply.key, store, reply, value_bytes, line, input, context)
-        }
+        Ok((store, reply_context)) => storage::with_data(
+            reply_context.key,
+            store,
+            reply_context,
+            value_bytes,
+            line,
+            input,
+            context,
+        ),
         // A malformed line announces no data.
         Err(error) if !flags::are_letters(tokens) => refuse(line, error),
         Err(error) => storage::refuse_data(error, value_bytes, line),
@@ -148,7 +154,7 @@ fn delete<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> {
         cas: flags.cas,
     };
     let form = MetaForm::Delete { quiet: flags.quiet, binary_key: flags.binary_key };
-    Ok((Operation::Delete(delete), reply(form, &flags, tokens, context)))
+    Ok((Operation::Delete(delete), reply_context(form, &flags, tokens, context)))
 }
 
 /// `ma <key> <flag>*`
@@ -181,7 +187,7 @@ fn arithmetic<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> 
         quiet: flags.quiet,
         binary_key: flags.binary_key,
     };
-    Ok((Operation::Arithmetic(arithmetic), reply(form, &flags, tokens, context)))
+    Ok((Operation::Arithmetic(arithmetic), reply_context(form, &flags, tokens, context)))
 }
 
 /// `me <key> [b]`
@@ -194,7 +200,7 @@ fn inspect<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> {
     let mut flags = Flags::none(key);
     flags.read(base64_only, 2, context).map_err(|_| TextError::CommandLine)?;
     let get = Get { purpose: Purpose::Describe, ..Get::INSPECT };
-    Ok((Operation::Get(get), reply(MetaForm::Inspect, &flags, base64_only, context)))
+    Ok((Operation::Get(get), reply_context(MetaForm::Inspect, &flags, base64_only, context)))
 }
 
 /// Whether an item created by N shows its key in base64 from then on. memcached does not record the
@@ -207,13 +213,13 @@ fn refuse_long_opaque(flags: &Flags<'_>) -> Result<(), TextError> {
     if flags.opaque_too_long { Err(TextError::MetaOpaque) } else { Ok(()) }
 }
 
-fn reply<'b>(
+fn reply_context<'b>(
     form: MetaForm,
     flags: &Flags<'b>,
     tokens: Tokens<'b>,
     context: &Context<'b>,
-) -> Reply<'b> {
-    Reply { form: ReplyForm::Meta(form), key: flags.key, tail: tail(tokens, context) }
+) -> ReplyContext<'b> {
+    ReplyContext { form: ReplyForm::Meta(form), key: flags.key, tail: tail(tokens, context) }
 }
 
 /// The flags that the encoder needs: the tokens as sent. Unused arguments may make them very long;

@@ -9,17 +9,17 @@ use crate::text::encode::{
     WRONG_TYPE, quorum_not_reached,
 };
 use crate::text::line::Tokens;
-use crate::{Output, Reply};
+use crate::{Output, ReplyContext};
 use ringlane_types::request::{Hit, Marks, Number, Response};
 use ringlane_types::time::{Deadline, Instant};
 
 /// A line that holds the longest answer: eighteen flags, one of them a key in base64.
-type AnswerLine = LineBuffer<768>;
+type ReplyLine = LineBuffer<768>;
 
 /// Writes the answer to one request.
 pub fn encode(
     form: MetaForm,
-    reply: &Reply<'_>,
+    reply_context: &ReplyContext<'_>,
     response: &Response<'_>,
     now: Instant,
     out: &mut impl Output,
@@ -29,7 +29,7 @@ pub fn encode(
             return quorum_not_reached(needed, reached, out);
         }
         Response::Uncertain => return out.bytes(UNCERTAIN),
-        Response::OverAllowance { .. } => unreachable!("the pipeline asks again"),
+        Response::ReplyTooLarge { .. } => unreachable!("the pipeline asks again"),
         Response::Busy => return out.bytes(BUSY),
         Response::Loading => return out.bytes(LOADING),
         Response::Unlogged => return out.bytes(UNLOGGED),
@@ -40,11 +40,11 @@ pub fn encode(
     match form {
         MetaForm::Get { value, compares, quiet, binary_key } => match response {
             Response::Hit(hit) => {
-                let withheld = compares && compared(reply.tail) == Some(hit.cas);
-                get_hit(hit, value && !withheld, reply.tail, now, out);
+                let withheld = compares && compared(reply_context.tail) == Some(hit.cas);
+                get_hit(hit, value && !withheld, reply_context.tail, now, out);
             }
             _ if quiet => {}
-            _ => code_and_key(b"EN", reply, binary_key, out),
+            _ => code_and_key(b"EN", reply_context, binary_key, out),
         },
         MetaForm::Set { quiet, binary_key, value_bytes } => {
             let value_bytes_sent = value_bytes;
@@ -57,7 +57,7 @@ pub fn encode(
                 Response::TooLarge => return out.bytes(TOO_LARGE),
                 _ => return out.bytes(OUT_OF_MEMORY_STORING),
             };
-            set(code, cas, value_bytes, reply, binary_key, out);
+            set(code, cas, value_bytes, reply_context, binary_key, out);
         }
         MetaForm::Delete { quiet, binary_key } => {
             let code = match response {
@@ -67,13 +67,13 @@ pub fn encode(
                 Response::Exists => b"EX",
                 _ => return out.bytes(OUT_OF_MEMORY),
             };
-            code_and_key(code, reply, binary_key, out);
+            code_and_key(code, reply_context, binary_key, out);
         }
         MetaForm::Arithmetic { value, quiet, binary_key } => {
             let code = match response {
                 Response::Number(_) if quiet => return,
                 Response::Number(result) => {
-                    return number(result, value, reply, binary_key, now, out);
+                    return number(result, value, reply_context, binary_key, now, out);
                 }
                 Response::NotFound => b"NF",
                 Response::Exists => b"EX",
@@ -81,7 +81,7 @@ pub fn encode(
                 Response::NonNumeric => return out.bytes(NON_NUMERIC),
                 _ => return out.bytes(OUT_OF_MEMORY),
             };
-            code_and_key(code, reply, binary_key, out);
+            code_and_key(code, reply_context, binary_key, out);
         }
         MetaForm::Inspect => match response {
             Response::Hit(hit) => inspect(hit, now, out),
@@ -99,7 +99,7 @@ fn compared(tail: &[u8]) -> Option<u64> {
 
 /// mg with a hit. The marks come last, in the order Z, X, W.
 fn get_hit(hit: &Hit<'_>, value: bool, tail: &[u8], now: Instant, out: &mut impl Output) {
-    let mut line = AnswerLine::new();
+    let mut line = ReplyLine::new();
     if value {
         line.push(b"VA ");
         line.number(hit.value_bytes);
@@ -148,16 +148,16 @@ fn set(
     code: &[u8],
     cas: u64,
     value_bytes: u32,
-    reply: &Reply<'_>,
+    reply_context: &ReplyContext<'_>,
     binary_key: bool,
     out: &mut impl Output,
 ) {
-    let mut line = AnswerLine::new();
+    let mut line = ReplyLine::new();
     line.push(code);
-    for token in Tokens::new(reply.tail) {
+    for token in Tokens::new(reply_context.tail) {
         match token[0] {
             b'O' => opaque(&mut line, token),
-            b'k' => key(&mut line, reply.key, binary_key),
+            b'k' => key(&mut line, reply_context.key, binary_key),
             b'c' => tagged(&mut line, b" c", cas),
             b's' => tagged(&mut line, b" s", value_bytes),
             _ => {}
@@ -171,14 +171,14 @@ fn set(
 fn number(
     number: &Number<'_>,
     value: bool,
-    reply: &Reply<'_>,
+    reply_context: &ReplyContext<'_>,
     binary_key: bool,
     now: Instant,
     out: &mut impl Output,
 ) {
     let mut digits = itoa::Buffer::new();
     let digits = digits.format(number.value).as_bytes();
-    let mut line = AnswerLine::new();
+    let mut line = ReplyLine::new();
     if value {
         line.push(b"VA ");
         line.number(digits.len());
@@ -186,14 +186,14 @@ fn number(
         line.push(b"HD");
     }
     let mut deadline = number.deadline_before;
-    for token in Tokens::new(reply.tail) {
+    for token in Tokens::new(reply_context.tail) {
         match token[0] {
             b'T' | b'N' if number.created => deadline = given(token, number.deadline, now),
             b'T' => deadline = number.deadline,
             b't' => ttl(&mut line, b" t", deadline, now),
             b'c' => tagged(&mut line, b" c", number.cas),
             b'O' => opaque(&mut line, token),
-            b'k' => key(&mut line, reply.key, binary_key),
+            b'k' => key(&mut line, reply_context.key, binary_key),
             _ => {}
         }
     }
@@ -207,7 +207,7 @@ fn number(
 
 /// me with a hit.
 fn inspect(hit: &Hit<'_>, now: Instant, out: &mut impl Output) {
-    let mut line = AnswerLine::new();
+    let mut line = ReplyLine::new();
     line.push(b"ME ");
     if hit.marks.has(Marks::BINARY_KEY) {
         base64::encode(hit.key, |bytes| line.push(bytes));
@@ -225,13 +225,18 @@ fn inspect(hit: &Hit<'_>, now: Instant, out: &mut impl Output) {
 }
 
 /// An answer that only repeats parts of the request.
-fn code_and_key(code: &[u8], reply: &Reply<'_>, binary_key: bool, out: &mut impl Output) {
-    let mut line = AnswerLine::new();
+fn code_and_key(
+    code: &[u8],
+    reply_context: &ReplyContext<'_>,
+    binary_key: bool,
+    out: &mut impl Output,
+) {
+    let mut line = ReplyLine::new();
     line.push(code);
-    for token in Tokens::new(reply.tail) {
+    for token in Tokens::new(reply_context.tail) {
         match token[0] {
             b'O' => opaque(&mut line, token),
-            b'k' => key(&mut line, reply.key, binary_key),
+            b'k' => key(&mut line, reply_context.key, binary_key),
             _ => {}
         }
     }
@@ -239,13 +244,13 @@ fn code_and_key(code: &[u8], reply: &Reply<'_>, binary_key: bool, out: &mut impl
     out.bytes(line.as_bytes());
 }
 
-fn tagged(line: &mut AnswerLine, tag: &[u8], number: impl itoa::Integer + TryInto<u8>) {
+fn tagged(line: &mut ReplyLine, tag: &[u8], number: impl itoa::Integer + TryInto<u8>) {
     line.push(tag);
     line.number(number);
 }
 
 /// Whole seconds left, or -1 for never.
-fn ttl(line: &mut AnswerLine, tag: &[u8], deadline: Deadline, now: Instant) {
+fn ttl(line: &mut ReplyLine, tag: &[u8], deadline: Deadline, now: Instant) {
     match deadline.seconds_left(now) {
         Some(seconds) => tagged(line, tag, seconds),
         None => tagged(line, tag, -1),
@@ -258,12 +263,12 @@ fn given(token: &[u8], made: Deadline, now: Instant) -> Deadline {
     flags::deadline(&token[1..], now).unwrap_or(made)
 }
 
-fn opaque(line: &mut AnswerLine, token: &[u8]) {
+fn opaque(line: &mut ReplyLine, token: &[u8]) {
     line.push(b" ");
     line.push(token);
 }
 
-fn key(line: &mut AnswerLine, key: &[u8], binary: bool) {
+fn key(line: &mut ReplyLine, key: &[u8], binary: bool) {
     line.push(b" k");
     if binary {
         base64::encode(key, |bytes| line.push(bytes));

@@ -2,11 +2,11 @@
 //!
 //! A meta command is a key and a few one-letter flags, and its answer repeats some of them in the
 //! order of the request. So the flags are parsed twice: once to determine the operation (`decode`),
-//! and once from left to right to write the answer, for which a [`Reply`] stores them as sent.
+//! and once from left to right to write the answer, for which a [`ReplyContext`] stores them as sent.
 //! Refused: compiling the return flags into a list in the first pass, which would have to be stored
 //! for every request to another core and saves nothing.
 //!
-//! [`Reply`]: crate::Reply
+//! [`ReplyContext`]: crate::Reply
 
 pub(super) mod base64;
 mod decode;
@@ -17,7 +17,7 @@ use crate::MemcachedCommand;
 pub(super) use decode::decode;
 pub use encode::encode;
 
-/// Maximum bytes of flags that a [`Reply`](crate::Reply) repeats.
+/// Maximum bytes of flags that a [`ReplyContext`](crate::ReplyContext) repeats.
 pub(crate) const TAIL_BYTES_MAX: usize = 640;
 
 /// The form of the answer to a meta command, besides its return flags.

@@ -5,7 +5,7 @@ use ringlane_seeded::prelude::*;
 
 use super::MetaForm;
 use crate::text::{TextDecoder, TextError};
-use crate::{Answer, Context, Limits, Reply, ReplyForm, Step, encode};
+use crate::{Context, ImmediateReply, Limits, ReplyContext, ReplyForm, Step, encode};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{
     Arithmetic, Body, Delete, Get, Hit, Marks, Number, Operation, Purpose, Request, Response,
@@ -31,16 +31,16 @@ fn step<R>(input: &[u8], check: impl FnOnce(Step<'_>) -> R) -> R {
     check(TextDecoder::default().next(input, &context))
 }
 
-fn request<R>(text: &str, check: impl FnOnce(Request<'_>, Reply<'_>) -> R) -> R {
+fn request<R>(text: &str, check: impl FnOnce(Request<'_>, ReplyContext<'_>) -> R) -> R {
     let input = format!("{text}\r\n");
     step(input.as_bytes(), |step| match step {
-        Step::Request { consumed, request, reply, skip: 0 } => {
+        Step::Request { consumed, request, reply_context, skip: 0 } => {
             assert_eq!(consumed, input.len());
             assert_eq!(
                 request.hash,
                 ringlane_types::hash::KeyHash::of(request.key, &HashSecret::of_seed(3))
             );
-            check(request, reply)
+            check(request, reply_context)
         }
         other => panic!("{text}: {other:?}"),
     })
@@ -78,9 +78,9 @@ fn arithmetic(text: &str) -> Arithmetic {
 fn refused(text: &str, error: TextError, skipped: u64) {
     let input = format!("{text}\r\n");
     step(input.as_bytes(), |step| match step {
-        Step::Answer { consumed, answer, skip } => {
+        Step::Reply { consumed, reply, skip } => {
             assert_eq!(consumed, input.len());
-            assert_eq!(answer, Answer::Bytes(error.line()), "{text}");
+            assert_eq!(reply, ImmediateReply::Bytes(error.line()), "{text}");
             assert_eq!(skip, skipped, "{text}");
         }
         other => panic!("{text}: {other:?}"),
@@ -89,9 +89,9 @@ fn refused(text: &str, error: TextError, skipped: u64) {
 
 /// What is sent when a request has this outcome.
 fn sent(text: &str, response: Response<'_>) -> String {
-    request(text, |_, reply| {
+    request(text, |_, reply_context| {
         let mut out = Vec::new();
-        encode(&reply, &response, NOW, &mut out);
+        encode(&reply_context, &response, NOW, &mut out);
         String::from_utf8(out).unwrap()
     })
 }
@@ -199,15 +199,17 @@ fn ms_reads_its_data_like_set() {
     refused("ms k 2 C", TextError::MetaNumber, 4);
     refused(&format!("ms {} 2", "k".repeat(251)), TextError::CommandLine, 4);
     step(b"ms k 2 q\r\nhixx", |step| {
-        let Step::Answer { consumed: 14, answer, skip: 0 } = step else { panic!("{step:?}") };
-        assert_eq!(answer, Answer::Bytes(TextError::DataChunk.line()));
+        let Step::Reply { consumed: 14, reply, skip: 0 } = step else { panic!("{step:?}") };
+        assert_eq!(reply, ImmediateReply::Bytes(TextError::DataChunk.line()));
     });
     step(b"ms k 3000 ME q\r\n", |step| {
-        let Step::Request { request, reply, skip: 3002, .. } = step else { panic!("{step:?}") };
+        let Step::Request { request, reply_context, skip: 3002, .. } = step else {
+            panic!("{step:?}")
+        };
         let Operation::Store(store) = request.operation else { panic!("{request:?}") };
         assert!(store.refusal_removes);
         let mut out = Vec::new();
-        encode(&reply, &Response::TooLarge, NOW, &mut out);
+        encode(&reply_context, &Response::TooLarge, NOW, &mut out);
         assert_eq!(out, b"SERVER_ERROR object too large for cache\r\n");
     });
 }
@@ -377,8 +379,8 @@ fn a_miss_repeats_key_and_opaque_unless_quiet() {
 
 #[test]
 fn a_base64_key_addresses_the_same_item() {
-    request("mg Zm9v b v", |request, reply| {
-        assert_eq!((request.key, reply.key), (&b"foo"[..], &b"foo"[..]));
+    request("mg Zm9v b v", |request, reply_context| {
+        assert_eq!((request.key, reply_context.key), (&b"foo"[..], &b"foo"[..]));
     });
     assert!(store("ms Zm9v 2 b", |store| store.binary_key));
     for bad in ["mg Zm9 b", "md Zm9v= b", "mg !!!! b"] {
@@ -453,7 +455,7 @@ fn me_and_mn() {
     let describe = Get { purpose: Purpose::Describe, no_use: true, ..Get::default() };
     assert_eq!(get("me foo"), Get { omits_value: true, ..describe });
     step(b"mn k q\r\n", |step| {
-        let Step::Answer { answer: Answer::Bytes(b"MN\r\n"), .. } = step else {
+        let Step::Reply { reply: ImmediateReply::Bytes(b"MN\r\n"), .. } = step else {
             panic!("{step:?}")
         };
     });
@@ -462,10 +464,10 @@ fn me_and_mn() {
 #[test]
 fn a_very_long_argument_is_cut_before_it_is_kept() {
     let text = format!("mg foo v{} k O123", "x".repeat(5000));
-    request(&text, |_, reply| {
-        assert!(reply.tail.len() <= super::TAIL_BYTES_MAX);
+    request(&text, |_, reply_context| {
+        assert!(reply_context.tail.len() <= super::TAIL_BYTES_MAX);
         let mut out = Vec::new();
-        encode(&reply, &Response::Hit(hit(b"hi")), NOW, &mut out);
+        encode(&reply_context, &Response::Hit(hit(b"hi")), NOW, &mut out);
         assert_eq!(out, b"VA 2 kfoo O123\r\nhi\r\n");
     });
 }
@@ -500,13 +502,13 @@ proptest! {
             Response::NotCreated,
         ];
         step(line.as_bytes(), |step| {
-            if let Step::Request { reply, .. } = step {
-                assert!(matches!(reply.form, ReplyForm::Meta(
+            if let Step::Request { reply_context, .. } = step {
+                assert!(matches!(reply_context.form, ReplyForm::Meta(
                     MetaForm::Get { .. } | MetaForm::Set { .. } | MetaForm::Delete { .. }
                         | MetaForm::Arithmetic { .. } | MetaForm::Inspect)));
                 for response in &responses {
                     let mut out = Vec::new();
-                    encode(&reply, response, NOW, &mut out);
+                    encode(&reply_context, response, NOW, &mut out);
                     assert!(out.is_empty() || out.ends_with(b"\r\n"));
                     let spaces = out.windows(2).any(|pair| pair == b"  " || pair == b" \r");
                     assert!(!spaces, "{:?}", String::from_utf8_lossy(&out));

@@ -130,7 +130,7 @@ fn the_background_compacts_in_bounded_slices() {
 fn blocks_of_large_collections_move() {
     let mut bench = Bench::new(Eviction::None, 16 * MIB, 1).with_addresses();
     let job = "j".repeat(400);
-    while (0..8).all(|list| bench.call(&list.to_string(), Function::RPush, &[&job])) {}
+    while (0..8).all(|list| bench.call(&list.to_string(), KeyCommand::RPush, &[&job])) {}
     (1..8).for_each(|list| bench.delete(&list.to_string()));
     let before = bench.contents();
     bench.fill("string", 980);
@@ -144,10 +144,10 @@ fn one_queue_can_change_the_size_of_its_elements() {
     let mut bench = Bench::new(Eviction::None, 16 * MIB, 1).with_addresses();
     let [kept, removed] = ["k", "r"].map(|letter| letter.repeat(490));
     let jobs = [[&*kept; 4], [&*removed; 4], [&*removed; 4]].concat();
-    while bench.call("queue", Function::RPush, &jobs) {}
-    assert!(bench.call("queue", Function::LRem, &["0", &removed]));
+    while bench.call("queue", KeyCommand::RPush, &jobs) {}
+    assert!(bench.call("queue", KeyCommand::LRem, &["0", &removed]));
     bench.settle();
     let long = "l".repeat(16_000);
-    while bench.call("queue", Function::RPush, &[&long]) {}
+    while bench.call("queue", KeyCommand::RPush, &[&long]) {}
     assert!(usage(&bench) >= 85, "{}", usage(&bench));
 }

@@ -1,15 +1,15 @@
 //! Compaction is invisible to pins, snapshots, scans and warm restarts.
 
 use super::*;
-use crate::{LastingMemory, ScanCursor};
+use crate::{PersistentMemory, ScanCursor};
 use ringlane_seeded::prelude::*;
 use ringlane_types::key::Database;
 
 const MEMORY_BYTES: u64 = 4 * MIB;
 
-fn lasting(regions: [Vec<u8>; 2], is_inherited: bool, seed: u64) -> Bench {
+fn persistent(regions: [Vec<u8>; 2], is_inherited: bool, seed: u64) -> Bench {
     let mut bench = Bench::new(Eviction::None, MEMORY_BYTES, seed);
-    let memory = LastingMemory::new(regions.map(Into::into)).unwrap();
+    let memory = PersistentMemory::new(regions.map(Into::into)).unwrap();
     bench.shard.move_into(memory, is_inherited, bench.now, |_| {}).unwrap();
     while bench.shard.verify() {}
     bench.shard.check_invariants();
@@ -18,8 +18,8 @@ fn lasting(regions: [Vec<u8>; 2], is_inherited: bool, seed: u64) -> Bench {
 
 /// A shard whose pages are all in use and about half empty.
 fn fragmented(seed: u64) -> Bench {
-    let regions = LastingMemory::sizes(MEMORY_BYTES, 0, None).map(|bytes| vec![0; bytes]);
-    let mut bench = lasting(regions, false, seed);
+    let regions = PersistentMemory::sizes(MEMORY_BYTES, 0, None).map(|bytes| vec![0; bytes]);
+    let mut bench = persistent(regions, false, seed);
     while bench.write_anything() {}
     bench.contents().keys().step_by(2).for_each(|key| bench.delete(key));
     bench.shard.reset_counters();
@@ -94,8 +94,8 @@ proptest! {
         for _ in 0..16 {
             (0..5).for_each(|_| add_pressure(&mut bench));
             interrupted += u32::from(bench.shard.drain.is_some());
-            let regions = [bench.shard.memory().to_vec(), bench.shard.ledger().bytes().to_vec()];
-            bench.shard = lasting(regions, true, seed).shard;
+            let regions = [bench.shard.memory().to_vec(), bench.shard.restart_metadata().bytes().to_vec()];
+            bench.shard = persistent(regions, true, seed).shard;
         }
         prop_assert!(interrupted > 0 && without_pressure(&bench) == before);
     }

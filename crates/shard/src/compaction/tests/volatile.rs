@@ -17,7 +17,7 @@ fn keys_without_a_ttl_survive_a_cache_whose_sizes_change() {
                 assert!(bench.set_expiring(&format!("c{number}"), bytes, 3600), "{name} {bytes}");
                 if number % (count / 60) == 0 {
                     let job = "j".repeat(bytes.min(3000));
-                    assert!(bench.call(&format!("queue{kept}"), Function::RPush, &[&job]));
+                    assert!(bench.call(&format!("queue{kept}"), KeyCommand::RPush, &[&job]));
                     assert!(bench.set(&format!("string{kept}"), job.len()));
                     kept += 1;
                 }
@@ -37,7 +37,7 @@ fn a_write_is_refused_only_when_no_key_has_a_ttl() {
         let mut bench = Bench::new(eviction, 4 * MIB, 1);
         (0..20_000).for_each(|it| assert!(bench.set_expiring(&format!("c{it}"), it % 200, 60)));
         assert!(bench.set_expiring("persisted", 50, 1));
-        assert!(bench.call("persisted", Function::Persist, &[]));
+        assert!(bench.call("persisted", KeyCommand::Persist, &[]));
         let count = bench.fill("", 900);
         assert_eq!(bench.shard.gauges().ttl_items, 0, "{name}");
         assert!(!bench.set("0", 200_001), "{name}");

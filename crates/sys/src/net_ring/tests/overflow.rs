@@ -44,7 +44,7 @@ impl Overflowed {
 
     /// Turns the ring until all receives and whatever `other` waits for have been told. `other`
     /// says of each other event whether it was the last one it waits for.
-    fn tell(mut self, mut other: impl FnMut(&mut NetRing, NetEvent) -> bool) {
+    fn report(mut self, mut other: impl FnMut(&mut NetRing, NetEvent) -> bool) {
         let (mut done, mut events) = (false, Vec::new());
         let started = Instant::now();
         while self.received.len() < RECEIVES as usize || !done {
@@ -90,7 +90,7 @@ fn accepts_are_told_beyond_the_room_for_completions() {
     full.net.accept(listener.as_raw_fd(), 2);
     full.net.queue.submit().unwrap();
     let mut accepted = 0;
-    full.tell(|net, event| {
+    full.report(|net, event| {
         match event {
             NetEvent::Accepted { listener: 2, socket: _ } => accepted += 1,
             // Without room for more completions the kernel ends it.
@@ -119,8 +119,8 @@ fn single_receives_and_fills_are_told_beyond_the_room_for_completions() {
         }
     }
     full.net.queue.submit().unwrap();
-    let mut told = 0;
-    full.tell(|net, event| {
+    let mut reported = 0;
+    full.report(|net, event| {
         match event {
             NetEvent::ReceivedInto { token, outcome } => {
                 assert!(token.index < 3 && outcome == Ok(8))
@@ -131,8 +131,8 @@ fn single_receives_and_fills_are_told_beyond_the_room_for_completions() {
             }
             event => panic!("unexpected {event:?}"),
         }
-        told += 1;
-        told == 6
+        reported += 1;
+        reported == 6
     });
     assert_eq!(places, [*b"12345678"; 3]);
 }
@@ -145,7 +145,7 @@ fn sends_are_told_beyond_the_room_for_completions() {
         full.net.send(ours.as_raw_fd(), Token { index, generation: 4 }, output(10), 0);
     }
     full.net.queue.submit().unwrap();
-    full.tell(count_to(5));
+    full.report(count_to(5));
 }
 
 #[test]
@@ -171,13 +171,13 @@ fn sends_at_once_are_told_beyond_the_room_for_completions_and_not_before() {
         }
     }
     full.net.queue.submit().unwrap();
-    let mut told = 0;
-    full.tell(|_, event| {
+    let mut reported = 0;
+    full.report(|_, event| {
         let NetEvent::Sent { token, outcome, .. } = event else { panic!("unexpected {event:?}") };
         let failed = outcome == SendOutcome::Failed(libc::EPIPE);
         assert_eq!(failed, token.index % 2 == 1, "{token:?}: {outcome:?}");
-        told += 1;
-        told == 6
+        reported += 1;
+        reported == 6
     });
 }
 
@@ -226,7 +226,7 @@ fn cancellations_heartbeats_bells_and_wakes_are_told_beyond_the_room_for_complet
     full.net.queue.submit().unwrap();
     assert!(full.net.queue.ring.submission().cq_overflow());
     let (mut woken, mut beaten) = (0, 0);
-    full.tell(|_, event| {
+    full.report(|_, event| {
         match event {
             NetEvent::Woken | NetEvent::Rung => woken += 1,
             NetEvent::Heartbeat => beaten += 1,
@@ -247,7 +247,7 @@ fn a_full_submission_queue_is_submitted_whatever_has_overflowed() {
         full.net.send(ours.as_raw_fd(), Token { index, generation: 4 }, output(1), 0);
     }
     assert!(full.net.queue.has_work(), "what was taken out on the way");
-    full.tell(count_to(1600));
+    full.report(count_to(1600));
     reader.join().unwrap().unwrap();
 }
 

@@ -4,15 +4,15 @@
 //! about to change. The reply does not always reveal that: appending to an empty value and creating
 //! the value return the same length, but leave different flags and deadlines.
 
-use super::{Answer, Pair};
+use super::{Pair, Reply};
 
 impl Pair<'_> {
     /// Whether the shard holds an item for `key` that differs from the model's.
     pub(super) fn item_differs(&mut self, key: &[u8]) -> bool {
         let inspect = self.inspect(key);
-        let found = Answer::of(&self.shard.execute(&inspect, self.now), key);
+        let found = Reply::of(&self.shard.execute(&inspect, self.now), key);
         let expected = self.model.execute(key, &inspect.operation, self.now);
-        found != Answer::Miss && expected.allowing_for(&found) != found
+        found != Reply::Miss && expected.allowing_for(&found) != found
     }
 }
 
@@ -56,6 +56,6 @@ mod tests {
     fn the_model_follows_a_setrange_that_evicts_its_own_item() {
         let mut list = Vec::new();
         [b"0", b"x"].into_iter().for_each(|argument| Arguments::push(&mut list, argument));
-        evict_own_item(Operation::Call(Call::new(Function::SetRange, Arguments(&list))));
+        evict_own_item(Operation::Call(Call::new(KeyCommand::SetRange, Arguments(&list))));
     }
 }

@@ -12,8 +12,8 @@ use ringlane_functions::Chain;
 use ringlane_protocol::resp::{RespDecoder, RespForm};
 use ringlane_protocol::{Context, ReplyForm, Step};
 use ringlane_types::codec;
-use ringlane_types::data::Data;
-use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, Told};
+use ringlane_types::data::EncodedResp;
+use ringlane_types::program::{Ask, EventOverride, Program, ProgramContext, ProgramStep};
 use ringlane_types::request::{Request, Response};
 use ringlane_types::transaction::Link;
 
@@ -24,11 +24,13 @@ pub(crate) fn nested_program(
     context: &Context<'_>,
 ) -> Result<(Box<dyn Program>, ReplyForm), &'static str> {
     const NOT_ALLOWED: &str = "ERR This command is not allowed from script";
-    let (Step::Transaction { reply, .. } | Step::Admin { reply, .. }) = step else {
+    let (Step::Transaction { reply_context, .. } | Step::Admin { reply_context, .. }) = step else {
         return Err(NOT_ALLOWED);
     };
     let chained = match Dependent::on_keys(step).ok_or(NOT_ALLOWED)? {
-        Dependent::Program(call) => return Ok((ringlane_programs::start(call), reply.form)),
+        Dependent::Program(call) => {
+            return Ok((ringlane_programs::start(call), reply_context.form));
+        }
         Dependent::Chain(chained) => chained,
         _ => return Err(NOT_ALLOWED),
     };
@@ -40,7 +42,7 @@ pub(crate) fn nested_program(
     if !is_permitted {
         return Err("NOPERM this user has no permissions for the database");
     }
-    let form = RespForm::new(form_of(reply).command, true);
+    let form = RespForm::new(form_of(reply_context).command, true);
     let is_transfer = matches!(chained, Chained::Transfer(_));
     let program = ChainProgram {
         links,
@@ -49,11 +51,15 @@ pub(crate) fn nested_program(
         request: Vec::new(),
         decision: None,
         is_refused: false,
-        told: if is_transfer { Told::As(event_of(form.command)) } else { Told::AsUsual },
-        answering: (matches!(chained, Chained::Pop(_)), form),
-        answer: Vec::new(),
+        reported: if is_transfer {
+            EventOverride::As(event_of(form.command))
+        } else {
+            EventOverride::AsUsual
+        },
+        replying: (matches!(chained, Chained::Pop(_)), form),
+        reply: Vec::new(),
     };
-    Ok((Box::new(program), reply.form))
+    Ok((Box::new(program), reply_context.form))
 }
 
 /// A chain as a program. A link cannot wait for a response, so it is followed anew whenever one has come, until it
@@ -70,37 +76,37 @@ struct ChainProgram {
     decision: Option<(Vec<u8>, Vec<u8>)>,
     /// It has asked for a key that the script does not have.
     is_refused: bool,
-    told: Told,
+    reported: EventOverride,
     /// Whether it pops, and the form of its answer.
-    answering: (bool, RespForm),
-    answer: Vec<u8>,
+    replying: (bool, RespForm),
+    reply: Vec<u8>,
 }
 
 impl Program for ChainProgram {
     fn next(&mut self, _: &ProgramContext) -> ProgramStep<'_> {
         // A link would take this for a key that is missing, or for one that is there.
         if self.is_refused {
-            return ProgramStep::Done(Response::Data(Data(UNDECLARED)));
+            return ProgramStep::Done(Response::Data(EncodedResp(UNDECLARED)));
         }
         let Some((link, request)) = self.links.front() else {
             let decision =
                 self.decision.as_ref().map(|(response, key)| (response.clone(), &key[..]));
-            let Some(response) = super::answer_chain(self.answering, decision, &mut self.answer)
+            let Some(response) = super::reply_to_chain(self.replying, decision, &mut self.reply)
             else {
-                return ProgramStep::Done(Response::Data(Data(&self.answer)));
+                return ProgramStep::Done(Response::Data(EncodedResp(&self.reply)));
             };
-            self.answer = response;
-            return ProgramStep::Done(codec::decode_response(&self.answer).expect(OWN));
+            self.reply = response;
+            return ProgramStep::Done(codec::decode_response(&self.reply).expect(OWN));
         };
         let request = codec::decode_request(request).expect(OWN);
         let (mut chain, mut responses) = (self.chain.clone(), self.responses.iter());
         let (mut wanted, mut decision) = (None, None);
-        let perform =
-            |request: &Request<'_>, show: &mut dyn FnMut(&Response<'_>)| match responses.next() {
-                Some(response) => show(&codec::decode_response(response).expect(OWN)),
+        let execute =
+            |request: &Request<'_>, visit: &mut dyn FnMut(&Response<'_>)| match responses.next() {
+                Some(response) => visit(&codec::decode_response(response).expect(OWN)),
                 None => wanted = Some(encoded_request(request)),
             };
-        chain.follow((*link, &request), perform, |response| {
+        chain.follow((*link, &request), execute, |response| {
             let decides = !matches!(response, Response::Miss);
             decision = decides.then(|| (encoded(response), request.key.to_vec()));
         });
@@ -111,7 +117,7 @@ impl Program for ChainProgram {
                 key,
                 database: Some(hash.database()),
                 operation,
-                told: self.told,
+                reported: self.reported,
             });
         }
         (self.chain, self.decision) = (chain, self.decision.take().or(decision));
@@ -120,8 +126,8 @@ impl Program for ChainProgram {
         ProgramStep::Worked(1 + crate::quantum::of_input(self.chain.bytes()))
     }
 
-    fn answered(&mut self, response: &Response<'_>) {
-        self.is_refused = matches!(response, Response::Data(Data(UNDECLARED)));
+    fn replied(&mut self, response: &Response<'_>) {
+        self.is_refused = matches!(response, Response::Data(EncodedResp(UNDECLARED)));
         self.responses.push(encoded(response));
     }
 }

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use super::ScriptHost;
-use crate::{Asked, Batch, BoundedOutput, Engine, Session};
+use crate::{Batch, BoundedOutput, Engine, ParsedRequest, Session};
 use ringlane_protocol::resp::TransactionCommand;
-use ringlane_protocol::{Answer, ReplyForm, Step};
-use ringlane_types::data::Data;
+use ringlane_protocol::{ImmediateReply, ReplyForm, Step};
+use ringlane_types::data::EncodedResp;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
@@ -26,12 +26,12 @@ impl Engine {
 
     /// Looks whether a script has become busy, or has ended. Due in each turn.
     #[inline]
-    pub fn follow_scripts(&mut self) {
+    pub fn poll_busy_scripts(&mut self) {
         if let Some(host) = &self.transactions.scripts
             && host.scripts.busy_cores() != self.transactions.busy_cores
         {
             self.transactions.busy_cores = host.scripts.busy_cores();
-            self.note_adjustments();
+            self.record_adjustments();
         }
     }
 
@@ -44,36 +44,41 @@ impl Engine {
         out: &mut impl BoundedOutput,
     ) {
         // The connection's own script may have ended in this very turn.
-        self.follow_scripts();
+        self.poll_busy_scripts();
         if self.transactions.busy_cores == 0 {
             return;
         }
         let busy_cores = self.transactions.busy_cores;
         let is_busy = |core: u32| busy_cores >> (core % u64::BITS) & 1 == 1;
         // A command on several keys is not cut in two.
-        let is_refused = |Asked { reply, owner, .. }: &Asked<'_>| {
-            let is_redis = matches!(reply.form, ReplyForm::Resp(_));
-            is_redis && !reply.form.command().keys.are_many() && is_busy(*owner)
+        let is_refused = |ParsedRequest { reply_context, owner, .. }: &ParsedRequest<'_>| {
+            let is_redis = matches!(reply_context.form, ReplyForm::Resp(_));
+            is_redis && !reply_context.form.command().keys.are_many() && is_busy(*owner)
         };
         let consumed = match *beyond {
-            Some(Step::Answer { consumed, answer: Answer::Bytes(b"+PONG\r\n"), .. }) => {
+            Some(Step::Reply { consumed, reply: ImmediateReply::Bytes(b"+PONG\r\n"), .. }) => {
                 Some(consumed)
             }
             Some(Step::Transaction {
                 consumed,
                 command: TransactionCommand::Script(command, _),
-                reply,
-            }) if command.runs_script() && reply.form.is_answered() => Some(consumed),
+                reply_context,
+            }) if command.runs_script() && reply_context.form.has_reply() => Some(consumed),
             _ => None,
         };
         if batch.iter().all(is_refused) {
             session.spend(batch.len() as u32);
             for asked in batch.drain(..) {
-                self.refuse_request(session, (&asked.reply, Response::Data(Data(BUSY))), now, out);
+                self.refuse_request(
+                    session,
+                    (&asked.reply_context, Response::Data(EncodedResp(BUSY))),
+                    now,
+                    out,
+                );
             }
         }
         if let Some(consumed) = consumed {
-            *beyond = Some(Step::Answer { consumed, answer: Answer::Bytes(BUSY), skip: 0 });
+            *beyond = Some(Step::Reply { consumed, reply: ImmediateReply::Bytes(BUSY), skip: 0 });
         }
         // The keys of a transaction are not known yet, so it is refused only if all are held.
         if (0..self.config.core_count).all(is_busy) {

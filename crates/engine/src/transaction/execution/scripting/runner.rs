@@ -12,15 +12,16 @@ use crate::quantum;
 use ringlane_protocol::pipeline::Pipeline;
 use ringlane_protocol::resp::{RespCommand, RespDecoder, RespForm, RespQuery};
 use ringlane_protocol::{
-    AdminAnswer, AdminCommand, Answer, Context, Reply, ReplyForm, Step, encode, encode_admin,
+    AdminCommand, AdminReply, Context, ImmediateReply, ReplyContext, ReplyForm, Step, encode,
+    encode_admin,
 };
 use ringlane_scripts::{ScriptRun, ScriptStep, Scripts};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Categories;
-use ringlane_types::data::{Data, DataWriter};
+use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::limit_errors::is_limit_error;
-use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep, Told};
-use ringlane_types::request::{Allowance, Request, Response};
+use ringlane_types::program::{Ask, EventOverride, Program, ProgramContext, ProgramStep};
+use ringlane_types::request::{ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
 /// Most messages of a script, and their bytes: they are published at once when it has ended.
@@ -70,12 +71,12 @@ pub(crate) struct Runner {
 }
 
 /// The PUBLISH commands of a script with one behind them that it was denied, and its answer.
-pub(crate) fn published_and_answer(data: Data<'_>) -> (&[u8], Data<'_>) {
+pub(crate) fn published_and_reply(data: EncodedResp<'_>) -> (&[u8], EncodedResp<'_>) {
     let split = || {
         let (length, rest) = data.0.strip_prefix(&[WITH_MESSAGES])?.split_first_chunk()?;
         rest.split_at_checked(u32::from_le_bytes(*length) as usize)
     };
-    split().map_or((b"", data), |(messages, answer)| (messages, Data(answer)))
+    split().map_or((b"", data), |(messages, reply)| (messages, EncodedResp(reply)))
 }
 
 impl Runner {
@@ -183,8 +184,9 @@ impl Runner {
                 ScriptStep::Check => self.check(),
                 ScriptStep::Pause => return ProgramStep::Worked(u32::MAX),
                 ScriptStep::Done if work == 0 => {
-                    return self
-                        .finish(context.room_max.max(context.answer_bytes_max).max(SHORT_BYTES));
+                    return self.finish(
+                        context.capacity_max.max(context.reply_bytes_max).max(SHORT_BYTES),
+                    );
                 }
                 ScriptStep::Done => {}
             }
@@ -234,20 +236,20 @@ impl Runner {
         let step = self.decoder.next_collected(rest, &context);
         let out = &mut self.run.buffer;
         match step {
-            Step::Request { consumed, request, reply, skip } => {
+            Step::Request { consumed, request, reply_context, skip } => {
                 self.position = self.command.len().min(self.position + consumed + skip as usize);
-                self.form = reply.form;
+                self.form = reply_context.form;
                 let Request { key, operation, .. } =
-                    request.with_allowance(Allowance::of(host.memory_bytes()));
+                    request.with_reply_limit(ReplyLimit::of(host.memory_bytes()));
                 return ProgramStep::Ask(Ask {
                     key,
                     database: Some(database),
                     operation,
-                    told: Told::AsUsual,
+                    reported: EventOverride::AsUsual,
                 });
             }
-            Step::Answer { answer: Answer::Bytes(bytes), .. } => out.extend_from_slice(bytes),
-            Step::Answer { .. } => {}
+            Step::Reply { reply: ImmediateReply::Bytes(bytes), .. } => out.extend_from_slice(bytes),
+            Step::Reply { .. } => {}
             Step::Channel { .. } => {
                 if self.message_count == MESSAGES_MAX.0
                     || self.messages.len() + rest.len() > MESSAGES_MAX.1
@@ -260,8 +262,8 @@ impl Runner {
                     DataWriter(out).integer(0);
                 }
             }
-            Step::Admin { command: AdminCommand::Denied(denial), reply, .. } => {
-                encode_admin(&reply, AdminAnswer::Forbidden(denial), out);
+            Step::Admin { command: AdminCommand::Denied(denial), reply_context, .. } => {
+                encode_admin(&reply_context, AdminReply::Forbidden(denial), out);
                 if self.denied.is_empty() && rest.len() <= KEPT_BYTES {
                     self.denied = rest.to_vec();
                 }
@@ -281,39 +283,40 @@ impl Runner {
     }
 
     fn next_nested(&mut self, host: &ScriptHost, context: &ProgramContext) -> ProgramStep<'_> {
-        let room = host.memory_bytes();
+        let capacity = host.memory_bytes();
         let nested = self.nested.as_mut().expect("there is one");
-        let response = match nested.next(&ProgramContext { room, room_max: room, ..*context }) {
-            ProgramStep::Ask(ask) => {
-                return ProgramStep::Ask(Ask {
-                    database: ask.database.or(Some(self.decoder.database())),
-                    ..ask
-                });
-            }
-            ProgramStep::Worked(requests) => return ProgramStep::Worked(requests),
-            ProgramStep::NeedsRoom(_) => Response::OutOfMemory,
-            ProgramStep::Done(response) => response,
-        };
-        encode(&Reply::plain(self.form), &response, self.now, &mut self.run.buffer);
+        let response =
+            match nested.next(&ProgramContext { capacity, capacity_max: capacity, ..*context }) {
+                ProgramStep::Ask(ask) => {
+                    return ProgramStep::Ask(Ask {
+                        database: ask.database.or(Some(self.decoder.database())),
+                        ..ask
+                    });
+                }
+                ProgramStep::Worked(requests) => return ProgramStep::Worked(requests),
+                ProgramStep::NeedsCapacity(_) => Response::OutOfMemory,
+                ProgramStep::Done(response) => response,
+            };
+        encode(&ReplyContext::plain(self.form), &response, self.now, &mut self.run.buffer);
         self.is_nested_done = true;
         ProgramStep::Worked(1 + quantum::of_input(self.run.buffer.len()))
     }
 
-    /// As [`Program::answered`].
-    pub(crate) fn answered(&mut self, host: &ScriptHost, response: &Response<'_>) {
+    /// As [`Program::replied`].
+    pub(crate) fn replied(&mut self, host: &ScriptHost, response: &Response<'_>) {
         if let Some(nested) = &mut self.nested {
-            return nested.answered(response);
+            return nested.replied(response);
         }
         let out = &mut self.run.buffer;
         match response {
-            _ if matches!(response, Response::OverAllowance { .. })
+            _ if matches!(response, Response::ReplyTooLarge { .. })
                 || out.len() > host.memory_bytes() =>
             {
                 self.failure.clear();
                 DataWriter(&mut self.failure).error(TOO_LONG);
             }
             _ if self.form.is_part() => self.parts.push_part(self.form, response, out),
-            _ => encode(&Reply::plain(self.form), response, self.now, out),
+            _ => encode(&ReplyContext::plain(self.form), response, self.now, out),
         }
         // An error for one of several keys is that of the command.
         if let Response::Data(data) = response
@@ -327,18 +330,18 @@ impl Runner {
         }
     }
 
-    fn finish(&mut self, answer_bytes_max: usize) -> ProgramStep<'_> {
+    fn finish(&mut self, reply_bytes_max: usize) -> ProgramStep<'_> {
         self.is_aborted = self.run.is_aborted()
             || !self.limit_error.is_empty()
             || self.run.buffer.starts_with(NOT_ALLOWED);
         if !self.run.buffer.starts_with(self.limit_error.trim_ascii_end()) {
             self.run.buffer = mem::take(&mut self.limit_error);
-        } else if self.run.buffer.len() > answer_bytes_max {
+        } else if self.run.buffer.len() > reply_bytes_max {
             self.refuse("OOM the script's reply is too long: nothing was performed");
             self.is_aborted = true;
         }
         if self.is_aborted {
-            return ProgramStep::Done(Response::Data(Data(&self.run.buffer)));
+            return ProgramStep::Done(Response::Data(EncodedResp(&self.run.buffer)));
         }
         self.messages.extend(mem::take(&mut self.denied));
         if !self.messages.is_empty() {
@@ -346,6 +349,6 @@ impl Runner {
             self.run.buffer =
                 [&[WITH_MESSAGES][..], &length, &self.messages, &self.run.buffer].concat();
         }
-        ProgramStep::Done(Response::Data(Data(&self.run.buffer)))
+        ProgramStep::Done(Response::Data(EncodedResp(&self.run.buffer)))
     }
 }

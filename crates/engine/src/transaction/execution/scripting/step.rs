@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{LentRunner, ScriptCall, ScriptHost};
-use crate::adjusting::limit_deadline;
+use crate::preprocess::limit_deadline;
 use ringlane_protocol::resp::RespCommand;
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::key::Database;
@@ -99,8 +99,8 @@ impl Program for StepProgram {
         step
     }
 
-    fn answered(&mut self, response: &Response<'_>) {
-        self.lent.answered(response);
+    fn replied(&mut self, response: &Response<'_>) {
+        self.lent.replied(response);
     }
 
     fn is_script(&self) -> bool {

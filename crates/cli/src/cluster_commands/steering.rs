@@ -1,0 +1,169 @@
+//! Commands that change a cluster: what they ask first, and how they follow what comes of it.
+
+use std::io::{self, BufRead, IsTerminal, Write};
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use ringlane_admin::steering::{SteeringCommand, SteeringRequest};
+use ringlane_cluster::keys::AuthKey;
+use ringlane_types::time::Instant;
+
+use super::Cluster;
+use crate::CliError;
+use crate::client::Port;
+use crate::dialling::Dialling;
+use crate::key_file::KeyFile;
+
+/// Pause between two looks at a node that is drained. It shows for longer that it is.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// Which node to change, and through which.
+#[derive(Args, Debug)]
+pub struct NodeOrder {
+    /// The node id, as `ringlane cluster status` shows it
+    #[arg(value_name = "NODE")]
+    node: String,
+    /// Admin address of the node; for `forget`, of any other node
+    #[arg(long, value_name = "ADDR:PORT")]
+    admin: String,
+    #[command(flatten)]
+    dialling: Dialling,
+    /// File with the cluster key; required if the cluster has one
+    #[arg(long, value_name = "FILE")]
+    cluster_key_file: Option<KeyFile>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Proceed even if items may be lost or requests may fail
+    #[arg(long)]
+    force: bool,
+}
+
+impl NodeOrder {
+    fn port(&self) -> Port<'_> {
+        Port::Admin(&self.admin, &self.dialling)
+    }
+
+    /// Gives the command; what the node says.
+    fn give(&self, command: SteeringCommand) -> Result<String, CliError> {
+        let port = self.port();
+        let asked = Cluster::ask(port)?.stat("node_id").to_owned();
+        let request = SteeringRequest { command, node: self.node.clone(), is_forced: self.force };
+        let proof = self.cluster_key_file.as_ref().map(|file| proof(&request, &file.key, &asked));
+        port.command(&request.target(), proof)
+    }
+
+    /// Asks whether to go on, unless that was answered with `--yes`.
+    fn confirm(&self, question: &str) -> Result<(), CliError> {
+        if self.yes {
+            return Ok(());
+        }
+        if !io::stdin().is_terminal() {
+            return Err(CliError(format!("{question} Give --yes to confirm")));
+        }
+        render(&format!("{question} [y/N] "));
+        let mut reply = String::new();
+        let _ = io::stdin().lock().read_line(&mut reply);
+        match reply.trim() {
+            "y" | "Y" | "yes" => Ok(()),
+            _ => Err(CliError("nothing was changed".into())),
+        }
+    }
+}
+
+/// Shows the node `asked` that whoever makes this request has the cluster's key.
+pub(super) fn proof(request: &SteeringRequest, key: &AuthKey, asked: &str) -> String {
+    // A node takes only proofs that are younger than the last one, by whole milliseconds.
+    std::thread::sleep(Duration::from_millis(1));
+    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    let now = Instant::from_millis(since_1970.unwrap_or_default().as_millis() as u64);
+    request.authorization(key, asked, now)
+}
+
+pub(super) fn forget(order: &NodeOrder) -> Result<String, CliError> {
+    let node = &order.node;
+    order.confirm(&format!(
+        "Forget {node}? Other nodes take over its keys, and items with no other replica are lost."
+    ))?;
+    order.give(SteeringCommand::Forget)
+}
+
+pub(super) fn promote(order: &NodeOrder) -> Result<String, CliError> {
+    order.give(SteeringCommand::Promote)
+}
+
+pub(super) fn reweight(order: &NodeOrder, weight: u32) -> Result<String, CliError> {
+    order.give(SteeringCommand::Reweight(weight))
+}
+
+/// Has the node drained and follows it until it has handed everything over.
+pub(super) fn drain(order: &NodeOrder) -> Result<String, CliError> {
+    let node = &order.node;
+    order.confirm(&format!(
+        "Drain {node}? Its process exits once other nodes have copied its items."
+    ))?;
+    let begun = Cluster::ask(order.port())?;
+    let items = order.port().stats("general")?;
+    let items = items.iter().find(|(name, _)| name == "curr_items");
+    let items = items.and_then(|(_, count)| count.parse().ok()).unwrap_or(0);
+    render(&order.give(SteeringCommand::Drain)?);
+    let is_terminal = io::stderr().is_terminal();
+    loop {
+        let Ok(now) = Cluster::ask(order.port()) else {
+            let text =
+                format!("{node} exited before other nodes had copied all its items: see its log");
+            return Err(CliError(text));
+        };
+        let progress = progress(&begun, &now);
+        if now.stat("departure") == "complete" {
+            let end = if is_terminal { "\n" } else { "" };
+            render(end);
+            return Ok(format!("{node} is drained: {progress}\n"));
+        }
+        if is_terminal {
+            let copied =
+                number(&now, "handed_records").saturating_sub(number(&begun, "handed_records"));
+            render(&format!("\r\x1b[K{} {progress}", bar(copied, items)));
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+}
+
+fn number(cluster: &Cluster, name: &str) -> u64 {
+    cluster.stat(name).parse().unwrap_or(0)
+}
+
+/// A progress bar. It is never full: `total` is an estimate.
+fn bar(done: u64, total: u64) -> String {
+    const WIDTH: usize = 20;
+    let filled = (done as usize * WIDTH / total.max(1) as usize).min(WIDTH - 1);
+    format!("[{:WIDTH$}]", "#".repeat(filled))
+}
+
+/// What others have copied from a node that leaves, and how many of them have everything.
+fn progress(begun: &Cluster, now: &Cluster) -> String {
+    let copied = |name| number(now, name).saturating_sub(number(begun, name));
+    let epoch = number(now, "epoch");
+    let own = now.stat("node_id");
+    let others = now.members.iter().filter(|(id, member)| {
+        *id != own && member.get("roster").is_some_and(|place| place != "none")
+    });
+    let has_all = |member: &str| member.parse::<u64>().is_ok_and(|settled| settled >= epoch);
+    let (mut count, mut complete) = (0, 0);
+    for (_, member) in others {
+        count += 1;
+        complete += u32::from(member.get("settled").is_some_and(|settled| has_all(settled)));
+    }
+    // Before the roster has changed, everybody has what the old one gave them.
+    let is_on_roster = now.members.get(own).is_some_and(|me| me["roster"] != "none");
+    let complete = if is_on_roster { 0 } else { complete };
+    format!(
+        "{complete} of {count} nodes are in sync, {} items and {:.1} MiB copied from here",
+        copied("handed_records"),
+        copied("handed_bytes") as f64 / f64::from(1 << 20)
+    )
+}
+
+pub(super) fn render(text: &str) {
+    let _ = io::stderr().write_all(text.as_bytes());
+}

@@ -1,0 +1,191 @@
+//! A census: how many replicas hold a write that was answered earlier. Redis' WAIT asks for it.
+//!
+//! A write is answered when its quorum has it, and nobody keeps count of later acknowledgements: that would cost
+//! every write something. So the replicas are asked again, as by a read, and those that lag are repaired. A replica
+//! counts if it holds a record that is not older than the *floor*, a version that includes the write.
+//!
+//! Among replicas that meet every write quorum, the newest record is such a floor. Where the write quorum is a
+//! minority, too few may be alive for that, so there the versions of the latest writes are remembered.
+
+use super::super::store::ReplicaStore;
+use super::super::version::Version;
+use super::operation::{Ending, Operation, Step, Task};
+use super::phase::Phase;
+use super::replicas::State;
+use super::{ClientRef, Coordinator, Effects, Turn};
+use ringlane_ring::REPLICAS_MAX;
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::codec;
+use ringlane_types::data::EncodedResp;
+use ringlane_types::key::Key;
+use ringlane_types::request::{Consistency, Operation as Command, Request, Response};
+
+/// Latest writes whose versions a core remembers, at most.
+const WRITES_KEPT: usize = 4096;
+
+/// The question of a census, and its answer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AckCount {
+    /// A version that includes the write; [`Version::NONE`] if none is known. Asking again with that of the answer
+    /// keeps later writes of others from moving the goal.
+    pub floor: Version,
+    /// How many replicas are enough, or how many hold the write.
+    pub replicas: u8,
+}
+
+impl AckCount {
+    fn to_bytes(self) -> [u8; 9] {
+        let mut bytes = [self.replicas; 9];
+        bytes[..8].copy_from_slice(&self.floor.0.to_le_bytes());
+        bytes
+    }
+
+    /// Another node may say anything.
+    fn from_bytes(bytes: &[u8]) -> Self {
+        match bytes.split_first_chunk() {
+            Some((floor, &[replicas])) if usize::from(replicas) <= REPLICAS_MAX => {
+                Self { floor: Version(u64::from_le_bytes(*floor)), replicas }
+            }
+            _ => Self::default(),
+        }
+    }
+
+    /// What a coordinator has answered. If the census failed, no replica is known to hold the write.
+    pub fn replied_by(response: &Response<'_>) -> Self {
+        match response {
+            Response::Data(EncodedResp(bytes)) => Self::from_bytes(bytes),
+            _ => Self::default(),
+        }
+    }
+
+    fn asked_by(task: &Task) -> Self {
+        match codec::decode_request(&task.request).map(|request| request.operation) {
+            Ok(Command::Call(call)) => Self::from_bytes(call.arguments.0),
+            _ => unreachable!("its kind says what it is"),
+        }
+    }
+}
+
+/// The versions of the latest writes of this node's clients, by the hash of their key. A later one takes the
+/// place of an earlier one.
+#[derive(Debug, Default)]
+pub(super) struct LatestWrites(Vec<(u64, Version)>);
+
+impl LatestWrites {
+    fn record(&mut self, hash: u64, version: Version) {
+        self.0.resize(WRITES_KEPT, (0, Version::NONE));
+        let (held, newest) = &mut self.0[Self::place(hash)];
+        *newest = if *held == hash { version.max(*newest) } else { version };
+        *held = hash;
+    }
+
+    fn version(&self, hash: u64) -> Version {
+        let found = self.0.get(Self::place(hash)).filter(|(held, _)| *held == hash);
+        found.map_or(Version::NONE, |(_, version)| *version)
+    }
+
+    fn place(hash: u64) -> usize {
+        (hash >> 16) as usize % WRITES_KEPT
+    }
+}
+
+impl Coordinator {
+    /// Counts the replicas that hold the latest answered write of `key`. The answer, through `turn.effects`, is for
+    /// [`AckCount::replied_by`].
+    pub fn take_ack_count<S: ReplicaStore, O: Effects>(
+        &mut self,
+        requester: ClientRef,
+        key: Key<'_>,
+        mut ack_count: AckCount,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let hash = self.hash(key);
+        if ack_count.floor == Version::NONE {
+            ack_count.floor = self.latest_writes.version(hash.to_bits());
+        }
+        let arguments = ack_count.to_bytes();
+        let operation = Command::Call(Call::new(KeyCommand::AckCount, Arguments(&arguments)));
+        let request = Request { key: key.bytes, hash, operation };
+        self.request(requester, Consistency::One, self.point_of(key), &request, turn);
+    }
+
+    /// A client's request has been performed under `version`.
+    #[inline]
+    pub(super) fn record_executed(&mut self, task: &Task, version: Version) {
+        if task.asked.kind.may_change() && !self.settings.replication.writes_meet() {
+            for key in task.keys() {
+                self.latest_writes.record(self.hash(key).to_bits(), version);
+            }
+        }
+    }
+
+    /// Goes on with a census whose replicas have answered nothing newer than `held`.
+    #[cold]
+    pub(super) fn count_replicas<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        held: Version,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let Operation { task, phase: Phase::Reading(read) } = operation else {
+            unreachable!("the caller has seen its phase");
+        };
+        let Some(since) = read.searches_since else {
+            read.searches_since = Some(turn.now);
+            return self.read(operation, REPLICAS_MAX, turn);
+        };
+        let asked = AckCount::asked_by(task);
+        let has_met = !self.settings.replication.may_miss_writes(read.replicas.replied() as u8);
+        // What is remembered may be newer than all records: the request changed nothing, or its item is gone.
+        let floor = match (asked.floor, has_met) {
+            (Version::NONE, true) => Some(held),
+            (Version::NONE, false) => None,
+            (floor, true) => Some(floor.min(held)),
+            (floor, false) => Some(floor),
+        };
+        let holders = read.replicas.iter().filter(|replica| match replica.state {
+            _ if replica.node == self.topology.me => floor.is_some_and(|floor| held >= floor),
+            State::Replied(version) => floor.is_some_and(|floor| version >= floor),
+            _ => false,
+        });
+        let replicas = holders.count() as u8;
+        if replicas < asked.replicas && self.may_be_found(task.key.get(), read, since, turn.now) {
+            return Step::Wait;
+        }
+        self.repair(task.key.get(), read, held, turn);
+        let counted = AckCount { floor: floor.unwrap_or(Version::NONE), replicas }.to_bytes();
+        task.response.clear();
+        codec::append_response(&Response::Data(EncodedResp(&counted)), &mut task.response);
+        Step::End(Ending::Executed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_no_census_counts_no_replica() {
+        let ack_count = AckCount { floor: Version(0x0102_0304_0506_0708), replicas: 3 };
+        assert_eq!(
+            AckCount::replied_by(&Response::Data(EncodedResp(&ack_count.to_bytes()))),
+            ack_count
+        );
+        let too_many = AckCount { replicas: 200, ..ack_count }.to_bytes();
+        for wrong in [&b""[..], b"-ERR something\r\n", &too_many] {
+            assert_eq!(AckCount::replied_by(&Response::Data(EncodedResp(wrong))).replicas, 0);
+        }
+        assert_eq!(AckCount::replied_by(&Response::Uncertain).replicas, 0);
+    }
+
+    #[test]
+    fn a_version_is_never_told_of_another_key_nor_replaced_by_an_older_one() {
+        let mut writes = LatestWrites::default();
+        assert_eq!(writes.version(1), Version::NONE);
+        writes.record(1, Version(7));
+        writes.record(1, Version(5));
+        assert_eq!((writes.version(1), writes.version(2)), (Version(7), Version::NONE));
+        writes.record(2, Version(6));
+        assert_eq!((writes.version(1), writes.version(2)), (Version::NONE, Version(6)));
+    }
+}

@@ -1,0 +1,104 @@
+//! Which replica a read asks first: one in this node's zone, and among several the less busy of two picked at
+//! random (Mitzenmacher, "The power of two choices in randomized load balancing", 2001).
+//!
+//! Refused: always the least busy one. All cores of all nodes would choose it at the same moment.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use super::super::identity::NodeKey;
+use super::super::view::View;
+use super::Members;
+use ringlane_ring::Point;
+use ringlane_types::time::Instant;
+
+/// Places in each table. Nodes or keys that share one only make a choice less apt.
+const SLOTS: usize = 256;
+/// For this long after a write, reads of its key follow it.
+const FOLLOW_WRITES_FOR: Duration = Duration::from_secs(1);
+
+/// What one core knows of distance and load.
+#[derive(Debug)]
+pub(super) struct ReplicaSelector {
+    me: NodeKey,
+    /// The other members in this node's zone.
+    near: HashSet<NodeKey, ahash::RandomState>,
+    /// Operations that wait for a node.
+    loads: Box<[u32; SLOTS]>,
+    /// Keys that were written lately, and when.
+    written: Box<[(Point, Instant); SLOTS]>,
+    random: u64,
+}
+
+impl ReplicaSelector {
+    pub(super) fn new(me: NodeKey, hasher: ahash::RandomState) -> Self {
+        Self {
+            me,
+            near: HashSet::with_hasher(hasher),
+            loads: Box::new([0; SLOTS]),
+            written: Box::new([(Point(0), Instant::default()); SLOTS]),
+            random: me.0,
+        }
+    }
+
+    /// Learns the zones of a new view.
+    pub(super) fn on_view(&mut self, view: &View) {
+        let own = view.roster().member(self.me).map_or("", |member| &member.zone);
+        let members = view.roster().members().iter();
+        let near = members.filter(|it| !own.is_empty() && *it.zone == *own && it.key != self.me);
+        self.near.clear();
+        self.near.extend(near.map(|member| member.key));
+    }
+
+    /// An operation that `counted` for one node, or none, now waits for `awaited`.
+    #[inline]
+    pub(super) fn recount(&mut self, counted: &mut Option<NodeKey>, awaited: Option<NodeKey>) {
+        if let Some(node) = std::mem::replace(counted, awaited) {
+            let load = &mut self.loads[node.0 as usize % SLOTS];
+            *load = load.checked_sub(1).expect("it was counted");
+        }
+        if let Some(node) = awaited {
+            self.loads[node.0 as usize % SLOTS] += 1;
+        }
+    }
+
+    /// A write goes to the first replica of `point`. Where quorums need not meet, another one may not have it yet
+    /// when its client reads the key.
+    pub(super) fn record_write(&mut self, point: Point, now: Instant) {
+        self.written[slot_of(point)] = (point, now);
+    }
+
+    /// `members` in the order in which a read of a key at `point` asks them.
+    pub(super) fn order(&mut self, members: &Members, point: Point, now: Instant) -> Members {
+        let mut order = members.clone();
+        let (written, at) = self.written[slot_of(point)];
+        if written == point && now.since(at) < FOLLOW_WRITES_FOR {
+            return order;
+        }
+        let is_near = |node| !self.near.is_empty() && self.near.contains(&node);
+        order.sort_by_key(|(node, _)| (*node == self.me, !is_near(*node)));
+        let choices = match order.iter().take_while(|(node, _)| is_near(*node)).count() {
+            0 => order.iter().take_while(|(node, _)| *node != self.me).count(),
+            near => near,
+        };
+        if choices > 1 {
+            let one = self.below(choices);
+            let other = (one + 1 + self.below(choices - 1)) % choices;
+            let load = |at: usize| self.loads[order[at].0.0 as usize % SLOTS];
+            let chosen = if load(other) < load(one) { other } else { one };
+            order.swap(0, chosen);
+        }
+        order
+    }
+
+    fn below(&mut self, bound: usize) -> usize {
+        // Knuth's generator, whose upper bits are the good ones.
+        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (((self.random >> 32) * bound as u64) >> 32) as usize
+    }
+}
+
+/// By the upper bits: the points of Redis' slots have no others.
+fn slot_of(point: Point) -> usize {
+    (point.0 >> 24) as usize % SLOTS
+}

@@ -1,0 +1,415 @@
+//! The steps of a transaction, request by request. What each replaces is kept, so that all can be undone.
+
+use super::work::{ARGUMENT_BYTES_PER_WORK, COPIED_BYTES_PER_WORK, REQUEST_WORK, Refusal, Work};
+use super::{Coordinator, Effects, ReplicaStore, Turn, Version};
+use crate::coordinator::unconfirmed_writes::Held;
+use crate::coordinator::undo::UndoRecord;
+use crate::delta::Draft;
+use crate::record::{Record, RecordBuf};
+use ringlane_functions::Chain;
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::data::{EncodedResp, NextPart};
+use ringlane_types::key::{Key, KeyBuf};
+use ringlane_types::limit_errors::{LONG_REPLY, LONG_VALUE, abort_reason, allows_long_reply};
+use ringlane_types::program::{Program, ProgramCall};
+use ringlane_types::request::{Get, Operation as Command, ReplyLimit, Request, Response};
+use ringlane_types::transaction::{
+    Link, ReplySizeEstimate, Role, TransactionStep, absence, seen_in,
+};
+use ringlane_types::{MemoryPressure, codec};
+
+mod copying;
+mod programs;
+
+/// Most bytes that its chains carry from link to link, which copies them.
+const CARRIED_BYTES_MAX: usize = 8 << 20;
+/// The commands that make a new collection are sent up to this part of a transaction's bytes. A copy costs no more.
+const FRESH_PART: usize = 4;
+
+/// How far the steps have come.
+#[derive(Debug, Default)]
+pub(super) struct Steps {
+    /// Where in their list the present step begins, and the one that was performed before it.
+    at: usize,
+    previous: Option<usize>,
+    /// The list of the answers so far.
+    pub replies: Vec<u8>,
+    /// The present step, if it is a program that has begun, and the room that it has.
+    program: Option<(Box<dyn Program>, usize)>,
+    /// The key and the ticket of a long search or removal that has not been answered yet.
+    later: Option<(KeyBuf, NextPart)>,
+    chain: Chain,
+    carried_bytes: usize,
+    pub has_begun: bool,
+    /// They have used a key of which other nodes may have a newer record.
+    pub is_trial: bool,
+    /// They include a program or a reply that is longer than any estimate.
+    may_exceed_estimate: bool,
+    /// The reply for [`Refusal::Limit`].
+    pub limit_error: Vec<u8>,
+}
+
+impl Steps {
+    /// Bytes that they hold, or may.
+    pub(super) fn bytes(&self) -> usize {
+        self.replies.len() + self.chain.bytes() + self.program.as_ref().map_or(0, |it| it.1)
+    }
+
+    /// Aborts the transaction with the error of a command that has met a limit.
+    fn abort(&mut self, reason: &Response<'_>) -> Refusal {
+        self.limit_error = match reason {
+            Response::OutOfMemory => return Refusal::NoMemory,
+            Response::TooLarge => format!("-{LONG_VALUE}\r\n").into_bytes(),
+            Response::Data(EncodedResp(reply @ [b'-', error @ ..]))
+                if !error.starts_with(LONG_REPLY.as_bytes()) =>
+            {
+                reply.to_vec()
+            }
+            _ => return Refusal::TooLarge,
+        };
+        Refusal::Limit
+    }
+
+    /// Refuses replies that the client has no room for. Not every length can be estimated.
+    pub(super) fn check_capacity(&self, reply_limit: usize) -> Result<(), Refusal> {
+        match self.replies.len() {
+            bytes if self.may_exceed_estimate && bytes > reply_limit => {
+                Err(Refusal::NeedsCapacity(bytes + bytes / 8))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// What has become of a step in this slice.
+enum Replied {
+    /// Its answer has been appended.
+    Yes,
+    /// It is a program or a long command that goes on.
+    NotYet,
+    /// It has none, and neither have the steps behind it.
+    Never,
+}
+
+impl Coordinator {
+    /// Finds what can be known before anything is done, so that little has to be undone.
+    pub(super) fn check_steps<S: ReplicaStore, O: Effects>(
+        &mut self,
+        list: &[u8],
+        reply_limit: usize,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<(), Refusal> {
+        let bytes_max = self.settings.transaction_bytes_max;
+        let (mut expected, mut bytes, mut found) = (ReplySizeEstimate::default(), 0, Vec::new());
+        for TransactionStep { role, request } in TransactionStep::read_all(list).flatten() {
+            let key = request.full_key();
+            self.attempts.expose(key);
+            if let Role::Condition(seen) = role {
+                let mut look = Request { operation: Command::Get(Get::INSPECT), ..request };
+                found.clear();
+                self.execute_request(&mut look, Version::NONE, &mut found, turn);
+                let found = seen_in(&codec::decode_response(&found).expect("of the store"));
+                if !seen.holds(found, || turn.held_version(key).0) {
+                    return Err(Refusal::Changed);
+                }
+            } else {
+                let request = &Request { hash: self.hash(key), ..request };
+                let asked = (role, request, codec::encoded_request_bytes(request));
+                let bytes_of =
+                    |held: Held| if held.is_large { bytes_max } else { held.value_bytes };
+                let held = || turn.held(key).map_or(0, bytes_of);
+                bytes += expected.step_bytes(asked, bytes_max, held);
+            }
+        }
+        match bytes.min(bytes_max) {
+            // A little more, since values may grow meanwhile.
+            bytes if bytes > reply_limit => Err(Refusal::NeedsCapacity(bytes + bytes / 8)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Goes on with the steps of `list` until the slice is over. True if none is left.
+    pub(super) fn execute_steps<S: ReplicaStore, O: Effects>(
+        &mut self,
+        steps: &mut Steps,
+        work: &mut Work<'_>,
+        list: &[u8],
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<bool, Refusal> {
+        steps.has_begun = true;
+        let mut reply = Vec::new();
+        while let Some((step, next)) = TransactionStep::at(list, steps.at) {
+            if matches!(step.role, Role::Condition(_)) {
+                steps.at = next;
+                continue;
+            }
+            if work.budget.is_spent(turn) {
+                return Ok(false);
+            }
+            reply.clear();
+            match self.execute_step(steps, work, (list, step, next), &mut reply, turn)? {
+                Replied::Yes => {}
+                Replied::NotYet => return Ok(false),
+                Replied::Never => break,
+            }
+            steps.replies.extend_from_slice(&(reply.len() as u32).to_le_bytes());
+            steps.replies.extend_from_slice(&reply);
+            let response = codec::decode_response(&reply).expect("of the store");
+            // A script may return any error, so `run_program` decides for it.
+            let is_script = matches!(step.request.operation, Command::Call(it) if it.function == KeyCommand::Script);
+            match abort_reason(&step.request.operation, &response) {
+                Some(reason) if !is_script => return Err(steps.abort(&reason)),
+                _ if matches!((step.role, response), (Role::Copy, Response::NotStored)) => break,
+                _ => (steps.previous, steps.at) = (Some(steps.at), next),
+            }
+            steps.may_exceed_estimate |= steps.replies.len() > self.settings.transaction_bytes_max;
+            if steps.replies.len() > self.settings.reply_bytes_max
+                || steps.carried_bytes > CARRIED_BYTES_MAX
+            {
+                return Err(Refusal::TooLarge);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Begins or goes on with a `step` of `list`, behind which the `next` begins.
+    fn execute_step<S: ReplicaStore, O: Effects>(
+        &mut self,
+        steps: &mut Steps,
+        work: &mut Work<'_>,
+        (list, step, next): (&[u8], TransactionStep<'_>, usize),
+        reply: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<Replied, Refusal> {
+        let request = &step.request.with_reply_limit(ReplyLimit::FULL);
+        match (step.role, request.operation) {
+            (Role::Link(link), _) => {
+                self.execute_chain_link(steps, work, (link, request), reply, turn)
+            }
+            (Role::Watch, Command::Get(_)) => {
+                self.execute_in_transaction(&mut steps.is_trial, work, request, reply, turn)?;
+                if let Ok(Response::Miss) = codec::decode_response(reply) {
+                    // Each removal leaves a tombstone with a higher version.
+                    let data = absence(turn.held_version(request.full_key()).0);
+                    reply.clear();
+                    codec::append_response(&Response::Data(EncodedResp(&data)), reply);
+                }
+                Ok(Replied::Yes)
+            }
+            (Role::Copy, Command::Store(_)) => {
+                let source = steps.previous.and_then(|at| TransactionStep::at(list, at));
+                let Some((source, _)) = source else { return Ok(Replied::Never) };
+                let copy = (source.request.full_key(), request, next < list.len());
+                self.copy_value(steps, work, copy, reply, turn)
+            }
+            _ if steps.program.is_some() => {
+                self.run_program(steps, work, request.database(), reply, turn)
+            }
+            (_, Command::Call(Call { function: KeyCommand::Script, arguments, .. })) => {
+                self.begin_script(steps, work, (arguments, request.database()), reply, turn)
+            }
+            (_, operation) => match ProgramCall::of_step(&operation) {
+                Some(call) => {
+                    self.begin_program(steps, ringlane_programs::start(call));
+                    self.run_program(steps, work, request.database(), reply, turn)
+                }
+                None => {
+                    let mut has_reply = steps.later.is_none()
+                        && self.begin_request(steps, work, request, reply, turn)?;
+                    while !has_reply && !work.budget.is_spent(turn) {
+                        has_reply = self.continue_request(steps, work, reply, turn)?;
+                    }
+                    Ok(if has_reply { Replied::Yes } else { Replied::NotYet })
+                }
+            },
+        }
+    }
+
+    /// Performs a request and puts its response into the empty `response`. False if it is a long search or removal,
+    /// which the store has only begun.
+    fn begin_request<S: ReplicaStore, O: Effects>(
+        &mut self,
+        steps: &mut Steps,
+        work: &mut Work<'_>,
+        request: &Request<'_>,
+        response: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<bool, Refusal> {
+        let is_on_collection = request.operation.is_on_collection();
+        let reply_limit = if is_on_collection { ReplyLimit::IN_SLICES } else { ReplyLimit::FULL };
+        let request = &request.with_reply_limit(reply_limit);
+        self.execute_in_transaction(&mut steps.is_trial, work, request, response, turn)?;
+        let ticket = is_on_collection.then(|| ticket_in(response)).flatten();
+        steps.later = ticket.map(|ticket| (request.full_key().into(), ticket));
+        Ok(ticket.is_none())
+    }
+
+    /// Has the store do a slice of that. True if `response` is now its response.
+    fn continue_request<S: ReplicaStore, O: Effects>(
+        &mut self,
+        steps: &mut Steps,
+        work: &mut Work<'_>,
+        response: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<bool, Refusal> {
+        let (key, ticket) = steps.later.take().expect("it has begun");
+        let list = ticket.arguments();
+        let operation = Command::Call(Call::new(KeyCommand::ContinueReply, Arguments(&list)));
+        let request = &Request { key: &key.bytes, hash: self.hash(key.get()), operation };
+        response.clear();
+        self.execute_in_transaction(&mut steps.is_trial, work, request, response, turn)?;
+        if let Ok(Response::Miss) = codec::decode_response(response) {
+            return Err(refusal_for_loss(key.get(), work, turn));
+        }
+        steps.later = ticket_in(response).map(|ticket| (key, ticket));
+        Ok(steps.later.is_none())
+    }
+
+    /// Performs one request of a transaction and appends its response. What it replaces is kept, and what it does
+    /// to a collection is noted. A key that no step names is added, if it has the same tag.
+    fn execute_in_transaction<S: ReplicaStore, O: Effects>(
+        &mut self,
+        is_trial: &mut bool,
+        work: &mut Work<'_>,
+        request: &Request<'_>,
+        responses: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<(), Refusal> {
+        let key = request.full_key();
+        let at = match work.transaction.place_of(key) {
+            Ok(at) => at,
+            Err(rank) => self.discover(is_trial, work, (rank, key), turn)?,
+        };
+        let state = &mut work.transaction.keys[at];
+        if !std::mem::replace(&mut state.is_used, true) {
+            self.attempts.expose(key);
+        }
+        let (start, bytes_before) = (responses.len(), state.undo_bytes());
+        if request.operation.may_change() {
+            let frees_first =
+                *work.transaction.frees_first.get_or_insert(!request.operation.may_grow());
+            let tolerated = if frees_first { MemoryPressure::Full } else { MemoryPressure::Normal };
+            if self.lacks_replica_memory(request, tolerated, turn.now) {
+                return Err(Refusal::NoMemory);
+            }
+            if state.prior.is_none() {
+                state.undo = work.needs_undo.then(|| UndoRecord::keep(key, turn.store, turn.now));
+                let held = self.attempts.disclose(key, turn.store, turn.now);
+                let prior = RecordBuf::copied(&held.unwrap_or(Record::deleted(Version::NONE)));
+                if prior.get().is_large() {
+                    turn.store.checkpoint(key, turn.now);
+                }
+                state.prior = Some(prior);
+            }
+            let had_collection = turn.held(key).is_some_and(|held| held.is_collection);
+            turn.store.allow_overdraft(frees_first);
+            self.execute_request(&mut { *request }, work.version, responses, turn);
+            turn.store.allow_overdraft(false);
+            let draft = state.draft.get_or_insert_with(|| Draft::new(state.known));
+            draft.add((&request.operation, &responses[start..]), had_collection, turn.store);
+            let bytes_max = self.settings.transaction_bytes_max;
+            draft.limit(bytes_max, bytes_max / FRESH_PART);
+            state.is_written |= turn.held_version(key) == work.version;
+        } else {
+            // Writes keep the usual limit, since replicas repeat them under it.
+            if matches!(request.operation, Command::Call(call) if allows_long_reply(call.function))
+            {
+                turn.store.raise_reply_limit(self.settings.reply_bytes_max);
+            }
+            self.execute_request(&mut { *request }, Version::NONE, responses, turn);
+            turn.store.raise_reply_limit(0);
+        }
+        let bytes = state.undo_bytes();
+        let copied = responses.len() - start + bytes.saturating_sub(bytes_before);
+        work.budget.spend(work_of(request) + copied / COPIED_BYTES_PER_WORK);
+        work.transaction.undo_bytes = work.transaction.undo_bytes + bytes - bytes_before;
+        if work.transaction.held_bytes() + turn.store.undo_bytes() > self.run_bytes_max() {
+            return Err(Refusal::TooLarge);
+        }
+        Ok(())
+    }
+
+    /// Most bytes of a transaction's keys, of what replicas are to be sent, and of what is kept to undo it.
+    pub(super) fn run_bytes_max(&self) -> usize {
+        (self.settings.operation_bytes_max / 2).max(2 * self.settings.effect_bytes_max)
+    }
+
+    /// Adds a key to those of a transaction, and returns its place. The run goes on with what is held here, to find
+    /// further ones, but counts only if no other node can know better.
+    fn discover<S: ReplicaStore, O: Effects>(
+        &mut self,
+        is_trial: &mut bool,
+        work: &mut Work<'_>,
+        (rank, key): (usize, Key<'_>),
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<usize, Refusal> {
+        let (transaction, pinned) = (&mut *work.transaction, self.settings.pinned);
+        if key.tag(pinned) != transaction.keys[0].key.get().tag(pinned) {
+            return Err(Refusal::OtherTag);
+        }
+        if !transaction.has_capacity_for(key, self.settings.effect_bytes_max) {
+            return Err(Refusal::TooLarge);
+        }
+        let known = turn.held_version(key);
+        let at = transaction.discover(rank, key, known);
+        *is_trial |= !self.topology.is_sole_replica(self.point_of(key));
+        // A write under this version must be newer than all that it replaces.
+        let is_overtaken = known >= work.version;
+        // A key with a backlog is waited for before the next run.
+        if is_overtaken || turn.store.is_busy(key) { Err(Refusal::Overtaken) } else { Ok(at) }
+    }
+
+    /// Performs a link of a chain and appends its answer.
+    fn execute_chain_link<S: ReplicaStore, O: Effects>(
+        &mut self,
+        Steps { chain, carried_bytes, is_trial, .. }: &mut Steps,
+        work: &mut Work<'_>,
+        link: (Link, &Request<'_>),
+        reply: &mut Vec<u8>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<Replied, Refusal> {
+        let mut outcome = Ok(());
+        let execute = |request: &Request<'_>, visit: &mut dyn FnMut(&Response<'_>)| {
+            let mut response = Vec::new();
+            outcome = outcome.and_then(|()| {
+                self.execute_in_transaction(is_trial, work, request, &mut response, turn)
+            });
+            visit(&codec::decode_response(&response).unwrap_or(Response::OutOfMemory));
+        };
+        chain.follow(link, execute, |response| {
+            codec::append_response(response, reply);
+        });
+        *carried_bytes += chain.bytes();
+        outcome.map(|()| Replied::Yes)
+    }
+}
+
+/// Why a transaction ends whose step has failed half way through the large collection of `key`. If that has expired as
+/// the transaction found it, the next run finds none. Else memory was short.
+fn refusal_for_loss<S: ReplicaStore, O>(
+    key: Key<'_>,
+    Work { transaction, .. }: &Work<'_>,
+    turn: &mut Turn<'_, S, O>,
+) -> Refusal {
+    let state = transaction.place_of(key).ok().map(|at| &transaction.keys[at]);
+    let found = match state.and_then(|state| state.prior.as_ref()) {
+        Some(prior) => Some(prior.get()).filter(Record::is_large),
+        None => turn.store.read(key, turn.now),
+    };
+    let has_expired = found.is_some_and(|record| record.visible(turn.now).is_none());
+    if has_expired { Refusal::Overtaken } else { Refusal::NoMemory }
+}
+
+/// The ticket that an encoded response has in the place of an answer.
+fn ticket_in(response: &[u8]) -> Option<NextPart> {
+    let Ok(Response::Data(data)) = codec::decode_response(response) else { return None };
+    data.part()?.1
+}
+
+/// What a request counts as, besides what the store counts.
+fn work_of(request: &Request<'_>) -> usize {
+    match request.operation {
+        Command::Call(call) => REQUEST_WORK + call.arguments.0.len() / ARGUMENT_BYTES_PER_WORK,
+        _ => REQUEST_WORK + codec::encoded_request_bytes(request) / COPIED_BYTES_PER_WORK,
+    }
+}

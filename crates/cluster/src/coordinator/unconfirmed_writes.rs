@@ -1,0 +1,155 @@
+//! Guarded writes that no other replica has confirmed.
+//!
+//! One that is refused everywhere else can be undone, so that the request is computed again, if
+//! nobody has seen it: neither a client, nor another node, nor a write computed from it. So every
+//! way by which a record leaves this core goes through [`UnconfirmedWrites::disclose`], which remembers that;
+//! for decisions of this core, [`Turn::held`] has the version and the length of a record.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use super::super::record::{Content, Record};
+use super::super::store::ReplicaStore;
+use super::super::version::Version;
+use super::Turn;
+use ringlane_types::hash::{HashSecret, KeyHash};
+use ringlane_types::key::Key;
+use ringlane_types::request::Marks;
+use ringlane_types::time::Instant;
+
+/// A guarded write that only this core is known to hold.
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    version: Version,
+    /// The first of the chain of unconfirmed writes from which it was computed.
+    since: Version,
+    /// Somebody has seen it, or computed from it.
+    exposed: bool,
+}
+
+/// The attempts of one core, by the hash of their key.
+#[derive(Debug)]
+pub(super) struct UnconfirmedWrites {
+    secret: Rc<HashSecret>,
+    by_hash: HashMap<u64, Attempt, ahash::RandomState>,
+}
+
+impl UnconfirmedWrites {
+    /// No attempts.
+    pub(super) fn new(secret: Rc<HashSecret>) -> Self {
+        let by_hash = HashMap::with_hasher(secret.table_hasher());
+        Self { secret, by_hash }
+    }
+
+    fn hash(&self, key: Key<'_>) -> u64 {
+        KeyHash::of_key(key, &self.secret).to_bits()
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_hash.is_empty()
+    }
+
+    /// A guarded write of `key`, computed from `base`, is in progress.
+    pub(super) fn begin(&mut self, key: Key<'_>, base: Version, version: Version) {
+        assert!(version > base, "what is computed is newer than what it was computed from");
+        let hash = self.hash(key);
+        let before = self.by_hash.get(&hash).filter(|before| before.version == base);
+        assert!(before.is_none_or(|before| before.exposed), "it was read to compute from it");
+        let since = before.map_or(version, |before| before.since);
+        assert!(since <= version, "a chain begins with its oldest write");
+        self.by_hash.insert(hash, Attempt { version, since, exposed: false });
+    }
+
+    /// Whether the record of `key` with version `held` includes the attempt `version`: it was
+    /// computed here from it.
+    pub(super) fn follows(&self, key: Key<'_>, held: Version, version: Version) -> bool {
+        assert!(version != Version::NONE, "a write has a version");
+        let attempt = self.by_hash.get(&self.hash(key));
+        attempt.is_some_and(|attempt| attempt.version == held && attempt.since <= version)
+    }
+
+    /// The record of `key` for somebody else: a client, another node, or a computation. The only
+    /// way to one, so that it cannot be forgotten that it was seen.
+    pub(super) fn disclose<'s, S: ReplicaStore>(
+        &mut self,
+        key: Key<'_>,
+        store: &'s mut S,
+        now: Instant,
+    ) -> Option<Record<'s>> {
+        self.expose(key);
+        store.read(key, now)
+    }
+
+    /// The record of `key` for the replicas of the write that made it: their answers decide what
+    /// becomes of it, so this exposes nothing. The caller does where it is another write's.
+    pub(super) fn replicate<'s, S: ReplicaStore>(
+        &self,
+        key: Key<'_>,
+        store: &'s mut S,
+        now: Instant,
+    ) -> Option<Record<'s>> {
+        store.read(key, now)
+    }
+
+    /// Somebody sees the record of `key`.
+    pub(super) fn expose(&mut self, key: Key<'_>) {
+        if self.is_empty() {
+            return;
+        }
+        let hash = self.hash(key);
+        if let Some(attempt) = self.by_hash.get_mut(&hash) {
+            attempt.exposed = true;
+        }
+    }
+
+    /// Somebody sees all records.
+    pub(super) fn expose_all(&mut self) {
+        self.by_hash.values_mut().for_each(|attempt| attempt.exposed = true);
+    }
+
+    /// The write `version` of `key` is decided. Returns whether it was an attempt that nobody had
+    /// seen.
+    pub(super) fn end(&mut self, key: Key<'_>, version: Version) -> bool {
+        let hash = self.hash(key);
+        let own = |attempt: &Attempt| attempt.version == version;
+        if !self.by_hash.get(&hash).is_some_and(own) {
+            return false;
+        }
+        let attempt = self.by_hash.remove(&hash).expect("just looked at");
+        assert!(attempt.since <= attempt.version && attempt.version == version);
+        !attempt.exposed
+    }
+}
+
+/// What is held of a key, as far as it may be looked at without disclosing the record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Held {
+    pub version: Version,
+    pub value_bytes: usize,
+    /// Whether the next meta get wins its lease: it is stale, and nobody has won yet.
+    pub offers_lease: bool,
+    pub is_collection: bool,
+    /// Whether it is a large one, of which `value_bytes` says nothing.
+    pub is_large: bool,
+}
+
+impl<S: ReplicaStore, O> Turn<'_, S, O> {
+    /// What is held of `key`, for this core's own decisions.
+    pub(super) fn held(&mut self, key: Key<'_>) -> Option<Held> {
+        let held = |record: Record<'_>| Held {
+            version: record.version,
+            value_bytes: record.value_bytes(),
+            is_collection: record.is_collection(),
+            is_large: record.is_large(),
+            offers_lease: matches!(record.content, Content::Live(live)
+                if live.marks & (Marks::STALE_BIT | Marks::WON_BIT) == Marks::STALE_BIT),
+        };
+        self.store.read(key, self.now).map(held)
+    }
+
+    /// The version held of `key`.
+    pub(super) fn held_version(&mut self, key: Key<'_>) -> Version {
+        self.held(key).map_or(Version::NONE, |held| held.version)
+    }
+}

@@ -1,0 +1,161 @@
+//! Amendments: what a write has done to a large collection, for replicas that hold the version before it.
+//!
+//! One travels as the value of a [record](Form::Amended), whose version, deadline and marks are those after the write.
+//!
+//! ```text
+//! amendment  base u64 | is fresh u8 | function u16 | length u32 | arguments | function u16 | ...
+//! ```
+
+use super::record::{Content, Form, Live, Record};
+use super::store::ReplicaStore;
+use super::version::Version;
+use ringlane_types::ValueType;
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::codec;
+use ringlane_types::request::{Operation, Response, Value};
+use ringlane_types::wire::{Reader, Writer};
+
+/// Bytes before the calls.
+const HEAD_BYTES: usize = 9;
+/// Bytes of a call before its arguments.
+const CALL_BYTES: usize = 6;
+
+/// The commands of one write.
+#[derive(Clone, Copy, Debug)]
+pub struct SentDelta<'b> {
+    /// The version that the key had before.
+    pub base: Version,
+    /// They begin with no collection, so they can be repeated whatever a replica holds.
+    pub is_fresh: bool,
+    calls: &'b [u8],
+}
+
+impl<'b> SentDelta<'b> {
+    /// The amendment that `record` is, if it is one.
+    pub fn of(record: &Record<'b>) -> Option<Self> {
+        let Content::Live(Live { form: Form::Amended, value: Value::Whole(bytes), .. }) =
+            record.content
+        else {
+            return None;
+        };
+        let mut reader = Reader::new(bytes);
+        let (base, is_fresh) = (Version(reader.u64().ok()?), reader.u8().ok()? == 1);
+        Some(Self { base, is_fresh, calls: reader.rest() })
+    }
+
+    /// Whether it can be repeated on this record.
+    pub fn fits(&self, held: Option<&Record<'_>>) -> bool {
+        self.is_fresh || held.is_some_and(|held| held.version == self.base && held.is_collection())
+    }
+
+    /// Its calls. They end before one that is malformed.
+    pub fn calls(&self) -> impl Iterator<Item = Call<'b>> + use<'b> {
+        let mut reader = Reader::new(self.calls);
+        std::iter::from_fn(move || {
+            let function = KeyCommand::from_code(reader.u16().ok()?)?;
+            Some(Call::new(function, Arguments(reader.long().ok()?)))
+        })
+    }
+
+    /// The calls of `record` behind their first `from` bytes, until they have `bytes`, as an amendment that is made in
+    /// `part`; and where the rest begins, if there is one. All parts but the first amend the version that they make.
+    /// Any other record is its own only part.
+    pub(crate) fn part_of<'p>(
+        record: &Record<'p>,
+        from: usize,
+        bytes: usize,
+        part: &'p mut Vec<u8>,
+    ) -> (Record<'p>, Option<usize>) {
+        let (Some(whole), Content::Live(live)) = (SentDelta::of(record), record.content) else {
+            return (*record, None);
+        };
+        let mut end = from;
+        for call in (SentDelta { calls: &whole.calls[from..], ..whole }).calls() {
+            end += CALL_BYTES + call.arguments.0.len();
+            if end - from >= bytes {
+                break;
+            }
+        }
+        let next = Some(end).filter(|end| (from + 1..whole.calls.len()).contains(end));
+        if from == 0 && next.is_none() {
+            return (*record, None);
+        }
+        part.put_u64(if from == 0 { whole.base.0 } else { record.version.0 });
+        part.put_u8((from == 0 && whole.is_fresh).into());
+        part.put(&whole.calls[from..end]);
+        let content = Content::Live(Live { value: Value::Whole(part), ..live });
+        (Record { content, ..*record }, next)
+    }
+
+    /// Appends a call to one that is being made.
+    pub fn add_call(call: &Call<'_>, delta: &mut Vec<u8>) {
+        delta.put_u16(call.function as u16);
+        delta.put_long(call.arguments.0);
+    }
+}
+
+/// An amendment while the requests of its write are performed.
+#[derive(Debug)]
+pub(crate) struct Draft {
+    bytes: Vec<u8>,
+    /// Something was done that cannot be repeated: replicas have to copy the collection.
+    is_spoilt: bool,
+}
+
+impl Draft {
+    /// One that changes nothing of version `base`.
+    pub(crate) fn new(base: Version) -> Self {
+        let mut bytes = Vec::with_capacity(128);
+        bytes.put_u64(base.0);
+        bytes.put_u8(0);
+        Self { bytes, is_spoilt: false }
+    }
+
+    /// Adds an operation that `store` has just performed with this encoded response, on a key that
+    /// `had_collection` or not.
+    pub(crate) fn add(
+        &mut self,
+        (operation, response): (&Operation<'_>, &[u8]),
+        had_collection: bool,
+        store: &mut impl ReplicaStore,
+    ) {
+        // All else removes or replaces a collection, or leaves its elements alone.
+        let Operation::Call(call) = operation else { return };
+        let response = codec::decode_response(response);
+        if call.function.value_type() == ValueType::String {
+            self.is_spoilt |= call.function >= KeyCommand::CopyOut
+                && !matches!(response, Ok(Response::WrongType));
+        } else if let Ok(Response::Data(_)) = response {
+            if !had_collection || store.has_begun_anew() {
+                self.bytes.truncate(HEAD_BYTES);
+                (self.bytes[HEAD_BYTES - 1], self.is_spoilt) = (1, false);
+            }
+            self.is_spoilt = self.is_spoilt || !store.add_effect(call, &mut self.bytes);
+        }
+    }
+
+    /// Has replicas copy the collection instead if it is longer than `bytes_max`, or than `fresh_bytes_max` if it begins
+    /// with none.
+    pub(crate) fn limit(&mut self, bytes_max: usize, fresh_bytes_max: usize) {
+        let is_fresh = self.bytes[HEAD_BYTES - 1] == 1;
+        if self.bytes.len() > if is_fresh { fresh_bytes_max } else { bytes_max } {
+            (self.bytes, self.is_spoilt) = (self.bytes[..HEAD_BYTES].to_vec(), true);
+        }
+    }
+
+    /// Its length.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// What replicas are sent of `written`, the record that the write has left.
+    pub(crate) fn in_place_of<'r>(&'r self, written: Record<'r>) -> Record<'r> {
+        match written.content {
+            Content::Live(live) if live.form == Form::Large && !self.is_spoilt => {
+                let live = Live { form: Form::Amended, value: Value::Whole(&self.bytes), ..live };
+                Record { content: Content::Live(live), ..written }
+            }
+            _ => written,
+        }
+    }
+}

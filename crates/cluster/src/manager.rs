@@ -1,0 +1,568 @@
+//! One node's view of its cluster: liveness, membership, data movement.
+//!
+//! Gossip ([`Membership`]) determines liveness, the members' decisions ([`RosterConsensus`])
+//! determine the roster, and each node reports how far it has copied the ranges assigned to it. The
+//! governor combines the three: it founds the cluster or requests to join, has dead nodes removed
+//! after a while, delays decisions until the last one has been rebalanced, and notifies the cores
+//! of its node of what is in effect.
+//!
+//! There is one governor per node. It runs beside the cores and handles a few messages per second.
+
+use core::net::SocketAddr;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+
+use super::flushed::Flushed;
+use super::identity::{Boot, Identity, NodeKey};
+use super::manager_notice::{ManagerNotice, Replicated};
+use super::membership::{Membership, MembershipEvent, MembershipSettings};
+use super::message::{Messages, NodeMessage};
+use super::node_usage::NodeUsage;
+use super::quorum::Replication;
+use super::roster::{Roster, RosterChange, RosterMember};
+use super::roster_consensus::{
+    ConsensusEffect, ConsensusEvent, ConsensusMessage, RosterConsensus, Situation,
+};
+use super::view::View;
+use ringlane_ring::RingParameters;
+use ringlane_types::time::Instant;
+
+mod admin;
+mod bootstrap;
+mod clock_sync;
+mod cluster_id;
+mod departures;
+mod event;
+mod freshness;
+mod full_restart;
+mod hot_list;
+mod hot_points;
+mod late_rejoin;
+mod link_loss_probes;
+mod liveness;
+mod log_lines;
+mod majority;
+mod names;
+mod outdated;
+mod rebalancing;
+mod rejoin;
+mod replacing;
+mod replicated;
+mod report;
+mod restarting;
+#[cfg(test)]
+mod tests;
+mod upgrading;
+
+pub use admin::SteeringRefusal;
+use bootstrap::Bootstrap;
+pub use clock_sync::SKEW_WARNING_MILLIS;
+pub use event::{LogLine, ManagerEffect, ManagerEvent, MemberStatus};
+use freshness::Freshness;
+pub use hot_list::{HOT_KEYS_REPORTED, KeyRates};
+use hot_list::{HotList, Reporter};
+pub use hot_points::HOT_POINTS_MAX;
+use hot_points::HotPoints;
+use link_loss_probes::LinkLossProbes;
+use log_lines::{log, send_consensus};
+use names::JoinNames;
+use outdated::Standing;
+use rebalancing::{Rebalancing, Status};
+use rejoin::Returning;
+use replicated::Reports;
+pub use report::Departure;
+
+/// Interval at which the governor re-evaluates its goals and reports its status to the others.
+const ROUND_PERIOD: Duration = Duration::from_secs(1);
+/// Longest delay of a decision for nodes that are still copying.
+const HOLD_MAX: Duration = Duration::from_secs(600);
+
+/// A node that is behind hears so from all others at once. It asks one of them in this time.
+const CHAIN_REQUEST_PAUSE: Duration = Duration::from_millis(100);
+
+/// Maximum other nodes remembered, including dead ones.
+const KNOWN_MAX: usize = 4096;
+
+const _: () = {
+    assert!(KNOWN_MAX > ringlane_ring::NODES_MAX, "no member is forgotten for another");
+    assert!(ROUND_PERIOD.as_millis() < HOLD_MAX.as_millis());
+};
+
+/// Settings of a governor.
+#[derive(Clone, Debug)]
+pub struct ManagerSettings {
+    /// Failure detection.
+    pub membership: MembershipSettings,
+    /// Further nodes to join, by host name and port. [`ManagerEvent::Resolved`] tells where they are.
+    pub join_names: Vec<String>,
+    /// Parameters of the ring.
+    pub ring: RingParameters,
+    /// Replicas and quorums.
+    pub replication: Replication,
+    /// The copies of a member that has been dead for this long are made again on others, until it
+    /// returns; `None` if it is only replaced when it is forgotten.
+    pub replace_after: Option<Duration>,
+    /// How long hints are kept; tombstones live longer.
+    pub hint_age: Duration,
+    /// Whether a later process of this node may come back with its data.
+    pub keeps_data: bool,
+    /// This node's weight on the ring.
+    pub weight: u32,
+    /// This node's zone; empty for none.
+    pub zone: Box<str>,
+    /// Cores of this node.
+    pub core_count: usize,
+}
+
+/// One node's governor.
+pub struct ClusterManager {
+    settings: ManagerSettings,
+    seed: Xoshiro256PlusPlus,
+    membership: Membership,
+    join_names: JoinNames,
+    consensus: RosterConsensus,
+    view: Option<Arc<View>>,
+    /// The latest boot of each other node reported by gossip.
+    known: BTreeMap<NodeKey, Known>,
+    link_loss_probes: LinkLossProbes,
+    rebalancing: Rebalancing,
+    decided_at: Instant,
+    /// The last round in which no majority of the members was alive.
+    majority_since: Instant,
+    majority: majority::Majority,
+    flushed: Flushed,
+    clock_sync: clock_sync::ClockSync,
+    round_at: Instant,
+    request_chain_at: Instant,
+    /// Until this node has a cluster; never for one that is to join another history.
+    bootstrap: Option<Bootstrap>,
+    leaving: bool,
+    handed_over: bool,
+    departures: departures::Departures,
+    ended: bool,
+    gone: Vec<(NodeKey, Boot)>,
+    /// The rank that this node requests; 0 until it is promoted.
+    rank: u64,
+    standing: Standing,
+    /// Deletions that arrived before this may be lost, on some core.
+    tombstone_horizon: Instant,
+    replicated: Reports,
+    returning: Returning,
+    freshness: Freshness,
+    /// What is hot on this node, and in the whole cluster.
+    hot_here: HotPoints,
+    hot_anywhere: HotPoints,
+    hot_list: HotList,
+    /// The latest usage of this node and of the living others.
+    usage: BTreeMap<NodeKey, NodeUsage>,
+}
+
+#[derive(Clone, Debug)]
+struct Known {
+    identity: Identity,
+    alive: bool,
+    since: Instant,
+}
+
+impl ClusterManager {
+    /// The governor of the node `identity`. `seed` decides every random choice.
+    pub fn new(identity: Identity, settings: ManagerSettings, seed: u64) -> Self {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let membership = Membership::new(identity.clone(), &settings.membership, random.random());
+        let consensus = RosterConsensus::new(identity.key, identity.boot, random.random());
+        Self {
+            rebalancing: Rebalancing::new(settings.core_count),
+            join_names: settings.join_names.iter().map(|name| (name.clone(), vec![])).collect(),
+            settings,
+            seed: random,
+            membership,
+            consensus,
+            view: None,
+            known: BTreeMap::new(),
+            link_loss_probes: LinkLossProbes::default(),
+            decided_at: Instant::default(),
+            majority_since: Instant::default(),
+            majority: <_>::default(),
+            flushed: Flushed::NOTHING,
+            clock_sync: clock_sync::ClockSync::default(),
+            round_at: Instant::default(),
+            request_chain_at: Instant::default(),
+            bootstrap: None,
+            leaving: false,
+            handed_over: false,
+            departures: departures::Departures::default(),
+            ended: false,
+            gone: Vec::new(),
+            rank: 0,
+            standing: Standing::New,
+            tombstone_horizon: Instant::default(),
+            replicated: Reports::default(),
+            returning: Returning::default(),
+            freshness: Freshness::default(),
+            hot_here: HotPoints::default(),
+            hot_anywhere: HotPoints::default(),
+            hot_list: HotList::default(),
+            usage: BTreeMap::new(),
+        }
+    }
+
+    /// This node's current identity.
+    pub fn identity(&self) -> &Identity {
+        self.membership.identity()
+    }
+
+    /// The roster in effect, as far as this node knows.
+    pub fn roster(&self) -> Option<&Arc<Roster>> {
+        self.consensus.roster()
+    }
+
+    /// The view in effect.
+    pub fn view(&self) -> Option<&Arc<View>> {
+        self.view.as_ref()
+    }
+
+    /// Handles one event; appends its effects to `effects`.
+    pub fn handle(
+        &mut self,
+        event: ManagerEvent<'_>,
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        if self.ended {
+            return;
+        }
+        match event {
+            ManagerEvent::Start => self.start(now, effects),
+            ManagerEvent::Tick => self.tick(now, effects),
+            ManagerEvent::Datagram { from, bytes } => {
+                self.gossip(MembershipEvent::Datagram { from, bytes }, now, effects);
+            }
+            ManagerEvent::Message { from, bytes } => {
+                for message in Messages::new(bytes) {
+                    let Ok(Ok(message)) = message.map(NodeMessage::read) else { return };
+                    self.message(from, message, now, effects);
+                }
+            }
+            ManagerEvent::Resolved { name, addresses } => {
+                self.resolved(name, addresses, now, effects);
+            }
+            ManagerEvent::LinkLost { node } => {
+                if self.known.get(&node).is_some_and(|known| known.alive) {
+                    self.link_loss_probes.begin(node, now);
+                    self.probe_after_link_loss(now, effects);
+                }
+            }
+            ManagerEvent::ConnectionRefused { node, address } => {
+                self.refused(node, address, now, effects)
+            }
+            ManagerEvent::Settled { core, epoch } => {
+                self.rebalancing.core_settled(core, epoch);
+                self.send_status(effects);
+                self.announce_rebalanced(effects);
+            }
+            ManagerEvent::Flush(flushed) => {
+                self.flush(&flushed, effects);
+                self.send_status(effects);
+            }
+            ManagerEvent::SetWeight(weight) => {
+                self.settings.weight = weight;
+                self.round(now, effects);
+            }
+            ManagerEvent::SetQuorums(write, read) => self.set_quorums(write, read, now, effects),
+            ManagerEvent::Promote => self.promote(now, effects),
+            ManagerEvent::Hot(point) => {
+                self.hot_here.record([point.0], now);
+                self.hot_anywhere.record([point.0], now);
+            }
+            ManagerEvent::Asked { core, rates } => {
+                self.hot_list.record(Reporter::Core(core), rates.to_vec(), now)
+            }
+            ManagerEvent::TombstonesLost { before } => {
+                self.tombstone_horizon = self.tombstone_horizon.max(before);
+                self.freshness.horizon = self.freshness.horizon.max(before);
+            }
+            ManagerEvent::Replicated(core, replicated) => self.core_replicated(core, replicated),
+            ManagerEvent::Usage(usage) => self.share_usage(usage, effects),
+            ManagerEvent::Forget(node) => self.forget(node, now, effects),
+            ManagerEvent::Released { core, epoch } => {
+                self.departures.released.insert(core, epoch);
+            }
+            ManagerEvent::Leave => {
+                self.leaving = true;
+                self.round(now, effects);
+            }
+            ManagerEvent::Shutdown => {
+                self.gossip(MembershipEvent::Leave, now, effects);
+                self.ended = true;
+            }
+        }
+    }
+
+    fn tick(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        self.gossip(MembershipEvent::Tick, now, effects);
+        self.agree(ConsensusEvent::Tick, now, effects);
+        self.probe_after_link_loss(now, effects);
+        if self.round_at <= now {
+            self.round(now, effects);
+        }
+    }
+
+    /// When the next [`ManagerEvent::Tick`] is due.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        if self.ended {
+            return None;
+        }
+        let inner = [
+            self.membership.next_deadline(),
+            self.consensus.next_deadline(),
+            self.link_loss_probes.next_deadline(),
+        ];
+        inner.into_iter().flatten().chain([self.round_at]).min()
+    }
+
+    /// The pass that a link to the member at `address` must present there.
+    pub fn pass_to(&self, address: SocketAddr) -> u64 {
+        self.membership.pass_to(address)
+    }
+
+    /// Whether to accept a link from a caller that claims to be this boot of `node` and presents
+    /// `pass`.
+    pub fn admits_link(&self, node: NodeKey, boot: Boot, pass: u64) -> bool {
+        self.membership.admits_link(node, boot, pass)
+    }
+
+    fn start(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        assert!(self.bootstrap.is_none() && self.view.is_none(), "a node starts once");
+        self.round_at = now;
+        self.bootstrap = Some(Bootstrap::new(now));
+        self.gossip(MembershipEvent::Start, now, effects);
+        self.round(now, effects);
+    }
+
+    /// Re-evaluates all goals, and reports this node's status.
+    fn round(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        self.round_at = now.after(ROUND_PERIOD);
+        self.steer_clock(effects);
+        self.watch_horizon(now, effects);
+        self.drop_obsolete_roster(now, effects);
+        self.found_cluster(now, effects);
+        self.vouch(now, effects);
+        self.record_majority(now, effects);
+        self.update_gone(now);
+        self.request_own_membership(now, effects);
+        self.hot_here.expire(now);
+        self.hot_anywhere.expire(now);
+        if let Some(rates) = &self.hot_list.due_report(now) {
+            self.send_to_all(&NodeMessage::HotKeys { rates }, effects);
+        }
+        self.report_replicated(now, effects);
+        self.consensus.withdraw_judgements();
+        if self.is_in_roster() {
+            let removals = self.gone.iter().map(|&(key, boot)| RosterChange::Remove { key, boot });
+            let removals = removals.chain(self.removal_of_outdated(effects));
+            let changes: Vec<_> = removals.chain(self.replacements(now)).collect();
+            for change in changes.into_iter().chain(self.upgrade()) {
+                self.agree(ConsensusEvent::RequestChange(change), now, effects);
+            }
+        }
+        self.send_status(effects);
+        self.announce_rebalanced(effects);
+        self.announce_sweep(now, effects);
+        self.announce_departures(effects);
+    }
+
+    fn own_entry(&self) -> RosterMember {
+        let Identity { id, key, gossip, link, boot, .. } = self.identity().clone();
+        let (weight, zone, rank) = (self.settings.weight, self.settings.zone.clone(), self.rank);
+        RosterMember {
+            id,
+            key,
+            boot,
+            weight,
+            zone,
+            rank,
+            slot: 0,
+            gossip,
+            link,
+            data: self.own_data(),
+        }
+    }
+
+    fn is_in_roster(&self) -> bool {
+        let Identity { key, boot, .. } = *self.identity();
+        self.consensus.roster().is_some_and(|roster| roster.has(key, boot))
+    }
+
+    /// Requests this node's own membership, or its end, from members who can decide.
+    fn request_own_membership(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        let Identity { key, boot, .. } = *self.identity();
+        let change = if self.leaving {
+            RosterChange::Remove { key, boot }
+        } else if self.is_fit_to_join(now, effects) {
+            RosterChange::Add(self.own_entry())
+        } else {
+            return;
+        };
+        if self.consensus.roster().is_some_and(|roster| roster.satisfies(&change)) {
+            return;
+        }
+        if self.is_in_roster() {
+            return self.agree(ConsensusEvent::RequestChange(change), now, effects);
+        }
+        if self.leaving {
+            return;
+        }
+        // Any member will do; ask a few, because one may be out of touch.
+        let mut alive: Vec<NodeKey> =
+            self.known.iter().filter(|(_, known)| known.alive).map(|(key, _)| *key).collect();
+        for _ in 0..3.min(alive.len()) {
+            let chosen = self.seed.random_range(0..alive.len());
+            let to = alive.swap_remove(chosen);
+            send_consensus(to, ConsensusMessage::RequestChange(change.clone()), effects);
+        }
+    }
+
+    fn send_to_all(&self, message: &NodeMessage<'_>, effects: &mut Vec<ManagerEffect>) {
+        let mut bytes = Vec::new();
+        message.write(&mut bytes);
+        for (node, _) in self.known.iter().filter(|(_, known)| known.alive) {
+            effects.push(ManagerEffect::Send { to: *node, bytes: bytes.clone() });
+        }
+    }
+
+    /// Whether another node is alive in the boot that `member` names, and not in a later one.
+    fn is_boot_alive(&self, member: &RosterMember) -> bool {
+        let known = self.known.get(&member.key);
+        known.is_some_and(|known| known.alive && known.identity.boot == member.boot)
+    }
+
+    fn flush(&mut self, flushed: &Flushed, effects: &mut Vec<ManagerEffect>) {
+        if self.flushed.add(flushed) {
+            effects.push(ManagerEffect::Notice(ManagerNotice::Flushed(*flushed)));
+        }
+    }
+
+    fn message(
+        &mut self,
+        from: NodeKey,
+        message: NodeMessage<'_>,
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        match message {
+            NodeMessage::Consensus(ConsensusMessage::Chain(_)) if !self.may_learn_roster() => {}
+            NodeMessage::Consensus(ConsensusMessage::Chain(chain))
+                if chain.last().is_some_and(|last| self.intercept_roster(last, now, effects)) => {}
+            NodeMessage::Consensus(ConsensusMessage::Chain(chain))
+                if self.intercept_rival_bootstrap(from, &chain, now, effects) => {}
+            NodeMessage::Consensus(message) => {
+                // A late message must not add a node that has left or is gone.
+                if let ConsensusMessage::RequestChange(RosterChange::Add(member)) = &message
+                    && !(member.key == from
+                        && self.is_boot_alive(member)
+                        && !self.is_stopping(member)
+                        && self.speaks_link_version(member))
+                {
+                    return;
+                }
+                self.agree(ConsensusEvent::Message { from, message }, now, effects);
+            }
+            NodeMessage::Status { stamp, epoch, settled, flushed, hot } => {
+                self.rebalancing.reported(from, Status { epoch, settled, heard: Some(now) });
+                self.returning.end_report(from);
+                self.hot_anywhere.read(hot, now);
+                // It is reported again every second, so one that is merely early is not lost.
+                if !flushed.newest().is_beyond(self.settings.membership.clocks_differ_max, now) {
+                    self.flush(&flushed, effects);
+                }
+                if epoch > 0 {
+                    self.member_heard(from, effects);
+                }
+                let (own_stamp, own_epoch) = self
+                    .consensus
+                    .roster()
+                    .map_or((0, 0), |roster| (roster.digest(), roster.epoch));
+                let is_behind = own_epoch > 0 && stamp != own_stamp && epoch >= own_epoch;
+                if is_behind && now >= self.request_chain_at {
+                    self.request_chain_at = now.after(CHAIN_REQUEST_PAUSE);
+                    send_consensus(
+                        from,
+                        ConsensusMessage::RequestChain { digest: own_stamp },
+                        effects,
+                    );
+                }
+                self.announce_rebalanced(effects);
+                // It may have been the last one that this node waited for.
+                self.found_cluster(now, effects);
+            }
+            NodeMessage::Brings(brought) => self.record_received(from, *brought),
+            NodeMessage::Horizon { lineage, before, gap } => {
+                self.gap_reported((lineage, gap), now, effects);
+                self.horizon_reported((lineage, before), now, effects)
+            }
+            NodeMessage::Clock { time, system } => self.clock_received(from, time, system, effects),
+            NodeMessage::Leave(message) => self.leave_message(from, message, effects),
+            NodeMessage::Usage(usage) => drop(self.usage.insert(from, usage)),
+            NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),
+            NodeMessage::Replicated { since, until } => {
+                self.member_replicated(from, Replicated { since, until });
+            }
+            _ => {}
+        }
+    }
+
+    fn agree(&mut self, event: ConsensusEvent, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        // A member may wait for data of a dead one; only the next roster removes the latter.
+        let hold = self.consensus.roster().is_some()
+            && self.gone.is_empty()
+            && !self.is_rebalanced()
+            && !self.may_leave_early()
+            && now.since(self.decided_at) < HOLD_MAX
+            && self.outdated_member().is_none();
+        let mut outcome = Vec::new();
+        assert!(!hold || self.gone.is_empty(), "nobody waits for whoever is gone");
+        let is_member = |(key, boot): &(NodeKey, Boot)| {
+            self.consensus.roster().is_some_and(|roster| roster.has(*key, *boot))
+        };
+        assert!(self.gone.iter().all(is_member), "only members are missed");
+        let situation = Situation { gone: &self.gone, hold };
+        self.consensus.handle(event, situation, now, &mut outcome);
+        for effect in outcome {
+            match effect {
+                ConsensusEffect::Send { to, message } => send_consensus(to, message, effects),
+                ConsensusEffect::Decided(roster) => self.decided(roster, now, effects),
+                ConsensusEffect::HistorySuperseded(by) => return self.yield_to(&by, now, effects),
+            }
+        }
+        let (seen, decided) = (self.view.as_ref(), self.consensus.roster());
+        let (seen, decided) = (seen.map_or(0, |v| v.epoch()), decided.map_or(0, |r| r.epoch));
+        assert!(seen <= decided, "no view comes before its decision");
+    }
+
+    fn decided(&mut self, roster: Arc<Roster>, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        let former = self.view.as_ref().map_or(0, |view| view.epoch());
+        assert!(roster.epoch > former, "views come in order");
+        self.decided_at = now;
+        if roster.has(self.identity().key, self.identity().boot) {
+            self.rebalancing.record_membership(roster.epoch);
+        }
+        log(effects, false, roster.epoch, roster.to_string());
+        self.admit_data(&roster, effects);
+        match View::new(roster, self.settings.ring) {
+            Ok(view) => {
+                let view = Arc::new(view);
+                self.view = Some(view.clone());
+                effects.push(ManagerEffect::Notice(ManagerNotice::ViewChanged(view)));
+            }
+            Err(error) => {
+                log(effects, true, 0, format!("the membership has no valid ring: {error}"))
+            }
+        }
+        self.update_gone(now);
+        self.round_at = now;
+    }
+}

@@ -1,0 +1,220 @@
+//! What an operator may want of the members, and when it costs items.
+//!
+//! A governor refuses what could lose acknowledged writes or leave too few nodes for requests. The operator
+//! may know better, and force it.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::{ClusterManager, Known, ManagerEffect};
+use crate::identity::{Identity, NodeKey};
+use crate::keys::Keyring;
+use crate::quorum::AgreedQuorums;
+use crate::roster::{Roster, RosterChange, RosterMember};
+use crate::roster_consensus::ConsensusEvent;
+use ringlane_types::time::Instant;
+
+/// Why a change of the members is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SteeringRefusal {
+    /// This node belongs to no cluster.
+    NoCluster,
+    /// The roster has no node with this id.
+    NotAMember,
+    /// A node that is to be forgotten is alive.
+    IsAlive,
+    /// Items may be lost with the node.
+    MayHoldOnlyCopies,
+    /// Not even half of the members are alive.
+    NoMajority {
+        /// The living.
+        alive: usize,
+        /// All.
+        members: usize,
+    },
+    /// Nobody would be left to take over the items.
+    IsLast,
+    /// Requests would fail.
+    TooFewLeft {
+        /// Members that would be left alive.
+        left: usize,
+        /// Replicas that a request needs.
+        needed: usize,
+    },
+    /// A node that leaves waits until every other member has its items, and this one is dead.
+    WaitsFor(Arc<str>),
+}
+
+impl SteeringRefusal {
+    /// Whether the operator may insist.
+    pub fn yields_to_force(&self) -> bool {
+        !matches!(
+            self,
+            SteeringRefusal::NoCluster | SteeringRefusal::NotAMember | SteeringRefusal::IsAlive
+        )
+    }
+}
+
+impl fmt::Display for SteeringRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SteeringRefusal::NoCluster => f.write_str("the node that was asked has no cluster yet"),
+            SteeringRefusal::NotAMember => f.write_str("it is not a member of the cluster"),
+            SteeringRefusal::IsAlive => f.write_str("it is alive: drain it instead"),
+            SteeringRefusal::MayHoldOnlyCopies => f.write_str(
+                "it may hold the only copy of some items, which are lost unless it returns first",
+            ),
+            SteeringRefusal::NoMajority { alive, members } => write!(
+                f,
+                "only {alive} of {members} members are alive: if the others are merely cut off, they go on \
+                 as a second cluster, and the writes of one of the two are lost"
+            ),
+            SteeringRefusal::IsLast => {
+                f.write_str("no other member is alive to take its items, which would be lost")
+            }
+            SteeringRefusal::TooFewLeft { left, needed } => {
+                write!(f, "requests need {needed} nodes, and {left} would be left")
+            }
+            SteeringRefusal::WaitsFor(id) => write!(
+                f,
+                "it would have to wait until {id}, which is dead, has its items: forget {id} first"
+            ),
+        }
+    }
+}
+
+impl ClusterManager {
+    /// Changes the keys of a cluster that has one.
+    pub fn set_keys(&mut self, keys: Keyring) {
+        self.membership.set_keys(&keys);
+        self.settings.membership.key = Some(keys);
+    }
+
+    /// The member with this id, if it can be forgotten now rather than when it has been dead for long.
+    ///
+    /// # Errors
+    /// Why not. `is_forced` overrules what the operator may judge.
+    pub fn forgettable(&self, id: &str, is_forced: bool) -> Result<NodeKey, SteeringRefusal> {
+        let key = NodeKey::of(id);
+        let Some(roster) = self.roster() else { return self.abandonable(key, is_forced) };
+        let member = roster.member(key).ok_or(SteeringRefusal::NotAMember)?;
+        if self.is_alive(member) {
+            return Err(SteeringRefusal::IsAlive);
+        }
+        let dead = self.dead_members(roster);
+        let (members, replication) = (roster.members().len(), self.settings.replication);
+        let alive = members - dead.len();
+        // Once others have made its copies again, nothing is lost with it.
+        let is_needed = |member: &RosterMember| !(member.is_replaced() && self.is_rebalanced());
+        let holders = dead.iter().filter(|member| is_needed(member)).count();
+        let copies = match replication.is_strict() {
+            true => replication.write_quorum(),
+            false => replication.replicas(),
+        };
+        if is_forced {
+            Ok(key)
+        } else if alive <= members / 2 {
+            Err(SteeringRefusal::NoMajority { alive, members })
+        } else if is_needed(member) && holders >= usize::from(copies) {
+            Err(SteeringRefusal::MayHoldOnlyCopies)
+        } else {
+            Ok(key)
+        }
+    }
+
+    /// Whether this node can leave without a loss.
+    ///
+    /// # Errors
+    /// Why not.
+    pub fn check_drain(&self) -> Result<(), SteeringRefusal> {
+        let roster = self.roster().ok_or(SteeringRefusal::NoCluster)?;
+        let (dead, replication) = (self.dead_members(roster), self.settings.replication);
+        let left = roster.members().len() - dead.len() - usize::from(self.is_in_roster());
+        let needed = usize::from(replication.as_agreed(roster.quorums).larger_quorum());
+        if left == 0 {
+            Err(SteeringRefusal::IsLast)
+        } else if left < needed {
+            Err(SteeringRefusal::TooFewLeft { left, needed })
+        } else if let Some(member) = dead.first() {
+            Err(SteeringRefusal::WaitsFor(member.id.clone()))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether the members can agree on quorums, and then have the `needed` replicas for a request.
+    ///
+    /// # Errors
+    /// Why not, in one sentence.
+    pub fn check_quorums(&self, needed: u8) -> Result<(), String> {
+        let roster = self.roster().filter(|_| self.is_in_roster());
+        let roster = roster.ok_or_else(|| SteeringRefusal::NoCluster.to_string())?;
+        let members = roster.members().len();
+        let alive = members - self.dead_members(roster).len();
+        let needed = usize::from(needed).max(members / 2 + 1);
+        match alive >= needed {
+            true => Ok(()),
+            false => {
+                Err(format!("that takes {needed} members, and {alive} of {members} are alive"))
+            }
+        }
+    }
+
+    /// Requests other quorums, once: who has asked sees whether they come.
+    pub(super) fn set_quorums(
+        &mut self,
+        write: u8,
+        read: u8,
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        let Some(roster) = self.roster().filter(|_| self.is_in_roster()) else { return };
+        let wanted = AgreedQuorums { number: roster.quorums.number.saturating_add(1), write, read };
+        self.agree(ConsensusEvent::RequestChange(RosterChange::Quorums(wanted)), now, effects);
+    }
+
+    /// Whether this node is on the roster with a rank above all others.
+    pub fn is_promoted(&self) -> bool {
+        let own = self.roster().and_then(|roster| roster.member(self.identity().key));
+        own.is_some_and(|own| own.rank > self.highest_other_rank())
+    }
+
+    /// Requests a rank above all others.
+    pub(super) fn promote(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        self.rank = self.rank.max(self.highest_other_rank().saturating_add(1));
+        self.round(now, effects);
+    }
+
+    fn highest_other_rank(&self) -> u64 {
+        let members = self.roster().map_or(&[][..], |roster| roster.members());
+        let others = members.iter().filter(|member| member.key != self.identity().key);
+        others.map(|member| member.rank).max().unwrap_or(0)
+    }
+
+    /// Treats a dead member as one that has been dead for long.
+    pub(super) fn forget(&mut self, node: NodeKey, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        if self.roster().is_none() && self.abandonable(node, true).is_ok() {
+            self.majority.abandoned.insert(node);
+            return self.round(now, effects);
+        }
+        let Some(member) = self.roster().and_then(|roster| roster.member(node)) else { return };
+        if self.is_alive(member) {
+            return;
+        }
+        // After a restart this node may never have heard of it.
+        let identity = Identity::new(&member.id, member.boot, member.gossip, member.link);
+        self.majority.abandoned.insert(node);
+        self.departures.forgetting.insert(node, identity.boot);
+        self.remember(node, Known { identity, alive: false, since: Instant::default() });
+        self.round(now, effects);
+    }
+
+    pub(super) fn is_alive(&self, member: &RosterMember) -> bool {
+        member.key == self.identity().key
+            || self.known.get(&member.key).is_some_and(|known| known.alive)
+    }
+
+    fn dead_members<'r>(&self, roster: &'r Roster) -> Vec<&'r RosterMember> {
+        roster.members().iter().filter(|member| !self.is_alive(member)).collect()
+    }
+}

@@ -1,0 +1,276 @@
+//! When a node founds a cluster, and what it waits for until then.
+//!
+//! `docs/cluster.md` states what this promises: of nodes that were told of each other one founds the
+//! cluster, and none does while another may know of one.
+
+use core::fmt;
+use core::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::RngExt;
+
+use super::log_lines::log;
+use super::{ClusterManager, Known, ManagerEffect, full_restart};
+use crate::membership::{ClusterFingerprint, GossipRefusal};
+use crate::roster::Roster;
+use crate::roster_consensus::ConsensusEvent;
+use ringlane_types::time::Instant;
+
+/// The operator's way out, for messages that name missing nodes.
+pub(super) const REMEDY: &str =
+    "if they are lost for good, run `ringlane cluster forget --force` for each on every live node";
+
+/// The first of the nodes that name each other in `--join` waits this long for missing ones.
+const FOUND_AFTER: Duration = Duration::from_secs(3);
+/// The others wait this long for the ones before them and for missing ones.
+const FOUND_LATE_AFTER: Duration = Duration::from_secs(10);
+/// A node says this often what it waits for.
+const REPORT_PERIOD: Duration = Duration::from_secs(3);
+
+const _: () = assert!(FOUND_AFTER.as_millis() < FOUND_LATE_AFTER.as_millis(), "one comes first");
+
+/// The time that a node has spent without a cluster.
+#[derive(Clone, Debug)]
+pub(super) struct Bootstrap {
+    started: Instant,
+    /// Since when nothing but a node that goes first has been in the way.
+    ready_since: Option<Instant>,
+    report_at: Instant,
+    /// What was in the way when this node last looked.
+    obstacle: Option<Obstacle>,
+    /// The latest node that has refused this one, and a sentence with its reason.
+    refusal: Option<(SocketAddr, String)>,
+}
+
+/// Why a node does not found a cluster yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Obstacle {
+    /// A live node has not said yet whether it knows of a cluster.
+    Unheard(Arc<str>),
+    /// A live node belongs to a cluster: this one will be a member of that.
+    Joining(Arc<str>),
+    /// A node that is away belonged to a cluster, or may have.
+    Away(Arc<str>),
+    /// Nodes that this one was told of have not been met.
+    Missing(Vec<String>),
+    /// One of them has refused this node, as the sentence says.
+    Refused(String),
+    /// Fewer nodes than a write quorum have met.
+    TooFew { needed: usize, met: usize, missing: Vec<String> },
+    /// These nodes have data of the cluster that is to be founded anew.
+    Unreturned(Vec<String>),
+    /// A live node has data that is far ahead of this node's clock, and would have to drop it.
+    ClockBehind(Arc<str>),
+    /// Of the nodes that have met, the one with the lowest address founds the cluster.
+    NotFirst(Arc<str>),
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Obstacle::Unheard(id) => {
+                write!(text, "waiting for {id} to say whether it belongs to a cluster")
+            }
+            Obstacle::Refused(sentence) => text.write_str(sentence),
+            Obstacle::Joining(id) => write!(text, "asking to join the cluster of {id}"),
+            Obstacle::Away(id) => write!(text, "waiting for {id}, which may belong to a cluster"),
+            Obstacle::Missing(nodes) => {
+                write!(text, "waiting for an answer from {}", nodes.join(", "))
+            }
+            Obstacle::TooFew { needed, met, missing } => write!(
+                text,
+                "{met} of at least {needed} nodes have met: waiting for an answer from {}",
+                if missing.is_empty() { "more nodes".into() } else { missing.join(", ") }
+            ),
+            Obstacle::Unreturned(nodes) => {
+                let nodes = nodes.join(", ");
+                write!(text, "waiting for {nodes}, which held data of this cluster: {REMEDY}")
+            }
+            Obstacle::ClockBehind(id) => {
+                write!(text, "the data of {id} is far ahead of this node's clock: check NTP")
+            }
+            Obstacle::NotFirst(id) => write!(text, "waiting for {id} to found it"),
+        }
+    }
+}
+
+impl Bootstrap {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            started: now,
+            ready_since: None,
+            report_at: now.after(REPORT_PERIOD),
+            obstacle: None,
+            refusal: None,
+        }
+    }
+}
+
+impl ClusterManager {
+    /// Founds the cluster if it is this node's turn, and says from time to time why it is not.
+    pub(super) fn found_cluster(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        if self.consensus.roster().is_some() {
+            self.bootstrap = None;
+        }
+        if self.leaving {
+            return;
+        }
+        let Some(mut bootstrap) = self.bootstrap.take() else { return };
+        bootstrap.obstacle = self
+            .obstacle(now, bootstrap.started)
+            .or_else(|| self.unheard_beside_data(now).map(Obstacle::Unheard));
+        let clock_behind = || self.node_with_data_ahead(now).map(Obstacle::ClockBehind);
+        bootstrap.obstacle = bootstrap.obstacle.or_else(clock_behind);
+        bootstrap.refusal.take_if(|(by, _)| self.living().any(|it| it.identity.gossip == *by));
+        if let (Some(Obstacle::Missing(_) | Obstacle::TooFew { .. }), Some((_, sentence))) =
+            (&bootstrap.obstacle, &bootstrap.refusal)
+        {
+            bootstrap.obstacle = Some(Obstacle::Refused(sentence.clone()));
+        }
+        if bootstrap.obstacle.is_some() {
+            bootstrap.ready_since = None;
+        } else {
+            let ready_since = *bootstrap.ready_since.get_or_insert(now);
+            bootstrap.obstacle = self.first_of_the_others(now, ready_since);
+        }
+        if let Some(obstacle) = &bootstrap.obstacle {
+            if bootstrap.report_at <= now {
+                bootstrap.report_at = now.after(REPORT_PERIOD);
+                let own = self.identity().key.0;
+                log(effects, true, own, format!("no cluster yet: {obstacle}"));
+            }
+            self.bootstrap = Some(bootstrap);
+            return;
+        }
+        assert!(self.consensus.roster().is_none() && !self.leaving, "a member founds no cluster");
+        let (member, random) = (self.own_entry(), self.seed.random());
+        log(effects, false, member.key.0, format!("bootstrapping a cluster as {}", member.id));
+        let roster = match self.heritage(now) {
+            None => Roster::initial(member, random),
+            Some(heritage) => {
+                self.freshness.horizon = self.freshness.horizon.max(heritage.horizon);
+                self.flush(&heritage.flushed, effects);
+                let own =
+                    heritage.founders.iter().find(|founder| founder.key == member.key).cloned();
+                Roster::refounded(
+                    own.unwrap_or(member),
+                    heritage.founders,
+                    heritage.lineage,
+                    random,
+                )
+            }
+        };
+        let roster = roster.at_link_version(self.common_link_version());
+        self.agree(ConsensusEvent::FoundCluster(roster), now, effects);
+    }
+
+    /// Records that the node at `by`, which has `terms`, refuses this one. Returns the sentence.
+    pub(super) fn record_refusal(
+        &mut self,
+        by: SocketAddr,
+        reason: GossipRefusal,
+        terms: &ClusterFingerprint,
+    ) -> String {
+        let settings = &self.settings;
+        let differences = (reason == GossipRefusal::Parameters).then(|| {
+            settings.membership.terms.differences(terms, settings.ring, settings.replication)
+        });
+        let why = differences.flatten().unwrap_or_else(|| reason.sentence().into());
+        let sentence = format!("{by} refuses this node: {why}");
+        self.bootstrap.iter_mut().for_each(|it| it.refusal = Some((by, sentence.clone())));
+        sentence
+    }
+
+    /// Why this node belongs to no cluster yet; `None` once it knows of one.
+    pub fn awaits(&self) -> Option<String> {
+        if self.consensus.roster().is_some() {
+            return None;
+        }
+        let obstacle = self.bootstrap.as_ref().and_then(|bootstrap| bootstrap.obstacle.as_ref());
+        Some(obstacle.map_or("joining a cluster".into(), Obstacle::to_string))
+    }
+
+    /// What keeps all nodes that have met from founding a cluster, as far as this one can tell.
+    fn obstacle(&self, now: Instant, started: Instant) -> Option<Obstacle> {
+        // A node that went away without reporting, or knowing of a cluster, may be on the other
+        // side of a partition with all the data; it is waited for until it is forgotten.
+        let forget_after = self.settings.membership.forget_after;
+        for (key, Known { identity, alive, since }) in &self.known {
+            let id = || identity.id.clone();
+            match self.rebalancing.status(*key).map(|status| status.epoch > 0) {
+                Some(false) => {}
+                Some(true) if *alive => return Some(Obstacle::Joining(id())),
+                None if *alive => return Some(Obstacle::Unheard(id())),
+                _ if self.majority.abandoned.contains(key) => {}
+                _ if now.since(*since) < forget_after => return Some(Obstacle::Away(id())),
+                _ => {}
+            }
+        }
+        let awaited = self.awaited_members(now, started);
+        if !awaited.is_empty() {
+            return Some(Obstacle::Unreturned(awaited));
+        }
+        let witnesses = self.heritage(now).map_or(0, |heritage| heritage.witnesses.len());
+        if witnesses > 0 && !self.majority.abandoned.is_empty() {
+            // The lost nodes are probably still in `--join`.
+            return None;
+        }
+        let own = self.identity().gossip;
+        let mut listed = self.join_addresses();
+        let names_itself = listed.contains(&own);
+        listed.push(own);
+        listed.sort_unstable();
+        listed.dedup();
+        let here = |address: &SocketAddr| {
+            *address == own || self.living().any(|known| known.identity.gossip == *address)
+        };
+        let missing = listed.iter().filter(|at| !here(at)).map(SocketAddr::to_string);
+        let missing: Vec<String> = missing.chain(self.unresolved_names()).collect();
+        let (met, needed) = (self.living().count() + 1, self.founders_needed());
+        if met < needed {
+            return Some(Obstacle::TooFew { needed, met, missing });
+        }
+        if missing.is_empty() {
+            return None;
+        }
+        // A list without this node may be that of a cluster which it has yet to join, and from
+        // which it is cut off. If most of those listed are here, that cluster has ended. So it is
+        // with any list if data must not be lost: as dead nodes are replaced, more of them may have
+        // been restarted than a write quorum has.
+        let count = listed.len() + self.unresolved_names().count();
+        let most = 2 * missing.len() < count || 2 * witnesses > count;
+        // Those that are missing may bring data, which a new cluster would refuse.
+        let may_outdate = self.settings.keeps_data && witnesses == 0;
+        let enough = most || names_itself && !self.settings.replication.is_strict() && !may_outdate;
+        let patience = if listed[0] == own { FOUND_AFTER } else { FOUND_LATE_AFTER };
+        let patience = if may_outdate { patience + full_restart::PATIENCE } else { patience };
+        (!enough || now.since(started) < patience).then_some(Obstacle::Missing(missing))
+    }
+
+    /// The live node before this one, which is left to found the cluster. It may know of an obstacle
+    /// that this one does not, so it is given as much time as a node that is away.
+    fn first_of_the_others(&self, now: Instant, ready_since: Instant) -> Option<Obstacle> {
+        let first = self.living().min_by_key(|known| known.identity.gossip)?;
+        let goes_first = first.identity.gossip < self.identity().gossip
+            && now.since(ready_since) < self.settings.membership.forget_after;
+        goes_first.then(|| Obstacle::NotFirst(first.identity.id.clone()))
+    }
+
+    pub(super) fn living(&self) -> impl Iterator<Item = &Known> {
+        self.known.values().filter(|known| known.alive)
+    }
+
+    /// Number of nodes without a cluster needed to found one, unless this node has none to join.
+    /// Acknowledged writes are on a write quorum; if that many nodes have lost them at once, or never
+    /// had them, the guarantee no longer applies. Fewer may have been restarted and cut off, and would
+    /// answer with misses.
+    fn founders_needed(&self) -> usize {
+        let replication = self.settings.replication;
+        if self.names_nobody() || !replication.is_strict() {
+            1
+        } else {
+            replication.write_quorum().into()
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Graceful stops and forgotten nodes: neither may block the range transfers of the other members.
+
+use std::collections::BTreeMap;
+
+use super::{ClusterManager, ManagerEffect};
+use crate::identity::{Boot, NodeKey};
+use crate::manager_notice::ManagerNotice;
+use crate::message::{ForgottenNode, LeaveMessage, NodeMessage};
+use crate::roster::{Roster, RosterMember};
+
+/// The first link version with [`LeaveMessage`].
+const LEAVE_LINK_VERSION: u16 = 18;
+/// A stop waits while the transfers of this many epochs are unfinished. Cores remember more views.
+const UNSETTLED_EPOCHS_MAX: u64 = 8;
+
+/// What a governor knows about departures. Each table has at most one entry per node or core.
+#[derive(Debug, Default)]
+pub(super) struct Departures {
+    /// Other nodes that are stopping, or have stopped.
+    stopping: BTreeMap<NodeKey, Boot>,
+    /// For each core of this node, the epoch in which no other node depends on it.
+    pub released: BTreeMap<usize, Option<u64>>,
+    /// Members that an operator has asked this node to forget.
+    pub forgetting: BTreeMap<NodeKey, Boot>,
+    /// Forgotten nodes, until all members have copied their ranges.
+    forgotten: BTreeMap<NodeKey, ForgottenNode>,
+}
+
+impl ClusterManager {
+    /// Whether this node is stopping, and its exit could still make keys unreadable or lose writes.
+    pub fn is_needed(&self) -> bool {
+        let epoch = self.roster().map(|roster| roster.epoch);
+        let released = self.departures.released.values().filter(|it| **it == epoch).count();
+        self.leaves_a_quorum() && !self.handed_over && released < self.settings.core_count
+    }
+
+    /// Whether this node may leave the roster although earlier transfers are unfinished.
+    pub(super) fn may_leave_early(&self) -> bool {
+        let Some(roster) = self.roster().filter(|_| self.leaves_a_quorum()) else { return false };
+        let alive = roster.members().iter().filter(|member| self.is_boot_alive(member));
+        let mut statuses = alive.filter_map(|member| self.rebalancing.status(member.key));
+        statuses.all(|status| status.epoch.saturating_sub(status.settled) < UNSETTLED_EPOCHS_MAX)
+    }
+
+    /// Whether this node is leaving a strict cluster that will serve requests without it. False
+    /// when the whole cluster stops, because no node would benefit from a longer wait.
+    fn leaves_a_quorum(&self) -> bool {
+        let Some(roster) = self.roster().filter(|it| self.syncs_on_leave(it)) else { return false };
+        let alive = || roster.members().iter().filter(|member| self.is_boot_alive(member));
+        let stays = |it: &&RosterMember| !self.is_stopping(it);
+        let replication = self.settings.replication.as_agreed(roster.quorums);
+        alive().count() + 1 > roster.members().len() / 2
+            && alive().filter(stays).count() >= replication.larger_quorum().into()
+    }
+
+    /// Whether another node has announced its stop.
+    pub(super) fn is_stopping(&self, member: &RosterMember) -> bool {
+        self.departures.stopping.get(&member.key) == Some(&member.boot)
+    }
+
+    fn syncs_on_leave(&self, roster: &Roster) -> bool {
+        self.leaving
+            && self.settings.replication.is_strict()
+            && roster.link_version() >= LEAVE_LINK_VERSION
+    }
+
+    /// Tells the cores and the other nodes about departures. Called every round.
+    pub(super) fn announce_departures(&mut self, effects: &mut Vec<ManagerEffect>) {
+        let Some(roster) = self.roster().cloned() else { return };
+        if self.syncs_on_leave(&roster) {
+            let stopping = LeaveMessage::Stopping(self.identity().boot);
+            self.send_to_all(&NodeMessage::Leave(stopping), effects);
+            let is_cluster_stopping = self.settings.keeps_data && !self.leaves_a_quorum();
+            effects.push(ManagerEffect::Notice(ManagerNotice::Leaving { is_cluster_stopping }));
+        }
+        self.departures.stopping.retain(|node, boot| {
+            self.known.get(node).is_some_and(|known| known.identity.boot == *boot)
+        });
+        for (node, boot) in std::mem::take(&mut self.departures.forgetting) {
+            if !roster.has(node, boot) {
+                self.record_forgotten(ForgottenNode { node, boot, epoch: roster.epoch }, effects);
+            } else if self.known.get(&node).is_none_or(|known| !known.alive) {
+                self.departures.forgetting.insert(node, boot);
+            }
+        }
+        if self.is_rebalanced() && self.is_handed_over() {
+            self.departures.forgotten.clear();
+        }
+        if roster.link_version() >= LEAVE_LINK_VERSION {
+            for forgotten in self.departures.forgotten.values() {
+                self.send_to_all(&NodeMessage::Leave(LeaveMessage::Forgotten(*forgotten)), effects);
+            }
+        }
+    }
+
+    /// Handles another governor's announcement.
+    pub(super) fn leave_message(
+        &mut self,
+        from: NodeKey,
+        message: LeaveMessage<'_>,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        let Some(roster) = self.roster().filter(|it| it.member(from).is_some()) else { return };
+        match message {
+            LeaveMessage::Stopping(boot) => drop(self.departures.stopping.insert(from, boot)),
+            LeaveMessage::Forgotten(forgotten) if forgotten.epoch <= roster.epoch => {
+                self.record_forgotten(forgotten, effects);
+            }
+            _ => {}
+        }
+    }
+
+    /// Beyond the size of a ring a node is ignored, and transfers wait for `--forget-after`.
+    fn record_forgotten(&mut self, forgotten: ForgottenNode, effects: &mut Vec<ManagerEffect>) {
+        let known = &mut self.departures.forgotten;
+        if known.len() < ringlane_ring::NODES_MAX
+            && known.get(&forgotten.node).is_none_or(|known| known.epoch < forgotten.epoch)
+        {
+            known.insert(forgotten.node, forgotten);
+            effects.push(ManagerEffect::Notice(ManagerNotice::Forgotten(forgotten)));
+        }
+    }
+}

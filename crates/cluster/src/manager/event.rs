@@ -1,0 +1,201 @@
+//! Input events and effects of a governor.
+
+use core::net::SocketAddr;
+use std::sync::Arc;
+
+use super::super::flushed::Flushed;
+use super::super::identity::{Boot, NodeKey};
+use super::super::manager_notice::{ManagerNotice, Replicated};
+use super::super::membership::Health;
+use super::super::timescale::ClockAdjustment;
+use crate::node_usage::NodeUsage;
+use ringlane_ring::Point;
+use ringlane_types::key::KeyBuf;
+use ringlane_types::log_limiter::LogKind;
+use ringlane_types::time::Instant;
+
+/// An event for the governor.
+#[derive(Clone, Copy, Debug)]
+pub enum ManagerEvent<'b> {
+    /// Start. Comes first, once.
+    Start,
+    /// The next deadline has passed; harmless at any time.
+    Tick,
+    /// The current usage of this node.
+    Usage(NodeUsage),
+    /// A gossip datagram.
+    Datagram {
+        /// Its sender according to the socket.
+        from: SocketAddr,
+        /// Its bytes.
+        bytes: &'b [u8],
+    },
+    /// The body of a frame from another node's governor.
+    Message {
+        /// Its sender.
+        from: NodeKey,
+        /// Its messages.
+        bytes: &'b [u8],
+    },
+    /// One of [`ClusterManager::join_names`](super::ClusterManager::join_names) was looked up.
+    Resolved {
+        /// The name.
+        name: &'b str,
+        /// All addresses found; none if the look-up failed.
+        addresses: &'b [SocketAddr],
+    },
+    /// The link with another node's governor was lost.
+    LinkLost {
+        /// The node.
+        node: NodeKey,
+    },
+    /// The host of a node has reported that nobody listens at its address for connections.
+    ConnectionRefused {
+        /// The node.
+        node: NodeKey,
+        /// The address.
+        address: SocketAddr,
+    },
+    /// A core has copied everything it gained up to the roster of this epoch.
+    Settled {
+        /// The core.
+        core: usize,
+        /// The epoch.
+        epoch: u64,
+    },
+    /// A client of this node flushes everything up to this on all nodes.
+    Flush(Flushed),
+    /// An operator wants these write and read quorums; see [`ClusterManager::check_quorums`].
+    ///
+    /// [`ClusterManager::check_quorums`]: super::Governor::check_quorums
+    SetQuorums(u8, u8),
+    /// This node's weight has changed.
+    SetWeight(u32),
+    /// This node is to be the first replica of all its keys, until it is restarted or another one is promoted.
+    Promote,
+    /// Clients of a core ask very often for the key at this point. Repeated every second while it is so.
+    Hot(Point),
+    /// What the clients of a core ask for most. Repeated every second while any key is hot.
+    Asked {
+        /// The core.
+        core: usize,
+        /// The keys with their requests per minute, the hottest first.
+        rates: &'b [(KeyBuf, u32)],
+    },
+    /// A core has run out of memory for tombstones.
+    TombstonesLost {
+        /// Those that arrived before this may be missing.
+        before: Instant,
+    },
+    /// A core reports, every second, in which time the writes that it coordinated have reached all replicas.
+    Replicated(usize, Replicated),
+    /// An operator wants this dead node off the roster now; see [`ClusterManager::forgettable`].
+    ///
+    /// [`ClusterManager::forgettable`]: super::Governor::forgettable
+    Forget(NodeKey),
+    /// Leave the roster. [`ManagerEffect::HandedOver`] follows when others have copied this node's
+    /// data.
+    Leave,
+    /// A core of a stopping node reports whether other nodes depend on it.
+    Released {
+        /// The core.
+        core: usize,
+        /// See [`Coordinator::released_epoch`](crate::coordinator::Coordinator::released_epoch).
+        epoch: Option<u64>,
+    },
+    /// Say goodbye. Nothing is sent or accepted afterwards.
+    Shutdown,
+}
+
+/// An effect of an event.
+#[derive(Clone, Debug)]
+pub enum ManagerEffect {
+    /// Send a gossip datagram.
+    Datagram {
+        /// Where to.
+        to: SocketAddr,
+        /// Its bytes.
+        bytes: Vec<u8>,
+    },
+    /// Send the body of a frame to another node's governor; it may be lost.
+    Send {
+        /// Whom to.
+        to: NodeKey,
+        /// The messages.
+        bytes: Vec<u8>,
+    },
+    /// Try to connect to a node; if its host reports that nobody listens there,
+    /// [`ManagerEvent::ConnectionRefused`] must follow. Other outcomes need not be reported.
+    ProbeListener {
+        /// The node.
+        node: NodeKey,
+        /// Where it takes connections.
+        address: SocketAddr,
+    },
+    /// Links with this boot of a node are wanted, or no longer wanted.
+    Link {
+        /// The node.
+        node: NodeKey,
+        /// In which boot.
+        boot: Boot,
+        /// Where it takes connections.
+        address: SocketAddr,
+        /// Whether they are wanted.
+        wanted: bool,
+    },
+    /// Step or slew this node's time.
+    AdjustClock(ClockAdjustment),
+    /// Tell all cores of this node.
+    Notice(ManagerNotice),
+    /// This node was replaced by another process, or by a later boot: it must end.
+    Superseded {
+        /// Where the other one is, or was.
+        by: SocketAddr,
+    },
+    /// This node has left the roster and others have copied what it held, or there is no other
+    /// member.
+    HandedOver,
+    /// The cores are about to drop their data for this reason. Its files must be preserved before
+    /// any later effect is performed.
+    DataRejected(String),
+    /// Worth a line in the log.
+    Log(LogLine),
+}
+
+/// A line for the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogLine {
+    /// Whether it needs attention.
+    pub warning: bool,
+    /// What it is about. Remote parties may cause it, so lines of a kind are limited.
+    pub kind: LogKind,
+    /// Whom it is about, in 64 bits; lines about each are limited further.
+    pub source: u64,
+    /// The text.
+    pub text: String,
+}
+
+/// The status of a member, for display.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberStatus {
+    /// Its id.
+    pub id: Arc<str>,
+    /// Its key.
+    pub key: NodeKey,
+    /// Its boot.
+    pub boot: Boot,
+    /// Where it accepts connections.
+    pub link: SocketAddr,
+    /// Its liveness as seen from here.
+    pub health: Health,
+    /// How far its system clock is ahead of the cluster time; `None` until it has reported that.
+    pub clock_skew_millis: Option<i64>,
+    /// Its weight, if it is in the roster.
+    pub weight: Option<u32>,
+    /// The epoch of its roster, as last reported; 0 if it never was.
+    pub epoch: u64,
+    /// The epoch up to which it has all its data.
+    pub settled: u64,
+    /// When it last reported that, as it does every second; `None` if never, and for this node.
+    pub heard: Option<Instant>,
+}

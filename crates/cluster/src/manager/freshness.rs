@@ -1,0 +1,136 @@
+//! What a member can vouch for: up to when its data is current, and from when on the cluster has all tombstones.
+//!
+//! The first goes to the cores of a node that keeps its data, which save it as their [`RecoveryMetadata`]. The second also
+//! goes to the other nodes, before each status, so that any member can tell a node that returns whether its data is
+//! too old.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::outdated::UNNOTICED_MAX;
+use super::{ClusterManager, ManagerEffect};
+use crate::identity::NodeKey;
+use crate::manager_notice::ManagerNotice;
+use crate::message::NodeMessage;
+use crate::recovery_metadata::RecoveryMetadata;
+use crate::roster::{MemberData, Roster, RosterMember};
+use crate::version::Version;
+use ringlane_types::time::Instant;
+
+/// A node that has heard no majority for this long may have missed writes.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// Hints have this long to bring them.
+const CATCH_UP: Duration = Duration::from_secs(30);
+
+/// What a governor knows of its node's data and of the cluster's tombstones.
+#[derive(Debug, Default)]
+pub(super) struct Freshness {
+    /// Of this node's data; `None` while it has none.
+    pub recovery_metadata: Option<RecoveryMetadata>,
+    /// Tombstones that arrived before this may be missing on some node.
+    pub horizon: Instant,
+    /// Old data is being compared, and so tombstones do not expire.
+    pub holds_tombstones: bool,
+    /// When a majority was last heard, and from when on that makes the data current again.
+    heard: Option<Instant>,
+    caught_up_at: Instant,
+}
+
+impl ClusterManager {
+    /// Renews the horizon and the provenance. Called every round.
+    pub(super) fn vouch(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        let Some(roster) = self.roster().filter(|_| self.is_in_roster()).cloned() else { return };
+        // What this process has loaded or copied began a new life here.
+        let aged = now.before(self.settings.hint_age + UNNOTICED_MAX);
+        let holds = self.freshness.holds_tombstones || now < self.majority.holds_horizon_until;
+        if !holds && aged.as_millis() >= self.identity().boot.0 {
+            self.freshness.horizon = self.freshness.horizon.max(aged);
+        }
+        // Not before: it would outdate the data that it is about.
+        if !self.returning.is_unconfirmed() {
+            self.freshness.horizon =
+                self.freshness.horizon.max(self.own_gap(roster.lineage).horizon);
+        }
+        if !self.settings.keeps_data {
+            return;
+        }
+        let (current, is_rebalanced) = (self.current_at(&roster, now), self.is_rebalanced());
+        let (node, flushed) = (self.identity().id.clone(), self.flushed);
+        let recovery_metadata = self.freshness.recovery_metadata.get_or_insert(RecoveryMetadata {
+            lineage: roster.lineage,
+            node: Arc::default(),
+            members: Vec::new(),
+            current_until: now,
+            horizon: Instant::default(),
+            flushed,
+            newest: Version::NONE,
+        });
+        if is_rebalanced {
+            recovery_metadata.members.clear();
+            recovery_metadata.node = node;
+        }
+        recovery_metadata.members.extend(roster.members().iter().map(|member| member.id.clone()));
+        recovery_metadata.members.sort_unstable();
+        recovery_metadata.members.dedup();
+        recovery_metadata.current_until =
+            recovery_metadata.current_until.max(current.unwrap_or_default());
+        recovery_metadata.horizon = recovery_metadata.horizon.max(self.freshness.horizon);
+        recovery_metadata.flushed = flushed;
+        let recovery_metadata = Arc::new(recovery_metadata.clone());
+        effects.push(ManagerEffect::Notice(ManagerNotice::FreshnessWatermark(recovery_metadata)));
+    }
+
+    /// Up to when this member has taken part in all deletions, if that can be said now.
+    fn current_at(&mut self, roster: &Roster, now: Instant) -> Option<Instant> {
+        let me = self.identity().key;
+        if self.returning.is_unconfirmed() || roster.member(me)?.is_replaced() {
+            return None;
+        }
+        if !self.settings.replication.is_strict() {
+            // It accepts deletions even while it is alone.
+            return Some(now);
+        }
+        let heard = |member: &RosterMember| match member.key == me {
+            true => Some(now),
+            false => self.rebalancing.status(member.key)?.heard,
+        };
+        let mut times: Vec<_> = roster.members().iter().map(heard).collect();
+        times.sort_unstable();
+        let majority = times[(times.len() - 1) / 2]?;
+        let before = self.freshness.heard.replace(majority);
+        if before.is_some_and(|before| majority.since(before) > SILENCE_MAX) {
+            self.freshness.caught_up_at = now.after(CATCH_UP);
+        }
+        (now >= self.freshness.caught_up_at).then_some(majority)
+    }
+
+    /// Sends this node's status to all, behind what they have to know of old data when they act on it.
+    pub(super) fn send_status(&self, effects: &mut Vec<ManagerEffect>) {
+        let (stamp, epoch) = self.roster().map_or((0, 0), |roster| (roster.digest(), roster.epoch));
+        let (settled, flushed) = (self.rebalancing.own_settled(), self.flushed);
+        let hot = &self.hot_here.to_bytes();
+        let (mut status, mut horizon) = (Vec::new(), Vec::new());
+        self.recollection().iter().for_each(|message| message.write(&mut status));
+        NodeMessage::Status { stamp, epoch, settled, flushed, hot }.write(&mut status);
+        self.clock_message().iter().for_each(|message| message.write(&mut status));
+        // If all are leaving, those that are back first must wait for the others' data, and not join the rest.
+        if let Some(roster) = self.roster().filter(|_| !self.leaving)
+            && (self.returning.has_met_any()
+                || roster.members().iter().any(|member| member.data != MemberData::Volatile))
+        {
+            let (lineage, before) = (roster.lineage, self.freshness.horizon);
+            NodeMessage::Horizon { lineage, before, gap: self.own_gap(lineage) }
+                .write(&mut horizon);
+        }
+        for (node, _) in self.known.iter().filter(|(_, known)| known.alive) {
+            let horizon = if self.is_unaware_member(*node) { &[] } else { &horizon[..] };
+            effects.push(ManagerEffect::Send { to: *node, bytes: [horizon, &status].concat() });
+        }
+    }
+
+    /// Whether `node` is on the roster and does not know it yet: then the roster has judged its data.
+    fn is_unaware_member(&self, node: NodeKey) -> bool {
+        self.rebalancing.status(node).is_none_or(|status| status.epoch == 0)
+            && self.roster().and_then(|it| it.member(node)).is_some_and(|it| self.is_boot_alive(it))
+    }
+}

@@ -1,0 +1,80 @@
+//! One list of the keys that clients ask for most, through any node.
+//!
+//! Every node tells all others of its hottest keys, now and then, and each adds up what it has heard.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::hot_keys::listed;
+use crate::identity::NodeKey;
+use ringlane_types::key::KeyBuf;
+use ringlane_types::time::Instant;
+use ringlane_types::wire::{Reader, Writer};
+
+/// Most keys that a core or a node reports.
+pub const HOT_KEYS_REPORTED: usize = 8;
+/// How often a node reports them.
+const PERIOD: Duration = Duration::from_secs(10);
+/// A report counts for this long.
+const LIFETIME: Duration = Duration::from_secs(25);
+
+/// Keys with their requests per minute.
+pub type KeyRates = Vec<(KeyBuf, u32)>;
+
+/// Who has counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reporter {
+    Core(usize),
+    Node(NodeKey),
+}
+
+/// The last reports of this node's cores and of other nodes, and when they came.
+#[derive(Debug, Default)]
+pub(super) struct HotList {
+    reports: BTreeMap<Reporter, (KeyRates, Instant)>,
+    report_at: Instant,
+}
+
+impl HotList {
+    pub(super) fn record(&mut self, from: Reporter, mut rates: KeyRates, now: Instant) {
+        rates.truncate(HOT_KEYS_REPORTED);
+        self.reports.insert(from, (rates, now));
+    }
+
+    /// Notes the report of another node, as far as it is well-formed.
+    pub(super) fn read(&mut self, from: NodeKey, bytes: &[u8], now: Instant) {
+        let mut reader = Reader::new(bytes);
+        let next = || Some((KeyBuf::from(listed(reader.key().ok()?)), reader.u32().ok()?));
+        let rates = std::iter::from_fn(next).take(HOT_KEYS_REPORTED).collect();
+        self.record(Reporter::Node(from), rates, now);
+    }
+
+    /// Forgets old reports. Returns that of this node if it is due and names any key.
+    pub(super) fn due_report(&mut self, now: Instant) -> Option<Vec<u8>> {
+        self.reports.retain(|_, (_, at)| now.since(*at) < LIFETIME);
+        if now < self.report_at {
+            return None;
+        }
+        let mut bytes = Vec::new();
+        let own = self.sums(|reporter| matches!(reporter, Reporter::Core(_)));
+        for (key, rate) in own.iter().take(HOT_KEYS_REPORTED) {
+            bytes.put_key(key.get());
+            bytes.put_u32(*rate);
+            self.report_at = now.after(PERIOD);
+        }
+        (!bytes.is_empty()).then_some(bytes)
+    }
+
+    /// The sums of the reports that `count`, the hottest key first.
+    pub(super) fn sums(&self, count: impl Fn(&Reporter) -> bool) -> KeyRates {
+        let mut sums = BTreeMap::<&KeyBuf, u32>::new();
+        let reports = self.reports.iter().filter(|(reporter, _)| count(reporter));
+        for (key, rate) in reports.flat_map(|(_, (rates, _))| rates) {
+            let sum = sums.entry(key).or_default();
+            *sum = sum.saturating_add(*rate);
+        }
+        let mut sums: KeyRates = sums.into_iter().map(|(key, sum)| (key.clone(), sum)).collect();
+        sums.sort_by_key(|(_, sum)| std::cmp::Reverse(*sum));
+        sums
+    }
+}

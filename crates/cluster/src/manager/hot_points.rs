@@ -1,0 +1,50 @@
+//! Keys that are read so often, anywhere in the cluster, that clients should ask further nodes for them.
+//!
+//! Each core reports its own, each node passes those on with its status, and all tell clients of the sum. Keys are
+//! named by their points: clients need no more, and learn no key of others.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringlane_ring::Point;
+use ringlane_types::time::Instant;
+
+/// Most points that a node reports, and that it tells clients of.
+pub const HOT_POINTS_MAX: usize = 16;
+/// A point stays hot for this long after it was last reported.
+const LIFETIME: Duration = Duration::from_secs(5);
+
+/// Points, and until when they are hot.
+#[derive(Debug, Default)]
+pub(super) struct HotPoints(BTreeMap<u32, Instant>);
+
+impl HotPoints {
+    /// Notes points that are hot now, as far as there is room.
+    pub(super) fn record(&mut self, points: impl IntoIterator<Item = u32>, now: Instant) {
+        self.0.retain(|_, until| *until > now);
+        for point in points.into_iter().take(HOT_POINTS_MAX) {
+            if self.0.len() < HOT_POINTS_MAX || self.0.contains_key(&point) {
+                self.0.insert(point, now.after(LIFETIME));
+            }
+        }
+    }
+
+    /// Notes the points of a status message.
+    pub(super) fn read(&mut self, bytes: &[u8], now: Instant) {
+        self.record(bytes.as_chunks().0.iter().map(|point| u32::from_le_bytes(*point)), now);
+    }
+
+    /// The points for a status message.
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        self.0.keys().flat_map(|point| point.to_le_bytes()).collect()
+    }
+
+    pub(super) fn points(&self) -> impl Iterator<Item = Point> + '_ {
+        self.0.keys().copied().map(Point)
+    }
+
+    /// Forgets those that have cooled down.
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.record([], now);
+    }
+}

@@ -1,0 +1,92 @@
+//! Without quorums, old data is served before all nodes are back. One that comes later may have lost the tombstones of
+//! keys in it, and then no comparison would remove them.
+//!
+//! So each node says what the data lacked that it has started with. A node whose own data is older than that, and which
+//! had not compared it before the other one ended, flushes the cluster up to the versions of that data: by now any
+//! member may have copies of it. A strict cluster needs none of this, since its founders know of every deletion.
+
+use super::log_lines::log;
+use super::{ClusterManager, ManagerEffect};
+use crate::flushed::Flushed;
+use crate::recovery_metadata::{RecoveryMetadata, TombstoneGap};
+use crate::version::Version;
+use ringlane_types::key::Databases;
+use ringlane_types::time::Instant;
+
+/// The data that this process has started with.
+#[derive(Debug)]
+pub(super) struct Brought {
+    recovery_metadata: RecoveryMetadata,
+    /// When it was last being compared; `None` unless it was kept.
+    compared_until: Option<Instant>,
+}
+
+impl Brought {
+    pub(super) fn new(recovery_metadata: RecoveryMetadata) -> Self {
+        Self { recovery_metadata, compared_until: None }
+    }
+
+    pub(super) fn record_comparing(&mut self, now: Instant) {
+        self.compared_until = Some(now);
+    }
+
+    /// The version up to which it may hold keys whose tombstones were in `gap`. Each time is answered for once.
+    fn take_doubt(&mut self, gap: TombstoneGap) -> Option<Version> {
+        let is_doubted =
+            self.compared_until? >= gap.ended && self.recovery_metadata.current_until < gap.horizon;
+        is_doubted.then(|| {
+            self.recovery_metadata.current_until = gap.horizon;
+            self.recovery_metadata.version_bound().min(Version::at(gap.horizon))
+        })
+    }
+}
+
+impl ClusterManager {
+    /// What the data lacked that this process has brought to the cluster of this `lineage`.
+    pub(super) fn own_gap(&self, lineage: u64) -> TombstoneGap {
+        let brought = self.returning.brought.as_ref().map(|it| &it.recovery_metadata);
+        let matters = !self.settings.replication.is_strict();
+        let brought = brought.filter(|it| matters && it.lineage == lineage);
+        brought.map_or_else(TombstoneGap::default, |it| TombstoneGap {
+            horizon: it.horizon,
+            ended: it.current_until,
+        })
+    }
+
+    /// A member of the cluster of this `lineage` has started with data that lacked these tombstones.
+    pub(super) fn gap_reported(
+        &mut self,
+        (lineage, gap): (u64, TombstoneGap),
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        let is_ahead = gap.horizon > now.after(self.settings.membership.clocks_differ_max);
+        let brought = self.returning.brought.as_mut();
+        let brought = brought.filter(|it| !is_ahead && it.recovery_metadata.lineage == lineage);
+        if let Some(version) = brought.and_then(|it| it.take_doubt(gap)) {
+            let text = "flushing all items as old as the loaded data: a returning node lacks \
+                tombstones for some later deletions";
+            log(effects, true, self.identity().key.0, text.into());
+            self.flush(&Flushed::of(Databases::ALL, version), effects);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::recovery_metadata::tests::recovery_metadata;
+
+    #[test]
+    fn only_kept_data_from_before_a_gap_that_it_has_not_met_is_doubted() {
+        let at = |seconds: u64| Instant::from_millis(seconds * 1000);
+        let gap = |horizon, ended| TombstoneGap { horizon: at(horizon), ended: at(ended) };
+        let mut brought = Brought::new(recovery_metadata("a", &["a", "b"], 0, 100));
+        assert_eq!(brought.take_doubt(gap(150, 200)), None, "it was not kept");
+        brought.record_comparing(at(300));
+        assert_eq!(brought.take_doubt(gap(100, 200)), None, "it has seen those deletions");
+        assert_eq!(brought.take_doubt(gap(350, 400)), None, "the two were compared");
+        assert_eq!(brought.take_doubt(gap(150, 200)), Some(Version::at(at(102))));
+        assert_eq!(brought.take_doubt(gap(150, 200)), None, "once is enough");
+    }
+}

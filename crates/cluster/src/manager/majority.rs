@@ -1,0 +1,213 @@
+//! Which members a cluster may do without.
+//!
+//! A strict or persistent cluster acts only with a majority of its members. Time never makes up
+//! for a missing majority, because a silent node may be serving on the other side of a partition.
+//! Only the operator can declare such nodes lost.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::bootstrap::{Bootstrap, REMEDY};
+use super::log_lines::log;
+use super::{ClusterManager, ManagerEffect};
+use crate::identity::{Identity, NodeKey};
+use crate::manager_notice::{Attendance, ManagerNotice};
+use crate::membership::FORGET_AFTER;
+use crate::recovery_metadata::RecoveryMetadata;
+use crate::roster::{Roster, RosterMember};
+use ringlane_types::time::Instant;
+
+/// Awaited members have this long after their return to have their data accepted.
+const READMISSION_TIME: Duration = Duration::from_secs(60);
+
+/// What a governor knows about the presence of a majority.
+#[derive(Debug, Default)]
+pub(super) struct Majority {
+    /// The nodes that the operator has declared lost, until they reappear.
+    pub abandoned: BTreeSet<NodeKey>,
+    /// `Some` while members are missing that the cluster cannot do without.
+    shortfall: Option<Attendance>,
+    /// The horizon does not advance before this, or it would outdate the data of those members.
+    pub holds_horizon_until: Instant,
+    /// The last round with a majority.
+    reached_at: Instant,
+}
+
+impl ClusterManager {
+    /// Notes whether this node reaches a majority of the members, and tells the cores.
+    pub(super) fn record_majority(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        let members = self.roster().map_or(&[][..], |roster| roster.members());
+        let alive = members.iter().filter(|member| self.is_present(member)).count();
+        let attendance = Attendance { alive, members: members.len() };
+        let is_short = alive <= members.len() / 2;
+        let is_waiting = is_short && self.needs_majority() || self.awaits_dead_holders();
+        let shortfall = (is_waiting && self.is_in_roster()).then_some(attendance);
+        if shortfall != self.majority.shortfall {
+            if shortfall.is_some() {
+                let absent = members.iter().filter(|member| !self.is_present(member));
+                let absent = Vec::from_iter(absent.map(|member| &*member.id)).join(", ");
+                let lack = if is_short { "no majority" } else { "some keys have no quorum" };
+                log(
+                    effects,
+                    true,
+                    NodeKey::of(lack).0,
+                    format!("{lack} without {absent}: {REMEDY}"),
+                );
+            }
+            self.majority.shortfall = shortfall;
+            self.rebalancing.repeat_sweep();
+            effects.push(ManagerEffect::Notice(ManagerNotice::Shortfall(shortfall)));
+        }
+        if shortfall.is_some() {
+            self.majority.holds_horizon_until = now.after(READMISSION_TIME);
+        }
+        if is_short {
+            self.majority_since = now;
+        } else {
+            self.majority.reached_at = now;
+        }
+    }
+
+    /// Gives up a roster that the majority left behind before it restarted. Admitting those nodes
+    /// to it would hide their newer writes and undo their deletions.
+    pub(super) fn drop_obsolete_roster(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        let omits_this_node = |data: &RecoveryMetadata| {
+            data.current_until > self.majority.reached_at.max(self.decided_at)
+                && !data.members.contains(&self.identity().id)
+        };
+        let is_short = self.majority.shortfall.is_some_and(|it| it.alive <= it.members / 2);
+        if is_short && self.waiting_data().any(omits_this_node) {
+            let why = "the other members have forgotten this node: rejoining without data";
+            self.restart_empty(why, now, effects);
+            self.bootstrap = Some(Bootstrap::new(now));
+        }
+    }
+
+    /// Finds the members to remove: restarted, abandoned, or dead for `--forget-after`.
+    pub(super) fn update_gone(&mut self, now: Instant) {
+        let Some(roster) = self.consensus.roster() else { return };
+        let has_ended = |member: &RosterMember| {
+            self.majority.abandoned.contains(&member.key)
+                || self.known.get(&member.key).is_some_and(|it| it.identity.boot > member.boot)
+        };
+        let has_expired = |member: &RosterMember| {
+            let dead = self.known.get(&member.key).filter(|known| !known.alive);
+            dead.is_some_and(|it| now.since(it.since) >= self.settings.membership.forget_after)
+        };
+        let members = roster.members();
+        let mut gone = Vec::from_iter(members.iter().filter(|it| has_ended(it) || has_expired(it)));
+        // From half of the members on, the rest would decide among themselves.
+        let is_takeover = |gone: usize| 2 * gone >= members.len() && self.needs_majority();
+        if !gone.is_empty() && self.awaits_dead_holders()
+            || is_takeover(gone.len())
+                && !self.may_take_over(roster, |key| self.waits_with_data(key))
+        {
+            gone.retain(|member| has_ended(member));
+            if is_takeover(gone.len()) && !self.may_take_over(roster, |key| self.waits(key)) {
+                gone.clear();
+            }
+        }
+        self.gone = gone.iter().map(|member| (member.key, member.boot)).collect();
+        let Identity { key, boot, .. } = *self.identity();
+        assert!(!self.gone.contains(&(key, boot)), "whoever decides is there");
+    }
+
+    /// Whether the members that have kept running may decide alone, because they are a majority
+    /// together with the restarted nodes for which `counts` holds.
+    fn may_take_over(&self, roster: &Roster, counts: impl Fn(NodeKey) -> bool) -> bool {
+        let members = roster.members();
+        // A restarted node that has a roster may know of later decisions.
+        if members.iter().any(|it| self.is_alive(it) && !self.is_present(it) && !self.waits(it.key))
+        {
+            return false;
+        }
+        let attends = |key| roster.member(key).is_some_and(|it| self.is_present(it)) || counts(key);
+        let ids = Vec::from_iter(members.iter().map(|member| member.id.clone()));
+        let includes_roster =
+            |data: &RecoveryMetadata| ids.iter().all(|id| data.members.contains(id));
+        // A node that left the roster by a graceful stop breaks the tie that it has caused.
+        let breaks_tie = 2 * members.iter().filter(|it| attends(it.key)).count() == members.len()
+            && self.waiting_data().any(includes_roster);
+        // No roster was decided without half of the members, so a larger one is an earlier one.
+        let has_half = 2 * members.iter().filter(|it| self.is_present(it)).count() >= members.len();
+        // Data from before a boot that the roster names cannot know of a later roster.
+        let is_earlier = |data: &RecoveryMetadata| {
+            let member = roster.member(NodeKey::of(&data.node));
+            member.is_some_and(|it| data.current_until < Instant::from_millis(it.boot.0))
+        };
+        (breaks_tie || self.missing_for_majority(&ids, attends).is_empty())
+            && self
+                .waiting_data()
+                .filter(|data| !(has_half && !breaks_tie && includes_roster(data)))
+                .filter(|data| !is_earlier(data))
+                .all(|data| self.missing_for_majority(&data.members, attends).is_empty())
+    }
+
+    /// Those of `members` to wait for: none if a majority attends, and otherwise all that are
+    /// neither alive nor abandoned.
+    pub(super) fn missing_for_majority(
+        &self,
+        members: &[Arc<str>],
+        attends: impl Fn(NodeKey) -> bool,
+    ) -> Vec<Arc<str>> {
+        if 2 * members.iter().filter(|id| attends(NodeKey::of(id))).count() > members.len() {
+            return Vec::new();
+        }
+        members.iter().filter(|id| self.is_missing(NodeKey::of(id))).cloned().collect()
+    }
+
+    /// Whether a node may be running out of this node's reach.
+    pub(super) fn is_missing(&self, node: NodeKey) -> bool {
+        node != self.identity().key
+            && !self.majority.abandoned.contains(&node)
+            && self.known.get(&node).is_none_or(|known| !known.alive)
+    }
+
+    /// Whether the operator has chosen availability over the writes that only dead nodes hold.
+    pub(super) fn gives_up_on_holders(&self) -> bool {
+        self.settings.membership.forget_after < FORGET_AFTER
+    }
+
+    /// Whether dead members must keep their ranges, because they form a write quorum of one and so
+    /// may hold the only copies of acknowledged writes.
+    pub(super) fn awaits_dead_holders(&self) -> bool {
+        let replication = self.settings.replication;
+        let Some(view) = &self.view else { return false };
+        let is_dead = |member: &&RosterMember| self.is_missing(member.key);
+        let (ring, quorum) = (view.ring(), replication.copies_at_least());
+        replication.is_strict()
+            && !self.gives_up_on_holders()
+            && view.roster().members().iter().filter(is_dead).count() >= quorum
+            && (0..ring.point_count()).any(|at| {
+                let replicas = ring.replicas(ring.point(at).0);
+                replicas.iter().map(|node| view.member(*node)).filter(is_dead).count() >= quorum
+            })
+    }
+
+    /// Whether `member` is this node, or is alive in the boot that the roster names.
+    pub(super) fn is_present(&self, member: &RosterMember) -> bool {
+        (member.key, member.boot) == (self.identity().key, self.identity().boot)
+            || self.is_boot_alive(member)
+    }
+
+    /// Whether a node is alive and has reported since its return that it has no roster.
+    fn waits(&self, node: NodeKey) -> bool {
+        let both = self.known.get(&node).zip(self.rebalancing.status(node));
+        both.is_some_and(|(known, status)| {
+            known.alive && status.epoch == 0 && status.heard >= Some(known.since)
+        })
+    }
+
+    /// Whether such a node has data, and with it a record of the membership.
+    fn waits_with_data(&self, node: NodeKey) -> bool {
+        let id = self.roster().map(|roster| roster.lineage);
+        self.waits(node)
+            && self.returning.others.get(&node).is_some_and(|(_, data)| Some(data.lineage) == id)
+    }
+
+    fn waiting_data(&self) -> impl Iterator<Item = &RecoveryMetadata> {
+        let others = self.returning.others.iter();
+        others.filter(|(node, _)| self.waits_with_data(**node)).map(|(_, (_, data))| data)
+    }
+}

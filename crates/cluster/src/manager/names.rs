@@ -1,0 +1,58 @@
+//! Nodes to join that are given by name: a name may stand for several addresses, for none yet, and for
+//! others later.
+
+use core::net::SocketAddr;
+use std::collections::BTreeMap;
+
+use super::{ClusterManager, ManagerEffect};
+use crate::membership::MembershipEvent;
+use ringlane_types::time::Instant;
+
+/// The addresses last found for each name; none until it has been resolved.
+pub(super) type JoinNames = BTreeMap<String, Vec<SocketAddr>>;
+
+impl ClusterManager {
+    /// The names to resolve, again and again.
+    pub fn join_names(&self) -> impl Iterator<Item = &str> {
+        self.join_names.keys().map(String::as_str)
+    }
+
+    /// Whether `--join` names no other node.
+    pub(super) fn names_nobody(&self) -> bool {
+        self.join_addresses().iter().all(|address| *address == self.identity().gossip)
+            && self.unresolved_names().next().is_none()
+    }
+
+    /// Names without an address.
+    pub(super) fn unresolved_names(&self) -> impl Iterator<Item = String> {
+        let unresolved = self.join_names.iter().filter(|(_, addresses)| addresses.is_empty());
+        unresolved.map(|(name, _)| name.clone())
+    }
+
+    /// Where to look for other nodes.
+    pub(super) fn join_addresses(&self) -> Vec<SocketAddr> {
+        let named = self.join_names.values().flatten();
+        self.settings.membership.join.iter().chain(named).copied().collect()
+    }
+
+    /// A name stands for these addresses now. A failed look-up leaves those found before.
+    pub(super) fn resolved(
+        &mut self,
+        name: &str,
+        addresses: &[SocketAddr],
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        let Some(known) = self.join_names.get_mut(name) else { return };
+        let mut addresses = addresses.to_vec();
+        addresses.sort_unstable();
+        addresses.dedup();
+        addresses.truncate(ringlane_ring::NODES_MAX);
+        if addresses.is_empty() || *known == addresses {
+            return;
+        }
+        *known = addresses;
+        let join = self.join_addresses();
+        self.gossip(MembershipEvent::Join(&join), now, effects);
+    }
+}

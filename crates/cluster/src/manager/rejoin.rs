@@ -1,0 +1,221 @@
+//! A node that starts with data of an earlier process: whether it may keep it.
+//!
+//! It asks to join only when a member has told it the cluster's lineage and horizon, and drops the data first if it is
+//! older than the horizon. Its entry on the roster says how old it is, and it copies its ranges like
+//! any new boot: newer values and tombstones then beat what it has brought, before it answers for a key. Tombstones do
+//! not expire meanwhile. If they are lost all the same, the others send it nothing more, and it starts again without data.
+//!
+//! Where there is no cluster to join, see `full_restart`.
+
+use std::collections::BTreeMap;
+
+use super::late_rejoin::Brought;
+use super::log_lines::{log, send_consensus};
+use super::outdated::UNNOTICED_MAX;
+use super::{ClusterManager, ManagerEffect};
+use crate::identity::NodeKey;
+use crate::manager_notice::ManagerNotice;
+use crate::membership::GossipRefusal;
+use crate::message::NodeMessage;
+use crate::recovery_metadata::RecoveryMetadata;
+use crate::roster::{MemberData, Roster, RosterMember};
+use crate::roster_consensus::ConsensusMessage;
+use ringlane_types::time::Instant;
+
+/// What a governor knows of old data.
+#[derive(Debug, Default)]
+pub(super) struct Returning {
+    own: OldData,
+    /// What this process has started with, whatever has become of it.
+    pub brought: Option<Brought>,
+    /// Other nodes that have some, and no cluster.
+    pub others: BTreeMap<NodeKey, (RosterMember, RecoveryMetadata)>,
+    /// The node whose report is being read, if that has described its data.
+    reporter: Option<NodeKey>,
+}
+
+/// What has become of this node's old data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum OldData {
+    /// There is none, or it has been compared.
+    #[default]
+    None,
+    /// No member has been heard, so it knows of no later flush.
+    Alone,
+    /// It waits for the horizon, or for a roster that names this node as a founder.
+    Unjudged,
+    /// It is kept, and has to be told of all deletions since then.
+    Comparing(Instant),
+}
+
+impl Returning {
+    /// Whether this node has data that has not been compared.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        self.own != OldData::None
+    }
+
+    /// Whether it has data and does not know yet if it may keep it.
+    pub(super) fn is_unjudged(&self) -> bool {
+        matches!(self.own, OldData::Alone | OldData::Unjudged)
+    }
+
+    /// Whether it has data, and must hear the status of a member before it serves.
+    pub(super) fn is_alone(&self) -> bool {
+        self.own == OldData::Alone
+    }
+
+    /// Whether another node is waiting with data.
+    pub(super) fn has_met_any(&self) -> bool {
+        !self.others.is_empty()
+    }
+
+    /// Forgets the data of `node` unless the report that ends with its status has described it.
+    pub(super) fn end_report(&mut self, node: NodeKey) {
+        if self.reporter.take() != Some(node) {
+            self.others.remove(&node);
+        }
+    }
+
+    /// All members have what is theirs, this node among them.
+    pub(super) fn confirm(&mut self) {
+        self.own = OldData::None;
+    }
+}
+
+impl ClusterManager {
+    /// The cores have loaded data of this provenance. Comes before [`super::ManagerEvent::Start`].
+    pub fn restore(&mut self, recovery_metadata: RecoveryMetadata) {
+        assert!(self.bootstrap.is_none() && self.view.is_none(), "data is loaded before the start");
+        self.returning.own = OldData::Alone;
+        self.returning.brought = Some(Brought::new(recovery_metadata.clone()));
+        self.freshness.recovery_metadata = Some(recovery_metadata);
+        self.freshness.holds_tombstones = true;
+    }
+
+    /// What this node's entry on the roster is to say of its data.
+    pub(super) fn own_data(&self) -> MemberData {
+        match self.returning.own {
+            OldData::Comparing(since) => MemberData::Restored(since),
+            _ if self.settings.keeps_data => MemberData::Kept,
+            _ => MemberData::Volatile,
+        }
+    }
+
+    /// What this node tells the others of its data, as long as it has no cluster.
+    pub(super) fn recollection(&self) -> Option<NodeMessage<'static>> {
+        let recovery_metadata = self.freshness.recovery_metadata.as_ref()?;
+        let brought =
+            || NodeMessage::Brings(Box::new((self.own_entry(), recovery_metadata.clone())));
+        self.roster().is_none().then(brought)
+    }
+
+    /// Another node says what it brings. Gossip may not have shown it yet.
+    pub(super) fn record_received(
+        &mut self,
+        from: NodeKey,
+        brought: (RosterMember, RecoveryMetadata),
+    ) {
+        if brought.0.key == from && !brought.0.is_replaced() {
+            self.returning.others.insert(from, brought);
+            self.returning.reporter = Some(from);
+        }
+    }
+
+    /// A member has sent its status, with the flushes that it knows of.
+    pub(super) fn member_heard(&mut self, member: NodeKey, effects: &mut Vec<ManagerEffect>) {
+        if self.returning.is_unjudged() {
+            self.returning.own = OldData::Unjudged;
+            // This node may be one of its founders.
+            send_consensus(member, ConsensusMessage::RequestChain { digest: 0 }, effects);
+        }
+    }
+
+    /// A member says that tombstones before `horizon` may be missing in the cluster of this `lineage`.
+    pub(super) fn horizon_reported(
+        &mut self,
+        (lineage, horizon): (u64, Instant),
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        let is_ahead = horizon > now.after(self.settings.membership.clocks_differ_max);
+        if is_ahead || self.roster().is_some_and(|roster| roster.lineage != lineage) {
+            return;
+        }
+        if self.affiliation().id().is_some_and(|id| id != lineage) {
+            // Only a node of link version 17 gets this far.
+            let text = format!("not joining a node: {}", GossipRefusal::ClusterId.sentence());
+            return log(effects, true, lineage, text);
+        }
+        self.freshness.horizon = self.freshness.horizon.max(horizon);
+        let unjudged =
+            self.freshness.recovery_metadata.as_ref().filter(|_| self.returning.is_unjudged());
+        let Some(recovery_metadata) = unjudged else { return };
+        let since = recovery_metadata.current_until.before(UNNOTICED_MAX);
+        if since < self.freshness.horizon {
+            let age = now.since(recovery_metadata.current_until).as_secs();
+            let why = format!(
+                "it is {age} s old, and the other nodes lack tombstones for some later deletions"
+            );
+            self.refuse_data(&why, effects);
+        } else {
+            self.keep_data(since, effects);
+        }
+        self.round_at = now;
+    }
+
+    /// `roster` is about to take effect. If it makes this node a member, its data is kept only if it says so.
+    pub(super) fn admit_data(&mut self, roster: &Roster, effects: &mut Vec<ManagerEffect>) {
+        let before = self.view.as_ref().map(|view| &**view.roster());
+        self.freshness.holds_tombstones |= roster.restored_after(before).next().is_some();
+        let own = roster.member(self.identity().key).filter(|it| it.boot == self.identity().boot);
+        match own.filter(|_| self.returning.is_unconfirmed()).map(|own| own.data) {
+            Some(MemberData::Restored(since)) => self.keep_data(since, effects),
+            Some(_) => self.refuse_data("the data of the other nodes has superseded it", effects),
+            None => {}
+        }
+    }
+
+    /// Starts again without data if tombstones have been lost that it has yet to be compared with.
+    pub(super) fn watch_horizon(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        let OldData::Comparing(since) = self.returning.own else { return };
+        self.returning.brought.iter_mut().for_each(|it| it.record_comparing(now));
+        let is_foreign = (self.roster().zip(self.freshness.recovery_metadata.as_ref()))
+            .is_some_and(|(roster, recovery_metadata)| roster.lineage != recovery_metadata.lineage);
+        if since < self.freshness.horizon || is_foreign {
+            let why = "discarding the loaded data: the other nodes lack tombstones for some later \
+                deletions";
+            self.restart_empty(why, now, effects);
+        }
+    }
+
+    fn keep_data(&mut self, since: Instant, effects: &mut Vec<ManagerEffect>) {
+        let was_unjudged = self.returning.is_unjudged();
+        self.returning.own = OldData::Comparing(since);
+        let started = Instant::from_millis(self.identity().boot.0);
+        let brought = self.returning.brought.as_mut().filter(|_| was_unjudged);
+        brought.into_iter().for_each(|it| it.record_comparing(started));
+        if !was_unjudged {
+            return;
+        }
+        let flushed = self.freshness.recovery_metadata.as_ref().expect("it has data").flushed;
+        self.flush(&flushed, effects);
+        let text =
+            "keeping the loaded data: anti-entropy will bring it in sync with the other nodes"
+                .into();
+        log(effects, false, self.identity().key.0, text);
+    }
+
+    fn refuse_data(&mut self, why: &str, effects: &mut Vec<ManagerEffect>) {
+        let text = format!("discarding the loaded data: {why}");
+        log(effects, true, self.identity().key.0, text);
+        effects.push(ManagerEffect::DataRejected(why.into()));
+        self.drop_data(effects);
+    }
+
+    /// Has the cores drop all their records.
+    pub(super) fn drop_data(&mut self, effects: &mut Vec<ManagerEffect>) {
+        (self.returning.own, self.freshness.recovery_metadata) = (OldData::None, None);
+        effects.push(ManagerEffect::Notice(ManagerNotice::Redundant));
+        effects.push(ManagerEffect::Notice(ManagerNotice::Flushed(self.flushed)));
+    }
+}

@@ -1,0 +1,47 @@
+//! Members that have been dead for a while: others make their copies again and hold their keys.
+//!
+//! Such a member stays on the roster, where it has a vote and is waited for, but without weight
+//! ([`RosterChange::Replace`]). When it returns it requests its weight, as any node requests its
+//! membership. Refused: to remove it. The rest could then take decisions without a node that is
+//! merely cut off, and so could that node without them.
+//!
+//! Only time in which a node reaches a majority counts. To one that is cut off all others look dead,
+//! and it would have them replaced at the moment when it returns.
+
+use super::ClusterManager;
+use crate::roster::{RosterChange, RosterMember};
+use ringlane_types::time::Instant;
+
+impl ClusterManager {
+    /// The members that have been dead for so long that their copies are to be made again, as long
+    /// as there are enough others to hold them.
+    pub(super) fn replacements(&self, now: Instant) -> Vec<RosterChange> {
+        let (Some(replace_after), Some(roster)) = (self.settings.replace_after, self.roster())
+        else {
+            return Vec::new();
+        };
+        let replication = self.settings.replication;
+        let me = self.identity().key;
+        let is_dead = |member: &&RosterMember| {
+            let known = self.known.get(&member.key);
+            member.key != me && known.is_none_or(|known| !known.alive)
+        };
+        let placed = || roster.members().iter().filter(|member| !member.is_replaced());
+        let alive = placed().count() - placed().filter(is_dead).count();
+        if !replication.replaces_dead()
+            || alive < replication.replicas() as usize
+            || self.awaits_dead_holders()
+        {
+            return Vec::new();
+        }
+        let is_due = |member: &&RosterMember| {
+            let known = self.known.get(&member.key);
+            let since = known.map(|known| known.since.max(self.majority_since));
+            since.is_some_and(|since| now.since(since) >= replace_after)
+        };
+        let replaced = placed().filter(is_dead).filter(is_due);
+        replaced
+            .map(|member| RosterChange::Replace { key: member.key, boot: member.boot })
+            .collect()
+    }
+}

@@ -1,0 +1,71 @@
+//! Since when every write has reached all of its replicas.
+//!
+//! Each core knows that of the writes which it coordinates, each node tells the others, and all tell their cores
+//! what holds for the whole cluster. Tombstones of such a period protect against nothing, and may go.
+//! Refused: an acknowledgement for each tombstone, which would double the messages of a deletion and say
+//! nothing of older writes that still wait in a hint.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{ClusterManager, ManagerEffect};
+use crate::identity::NodeKey;
+use crate::manager_notice::{ManagerNotice, Replicated};
+use crate::message::NodeMessage;
+use crate::roster::RosterMember;
+use ringlane_types::time::Instant;
+
+/// How often a node tells the others, and its cores.
+const REPORT_EVERY: Duration = Duration::from_secs(10);
+
+/// What a governor has been told.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    cores: BTreeMap<usize, Replicated>,
+    members: BTreeMap<NodeKey, Replicated>,
+    /// When a member was last dead, or had not got its ranges.
+    disturbed_at: Instant,
+    report_at: Instant,
+}
+
+impl ClusterManager {
+    /// A core of this node has reported.
+    pub(super) fn core_replicated(&mut self, core: usize, replicated: Replicated) {
+        assert!(core < self.settings.core_count, "core {core} is not of this node");
+        self.replicated.cores.insert(core, replicated);
+    }
+
+    /// Another node has reported.
+    pub(super) fn member_replicated(&mut self, node: NodeKey, replicated: Replicated) {
+        if self.roster().is_some_and(|roster| roster.member(node).is_some()) {
+            self.replicated.members.insert(node, replicated);
+        }
+    }
+
+    /// Tells the others what this node knows, and its cores what all know. Called every round.
+    pub(super) fn report_replicated(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        let Some(roster) = self.roster().cloned() else { return };
+        let me = self.identity().key;
+        let others = || roster.members().iter().filter(|member| member.key != me);
+        let all_alive = others().all(|member| self.is_boot_alive(member));
+        if !(self.is_in_roster() && all_alive && self.is_rebalanced()) {
+            self.replicated.disturbed_at = now;
+        }
+        let reports = &mut self.replicated;
+        if now < reports.report_at || reports.cores.len() < self.settings.core_count {
+            return;
+        }
+        reports.report_at = now.after(REPORT_EVERY);
+        reports.members.retain(|node, _| roster.member(*node).is_some());
+        let calm = Replicated { since: reports.disturbed_at.max(self.decided_at), until: now };
+        let own = reports.cores.values().copied().fold(calm, Replicated::and);
+        // One that has said nothing leaves no time in common.
+        let reported = |member: &RosterMember| reports.members.get(&member.key).copied();
+        let all =
+            others().map(|member| reported(member).unwrap_or_default()).fold(own, Replicated::and);
+        self.send_to_all(&NodeMessage::Replicated { since: own.since, until: own.until }, effects);
+        if all.since < all.until {
+            effects.push(ManagerEffect::Notice(ManagerNotice::Replicated(all)));
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! What a governor shows to operators.
+
+use super::rebalancing::Status;
+use super::{ClusterManager, KeyRates, ManagerEffect, MemberStatus};
+use crate::identity::{Boot, Identity, NodeKey};
+use crate::membership::Health;
+use crate::message::NodeMessage;
+use crate::node_usage::NodeUsage;
+use ringlane_ring::Point;
+
+/// The link version that introduced [`NodeMessage::Usage`].
+const USAGE_LINK_VERSION: u16 = 18;
+
+/// Whether this node is leaving its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Departure {
+    /// It stays.
+    #[default]
+    None,
+    /// Others are copying its items.
+    Copying,
+    /// Others have everything they need.
+    Complete,
+}
+
+impl ClusterManager {
+    /// Whether this node is leaving.
+    pub fn departure(&self) -> Departure {
+        match (self.leaving, self.handed_over) {
+            (false, _) => Departure::None,
+            (true, false) => Departure::Copying,
+            (true, true) => Departure::Complete,
+        }
+    }
+
+    /// Whether this node is a member, and the rebalancing that its join caused has finished.
+    pub fn is_filled(&self) -> bool {
+        self.is_in_roster() && self.rebalancing.is_filled()
+    }
+
+    /// The points of keys that are read very often, through any node.
+    pub fn hot_points(&self) -> Vec<Point> {
+        self.hot_anywhere.points().collect()
+    }
+
+    /// The keys that clients ask for most, through all nodes together, the hottest first.
+    pub fn hot_keys(&self) -> KeyRates {
+        self.hot_list.sums(|_| true)
+    }
+
+    /// The latest usage that each living node has reported.
+    pub fn usage(&self) -> impl Iterator<Item = (NodeKey, NodeUsage)> {
+        self.usage.iter().map(|(node, usage)| (*node, *usage))
+    }
+
+    pub(super) fn share_usage(&mut self, usage: NodeUsage, effects: &mut Vec<ManagerEffect>) {
+        self.usage.retain(|node, _| self.known.get(node).is_some_and(|known| known.alive));
+        self.usage.insert(self.identity().key, usage);
+        if self.roster().is_some_and(|roster| roster.link_version() >= USAGE_LINK_VERSION) {
+            self.send_to_all(&NodeMessage::Usage(usage), effects);
+        }
+    }
+
+    /// All members and former members that are remembered, this node included, by id.
+    pub fn members(&self) -> Vec<MemberStatus> {
+        let roster = self.consensus.roster();
+        let weight = |key: NodeKey, boot: Boot| {
+            roster
+                .and_then(|roster| roster.member(key))
+                .filter(|s| s.boot == boot)
+                .map(|s| s.weight)
+        };
+        let me = self.identity().clone();
+        let mut members: Vec<MemberStatus> = self
+            .membership
+            .members()
+            .into_iter()
+            .map(|(identity, health)| {
+                let status = self.rebalancing.status(identity.key).unwrap_or_default();
+                let Status { epoch, settled, heard } = status;
+                let Identity { id, key, boot, link, .. } = identity;
+                MemberStatus {
+                    weight: weight(key, boot),
+                    clock_skew_millis: self.clock_skew_millis(key),
+                    id,
+                    key,
+                    boot,
+                    link,
+                    health,
+                    epoch,
+                    settled,
+                    heard,
+                }
+            })
+            .collect();
+        members.push(MemberStatus {
+            weight: weight(me.key, me.boot),
+            clock_skew_millis: self.clock_skew_millis(me.key),
+            epoch: roster.map_or(0, |roster| roster.epoch),
+            settled: self.rebalancing.own_settled(),
+            id: me.id,
+            key: me.key,
+            boot: me.boot,
+            link: me.link,
+            health: Health::Alive,
+            heard: None,
+        });
+        members.sort_by(|a, b| a.id.cmp(&b.id));
+        members.dedup_by(|a, b| a.key == b.key);
+        members
+    }
+}

@@ -1,0 +1,185 @@
+//! Where a node's data comes from: what is saved with it, so that a later process can tell whether it may use it.
+//!
+//! Old values are harmless, since newer ones beat them. What is dangerous is a value that has been deleted and whose
+//! tombstone nobody has any more. So two times decide: up to when the data has taken part in all deletions, and from
+//! when on its tombstones are complete. Data may meet other data if it was current when the other's tombstones begin.
+//!
+//! Refused: the age by the wall clock. It says nothing of tombstones that were dropped early, and would empty a
+//! cluster that has been switched off for a night.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::flushed::Flushed;
+use super::quorum::Replication;
+use super::version::{CLOCKS_DIFFER_MAX, Version};
+use ringlane_types::time::Instant;
+use ringlane_types::wire::{CodecError, Reader, Writer};
+
+/// Data may hold versions that were issued this long after its provenance was last written.
+const UNRECORDED_MAX: Duration = Duration::from_secs(2);
+
+/// What is saved with the data of a core or a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoveryMetadata {
+    /// The [lineage](super::roster::Roster::lineage) of its cluster.
+    pub lineage: u64,
+    /// The id of the node that held it; empty if it is only a part of what that node has to hold.
+    pub node: Arc<str>,
+    /// The ids of all nodes that may have held acknowledged writes, sorted.
+    pub members: Vec<Arc<str>>,
+    /// It may have missed deletions after this.
+    pub current_until: Instant,
+    /// Tombstones that arrived before this may be missing from it, or anywhere in its cluster.
+    pub horizon: Instant,
+    /// The flushes that it knew of.
+    pub flushed: Flushed,
+    /// The newest version that its node had issued or seen.
+    pub newest: Version,
+}
+
+/// The tombstones that data lacks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TombstoneGap {
+    /// Those that arrived before this.
+    pub horizon: Instant,
+    /// Up to when the data was current.
+    pub ended: Instant,
+}
+
+impl RecoveryMetadata {
+    /// Some of the data is lost, so it does not stand for its node when a cluster is founded anew.
+    pub fn mark_partial(&mut self) {
+        self.node = Arc::default();
+    }
+
+    /// The records of a core are lost, whose newest tombstone had this version. Those of other cores lack nothing for
+    /// it, since they are of other keys; but those of other nodes may now hold keys that only this core knew to be gone.
+    pub fn lose_core(&mut self, newest_tombstone: Version, replication: Replication) {
+        self.mark_partial();
+        // In a strict cluster others have the tombstones too, and are waited for.
+        if !replication.is_strict() {
+            self.horizon =
+                self.horizon.max(newest_tombstone.instant().after(Duration::from_millis(1)));
+        }
+    }
+
+    /// That of this data together with `other`; `None` if they are of different clusters.
+    pub fn and(mut self, other: &Self) -> Option<Self> {
+        if self.node != other.node {
+            self.mark_partial();
+        }
+        self.members.extend_from_slice(&other.members);
+        self.members.sort_unstable();
+        self.members.dedup();
+        self.current_until = self.current_until.min(other.current_until);
+        self.horizon = self.horizon.max(other.horizon);
+        self.flushed.add(&other.flushed);
+        self.newest = self.newest.max(other.newest);
+        (self.lineage == other.lineage).then_some(self)
+    }
+
+    /// A version above all in the data.
+    pub fn version_bound(&self) -> Version {
+        Version::at(self.newest.max(self.flushed.newest()).instant().after(UNRECORDED_MAX))
+    }
+
+    /// The latest time that the data mentions.
+    pub fn latest_time(&self) -> Instant {
+        let newest = self.newest.max(self.flushed.newest()).instant().after(UNRECORDED_MAX);
+        newest.max(self.current_until).max(self.horizon)
+    }
+
+    /// Whether it is so far ahead of the clock that no node would take its versions.
+    pub fn is_ahead_of(&self, now: Instant) -> bool {
+        self.latest_time() > now.after(CLOCKS_DIFFER_MAX)
+    }
+
+    /// Appends it to a message or a file.
+    pub fn write(&self, out: &mut impl Writer) {
+        let times = [self.current_until, self.horizon].map(Instant::as_millis);
+        [self.lineage, times[0], times[1], self.newest.0].into_iter().for_each(|n| out.put_u64(n));
+        self.flushed.write(out);
+        out.put_short(self.node.as_bytes());
+        out.put_u16(self.members.len() as u16);
+        self.members.iter().for_each(|id| out.put_short(id.as_bytes()));
+    }
+
+    /// Reads what [`RecoveryMetadata::write`] has written.
+    pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let lineage = reader.u64()?;
+        let [current_until, horizon] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
+        let (newest, flushed) = (Version(reader.u64()?), Flushed::read(reader)?);
+        let node = str::from_utf8(reader.short()?).map_err(|_| CodecError::Unknown)?.into();
+        let members = (0..reader.u16()?).map(|_| reader.text().map(Arc::from));
+        let members = members.collect::<Result<_, _>>()?;
+        Ok(Self { lineage, node, members, current_until, horizon, flushed, newest })
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use ringlane_seeded::prelude::*;
+
+    use super::*;
+    use ringlane_types::key::Databases;
+
+    /// That of `node` among `members`, at these seconds.
+    pub(crate) fn recovery_metadata(
+        node: &str,
+        members: &[&str],
+        horizon: u64,
+        until: u64,
+    ) -> RecoveryMetadata {
+        let [horizon, current_until] = [horizon, until].map(|s| Instant::from_millis(s * 1000));
+        RecoveryMetadata {
+            lineage: 7,
+            node: node.into(),
+            members: members.iter().map(|id| Arc::from(*id)).collect(),
+            current_until,
+            horizon,
+            flushed: Flushed::of(Databases::ALL, Version::at(horizon)),
+            newest: Version::at(current_until),
+        }
+    }
+
+    #[test]
+    fn data_of_several_cores_is_as_old_as_the_oldest_and_knows_what_any_knew() {
+        let (one, other) = (
+            recovery_metadata("a", &["a", "c"], 10, 90),
+            recovery_metadata("a", &["a", "b"], 20, 100),
+        );
+        let both = RecoveryMetadata {
+            newest: other.newest,
+            ..recovery_metadata("a", &["a", "b", "c"], 20, 90)
+        };
+        assert_eq!(one.clone().and(&other), Some(both));
+        assert_eq!(one.and(&RecoveryMetadata { lineage: 8, ..other }), None);
+    }
+
+    #[test]
+    fn data_from_the_future_is_recognized() {
+        let data = recovery_metadata("a", &["a"], 0, 100);
+        assert!(data.version_bound() > data.newest);
+        assert!(!data.is_ahead_of(Instant::from_millis(90_000)));
+        assert!(data.is_ahead_of(Instant::from_millis(60_000)));
+        let endless = RecoveryMetadata { newest: Version(u64::MAX), ..data };
+        assert!(endless.is_ahead_of(Instant::from_millis(90_000)));
+    }
+
+    #[test]
+    fn it_survives_its_bytes() {
+        for node in ["a", ""] {
+            let (data, mut bytes) = (recovery_metadata(node, &["a", "größe"], 10, 90), Vec::new());
+            data.write(&mut bytes);
+            assert_eq!(RecoveryMetadata::read(&mut Reader::new(&bytes)), Ok(data));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_are_taken_without_panic(bytes: Vec<u8>) {
+            let _ = RecoveryMetadata::read(&mut Reader::new(&bytes)).map(|it| it.version_bound());
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The elements of a collection one by one, in a form that says nothing of blocks and hashes: for snapshots and dumps.
+
+use ringlane_types::call::{Arguments, KeyCommand, integer};
+use ringlane_types::dump::{self, Dumped};
+use ringlane_types::limit_errors;
+use ringlane_types::{PackedForm, ValueType};
+
+use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome};
+use crate::layout::{
+    COUNT_BYTES, DEADLINE_BYTES, Layout, SCORE_BYTES, deadline, score, text, value,
+};
+use crate::memory::Memory;
+use crate::progress::SLICE_ELEMENTS;
+use crate::scores::{read, written};
+use crate::sequence::visit_integers;
+use crate::{BlockList, Collection, layout_of};
+
+/// A piece of a copy ends with the element that makes it this long.
+const PIECE_BYTES: usize = 16 << 10;
+
+/// The function that adds the strings of a dump to a collection of this type.
+pub fn adding_function(value_type: ValueType) -> KeyCommand {
+    match value_type {
+        ValueType::List => KeyCommand::RPush,
+        ValueType::Stream => KeyCommand::XLoad,
+        ValueType::Set => KeyCommand::SAdd,
+        ValueType::Hash => KeyCommand::HLoad,
+        ValueType::SortedSet => KeyCommand::ZAdd,
+        ValueType::String => unreachable!("a string is no collection"),
+    }
+}
+
+/// The length of the longest of these strings of a dump. `None` unless its [`adding_function`] takes them all.
+pub fn longest_dumped(value_type: ValueType, mut strings: Arguments<'_>) -> Option<usize> {
+    let mut longest = 0;
+    while !strings.0.is_empty() {
+        let first = strings.next()?;
+        let second = match value_type {
+            ValueType::SortedSet => read(first).and(strings.next())?,
+            ValueType::Hash => strings.next()?,
+            _ => b"",
+        };
+        if value_type == ValueType::Hash && { strings }.next() == Some(first) {
+            strings.nth(1).filter(|deadline| deadline.len() == DEADLINE_BYTES)?;
+        }
+        longest = longest.max(first.len()).max(second.len());
+    }
+    Some(longest)
+}
+
+impl Collection {
+    /// Shows the strings of a collection in its packed form: each element of a list or set, field and value of a
+    /// hash, score (a little-endian double) and member of a sorted set. A field that expires is followed by its name
+    /// once more, with its deadline: six bytes of milliseconds, little-endian.
+    pub fn visit_packed(value_type: ValueType, packed: &[u8], mut visit: impl FnMut(&[u8])) {
+        match PackedForm::of(packed) {
+            Some((PackedForm::Integers(width), _)) => {
+                visit_integers(&packed[COUNT_BYTES..], width.into(), &mut |element| {
+                    visit(text(element));
+                    true
+                });
+            }
+            Some((PackedForm::Even, _)) => {
+                let mut plain = Self::new(value_type);
+                plain.load(value_type, packed);
+                let all = plain.elements.packed_elements();
+                all.for_each(|element| visit_element(layout_of(value_type), element, &mut visit));
+            }
+            _ => Self::visit_block(value_type, &packed[COUNT_BYTES..], visit),
+        }
+    }
+
+    /// The same for the elements in one of its [blocks](Self::element_blocks).
+    pub fn visit_block(value_type: ValueType, elements: &[u8], mut visit: impl FnMut(&[u8])) {
+        let layout = layout_of(value_type);
+        layout.elements(elements).for_each(|element| visit_element(layout, element, &mut visit));
+    }
+
+    /// The blocks of one that is not packed, in order, with the bytes of their elements.
+    pub fn element_blocks(&self) -> BlockList {
+        self.elements.blocks().list_all()
+    }
+}
+
+impl<M: Memory> CommandContext<'_, '_, M> {
+    /// DUMP: the arguments of its [`adding_function`], as one string. With the index of an element, only a piece from
+    /// there on: those arguments, and behind them the index of the next piece and the number of all elements.
+    pub(crate) fn dump(&mut self) -> Outcome {
+        let (value_type, count) = (self.collection.value_type, self.collection.count());
+        let first = self.arguments.next().map(|text| integer(text)?.try_into().ok());
+        let first: Option<usize> = first.map(|it| it.ok_or(NOT_AN_INTEGER)).transpose()?;
+        let range = first.map_or(0..count, |it| it.min(count)..count.min(it + SLICE_ELEMENTS));
+        self.for_range(range.clone(), false, |_, element, reply, _| {
+            match layout_of(value_type) {
+                Layout::Ranked => {
+                    reply.bytes(written(score(element)).as_bytes());
+                    reply.bytes(text(&element[SCORE_BYTES..]));
+                }
+                layout => visit_element(layout, element, &mut |string| reply.bytes(string)),
+            }
+            first.is_none() || reply.0.len() < PIECE_BYTES
+        })?;
+        if first.is_some() {
+            self.reply.integer((range.start + self.progress.position) as i64);
+            self.reply.integer(count as i64);
+        } else if self.reply.0.len() > dump::DUMPED_BYTES_MAX || !self.reply_fits() {
+            return Err(limit_errors::LONG_COLLECTION_DUMP);
+        } else {
+            let strings = std::mem::take(self.reply.0);
+            dump::write(
+                [&strings[..]].into_iter(),
+                Dumped::Collection(value_type),
+                &mut self.reply,
+            );
+        }
+        Ok(())
+    }
+}
+
+fn visit_element(layout: Layout, element: &[u8], visit: &mut impl FnMut(&[u8])) {
+    match layout {
+        Layout::Listed | Layout::Member => visit(text(element)),
+        Layout::Field => {
+            visit(text(element));
+            visit(value(element));
+            if let Some(deadline) = deadline(element) {
+                visit(text(element));
+                visit(&deadline.to_le_bytes()[..DEADLINE_BYTES]);
+            }
+        }
+        Layout::Ranked => {
+            visit(&element[..SCORE_BYTES]);
+            visit(text(&element[SCORE_BYTES..]));
+        }
+        Layout::Scored | Layout::Integer(_) => unreachable!("no type has it at first"),
+    }
+}

@@ -1,0 +1,97 @@
+//! An answer that is too long to be made as a whole.
+//!
+//! Its command only writes how many elements follow, and says which. The owner of the collection keeps their blocks as
+//! they are, and has one after the other written when the client has room.
+
+use std::ops::Range;
+
+use ringlane_types::data::DataWriter;
+use ringlane_types::time::Instant;
+
+use crate::layout::{Layout, is_live, member, score, text, value};
+use crate::scores::reply_score;
+use crate::{BlockList, Collection};
+
+/// What is answered of an element.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Shown {
+    /// That of a list or set.
+    Text,
+    /// Its name, its value or both, unless it has expired at this time.
+    Field { name: bool, value: bool, now: Instant },
+    /// That of a sorted set.
+    Member { with_score: bool },
+}
+
+impl Shown {
+    #[inline(always)]
+    pub(crate) fn write(self, reply: &mut DataWriter<'_>, element: &[u8]) {
+        match self {
+            Self::Text => reply.bytes(text(element)),
+            Self::Field { now, .. } if !is_live(element, now) => {}
+            Self::Field { name, value: with_value, .. } => {
+                if name {
+                    reply.bytes(text(element));
+                }
+                if with_value {
+                    reply.bytes(value(element));
+                }
+            }
+            Self::Member { with_score } => reply_member(reply, element, with_score),
+        }
+    }
+}
+
+/// The elements that an answer still lacks.
+#[derive(Clone, Debug)]
+pub struct LongReply {
+    /// Their indexes; once its blocks are known, their numbers in the order of the answer from the next block on.
+    range: Range<usize>,
+    is_reversed: bool,
+    shown: Shown,
+    layout: Layout,
+}
+
+impl LongReply {
+    pub(crate) fn new(
+        range: Range<usize>,
+        is_reversed: bool,
+        shown: Shown,
+        layout: Layout,
+    ) -> Self {
+        Self { range, is_reversed, shown, layout }
+    }
+
+    /// The blocks that it needs, in its order and with the bytes of their elements. To be asked once, at once.
+    pub fn blocks(&mut self, collection: &Collection) -> BlockList {
+        let blocks = collection.elements.blocks();
+        let (first, before) = blocks.at_index(self.range.start);
+        let (last, within) = blocks.at_index(self.range.end - 1);
+        let behind = blocks.get(last).count as usize - 1 - within;
+        let skipped = if self.is_reversed { behind } else { before };
+        self.range = skipped..skipped + self.range.len();
+        blocks.list((first, last), self.is_reversed)
+    }
+
+    /// Writes what it has of the `elements` of its next block.
+    pub fn write_block(&mut self, elements: &[u8], reply: &mut DataWriter<'_>) {
+        let mut all: Vec<_> = self.layout.elements(elements).collect();
+        if self.is_reversed {
+            all.reverse();
+        }
+        let Range { start, end } = self.range;
+        all.iter().take(end).skip(start).for_each(|element| self.shown.write(reply, element));
+        self.range = start.saturating_sub(all.len())..end.saturating_sub(all.len());
+    }
+}
+
+/// Writes a member, with its score if that is wanted.
+pub(crate) fn reply_member(reply: &mut DataWriter<'_>, element: &[u8], with_score: bool) {
+    if with_score {
+        reply.list(2);
+    }
+    reply.bytes(member(element));
+    if with_score {
+        reply_score(reply, score(element));
+    }
+}

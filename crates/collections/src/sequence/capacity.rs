@@ -1,0 +1,180 @@
+//! Blocks that are full are divided, and nearly empty ones joined.
+
+use super::{BLOCK_BYTES, Cursor, Sequence};
+use crate::blocks::{Block, Place};
+use crate::memory::{BlockId, Memory, NoMemory};
+
+impl Sequence {
+    /// Makes room for an element of this many bytes at a cursor, or says where else it can stand. Perhaps not
+    /// enough yet.
+    pub(super) fn make_space(
+        &mut self,
+        cursor: Cursor,
+        more: usize,
+        memory: &mut impl Memory,
+    ) -> Result<Cursor, NoMemory> {
+        let block = *self.blocks.get(cursor.place);
+        let used = block.bytes as usize;
+        if widens(&block, more) {
+            self.widen(cursor.place, used + more, memory)?;
+            return Ok(cursor);
+        }
+        let is_end = cursor.at == used;
+        let neighbour = match (is_end, cursor.at) {
+            (true, _) => self.blocks.next(cursor.place),
+            (false, 0) => self.blocks.previous(cursor.place),
+            _ => None,
+        };
+        if let Some(place) = neighbour.filter(|place| self.has_capacity(*place, more, memory)) {
+            let at = if is_end { 0 } else { self.blocks.get(place).bytes as usize };
+            return Ok(Cursor { place, at });
+        }
+        if block.count == 1 || (neighbour.is_none() && (is_end || cursor.at == 0)) {
+            // What grows at an end has full blocks.
+            let id = memory.allocate(BLOCK_BYTES.max(more)).ok_or(NoMemory)?;
+            let fresh = Block { id, count: 0, bytes: 0, order: block.order };
+            let place = self.blocks.insert(cursor.place, !is_end, fresh);
+            self.label_new(place, memory);
+            return Ok(Cursor { place, at: 0 });
+        }
+        self.share(cursor, more, memory).map_or_else(|| self.halve(cursor, memory), Ok)
+    }
+
+    /// Divides a block of a list or ranking. Returns where the cursor is now.
+    pub(super) fn halve(
+        &mut self,
+        cursor: Cursor,
+        memory: &mut impl Memory,
+    ) -> Result<Cursor, NoMemory> {
+        let Block { id, count, bytes, .. } = *self.blocks.get(cursor.place);
+        let all = &memory.bytes(id)[..bytes as usize];
+        let (mut half, mut left) = (0, 0);
+        while left == 0 || half < all.len() / 2 {
+            let end = half + self.layout.element_bytes(&all[half..]);
+            if end == all.len() {
+                break;
+            }
+            (half, left) = (end, left + 1);
+        }
+        let rest = all[half..].to_vec();
+        let fresh = memory.allocate(BLOCK_BYTES.max(rest.len())).ok_or(NoMemory)?;
+        memory.bytes_mut(fresh)[..rest.len()].copy_from_slice(&rest);
+        self.blocks.update(cursor.place, |block| (block.count, block.bytes) = (left, half as u32));
+        self.label(cursor.place, memory);
+        let order = self.layout.order(&rest);
+        let block = Block { id: fresh, count: count - left, bytes: rest.len() as u32, order };
+        let behind = self.blocks.insert(cursor.place, false, block);
+        self.label_new(behind, memory);
+        Ok(match cursor.at.checked_sub(half) {
+            Some(at) if at > 0 => Cursor { place: behind, at },
+            _ => Cursor {
+                place: self.blocks.previous(behind).expect("the first half"),
+                at: cursor.at,
+            },
+        })
+    }
+
+    /// Divides a block by hashes, for an element with this hash and length. Perhaps that is not enough yet.
+    pub(super) fn divide(
+        &mut self,
+        place: Place,
+        (new, more): (u64, usize),
+        seed: u64,
+        memory: &mut impl Memory,
+    ) -> Result<(), NoMemory> {
+        let block = *self.blocks.get(place);
+        let used = block.bytes as usize;
+        if widens(&block, more) {
+            return self.widen(place, used + more, memory);
+        }
+        let elements = self.hashes_of(place, seed, memory);
+        if self.share_hashed((place, &elements), more, memory) {
+            return Ok(());
+        }
+        let mut hashes: Vec<u64> = elements.iter().map(|(hash, _)| *hash).chain([new]).collect();
+        hashes.sort_unstable();
+        let middle = hashes[hashes.len() / 2];
+        let Some(&border) = hashes.iter().find(|hash| **hash >= middle && **hash > hashes[0])
+        else {
+            // They cannot be told apart.
+            return self.widen(place, used + more, memory);
+        };
+        let going = elements.iter().filter(|it| it.0 >= border).map(|it| it.1).sum();
+        let id = memory.allocate(BLOCK_BYTES.max(going)).ok_or(NoMemory)?;
+        let behind =
+            self.blocks.insert(place, false, Block { id, count: 0, bytes: 0, order: border });
+        let place = self.blocks.previous(behind).expect("the first half");
+        self.move_hashed((place, &elements), behind, |hash| hash >= border, memory);
+        Ok(())
+    }
+
+    /// Number of the elements in the first or last block, and at least one.
+    pub(crate) fn count_at_end(&self, is_last: bool) -> usize {
+        if self.is_packed() {
+            return self.packed_count;
+        }
+        let place = if is_last { self.blocks.last() } else { Place::default() };
+        self.blocks.get(place).count.max(1) as usize
+    }
+
+    /// How many elements the block of element number `index` has from that on.
+    pub(crate) fn count_in_block_from(&self, index: usize) -> usize {
+        if self.is_packed() {
+            return self.packed_count - index;
+        }
+        let (place, before) = self.blocks.at_index(index);
+        self.blocks.get(place).count as usize - before
+    }
+
+    /// Moves a block to a larger one.
+    pub(super) fn widen(
+        &mut self,
+        place: Place,
+        bytes: usize,
+        memory: &mut impl Memory,
+    ) -> Result<(), NoMemory> {
+        let id = memory.allocate(bytes).ok_or(NoMemory)?;
+        self.exchange(place, id, memory);
+        Ok(())
+    }
+
+    pub(super) fn exchange(&mut self, place: Place, id: BlockId, memory: &mut impl Memory) {
+        let block = *self.blocks.get(place);
+        let all = memory.bytes(block.id)[..block.bytes as usize].to_vec();
+        memory.bytes_mut(id)[..all.len()].copy_from_slice(&all);
+        memory.free(block.id);
+        self.blocks.update(place, |block| block.id = id);
+        self.label_new(place, memory);
+    }
+
+    /// Joins a nearly empty block with a neighbour that has room, or gives up memory that it does not need.
+    pub(super) fn join(&mut self, place: Place, memory: &mut impl Memory) {
+        let next = self.blocks.next(place).map(|next| (place, next));
+        let pairs = [next, self.blocks.previous(place).map(|previous| (previous, place))];
+        for (left, right) in pairs.into_iter().flatten() {
+            let (into, from) = (*self.blocks.get(left), *self.blocks.get(right));
+            let (start, end) = (into.bytes as usize, (into.bytes + from.bytes) as usize);
+            if end <= BLOCK_BYTES * 3 / 4 && end <= memory.bytes(into.id).len() {
+                let moved = memory.bytes(from.id)[..from.bytes as usize].to_vec();
+                memory.bytes_mut(into.id)[start..end].copy_from_slice(&moved);
+                self.free_block(right, memory);
+                self.blocks.update(left, |block| {
+                    (block.count, block.bytes) = (block.count + from.count, end as u32);
+                });
+                self.label(left, memory);
+                return;
+            }
+        }
+        if memory.bytes(self.blocks.get(place).id).len() > 2 * BLOCK_BYTES
+            && let Some(id) = memory.allocate(BLOCK_BYTES)
+        {
+            self.exchange(place, id, memory);
+        }
+    }
+}
+
+/// Whether a block is moved to a larger one for an element of this many bytes: several long ones share one.
+fn widens(block: &Block, more: usize) -> bool {
+    let wide = more > BLOCK_BYTES / 4 && block.bytes as usize + more <= 4 * BLOCK_BYTES;
+    block.count == 0 || wide
+}

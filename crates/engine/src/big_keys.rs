@@ -1,0 +1,219 @@
+//! A survey of a core's keys: the largest of each type, and the memory of each prefix.
+//!
+//! It is taken only while somebody asks, a slice for each question, and all who ask share one walk. Its result
+//! then serves for some fifty times as long as the walk has worked, so that a console that asks every second
+//! costs little however many keys there are. Refused: keeping the list as keys are written, for which every store
+//! would pay; and looking at a sample, which misses the one key that is sought.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ahash::HashMap;
+
+use crate::{Engine, PREFIX_DELIMITER, PREFIXES_MAX, PrefixCounters};
+use ringlane_shard::{SizedItem, Usage};
+use ringlane_types::ValueType;
+use ringlane_types::key::{Database, MEMCACHED_KEY_BYTES_MAX};
+use ringlane_types::time::Instant;
+
+/// Keys that are listed of each type.
+pub const BIG_KEYS_PER_TYPE: usize = 16;
+/// What is longer than this is no prefix.
+const PREFIX_BYTES_MAX: usize = 64;
+/// Prefixes that a core tells of, the largest: one turn adds up those of all cores.
+const PREFIXES_REPORTED: usize = 128;
+/// Items of a slice.
+const ITEMS_AT_ONCE: usize = 512;
+/// How long a result serves, for each slice beyond the first.
+const REST_PER_SLICE: Duration = Duration::from_millis(2);
+/// A walk that nobody has continued for this long begins anew.
+const ABANDONED_AFTER: Duration = Duration::from_secs(30);
+
+/// One of the largest keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BigKey {
+    /// Its beginning: all of it, if memcached's clients could name it.
+    pub key: Box<[u8]>,
+    /// Its length.
+    pub key_bytes: usize,
+    /// Its database, as clients know it.
+    pub database: Database,
+    /// The kind of its value.
+    pub value_type: ValueType,
+    /// Its header, key and value.
+    pub bytes: u64,
+    /// The elements of its value; a string is one.
+    pub elements: u64,
+}
+
+/// What a walk over the keys of one core, or of several, has found.
+#[derive(Clone, Debug, Default)]
+pub struct BigKeysReport {
+    /// When the walk began; of several, the first. `None` for none.
+    pub begun: Option<Instant>,
+    /// All live items.
+    pub all: Usage,
+    /// Those whose key has no prefix.
+    pub unprefixed: Usage,
+    /// Those of each prefix for which there was room.
+    pub prefixes: HashMap<Box<[u8]>, Usage>,
+    /// For each type its largest keys, the largest first.
+    largest: [Vec<BigKey>; ValueType::ALL.len()],
+}
+
+impl BigKeysReport {
+    /// The largest keys of all types, the largest first.
+    pub fn big_keys(&self) -> Vec<&BigKey> {
+        let mut keys: Vec<_> = self.largest.iter().flatten().collect();
+        keys.sort_by_key(|big| (Reverse(big.bytes), &big.key));
+        keys
+    }
+
+    /// Adds another core's.
+    pub fn add(&mut self, other: &BigKeysReport) {
+        self.begun = self.begun.into_iter().chain(other.begun).min();
+        self.all.add(&other.all);
+        self.unprefixed.add(&other.unprefixed);
+        for (prefix, usage) in &other.prefixes {
+            self.count_prefix(prefix, usage, usize::MAX);
+        }
+        for big in other.largest.iter().flatten() {
+            self.offer(big.value_type, big.bytes, || big.clone());
+        }
+    }
+
+    fn count(&mut self, item: &SizedItem<'_>, database: impl FnOnce() -> Database, delimiter: u8) {
+        let &SizedItem { key, value_type, bytes, elements } = item;
+        let (key, usage) = (key.bytes, Usage { items: 1, bytes });
+        self.all.add(&usage);
+        match memchr::memchr(delimiter, &key[..key.len().min(PREFIX_BYTES_MAX + 1)]) {
+            // The walk is in no order, so prefixes with many keys are among the first that it meets.
+            Some(end) => self.count_prefix(&key[..end], &usage, PREFIXES_MAX),
+            None => self.unprefixed.add(&usage),
+        }
+        self.offer(value_type, bytes, || BigKey {
+            key: key[..key.len().min(MEMCACHED_KEY_BYTES_MAX)].into(),
+            key_bytes: key.len(),
+            database: database(),
+            value_type,
+            bytes,
+            elements,
+        });
+    }
+
+    fn count_prefix(&mut self, prefix: &[u8], usage: &Usage, prefixes_max: usize) {
+        if let Some(sum) = self.prefixes.get_mut(prefix) {
+            sum.add(usage);
+        } else if self.prefixes.len() < prefixes_max {
+            self.prefixes.insert(prefix.into(), usage.clone());
+        }
+    }
+
+    /// Lists a key of this size if it is among the largest of its type.
+    fn offer(&mut self, value_type: ValueType, bytes: u64, key: impl FnOnce() -> BigKey) {
+        let largest = &mut self.largest[value_type as usize];
+        if largest.get(BIG_KEYS_PER_TYPE - 1).is_none_or(|last| bytes > last.bytes) {
+            largest.truncate(BIG_KEYS_PER_TYPE - 1);
+            largest.insert(largest.partition_point(|big| big.bytes >= bytes), key());
+        }
+    }
+
+    fn keep_largest_prefixes(&mut self) {
+        let mut prefixes: Vec<_> = self.prefixes.drain().collect();
+        prefixes.sort_unstable_by_key(|(_, usage)| Reverse(usage.bytes));
+        self.prefixes = prefixes.into_iter().take(PREFIXES_REPORTED).collect();
+    }
+}
+
+/// The walk that is under way on a core, and the result of the last one.
+#[derive(Debug, Default)]
+pub struct BigKeysScan {
+    walk: Option<Walk>,
+    /// With the time before which a question must have been first put to be answered by it.
+    last: Option<(Arc<BigKeysReport>, Instant)>,
+}
+
+#[derive(Debug)]
+struct Walk {
+    found: BigKeysReport,
+    cursor: u64,
+    /// What its slices so far add to the time for which it will serve.
+    rest: Duration,
+    continued: Instant,
+}
+
+impl BigKeysScan {
+    /// The survey for somebody who has first `asked` at that time, or `None` after a further slice of the walk:
+    /// then ask again.
+    pub fn ask(
+        &mut self,
+        engine: &Engine,
+        asked: Instant,
+        now: Instant,
+    ) -> Option<Arc<BigKeysReport>> {
+        if let Some((survey, _)) = self.last.as_ref().filter(|(_, until)| asked < *until) {
+            return Some(survey.clone());
+        }
+        let walk = self.walk.take().filter(|walk| now.since(walk.continued) < ABANDONED_AFTER);
+        let Walk { mut found, cursor, rest, .. } = walk.unwrap_or_else(|| Walk {
+            found: BigKeysReport { begun: Some(now), ..BigKeysReport::default() },
+            cursor: 0,
+            rest: Duration::ZERO,
+            continued: now,
+        });
+        let counted = engine.response_hooks.prefixes.as_ref();
+        let delimiter = counted.map_or(PREFIX_DELIMITER, PrefixCounters::delimiter);
+        let next = engine.shard.scan_sizes(cursor, ITEMS_AT_ONCE, now, |item| {
+            found.count(&item, || engine.databases().shown(item.key.database), delimiter);
+        });
+        if let Some(cursor) = next {
+            self.walk = Some(Walk { found, cursor, rest: rest + REST_PER_SLICE, continued: now });
+            return None;
+        }
+        found.keep_largest_prefixes();
+        let survey = Arc::new(found);
+        self.last = Some((survey.clone(), now.after(rest)));
+        Some(survey)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlane_types::key::Key;
+
+    fn count(survey: &mut BigKeysReport, key: &str, value_type: ValueType, bytes: u64) {
+        let key = Key { database: Database::FIRST, bytes: key.as_bytes() };
+        survey.count(&SizedItem { key, value_type, bytes, elements: 1 }, || key.database, b':');
+    }
+
+    #[test]
+    fn the_largest_of_each_type_are_kept_whichever_core_has_them() {
+        let mut cores = [BigKeysReport::default(), BigKeysReport::default()];
+        for number in 0..1000 {
+            let bytes = 1000 + number * 7919 % 1000;
+            count(&mut cores[number as usize % 2], "string", ValueType::String, bytes);
+        }
+        count(&mut cores[1], &"k".repeat(300), ValueType::List, 400);
+        let mut all = BigKeysReport::default();
+        cores.iter().for_each(|core| all.add(core));
+        let sizes: Vec<_> = all.big_keys().iter().map(|big| big.bytes).collect();
+        assert_eq!(sizes, (1984..2000).rev().chain([400]).collect::<Vec<_>>());
+        let list = all.big_keys()[BIG_KEYS_PER_TYPE];
+        assert_eq!((list.key.len(), list.key_bytes), (250, 300));
+    }
+
+    #[test]
+    fn prefixes_are_bounded_in_number_and_length() {
+        let mut survey = BigKeysReport::default();
+        for number in 0..2 * PREFIXES_MAX as u64 {
+            count(&mut survey, &format!("{number}:x"), ValueType::String, number);
+        }
+        count(&mut survey, &format!("{}:x", "p".repeat(65)), ValueType::String, 1);
+        assert_eq!((survey.prefixes.len(), survey.unprefixed.items), (PREFIXES_MAX, 1));
+        survey.keep_largest_prefixes();
+        let smallest = survey.prefixes.values().map(|usage| usage.bytes).min();
+        assert_eq!(smallest, Some((PREFIXES_MAX - PREFIXES_REPORTED) as u64));
+    }
+}

@@ -1,0 +1,68 @@
+//! Which keys the clients of this core ask for most, wherever these are kept.
+//!
+//! One in some 128 requests is counted, so that the others cost next to nothing: a key that is asked for a
+//! thousand times a minute is seen eight times. The distance to the next one varies, lest a client with a
+//! rhythm of its own has the same key counted again and again.
+
+use std::time::Duration;
+
+use crate::{Batch, ParsedRequest};
+use ringlane_cluster::hot_keys::{HotKey, HotKeySettings, HotKeys, listed};
+use ringlane_types::hash::{HashSecret, KeyHash};
+use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
+
+/// Requests for each one that is counted, on average.
+const SAMPLE_EVERY: u32 = 128;
+
+/// The sample.
+#[derive(Debug)]
+pub struct HotKeySampler {
+    /// The number of the next request to be counted.
+    next: u64,
+    random: u64,
+    counted: HotKeys,
+}
+
+impl HotKeySampler {
+    /// Counts per `window`.
+    pub fn new(window: Duration, secret: &HashSecret) -> Self {
+        let settings = HotKeySettings {
+            window,
+            threshold: 1,
+            cache_bytes_max: 0,
+            cache_age_max: Duration::ZERO,
+        };
+        let counted = HotKeys::new(settings, secret.table_hasher());
+        Self { next: 1, random: 0, counted }
+    }
+
+    /// Notes the requests of a batch, the last of which has the number `last`.
+    #[inline]
+    pub(super) fn record(&mut self, last: u64, batch: &Batch<'_>, now: Instant) {
+        if last >= self.next {
+            // It may have been one that came in no batch: then the first of this one takes its place.
+            let from_end = (last - self.next).min(batch.len().saturating_sub(1) as u64);
+            if let Some(ParsedRequest { request, .. }) = batch.iter().nth_back(from_end as usize) {
+                self.sample(request.key, request.hash, now);
+            }
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn sample(&mut self, bytes: &[u8], hash: KeyHash, now: Instant) {
+        // The rest of a long one is not listed either.
+        self.counted.count(listed(Key { database: hash.database(), bytes }), now);
+        // Knuth's generator: its upper bits are random enough to break a rhythm.
+        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        self.next += u64::from(SAMPLE_EVERY / 2) + (self.random >> 32) % u64::from(SAMPLE_EVERY);
+    }
+
+    /// The keys asked for most, with estimates of their requests in this window or the previous one.
+    pub fn list(&self, now: Instant) -> Vec<HotKey> {
+        let mut keys = self.counted.list(now);
+        keys.iter_mut().for_each(|key| key.requests = key.requests.saturating_mul(SAMPLE_EVERY));
+        keys
+    }
+}

@@ -1,0 +1,83 @@
+//! What a node changes of requests that have arrived: it gives items a TTL that are stored without one, and
+//! finds databases that have changed places or are pinned.
+
+use std::time::Duration;
+
+use crate::{Batch, Engine, Session};
+use ringlane_protocol::Step;
+use ringlane_types::request::Operation;
+use ringlane_types::time::{Deadline, Instant};
+
+impl Engine {
+    /// Gives items that are stored without a TTL this one from now on.
+    pub fn set_default_ttl(&mut self, ttl: Option<Duration>) {
+        self.config.default_ttl = ttl;
+        self.shard.set_default_ttl(ttl);
+        self.record_adjustments();
+    }
+
+    /// Looks whether there is anything to do about requests before they are performed.
+    pub(crate) fn record_adjustments(&mut self) {
+        self.has_adjustments = self.config.default_ttl.is_some()
+            || self.checks_rights
+            || self.is_oom
+            || self.transactions.busy_cores != 0
+            || self.has_unusual_owners()
+            || self.service != crate::LoadingState::Full
+            || self.response_hooks.monitor.is_some()
+            || !self.databases().is_identity()
+            || self.pubsub.trackers() > 0;
+    }
+
+    /// Changes the requests of `batch`, and that whose long value follows. Notes what they read for a client
+    /// that wants to hear of changes.
+    #[cold]
+    pub(crate) fn adjust<'b>(
+        &mut self,
+        session: &Session,
+        batch: &mut Batch<'b>,
+        beyond: &mut Option<Step<'b>>,
+        now: Instant,
+    ) {
+        if self.has_unusual_owners() {
+            self.pin_owners(batch);
+        }
+        if self.is_tracking(session) {
+            self.record_reads(session, batch);
+        }
+        let following = match beyond {
+            Some(Step::StoreHeader { request, .. }) => Some(request),
+            _ => None,
+        };
+        let deadline = self.config.default_ttl.map(|ttl| Deadline::at(now.after(ttl)));
+        for request in batch.iter_mut().map(|asked| &mut asked.request).chain(following) {
+            request.hash = self.databases().stored_hash(request.hash);
+            if let Some(deadline) = deadline {
+                limit_deadline(&mut request.operation, deadline);
+            }
+        }
+    }
+}
+
+/// Gives what an operation stores or creates without a deadline this one.
+pub(crate) fn limit_deadline(operation: &mut Operation<'_>, deadline: Deadline) {
+    let limit = |given: &mut Deadline| {
+        if given.is_never() {
+            *given = deadline;
+        }
+    };
+    match operation {
+        Operation::Store(store) => {
+            limit(&mut store.deadline);
+            store.vivify.iter_mut().for_each(limit);
+        }
+        Operation::Get(get) => {
+            get.vivify.iter_mut().for_each(|vivify| limit(&mut vivify.deadline));
+        }
+        Operation::Arithmetic(sum) => {
+            sum.create.iter_mut().for_each(|(_, deadline)| limit(deadline));
+        }
+        // The shard gives it to what functions create.
+        Operation::Delete(_) | Operation::Call(_) => {}
+    }
+}

@@ -1,0 +1,57 @@
+//! The last thing that happens to every answer.
+
+use crate::{Monitor, PrefixCounters};
+use ringlane_types::call::KeyCommand;
+use ringlane_types::request::{Operation, Request, Response};
+
+/// The final stage of every answer before it leaves the core that executed its request, for any
+/// requester. Answers that the coordinator gives later get the same in [`Engine::take_replies`](crate::Engine::take_replies).
+#[derive(Default)]
+pub struct ResponseHooks {
+    /// Counts by key prefix, once `stats detail` has been on.
+    pub prefixes: Option<PrefixCounters>,
+    /// Whether clients get 0 for every CAS token.
+    pub hides_cas: bool,
+    /// Makes lines for watchers, while there are any.
+    pub monitor: Option<Box<Monitor>>,
+}
+
+impl ResponseHooks {
+    /// Whether no option acts on answers.
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.hides_cas && self.prefixes.is_none() && self.monitor.is_none()
+    }
+
+    /// Counts the request and hides parts of its answer that are disabled.
+    #[inline]
+    pub fn finish(&mut self, request: &Request<'_>, response: &mut Response<'_>) {
+        if self.hides_cas {
+            response.hide_cas();
+        }
+        if let Some(prefixes) = &mut self.prefixes {
+            count_prefix(prefixes, request, response);
+        }
+        if let Some(monitor) = &mut self.monitor {
+            monitor.executed(request, response);
+        }
+    }
+}
+
+#[cold]
+pub(crate) fn count_prefix(
+    prefixes: &mut PrefixCounters,
+    request: &Request<'_>,
+    response: &Response<'_>,
+) {
+    match request.operation {
+        _ if matches!(response, Response::ReplyTooLarge { .. }) => {}
+        Operation::Call(call) if call.function == KeyCommand::GetDel => {
+            prefixes.get(request.key, matches!(response, Response::Hit(_)));
+        }
+        Operation::Get(_) => prefixes.get(request.key, matches!(response, Response::Hit(_))),
+        Operation::Store(_) => prefixes.set(request.key),
+        Operation::Delete(_) => prefixes.delete(request.key),
+        Operation::Arithmetic(_) | Operation::Call(_) => {}
+    }
+}

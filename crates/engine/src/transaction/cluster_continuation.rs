@@ -1,0 +1,82 @@
+//! A lone request in a cluster: nothing is locked, and the coordinator is asked once more, by a requester who has time.
+//!
+//! An empty part says that the command is still at work. It is asked for again from here, so the connection hears
+//! nothing before there is an answer.
+
+use super::fan_out::Halt;
+use super::messages::Messages;
+use super::{OWN, Phase, Transaction};
+use crate::Engine;
+use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::codec;
+use ringlane_types::data::{EncodedResp, NextPart};
+use ringlane_types::request::{Consistency, Operation, ReplyLimit, Request, Response};
+use ringlane_types::time::Instant;
+
+/// It counts as this many requests: a part is as much work.
+const ASKED_REQUESTS: u32 = 256;
+
+/// What a lone request needs in a cluster.
+#[derive(Debug, Default)]
+pub(super) struct ClusterContinuation {
+    pub(super) consistency: Consistency,
+    /// The ticket for its answer, once it has taken place without one.
+    later: Option<NextPart>,
+}
+
+impl Transaction {
+    /// The coordinator has answered a lone request.
+    pub(super) fn take_partial_reply(&mut self, response: &Response<'_>) {
+        let part = if let Response::Data(data) = response { data.part() } else { None };
+        if let Some((EncodedResp([]), Some(next))) = part {
+            self.in_cluster.later = Some(next);
+            return;
+        }
+        let is_lost = self.in_cluster.later.is_some() && !matches!(response, Response::Data(_));
+        let lost = match self.continuation_request().operation.may_change() {
+            true => Response::Uncertain,
+            false => Response::QuorumNotReached { needed: 1, reached: 0 },
+        };
+        self.parts[0].replies = Messages::default();
+        self.parts[0].replies.push_reply(if is_lost { &lost } else { response });
+        self.enter(Phase::Done);
+    }
+
+    fn continuation_request(&self) -> Request<'_> {
+        let (message, _) = self.parts[0].requests.at(0).expect("its only request");
+        codec::decode_request(message).expect(OWN)
+    }
+}
+
+impl Engine {
+    /// Asks the coordinator for the lone request with this `number`, unless that has its answer.
+    pub(super) fn ask_for_continuation(
+        &mut self,
+        (number, transaction): (u32, &Transaction),
+        now: Instant,
+        budget: &mut u32,
+        links: &mut (impl PeerOutbox + ?Sized),
+    ) -> Halt {
+        if transaction.is_done() {
+            return Halt::Core(transaction.client.core);
+        }
+        let ClusterContinuation { consistency, later } = transaction.in_cluster;
+        let (mut request, ticket) =
+            (transaction.continuation_request(), later.map(NextPart::arguments));
+        if let Some(ticket) = &ticket {
+            request.operation =
+                Operation::Call(Call::new(KeyCommand::ContinueReply, Arguments(ticket)));
+        }
+        let time =
+            if transaction.takes_parts { ReplyLimit::IN_PARTS } else { ReplyLimit::IN_SLICES };
+        let request = &request.with_reply_limit(time);
+        let point = self.point(request.full_key()).expect("there is a ring");
+        let requester =
+            ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence: 0 };
+        self.ask_replicas(requester, ReplicaRequest { request, consistency, point }, now, links);
+        *budget = budget.saturating_sub(ASKED_REQUESTS);
+        Halt::Asked
+    }
+}

@@ -1,0 +1,124 @@
+//! A long command on a collection travels as a transaction of its own: its key is locked, so that it can be
+//! performed in slices and nobody sees a part of it.
+//!
+//! Only its shard can tell that it is long, and hands it back. It waits until it is the oldest of its connection,
+//! which therefore has one on its way at most. Unlike EXEC it keeps its place in the pipeline.
+//!
+//! A long answer comes back in parts. Each one leaves a request for the next in that place, which is sent off in the
+//! same way when the client has read enough.
+
+use super::{OWN, Transaction, Verdict, decoded};
+use crate::defer::encoded;
+use crate::{Engine, Outbox, Session};
+use ringlane_protocol::ReplyForm;
+use ringlane_protocol::pipeline::{Allowed, Claim, ReplyPart};
+use ringlane_types::DatabaseMap;
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::codec;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Key;
+use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
+
+/// The room that is set aside for a part.
+const PART_BYTES: u32 = 64 << 10;
+
+/// What a lone request brings home.
+#[derive(Clone, Copy, Debug)]
+pub enum PartialReply<'a> {
+    /// Its response, as if it came from another core.
+    Whole(&'a Response<'a>),
+    /// A part of that.
+    Part(&'a ReplyPart<'a>),
+    /// The rest of its answer is lost, so its connection cannot go on.
+    Broken,
+}
+
+fn reads_on(request: &Request<'_>) -> bool {
+    matches!(request.operation, Operation::Call(call) if call.function == KeyCommand::ContinueReply)
+}
+
+impl Engine {
+    /// Sends off the oldest request of a connection, which needs slices. False if there is no room for it yet.
+    #[cold]
+    pub(crate) fn send_off_continuation(
+        &mut self,
+        session: &mut Session,
+        outbox: &mut impl Outbox,
+    ) -> bool {
+        let deferred = session.pipeline.deferred(0);
+        let bytes = deferred.value_bytes.expect("it was handed back") & !NEEDS_SLICES;
+        // The request is held already, and stays on the account while it travels.
+        let reserved = bytes.saturating_add(deferred.request.len() as u32);
+        if !outbox.reserve(bytes as usize, Claim::Known) {
+            return false;
+        }
+        let (sequence, deferred) =
+            session.pipeline.undefer(0, Allowed { bytes, reserved, alone: true }, true);
+        let mut request = codec::decode_request(&deferred.request).expect(OWN);
+        if self.owner(&request) == self.config.core && !reads_on(&request) {
+            self.record_awaited(sequence, &request);
+        }
+        let database = self.databases().shown(request.hash.database());
+        request.hash =
+            KeyHash::of_key(Key { database, bytes: request.key }, &self.config.hash_secret);
+        let mut transaction = Box::new(Transaction::new(outbox.requester(sequence), false));
+        transaction.is_continuation = true;
+        transaction.in_cluster.consistency =
+            deferred.form().consistency(session.pipeline.consistency);
+        transaction.takes_parts =
+            matches!(deferred.form(), ReplyForm::Resp(form) if form.has_reply());
+        transaction.push(self.owner(&request), &request);
+        transaction.start(bytes as usize);
+        assert!(!std::mem::replace(&mut session.is_continuation_away, true), "one at a time");
+        outbox.transact(self.owner(&request), transaction);
+        true
+    }
+}
+
+impl Transaction {
+    /// Whether it is a single request, to be answered by [`Transaction::reply_continuation`].
+    pub fn is_continuation(&self) -> bool {
+        self.is_continuation
+    }
+
+    /// Passes on the answer of one that has come home.
+    pub fn reply_continuation(
+        &mut self,
+        databases: DatabaseMap,
+        reply: impl FnOnce(PartialReply<'_>),
+    ) {
+        assert!(self.is_continuation && self.is_done());
+        let (message, _) = self.parts[0].requests.at(0).expect("its only request");
+        let request = decoded(message, &databases);
+        let is_first = !reads_on(&request);
+        let Verdict::NeedsCapacity(bytes) = self.verdict else {
+            let message = match self.has_failed() {
+                true => &self.failure,
+                false => self.parts[0].replies.at(0).expect("it was performed").0,
+            };
+            let response = codec::decode_response(message).expect(OWN);
+            let part = if let Response::Data(data) = response { data.part() } else { None };
+            let Some((data, next)) = part else {
+                return reply(if is_first {
+                    PartialReply::Whole(&response)
+                } else {
+                    PartialReply::Broken
+                });
+            };
+            let next = next.map(|next| {
+                let list = next.arguments();
+                let operation =
+                    Operation::Call(Call::new(KeyCommand::ContinueReply, Arguments(&list)));
+                encoded(&Request { operation, ..request })
+            });
+            let next = next.as_deref().map(|request| (request, PART_BYTES | NEEDS_SLICES));
+            return reply(PartialReply::Part(&ReplyPart { data, is_first, next }));
+        };
+        // A little more, since the collection may grow meanwhile, or other elements be drawn.
+        let value_bytes = (bytes + bytes / 8) as u32 | NEEDS_SLICES;
+        reply(PartialReply::Whole(&Response::ReplyTooLarge {
+            value_bytes,
+            request: &encoded(&request),
+        }));
+    }
+}

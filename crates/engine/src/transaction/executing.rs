@@ -1,0 +1,173 @@
+//! The requests of a transaction at one core, as many as a turn has time for.
+
+use super::messages::encoded;
+use super::{OWN, Part, Pause, Phase, Transaction, Verdict, decoded};
+use crate::{Engine, quantum};
+use ringlane_shard::Continuation;
+use ringlane_types::codec;
+use ringlane_types::data::EncodedResp;
+use ringlane_types::limit_errors::abort_reason;
+use ringlane_types::request::{NEEDS_SLICES, ReplyLimit, Response};
+use ringlane_types::time::Instant;
+use ringlane_types::transaction::absence;
+
+impl Engine {
+    /// Executes and unlocks the part that is due. Returns the next core.
+    pub(super) fn finish_part(
+        &mut self,
+        transaction: &mut Transaction,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<u32, Pause> {
+        let due = transaction.due;
+        if transaction.phase == Phase::Executing {
+            self.apply_part(transaction, now, budget)?;
+            // With a script all commands have executed by now. Otherwise a lower core may abort.
+            if transaction.script.is_none() && !transaction.parts[due].undo.is_empty() {
+                transaction.held_until.get_or_insert(due);
+            }
+            if transaction.held_until.is_some() && due > 0 {
+                return Ok(transaction.go_to(due - 1, Phase::Executing));
+            }
+            transaction.enter(Phase::Unlocking);
+        }
+        self.commit_or_roll_back_part(transaction, now, budget)?;
+        self.unlock_part(transaction, budget)?;
+        Ok(match transaction.held_until {
+            Some(last) if due < last => transaction.go_to(due + 1, Phase::Unlocking),
+            None if due > 0 => transaction.go_to(due - 1, Phase::Executing),
+            _ => {
+                transaction.enter(Phase::Done);
+                transaction.client.core
+            }
+        })
+    }
+
+    fn apply_part(
+        &mut self,
+        transaction: &mut Transaction,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<(), Pause> {
+        transaction.pause_if_long(budget)?;
+        let recorded = self.shard.changes_recorded();
+        let mut outcome = Ok(());
+        match (transaction.verdict, &transaction.transfer, transaction.on_all_keys) {
+            (Verdict::Executed, _, Some(what)) => self.execute_on_all_keys(what),
+            (Verdict::Executed, None, _) => match &transaction.script {
+                Some(script) => self.rearrange_databases(&script.databases),
+                None => outcome = self.execute_part(transaction, now, budget),
+            },
+            (Verdict::Executed, Some(_), _) => self.make_changes(transaction, now),
+            (_, _, Some(_)) => self.transactions.is_closed = false,
+            _ => {
+                if let Some(databases) = transaction.databases_at_last_flush() {
+                    self.rearrange_databases(&databases);
+                }
+            }
+        }
+        self.shard.set_change_origin(recorded, transaction.client.number());
+        if let Some(transfer) = &transaction.transfer {
+            self.shard.name_changes(recorded, transfer.event);
+        }
+        outcome
+    }
+
+    /// Performs the requests of a part.
+    pub(super) fn execute_part(
+        &mut self,
+        transaction: &mut Transaction,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<(), Pause> {
+        self.execute_until(transaction, usize::MAX, now, budget)
+    }
+
+    /// Performs those before the one with the number `end`.
+    pub(super) fn execute_until(
+        &mut self,
+        transaction: &mut Transaction,
+        end: usize,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<(), Pause> {
+        while transaction.number < end
+            && !transaction.has_failed()
+            && let Part { watched, requests, scripted, .. } = &transaction.parts[transaction.due]
+            && let Some((_, next)) = requests.at(transaction.position)
+        {
+            transaction.pause_if_long(budget)?;
+            let number = transaction.number;
+            if number >= watched.len() && scripted.claims.binary_search(&number).is_err() {
+                *budget = budget.saturating_sub(self.execute_due(transaction, now)?);
+            }
+            (transaction.position, transaction.number) = (next, number + 1);
+        }
+        Ok(())
+    }
+
+    /// Executes the request that is due, or a slice of it. Returns its cost in requests.
+    fn execute_due(&mut self, transaction: &mut Transaction, now: Instant) -> Result<u32, Pause> {
+        let (is_short, is_watch) = (transaction.is_short(), transaction.is_watch());
+        let can_roll_back = transaction.can_roll_back();
+        let capacity =
+            if can_roll_back { transaction.reply_capacity } else { transaction.capacity };
+        let Part { requests, replies, scripted, undo, .. } =
+            &mut transaction.parts[transaction.due];
+        let (message, _) = requests.at(transaction.position).expect("it is due");
+        let request = decoded(message, &self.transactions.databases)
+            .with_reply_limit(ReplyLimit::of(capacity));
+        let (work, before, mut limit_error) = (self.shard.work(), replies.bytes(), None);
+        let mut reply = |response: &Response<'_>| match response {
+            Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. } => {}
+            Response::ReplyTooLarge { value_bytes, .. } if transaction.is_continuation => {
+                transaction.verdict = Verdict::NeedsCapacity(*value_bytes as usize);
+            }
+            response => match abort_reason(&request.operation, response) {
+                Some(reason) if can_roll_back => limit_error = Some(encoded(&reason)),
+                _ => replies.push_reply(response),
+            },
+        };
+        let link = transaction.script.as_mut().zip(scripted.link(transaction.number));
+        if link.is_none() && request.operation.is_on_collection() {
+            // A short transaction has no locks, so it cannot pause.
+            let new = match (is_short, transaction.takes_parts) {
+                (true, _) => Continuation::default,
+                (false, true) => Continuation::in_parts,
+                (false, false) => Continuation::sliced,
+            };
+            self.shard.lend_call(transaction.unfinished.take().unwrap_or_else(new));
+        }
+        let mut spent = 1;
+        if let Some((script, link)) = link {
+            spent += self.execute_link(script, link, &request, undo, now, reply);
+        } else if transaction.is_inspection {
+            match self.shard.execute(&request, now) {
+                Response::Miss if is_watch => {
+                    let removals = self.shard.watch_absence(request.hash, now);
+                    reply(&Response::Data(EncodedResp(&absence(removals))));
+                }
+                response => reply(&response),
+            }
+        } else if can_roll_back {
+            self.execute_undoably(undo, &request, now, reply);
+        } else {
+            self.execute_standalone(&request, now, reply);
+        }
+        transaction.unfinished = self.shard.take_unfinished_call();
+        if transaction.unfinished.is_some() {
+            return Err(Pause::Turn);
+        }
+        let reply_bytes = replies.bytes() - before;
+        spent += quantum::of_input(message.len() + reply_bytes);
+        if let Some(error) = limit_error {
+            transaction.abort(&codec::decode_response(&error).expect(OWN));
+        } else if can_roll_back && request.operation.may_change() {
+            self.check_undo_limit(transaction);
+        }
+        transaction.count_reply(reply_bytes, self.config.shard.item_bytes_max as usize);
+        let is_own = transaction.client.core == self.config.core;
+        *if is_own { &mut self.traffic.taken } else { &mut self.traffic.served } += 1;
+        Ok(spent + quantum::WORK_WEIGHT * self.shard.work().wrapping_sub(work))
+    }
+}

@@ -1,0 +1,283 @@
+//! The answers of a transaction that has come home.
+
+use std::ops::ControlFlow;
+
+use super::super::{OWN, Transaction, Verdict};
+use super::dependent::Dependent;
+use super::{Execution, Purpose, Stage, inspection, resp, take_word};
+use crate::defer::write_reply;
+use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
+use ringlane_functions::COMMON_TOO_LONG;
+use ringlane_protocol::command_stats::Failure;
+use ringlane_protocol::resp::{
+    RespForm, RespQuery, TransactionCommand, Watched, encode_list_of, encode_no_list,
+    encode_transfer,
+};
+use ringlane_protocol::{
+    AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step, encode,
+};
+use ringlane_types::codec;
+use ringlane_types::request::Response;
+use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::transaction::{WatchedState, seen_in};
+
+/// What no key ever has: the item would have expired.
+const NEVER_SEEN: WatchedState = WatchedState::Item(0, Deadline::from_millis(1));
+
+impl Engine {
+    /// Writes the only answer of a transaction, or begins the list of its answers. True if that was all.
+    fn reply_at_once(
+        &mut self,
+        execution: &mut Execution,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+    ) -> bool {
+        let Execution { purpose, form, count, is_begun, stage, .. } = execution;
+        let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
+        let is_changed = transaction.verdict == Verdict::Changed;
+        let transfer = transaction.transfer.as_ref();
+        let refusal = match transaction.verdict {
+            Verdict::Executed | Verdict::Changed => None,
+            Verdict::NeedsCapacity(_)
+                if transfer.is_some_and(|transfer| transfer.is_comparison()) =>
+            {
+                Some(COMMON_TOO_LONG)
+            }
+            Verdict::NeedsCapacity(_) => {
+                Some("OOM the answers would be too long: nothing was performed")
+            }
+            Verdict::Failed => {
+                let failure = codec::decode_response(&transaction.failure).expect(OWN);
+                self.reply_failure(*form, &failure, now, out);
+                return true;
+            }
+        };
+        if let Some(text) = refusal {
+            [b"-", text.as_bytes(), b"\r\n"].into_iter().for_each(|part| out.bytes(part));
+            return true;
+        }
+        match purpose {
+            Purpose::Execute if is_changed => encode_no_list(*form, out),
+            Purpose::StoreIfNone if is_changed => out.bytes(b":0\r\n"),
+            Purpose::StoreIfNone | Purpose::StoreAll | Purpose::DeleteAll => {
+                self.reply_to_writes(*form, *purpose, transaction, now, out);
+            }
+            Purpose::Transfer => {
+                let transfer = transaction.transfer.as_ref().expect("it is one");
+                match transfer.outcome().and_then(|it| it.failure(*form).map_or(Ok(it), Err)) {
+                    Ok(outcome) => encode_transfer(*form, outcome, out),
+                    Err(failure) => self.reply_failure(*form, &failure, now, out),
+                }
+            }
+            Purpose::Program => {
+                self.reply_failure(*form, &transaction.next_program_reply(), now, out);
+            }
+            Purpose::Execute if !*is_begun => {
+                encode_list_of(*count, out);
+                *is_begun = true;
+                return false;
+            }
+            Purpose::Execute | Purpose::Watch | Purpose::Script => return false,
+        }
+        true
+    }
+
+    /// Writes the answers of a transaction. Returns why it stopped before the last one.
+    pub(super) fn write_replies<'b>(
+        &mut self,
+        execution: &mut Execution,
+        session: &mut Session,
+        context: &Context<'b>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> Option<Stop<'b>> {
+        if self.reply_at_once(execution, context.now, out) {
+            if execution.purpose == Purpose::Watch {
+                // It has failed, and its client may have sent EXEC already.
+                let key = take_word(&execution.commands, &mut 0).expect("at least one");
+                let hash = inspection(key, execution.database, context).hash;
+                resp(&mut session.decoder).watch(Watched {
+                    key: key.into(),
+                    hash,
+                    seen: NEVER_SEEN,
+                });
+            }
+            return None;
+        }
+        if let (Purpose::Script, Stage::Replying(transaction)) =
+            (execution.purpose, &mut execution.stage)
+        {
+            let reply = (execution.form, &transaction.next_program_reply());
+            self.reply_to_script(session, reply, context, out, outbox);
+            return None;
+        }
+        while session.quantum > 0 {
+            session.quantum -= 1;
+            if out.is_full() || self.pipeline_capacity(&session.pipeline, outbox) == 0 {
+                return Some(Stop::HeldBack);
+            }
+            if execution.purpose == Purpose::Execute {
+                match self.reply_collected(execution, session, context, out, outbox) {
+                    ControlFlow::Continue(()) => continue,
+                    ControlFlow::Break(stop) => return stop,
+                }
+            }
+            let Execution { commands, database, position, stage, .. } = execution;
+            let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
+            let Some(key) = take_word(commands, position) else {
+                out.bytes(b"+OK\r\n");
+                return None;
+            };
+            let request = inspection(key, *database, context);
+            let seen = seen_in(&transaction.next_reply(self.owner(&request)));
+            resp(&mut session.decoder).watch(Watched { key: key.into(), hash: request.hash, seen });
+        }
+        Some(Stop::QuantumUsed)
+    }
+
+    /// Answers the next command of EXEC. Breaks behind the last one, or with why it has to stop.
+    fn reply_collected<'b>(
+        &mut self,
+        execution: &mut Execution,
+        session: &mut Session,
+        context: &Context<'b>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> ControlFlow<Option<Stop<'b>>> {
+        let Execution { form, commands, position, stage, .. } = execution;
+        let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
+        let rest = &commands[*position..];
+        match next_step(session, *form, rest, context) {
+            Step::Request { consumed, request, reply_context, .. } => {
+                *position += consumed;
+                let response = transaction.next_reply(self.owner(&request));
+                if let Some(monitor) = self.monitor() {
+                    monitor.transacted(&request, &response);
+                }
+                self.commands.call(&reply_context.form);
+                self.commands.end(Failure::of(&reply_context.form, &response));
+                write_reply(&reply_context, &response, &mut session.pipeline, context.now, out);
+            }
+            Step::Reply { consumed, reply, .. } => {
+                *position += consumed;
+                if let ImmediateReply::Bytes(bytes) = reply {
+                    session.spend(quantum::of_reply(consumed, bytes.len()));
+                    self.commands.replied(&session.decoder, &rest[..consumed], bytes);
+                    self.reply(&mut session.pipeline, out, |out| out.bytes(bytes));
+                }
+            }
+            Step::Channel { consumed, command, reply_context } => {
+                let now = context.now;
+                if !self.execute_on_channel(session, command, &reply_context, now, out, outbox) {
+                    // It ends all subscriptions of a kind, and is decoded again for the rest.
+                    return ControlFlow::Continue(());
+                }
+                *position += consumed;
+                self.commands.call(&reply_context.form);
+            }
+            Step::Transaction {
+                consumed,
+                command: TransactionCommand::Script(..),
+                reply_context,
+            } => {
+                let ReplyForm::Resp(form) = reply_context.form else {
+                    unreachable!("it is of Redis")
+                };
+                *position += consumed;
+                self.commands.call(&reply_context.form);
+                let reply = transaction.next_program_reply();
+                self.reply_to_script(session, (form, &reply), context, out, outbox);
+            }
+            step @ (Step::Transaction { consumed, reply_context, .. }
+            | Step::Admin { consumed, reply_context, .. }) => {
+                let dependent = self.dependent(&step);
+                if let Dependent::Later { .. } = dependent {
+                    if !session.pipeline.is_empty() {
+                        return ControlFlow::Break(Some(Stop::HeldBack));
+                    }
+                    *position += consumed;
+                    self.commands.call(&reply_context.form);
+                    let stop = for_node(session, *form, &rest[..consumed], context);
+                    return ControlFlow::Break(Some(stop));
+                }
+                *position += consumed;
+                session.spend(quantum::of_words(consumed));
+                let asked = (resp(&mut session.decoder).database(), &mut **transaction);
+                self.reply_to_dependent((dependent, &reply_context), asked, session, context, out);
+            }
+            Step::Incomplete => return ControlFlow::Break(None),
+            step => unreachable!("no transaction has {step:?}"),
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Replies to MSETNX, MSET or DEL.
+    fn reply_to_writes(
+        &mut self,
+        form: RespForm,
+        purpose: Purpose,
+        transaction: &Transaction,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+    ) {
+        let mut deleted = 0_u32;
+        for response in transaction.responses() {
+            match response {
+                Response::Stored { .. } | Response::NotFound => {}
+                Response::Deleted => deleted += 1,
+                failure => return self.reply_failure(form, &failure, now, out),
+            }
+        }
+        match purpose {
+            Purpose::StoreAll => out.bytes(b"+OK\r\n"),
+            Purpose::StoreIfNone => out.bytes(b":1\r\n"),
+            _ => out.bytes(format!(":{deleted}\r\n").as_bytes()),
+        }
+    }
+
+    fn reply_failure(
+        &mut self,
+        form: RespForm,
+        failure: &Response<'_>,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+    ) {
+        let reply_context = ReplyContext { form: ReplyForm::Resp(form), key: &[], tail: &[] };
+        self.commands.end(Failure::of(&reply_context.form, failure));
+        encode(&reply_context, failure, now, out);
+    }
+}
+
+/// The next step of the `commands` of an EXEC that has this form.
+fn next_step<'b>(
+    session: &mut Session,
+    form: RespForm,
+    commands: &'b [u8],
+    context: &Context<'b>,
+) -> Step<'b> {
+    let step = resp(&mut session.decoder).next_collected(commands, context);
+    // What waits for others is written elsewhere.
+    if form.has_reply() { step } else { step.awaiting_reply() }
+}
+
+/// Hands a command to the node, as if it had just arrived. It borrows from the turn, not from the connection.
+fn for_node<'b>(
+    session: &mut Session,
+    form: RespForm,
+    command: &[u8],
+    context: &Context<'b>,
+) -> Stop<'b> {
+    match next_step(session, form, context.scratch.alloc_slice_copy(command), context) {
+        // As in Redis, WAIT only counts within a transaction, which is what waiting for none does.
+        Step::Admin {
+            command: AdminCommand::Resp(RespQuery::AwaitReplicas { millis, .. }),
+            reply_context,
+            ..
+        } => {
+            let query = RespQuery::AwaitReplicas { replicas: 0, millis };
+            Stop::Admin { command: AdminCommand::Resp(query), reply_context }
+        }
+        Step::Admin { command, reply_context, .. } => Stop::Admin { command, reply_context },
+        step => unreachable!("{step:?} was a command for the node"),
+    }
+}

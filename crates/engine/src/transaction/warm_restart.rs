@@ -1,0 +1,59 @@
+//! What a shard whose memory outlives the process needs to know of transactions.
+//!
+//! A transaction is one change of each of its cores, from when it locks keys there until it has unlocked them. So a
+//! core that has not done its whole part is dropped after a crash, and no old value stands beside a new one.
+
+use super::{Pause, Transaction};
+use crate::Engine;
+use ringlane_shard::DatabaseNotes;
+use ringlane_types::key::{Database, Databases};
+use ringlane_types::time::Instant;
+
+impl Engine {
+    /// Takes what another process knew of the databases. Flushes that are due take place before anything is served.
+    pub fn take_notes(&mut self, notes: &DatabaseNotes, now: Instant) {
+        let flushes =
+            || Database::all().zip(notes.flush_due).filter_map(|(it, at)| Some((it, at?)));
+        let due = flushes().filter(|(_, at)| *at <= now);
+        let due = due.fold(Databases::NONE, |due, (database, _)| due.with(database));
+        if due != Databases::NONE {
+            self.shard.flush(notes.places.stored_in(due));
+        }
+        self.transactions.databases = notes.places;
+        self.record_adjustments();
+        if self.config.core == 0 {
+            self.transactions.recorded_flushes = flushes().collect();
+        }
+        self.keep_notes();
+    }
+
+    /// Tells the shard what is known of the databases now.
+    pub fn keep_notes(&mut self) {
+        let recorded = &self.transactions.recorded_flushes;
+        let due = |number: usize| recorded.get(&Database::from_bits(number as u8)).copied();
+        let places = self.transactions.databases;
+        self.shard.keep_notes(&DatabaseNotes { places, flush_due: std::array::from_fn(due) });
+    }
+
+    /// Does what a transaction has to do here, as a part of one change.
+    pub(super) fn advance_as_change(
+        &mut self,
+        transaction: &mut Transaction,
+        now: Instant,
+        budget: &mut u32,
+    ) -> Result<u32, Pause> {
+        self.shard.hold_change(true);
+        let outcome = self.advance_in_journal(transaction, now, budget);
+        if self.shard.is_persistent() {
+            let here = &self.transactions;
+            let is_closed = here.is_closed;
+            // A flush that has been sent off stays in the notes until all cores have done it.
+            let is_flushing = is_closed || here.locking.iter().any(|it| it.is_unasked());
+            if !is_flushing && (transaction.has_all_keys() || transaction.script.is_some()) {
+                self.keep_notes();
+            }
+            self.shard.hold_change(is_closed || self.has_locks());
+        }
+        outcome
+    }
+}

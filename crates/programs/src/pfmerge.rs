@@ -1,0 +1,53 @@
+//! PFMERGE, and PFCOUNT of several keys.
+
+use crate::requester::{Reply, Requester, Step, Stop, Work};
+use ringlane_functions::HyperLogLog;
+use ringlane_types::call::KeyCommand;
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::program::{EventOverride, ProgramCall};
+use ringlane_types::request::ReplyLimit;
+
+/// What going through all registers counts, in requests.
+const REGISTERS_WORK: usize = 256;
+
+/// The union of HyperLogLogs.
+#[derive(Debug)]
+pub(crate) struct Merge {
+    /// Those that are still to be read, the target among them.
+    keys: Vec<Vec<u8>>,
+    target: Option<Vec<u8>>,
+    union: HyperLogLog,
+}
+
+impl Merge {
+    pub(crate) fn new(call: ProgramCall<'_>) -> Self {
+        let keys = call.keys().map(<[u8]>::to_vec).collect();
+        Self { keys, target: call.target().map(<[u8]>::to_vec), union: HyperLogLog::default() }
+    }
+}
+
+impl Work for Merge {
+    fn step(&mut self, requester: &mut Requester) -> Step {
+        if let Some(key) = self.keys.last() {
+            match requester.get(key)? {
+                Reply::Missing => {}
+                reply => {
+                    self.union.merge(&reply.data()?).map_err(Stop::refused)?;
+                    requester.work += REGISTERS_WORK;
+                }
+            }
+            self.keys.pop();
+            return Ok(());
+        }
+        let Some(target) = &self.target else {
+            return Err(Stop::reply(|out| out.integer(self.union.count())));
+        };
+        requester.has_changed = true;
+        let (set, reported) =
+            ((KeyCommand::Set, ReplyLimit::FULL), EventOverride::As(KeyEvent::PfAdd));
+        let reply = requester.call_within(target, set, reported, |words| {
+            words.push(self.union.to_bytes()).push("KEEPTTL");
+        });
+        Err(Stop::Reply(reply?.data()?))
+    }
+}

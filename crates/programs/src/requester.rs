@@ -1,0 +1,291 @@
+//! How the work of a command asks for requests.
+//!
+//! [`Requester::call`] and its like are called twice for each request: first they note it and stop the step, then they
+//! return its reply. So a step reads like code that waits, as long as it changes nothing before it asks.
+
+use std::borrow::Cow;
+use std::fmt::Debug;
+
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::codec;
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
+use ringlane_types::limit_errors;
+use ringlane_types::program::{Ask, EventOverride, ProgramContext};
+use ringlane_types::request::{Delete, Get, Operation, ReplyLimit, Response};
+
+const NO_SPACE: Stop = Stop::refused(
+    "OOM the command needs more of --connection-memory: store its result, or ask for a part",
+);
+pub(crate) const LONG_REPLY: Stop = Stop::refused(limit_errors::LONG_RESULT);
+/// Of an answer that no shard gives. Another node may say anything.
+pub(crate) const MALFORMED: Stop = Stop::refused("ERR a key has been answered for in a wrong form");
+
+/// Elements that are read, looked up or stored by one request.
+pub(crate) const BATCH: usize = 128;
+/// Bytes from which on a batch has fewer.
+pub(crate) const BATCH_BYTES: usize = 64 << 10;
+
+/// The outcome of a step, or of a part of one.
+pub(crate) type Step<T = ()> = Result<T, Stop>;
+
+/// What a command does, in small steps.
+pub(crate) trait Work: Debug + Send {
+    /// Does the next step. It is called again unless it stops for good.
+    fn step(&mut self, requester: &mut Requester) -> Step;
+
+    /// Frees a batch of what it holds, before it is dropped. False if there was nothing.
+    fn shed(&mut self) -> bool {
+        false
+    }
+}
+
+/// Why a step ends early.
+#[derive(Clone, Debug)]
+pub(crate) enum Stop {
+    /// It waits for a reply.
+    Asked,
+    /// The command has this answer.
+    Reply(Vec<u8>),
+    /// The same of an error.
+    Refused(Cow<'static, str>),
+    /// The same of a response, as the codec writes it.
+    Failed(Vec<u8>),
+    /// It begins anew with more room.
+    NeedsCapacity,
+    /// It begins anew, for a key has expired or been evicted while it was read.
+    Anew,
+}
+
+impl Stop {
+    pub(crate) const fn refused(error: &'static str) -> Self {
+        Self::Refused(Cow::Borrowed(error))
+    }
+
+    pub(crate) fn failed(response: &Response<'_>) -> Self {
+        let mut bytes = vec![0; codec::encoded_response_bytes(response)];
+        codec::encode_response(response, &mut bytes);
+        Self::Failed(bytes)
+    }
+
+    pub(crate) fn reply(write: impl FnOnce(&mut DataWriter<'_>)) -> Self {
+        let mut reply = Vec::new();
+        write(&mut DataWriter(&mut reply));
+        Self::Reply(reply)
+    }
+
+    pub(crate) fn count(count: usize) -> Self {
+        Self::reply(|reply| reply.integer(count as i64))
+    }
+}
+
+/// What a request has brought, unless it has failed.
+#[derive(Debug)]
+pub(crate) enum Reply {
+    /// The answer of a function, or a value.
+    Bytes(Vec<u8>),
+    Missing,
+    WrongType,
+    TooLarge,
+}
+
+impl Reply {
+    /// The answer of a function.
+    pub(crate) fn data(self) -> Step<Vec<u8>> {
+        match self {
+            Self::Bytes(data) => Ok(data),
+            Self::WrongType => Err(Stop::failed(&Response::WrongType)),
+            Self::TooLarge => Err(Stop::NeedsCapacity),
+            Self::Missing => Err(MALFORMED),
+        }
+    }
+
+    /// The same if that is a count.
+    pub(crate) fn count(self) -> Step<usize> {
+        match EncodedResp(&self.data()?).next() {
+            Some(DataItem::Integer(count @ 0..)) => Ok(count as usize),
+            _ => Err(MALFORMED),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Wish {
+    Call(KeyCommand, ReplyLimit),
+    Get(Get),
+    Delete,
+}
+
+/// The request that is under way, and what a command may use.
+#[derive(Debug)]
+pub(crate) struct Requester {
+    pub(crate) context: ProgramContext,
+    key: Vec<u8>,
+    wish: Wish,
+    arguments: Vec<u8>,
+    reported: EventOverride,
+    reply: Option<Step<Reply>>,
+    /// Something has been changed, so the keys must stay locked.
+    pub(crate) has_changed: bool,
+    /// What it asks for from now on counts as one change with what it has changed.
+    pub(crate) completes_change: bool,
+    /// Keys that are removed when the command ends: what they have is no whole result.
+    pub(crate) unfinished: Vec<Vec<u8>>,
+    /// For how many requests it has computed since it last said so.
+    pub(crate) work: usize,
+}
+
+/// The arguments of a request, as they are written.
+pub(crate) struct Words<'a>(&'a mut Vec<u8>);
+
+impl Words<'_> {
+    pub(crate) fn push(&mut self, word: impl AsRef<[u8]>) -> &mut Self {
+        Arguments::push(self.0, word.as_ref());
+        self
+    }
+
+    pub(crate) fn number(&mut self, number: usize) -> &mut Self {
+        self.push(itoa::Buffer::new().format(number))
+    }
+}
+
+impl Requester {
+    pub(crate) fn new(context: ProgramContext) -> Self {
+        Self {
+            context,
+            key: Vec::new(),
+            wish: Wish::Delete,
+            arguments: Vec::new(),
+            reported: EventOverride::AsUsual,
+            reply: None,
+            has_changed: false,
+            completes_change: false,
+            unfinished: Vec::new(),
+            work: 0,
+        }
+    }
+
+    /// Whether it can begin anew with more room.
+    pub(crate) fn may_grow(&self) -> bool {
+        !self.has_changed && self.context.capacity < self.context.capacity_max
+    }
+
+    /// Whether there is room for this many bytes. It stops for more if more can be had.
+    pub(crate) fn fits(&self, bytes: usize) -> Step<bool> {
+        let fits = bytes <= self.context.capacity;
+        if !fits && self.may_grow() { Err(Stop::NeedsCapacity) } else { Ok(fits) }
+    }
+
+    /// The same of bytes that it cannot do without.
+    pub(crate) fn hold(&self, bytes: usize) -> Step {
+        if self.fits(bytes)? { Ok(()) } else { Err(NO_SPACE) }
+    }
+
+    /// The same of an answer of this length, beside `other` bytes.
+    pub(crate) fn hold_reply(&self, bytes: usize, other: usize) -> Step {
+        if bytes > self.context.reply_bytes_max {
+            Err(LONG_REPLY)
+        } else {
+            self.hold(bytes + other)
+        }
+    }
+
+    /// Without more room to be had, one response is accepted whatever its length is.
+    pub(crate) fn reply_limit(&self) -> ReplyLimit {
+        if self.may_grow() { ReplyLimit::of(self.context.capacity) } else { ReplyLimit::FULL }
+    }
+
+    /// Calls a function on a key.
+    pub(crate) fn call(
+        &mut self,
+        key: &[u8],
+        function: KeyCommand,
+        words: &[&[u8]],
+    ) -> Step<Reply> {
+        self.call_with(key, function, |list| words.iter().for_each(|word| _ = list.push(word)))
+    }
+
+    /// The same with the arguments that `write` writes.
+    pub(crate) fn call_with(
+        &mut self,
+        key: &[u8],
+        function: KeyCommand,
+        write: impl FnOnce(&mut Words<'_>),
+    ) -> Step<Reply> {
+        self.call_within(key, (function, self.reply_limit()), EventOverride::AsUsual, write)
+    }
+
+    /// The same with an allowance of its own, and with what clients hear of it.
+    pub(crate) fn call_within(
+        &mut self,
+        key: &[u8],
+        (function, reply_limit): (KeyCommand, ReplyLimit),
+        reported: EventOverride,
+        write: impl FnOnce(&mut Words<'_>),
+    ) -> Step<Reply> {
+        self.ask(key, Wish::Call(function, reply_limit), reported, write)
+    }
+
+    /// Reads a string.
+    pub(crate) fn get(&mut self, key: &[u8]) -> Step<Reply> {
+        let get = Get { reply_limit: self.reply_limit(), ..Get::default() };
+        self.ask(key, Wish::Get(get), EventOverride::AsUsual, |_| {})
+    }
+
+    /// Whether a key has a value of any type.
+    pub(crate) fn exists(&mut self, key: &[u8]) -> Step<bool> {
+        let reply = self.ask(key, Wish::Get(Get::INSPECT), EventOverride::AsUsual, |_| {})?;
+        Ok(!matches!(reply, Reply::Missing))
+    }
+
+    /// Removes a key.
+    pub(crate) fn delete(&mut self, key: &[u8], reported: EventOverride) -> Step {
+        self.has_changed = true;
+        self.ask(key, Wish::Delete, reported, |_| {}).map(drop)
+    }
+
+    fn ask(
+        &mut self,
+        key: &[u8],
+        wish: Wish,
+        reported: EventOverride,
+        write: impl FnOnce(&mut Words<'_>),
+    ) -> Step<Reply> {
+        if let Some(reply) = self.reply.take() {
+            debug_assert_eq!(key, self.key, "a step asks again for what it has asked for");
+            return reply;
+        }
+        key.clone_into(&mut self.key);
+        self.arguments.clear();
+        write(&mut Words(&mut self.arguments));
+        (self.wish, self.reported) = (wish, reported);
+        Err(Stop::Asked)
+    }
+
+    /// The request that was asked for.
+    pub(crate) fn request(&self) -> Ask<'_> {
+        let operation = match self.wish {
+            Wish::Call(function, reply_limit) => Operation::Call(Call {
+                function,
+                arguments: Arguments(&self.arguments),
+                reply_limit,
+            }),
+            Wish::Get(get) => Operation::Get(get),
+            Wish::Delete => Operation::Delete(Delete::default()),
+        };
+        Ask { key: &self.key, database: None, operation, reported: self.reported }
+    }
+
+    /// Takes its response.
+    pub(crate) fn take(&mut self, response: &Response<'_>) {
+        self.reply = Some(match response {
+            Response::Data(data) if !data.is_error() => Ok(Reply::Bytes(data.0.to_vec())),
+            Response::Hit(hit) => Ok(Reply::Bytes(hit.value.to_vec())),
+            Response::Miss | Response::NotFound | Response::Deleted | Response::Stored { .. } => {
+                Ok(Reply::Missing)
+            }
+            Response::WrongType => Ok(Reply::WrongType),
+            Response::ReplyTooLarge { .. } => Ok(Reply::TooLarge),
+            failure => Err(Stop::failed(failure)),
+        });
+    }
+}

@@ -1,0 +1,307 @@
+//! Intersections, unions and differences of sets and sorted sets: answered, counted or stored.
+//!
+//! An intersection reads its smallest source and looks each batch up in the others; a difference does that with its
+//! first one. A union reads all. What comes of it is gathered in memory, or, once that is much, in the target.
+
+use std::borrow::Cow;
+use std::mem;
+
+use crate::members::{Aggregate, Members, Shown, or_zero};
+use crate::options::{NO_KEYS, SYNTAX, at_least, choice, is, keys, number, word};
+use crate::reader::{Element, Measuring, Reader, counter, scores};
+use crate::requester::{Requester, Step, Stop, Work};
+use crate::target::Target;
+use ringlane_collections::read_score;
+use ringlane_types::ValueType::{self, Set, SortedSet};
+use ringlane_types::call::Arguments;
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::program::{ProgramCall, ProgramKind};
+
+/// Bytes of members from which on they are gathered in the target.
+const GATHERED_BYTES_MAX: usize = 256 << 10;
+const AGGREGATES: [(&str, Aggregate); 3] =
+    [("SUM", Aggregate::Sum), ("MIN", Aggregate::Min), ("MAX", Aggregate::Max)];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operator {
+    Intersection,
+    Union,
+    Difference,
+}
+
+/// What becomes of the members.
+#[derive(Debug)]
+enum Use {
+    Replied(Shown),
+    /// How many there are so far, and at which number to stop.
+    Counted(usize, usize),
+    Stored(Target),
+}
+
+#[derive(Debug)]
+struct Source {
+    key: Vec<u8>,
+    weight: f64,
+    value_type: ValueType,
+    count: usize,
+}
+
+/// What is done next; the numbers are those of sources.
+#[derive(Clone, Copy, Debug)]
+enum Due {
+    Measure(usize),
+    Read,
+    LookUp(usize),
+    /// What is gathered goes to the target, and then the reading goes on.
+    Spill,
+    /// Whether it is still there: if not, only a part of it may have been seen.
+    Verify(usize),
+    Deliver,
+}
+
+/// SINTER, ZUNIONSTORE and their like.
+#[derive(Debug)]
+pub(crate) struct Algebra {
+    operator: Operator,
+    has_scores: bool,
+    aggregate: Aggregate,
+    sources: Vec<Source>,
+    purpose: Use,
+    due: Due,
+    measuring: Measuring,
+    /// The source that is being read.
+    reading: usize,
+    reader: Reader,
+    /// Some source has taken more than one batch.
+    is_long: bool,
+    batch: Vec<Element>,
+    members: Members,
+    has_spilled: bool,
+    /// The batch has the scores that the target had for its members.
+    is_merged: bool,
+}
+
+impl Algebra {
+    pub(crate) fn new(call: ProgramCall<'_>) -> Step<Self> {
+        use {Operator::*, ProgramKind::*};
+        let (operator, has_scores, event) = match call.kind {
+            SInter | SInterStore | SInterCard => (Intersection, false, KeyEvent::SInterStore),
+            SUnion | SUnionStore => (Union, false, KeyEvent::SUnionStore),
+            SDiff | SDiffStore => (Difference, false, KeyEvent::SDiffStore),
+            ZInter | ZInterStore | ZInterCard => (Intersection, true, KeyEvent::ZInterStore),
+            ZUnion | ZUnionStore => (Union, true, KeyEvent::ZUnionStore),
+            _ => (Difference, true, KeyEvent::ZDiffStore),
+        };
+        let purpose = match Target::of(call, if has_scores { SortedSet } else { Set }, event) {
+            Some(target) => Use::Stored(target),
+            None if matches!(call.kind, SInterCard | ZInterCard) => Use::Counted(0, usize::MAX),
+            None => Use::Replied(if has_scores { Shown::Ranked } else { Shown::Set }),
+        };
+        let mut arguments = call.arguments;
+        call.target().inspect(|_| _ = arguments.next());
+        let source = |key| Source { key, weight: 1.0, value_type: Set, count: 0 };
+        let mut algebra = Self {
+            operator,
+            has_scores,
+            aggregate: Aggregate::Sum,
+            sources: source_keys(call.kind, has_scores, &mut arguments)?
+                .into_iter()
+                .map(source)
+                .collect(),
+            purpose,
+            due: Due::Measure(0),
+            measuring: Measuring::default(),
+            reading: 0,
+            reader: Reader::default(),
+            is_long: false,
+            batch: Vec::new(),
+            members: Members::default(),
+            has_spilled: false,
+            is_merged: false,
+        };
+        algebra.read_options(arguments)?;
+        Ok(algebra)
+    }
+
+    fn read_options(&mut self, mut arguments: Arguments<'_>) -> Step {
+        let is_weighed = self.operator != Operator::Difference;
+        while let Some(option) = arguments.next() {
+            match &mut self.purpose {
+                Use::Counted(_, most) if is(option, "LIMIT") => {
+                    let negative = Stop::refused("ERR LIMIT can't be negative");
+                    let limit = at_least(&mut arguments, 0, negative)?;
+                    *most = if limit == 0 { usize::MAX } else { limit };
+                }
+                Use::Counted(..) => return Err(SYNTAX),
+                Use::Replied(shown) if is(option, "WITHSCORES") => *shown = Shown::RankedWithScores,
+                _ if is_weighed && is(option, "AGGREGATE") => {
+                    self.aggregate = choice(&mut arguments, &AGGREGATES)?;
+                }
+                _ if is_weighed && is(option, "WEIGHTS") => {
+                    { arguments }.nth(self.sources.len() - 1).ok_or(SYNTAX)?;
+                    for source in &mut self.sources {
+                        let weight = read_score(word(&mut arguments)?);
+                        source.weight =
+                            weight.ok_or(Stop::refused("ERR weight value is not a float"))?;
+                    }
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        Ok(())
+    }
+
+    fn measure(&mut self, requester: &mut Requester, at: usize) -> Step<Due> {
+        let types: &[ValueType] = if self.has_scores { &[SortedSet, Set] } else { &[Set] };
+        let source = &mut self.sources[at];
+        (source.value_type, source.count) =
+            self.measuring.measure(requester, &source.key, types)?;
+        if at + 1 < self.sources.len() {
+            return Ok(Due::Measure(at + 1));
+        }
+        // Also the order in which Redis adds up scores, which shows in their last digits.
+        if self.operator != Operator::Difference {
+            self.sources.sort_by_key(|source| source.count);
+        }
+        if self.operator != Operator::Union && self.sources[0].count == 0 {
+            return Ok(Due::Deliver);
+        }
+        self.sources.retain(|source| source.count > 0);
+        Ok(self.begin_reading(0))
+    }
+
+    fn begin_reading(&mut self, at: usize) -> Due {
+        match self.sources.get(at).filter(|_| at == 0 || self.operator == Operator::Union) {
+            Some(source) => {
+                self.reader = Reader::new(&source.key, source.value_type, 0..source.count);
+                self.reading = at;
+                Due::Read
+            }
+            None if self.is_long => Due::Verify(0),
+            None => Due::Deliver,
+        }
+    }
+
+    fn read(&mut self, requester: &mut Requester) -> Step<Due> {
+        if self.reader.is_done() {
+            return Ok(self.begin_reading(self.reading + 1));
+        }
+        self.batch = self.reader.read(requester)?;
+        self.is_long |= !self.reader.is_done();
+        let weight = self.sources[self.reading].weight;
+        self.batch.iter_mut().for_each(|it| it.score = or_zero(weight * it.score));
+        if self.operator == Operator::Union { self.gather(requester) } else { Ok(Due::LookUp(1)) }
+    }
+
+    fn look_up(&mut self, requester: &mut Requester, at: usize) -> Step<Due> {
+        let Some(source) = self.sources.get(at).filter(|_| !self.batch.is_empty()) else {
+            return self.gather(requester);
+        };
+        let mut found =
+            scores(requester, (&source.key, source.value_type), &self.batch)?.into_iter();
+        self.batch.retain_mut(|element| {
+            let other = found.next().flatten();
+            if let Some(score) = other {
+                element.score = self.aggregate.of(element.score, source.weight * score);
+            }
+            other.is_some() == (self.operator == Operator::Intersection)
+        });
+        Ok(Due::LookUp(at + 1))
+    }
+
+    /// Adds the batch to the result.
+    fn gather(&mut self, requester: &mut Requester) -> Step<Due> {
+        let batch = mem::take(&mut self.batch);
+        if let Use::Counted(count, most) = &mut self.purpose {
+            *count = (*count + batch.len()).min(*most);
+            return Ok(if count == most { Due::Deliver } else { Due::Read });
+        }
+        requester.work += batch.len();
+        batch.into_iter().for_each(|element| self.members.add(element, self.aggregate));
+        if let Use::Replied(_) = self.purpose {
+            return self.members.check_capacity(requester).map(|()| Due::Read);
+        }
+        // From then on batch by batch, so that scores are added up in the same order.
+        let bytes = self.members.bytes();
+        self.has_spilled =
+            self.has_spilled || bytes > GATHERED_BYTES_MAX || !requester.fits(bytes)?;
+        Ok(if self.has_spilled { Due::Spill } else { Due::Read })
+    }
+
+    /// Stores a batch of what is gathered. False if there is none.
+    fn store(&mut self, requester: &mut Requester, all_is_read: bool) -> Step<bool> {
+        let Use::Stored(target) = &mut self.purpose else { unreachable!("it has a target") };
+        if self.batch.is_empty() {
+            self.batch = self.members.take();
+            self.is_merged = all_is_read || !self.has_scores || self.operator != Operator::Union;
+            return Ok(!self.batch.is_empty());
+        }
+        if !self.is_merged {
+            let known = target.scores(requester, &self.batch)?;
+            for (element, known) in self.batch.iter_mut().zip(known) {
+                element.score =
+                    known.map_or(element.score, |it| self.aggregate.of(it, element.score));
+            }
+            self.is_merged = true;
+        }
+        target.add(requester, &self.batch, all_is_read)?;
+        self.batch.clear();
+        Ok(true)
+    }
+
+    fn deliver(&mut self, requester: &mut Requester) -> Step {
+        let is_left = !self.batch.is_empty() || !self.members.is_empty();
+        match &mut self.purpose {
+            Use::Replied(shown) => self.members.reply(requester, *shown),
+            Use::Counted(count, _) => Err(Stop::count(*count)),
+            Use::Stored(_) if is_left => self.store(requester, true).map(drop),
+            Use::Stored(target) => target.finish(requester),
+        }
+    }
+}
+
+/// The keys with which the arguments of a command go on behind its target.
+fn source_keys(
+    kind: ProgramKind,
+    has_scores: bool,
+    arguments: &mut Arguments<'_>,
+) -> Step<Vec<Vec<u8>>> {
+    if kind == ProgramKind::SInterCard {
+        let count = at_least(arguments, 1, NO_KEYS)?;
+        let too_many = Stop::refused("ERR Number of keys can't be greater than number of args");
+        return keys(arguments, count).ok_or(too_many);
+    }
+    let count = if has_scores { number(arguments)? } else { { *arguments }.count() as i64 };
+    if count < 1 {
+        let error = format!("ERR at least 1 input key is needed for '{}' command", kind.name());
+        return Err(Stop::Refused(Cow::Owned(error)));
+    }
+    keys(arguments, count as usize).ok_or(SYNTAX)
+}
+
+impl Work for Algebra {
+    fn step(&mut self, requester: &mut Requester) -> Step {
+        self.due = match self.due {
+            Due::Measure(at) => self.measure(requester, at)?,
+            Due::Read => self.read(requester)?,
+            Due::LookUp(at) => self.look_up(requester, at)?,
+            Due::Spill => match self.store(requester, false)? {
+                true => Due::Spill,
+                false => Due::Read,
+            },
+            Due::Verify(at) => match self.sources.get(at) {
+                None => Due::Deliver,
+                Some(it) => match requester.call(&it.key, counter(it.value_type), &[])?.count()? {
+                    0 => return Err(Stop::Anew),
+                    _ => Due::Verify(at + 1),
+                },
+            },
+            Due::Deliver => self.deliver(requester).map(|()| Due::Deliver)?,
+        };
+        Ok(())
+    }
+
+    fn shed(&mut self) -> bool {
+        !self.members.take().is_empty()
+    }
+}

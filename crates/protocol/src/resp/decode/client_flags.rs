@@ -1,0 +1,123 @@
+//! What clients choose for all of their requests: whether these are answered (CLIENT REPLY), whether they
+//! count as uses of items (CLIENT NO-TOUCH), and whether one replica may answer its reads (READONLY). What it is
+//! told of changes is chosen next door.
+//!
+//! Hardly anybody does, so that most requests only look whether there is anything to look at here.
+
+use super::tracking::Tracked;
+use super::{Facts, RespDecoder};
+use crate::resp::options::{Refusal, is_on};
+use crate::resp::{RespCommand, TransactionCommand};
+use crate::{Context, ReplyContext, ReplyForm, Step};
+use ringlane_types::request::{Operation, Request};
+
+/// What a client has chosen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct ClientFlags {
+    replies: ReplyMode,
+    /// Its reads do not count as uses.
+    leaves_no_trace: bool,
+    /// Any one replica may answer its reads.
+    is_relaxed: bool,
+    /// It is told of changes.
+    tracked: Tracked,
+}
+
+/// Which commands are answered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ReplyMode {
+    #[default]
+    All,
+    /// All but the next one.
+    NotNext,
+    None,
+}
+
+impl RespDecoder {
+    /// `CLIENT REPLY ON|OFF|SKIP`. Returns whether that is answered.
+    pub(super) fn choose_replies(&mut self, word: &[u8]) -> Result<bool, Refusal> {
+        let is_skip = word.eq_ignore_ascii_case(b"SKIP");
+        let replies = match is_skip || is_on(word)? {
+            _ if is_skip && self.client_flags().replies == ReplyMode::None => ReplyMode::None,
+            _ if is_skip => ReplyMode::NotNext,
+            true => ReplyMode::All,
+            false => ReplyMode::None,
+        };
+        self.set_client_flags(ClientFlags { replies, ..self.client_flags() });
+        Ok(replies == ReplyMode::All)
+    }
+
+    /// `CLIENT NO-TOUCH ON|OFF`
+    pub(super) fn choose_traces(&mut self, word: &[u8]) -> Result<(), Refusal> {
+        self.set_client_flags(ClientFlags { leaves_no_trace: is_on(word)?, ..self.client_flags() });
+        Ok(())
+    }
+
+    /// `READONLY` or `READWRITE`
+    pub(super) fn choose_consistency(&mut self, is_relaxed: bool) {
+        self.set_client_flags(ClientFlags { is_relaxed, ..self.client_flags() });
+    }
+
+    /// Of which changes the client hears.
+    pub(super) fn tracked(&self) -> Tracked {
+        self.client_flags().tracked
+    }
+
+    /// Notes of which changes it hears.
+    pub(super) fn set_tracked(&mut self, tracked: Tracked) {
+        self.set_client_flags(ClientFlags { tracked, ..self.client_flags() });
+    }
+
+    fn client_flags(&self) -> ClientFlags {
+        self.about.as_ref().map_or(ClientFlags::default(), |about| about.client_flags)
+    }
+
+    fn set_client_flags(&mut self, client_flags: ClientFlags) {
+        self.facts.set(Facts::CLIENT_FLAGS, client_flags != ClientFlags::default());
+        self.about.get_or_insert_default().client_flags = client_flags;
+    }
+
+    /// Takes the next step of a client that has chosen something.
+    #[cold]
+    pub(super) fn next_by_habit<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+        let mut step = self.next_usual(input, context);
+        let ClientFlags { replies, leaves_no_trace, is_relaxed, .. } = self.client_flags();
+        if is_relaxed
+            && let Some(ReplyContext { form: ReplyForm::Resp(form), .. }) = of_read(&mut step)
+        {
+            *form = form.relaxed();
+        }
+        if leaves_no_trace
+            && self.command != Some(RespCommand::Touch)
+            && let Step::Request { request: Request { operation: Operation::Get(get), .. }, .. } =
+                &mut step
+        {
+            get.no_use = true;
+        }
+        if matches!(step, Step::Incomplete) {
+            return step;
+        }
+        self.mark_tracked(&mut step);
+        if replies == ReplyMode::All {
+            return step;
+        }
+        let is_over = self.keys.is_none() && self.command != Some(RespCommand::ClientReply);
+        if replies == ReplyMode::NotNext && is_over {
+            self.set_client_flags(ClientFlags { replies: ReplyMode::All, ..self.client_flags() });
+        }
+        step.awaiting_reply()
+    }
+}
+
+/// How a step is answered, if it only reads keys.
+fn of_read<'s, 'b>(step: &'s mut Step<'b>) -> Option<&'s mut ReplyContext<'b>> {
+    match step {
+        Step::Request { request, reply_context, .. } if !request.operation.may_change() => {
+            Some(reply_context)
+        }
+        Step::Transaction { command: TransactionCommand::Program(call), reply_context, .. } => {
+            (!call.writes()).then_some(reply_context)
+        }
+        _ => None,
+    }
+}

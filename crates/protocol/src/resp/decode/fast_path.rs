@@ -1,0 +1,354 @@
+//! Short ways to the requests that clients make most.
+//!
+//! `GET`, `SET` and the keys of `MGET` are known by their first bytes. Other commands on one key, with a short name and
+//! few words, are found in a table of their own, and skip the questions that tell the kinds of commands apart. Whatever is
+//! unusual, incomplete or wrong is left to the general way, and nothing is changed before that is decided. So these
+//! ways refuse nothing, and only have to agree with that one.
+
+use super::arrival::{Arrival, Words};
+use super::{Facts, Mode, RespDecoder, is_key, request, stored, with_reply};
+use crate::resp::{RESP_COMMANDS, RespCommand, RespForm};
+use crate::{Context, Step, TakeRequest};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::request::{Get, Operation};
+
+/// What makes the operation of a command.
+#[derive(Clone, Copy)]
+enum Way {
+    /// Nothing: it calls this with its arguments.
+    Function(KeyCommand),
+    /// [`RespCommand::on_each_key`], if it has only one.
+    EachKey,
+    /// [`on_key`](super::Invocation::on_key).
+    Key,
+    /// [`on_string`](super::Invocation::on_string).
+    String,
+}
+
+impl Way {
+    const fn of(command: RespCommand) -> Option<Self> {
+        use RespCommand::*;
+        let spec = &RESP_COMMANDS[command as usize];
+        let keys = spec.command.keys;
+        match (command, spec.function) {
+            (Exists | Touch | Del | Unlink, _) => Some(Self::EachKey),
+            (Type | Expire | PExpire | ExpireAt | Ttl | PTtl, _) => Some(Self::Key),
+            (Set | SetNx | SetEx | PSetEx | GetEx | Append | Incr | Decr | DecrBy, _) => {
+                Some(Self::String)
+            }
+            // The connection pauses behind it.
+            (Dump, _) => None,
+            (_, Some(function)) if keys.first == 1 && keys.last == 1 && !keys.are_movable() => {
+                Some(Self::Function(function))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A command that has a short way.
+#[derive(Clone, Copy)]
+struct Row {
+    /// Its letters, the first one lowest.
+    name: u64,
+    command: RespCommand,
+    way: Way,
+}
+
+const NAME_BYTES_MAX: usize = size_of::<u64>();
+/// Four for each row, so that most names are found at once.
+const SLOTS: usize = 512;
+
+const fn slot_of(name: u64) -> usize {
+    (name.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SLOTS.ilog2())) as usize
+}
+
+/// The rows by name: each in its slot, or in the next one that is free.
+static ROWS: [Option<Row>; SLOTS] = {
+    let (mut rows, mut number) = ([None; SLOTS], 0);
+    while number < RespCommand::ALL.len() {
+        let command = RespCommand::ALL[number];
+        let letters = RESP_COMMANDS[number].command.name.as_bytes();
+        if let Some(way) = Way::of(command)
+            && letters.len() <= NAME_BYTES_MAX
+        {
+            let (mut name, mut at) = (0, 0);
+            while at < letters.len() {
+                assert!(letters[at].is_ascii_uppercase(), "others have no second case");
+                name |= (letters[at] as u64) << (8 * at);
+                at += 1;
+            }
+            let mut slot = slot_of(name);
+            while rows[slot].is_some() {
+                slot = (slot + 1) % SLOTS;
+            }
+            rows[slot] = Some(Row { name, command, way });
+        }
+        number += 1;
+    }
+    rows
+};
+
+/// The row of the command that the first `length` of these bytes name, in whatever case.
+#[inline(always)]
+fn row_named(bytes: &[u8; NAME_BYTES_MAX], length: usize) -> Option<Row> {
+    const CAPITALS: u64 = u64::from_le_bytes([0xdf; NAME_BYTES_MAX]);
+    let name = u64::from_le_bytes(*bytes) & (CAPITALS >> (8 * (NAME_BYTES_MAX - length)));
+    // Blanks and zeros behind a name would vanish.
+    if name >> (8 * (length - 1)) == 0 {
+        return None;
+    }
+    let mut slot = slot_of(name);
+    loop {
+        match ROWS[slot]? {
+            row if row.name == name => return Some(row),
+            _ => slot = (slot + 1) % SLOTS,
+        }
+    }
+}
+
+/// A whole command with a short way.
+struct Recognised<'b> {
+    row: Row,
+    words: usize,
+    key: &'b [u8],
+    /// What follows the key.
+    arguments: Arguments<'b>,
+    consumed: usize,
+}
+
+#[inline(always)]
+fn recognise(input: &[u8]) -> Option<Recognised<'_>> {
+    let [
+        b'*',
+        words @ b'2'..=b'9',
+        b'\r',
+        b'\n',
+        b'$',
+        length @ b'1'..=b'8',
+        b'\r',
+        b'\n',
+        rest @ ..,
+    ] = input
+    else {
+        return None;
+    };
+    let (words, length) = (usize::from(words - b'0'), usize::from(length - b'0'));
+    let row = row_named(rest.first_chunk()?, length)?;
+    let mut unread = Arguments(rest.get(length + 2..)?);
+    let key = unread.next()?;
+    let behind_key = unread.0;
+    for _ in 2..words {
+        unread.next()?;
+    }
+    let arguments = Arguments(&behind_key[..behind_key.len() - unread.0.len()]);
+    let consumed = input.len() - unread.0.len();
+    (is_key(key) && row.command.spec().accepts(words)).then_some(Recognised {
+        row,
+        words,
+        key,
+        arguments,
+        consumed,
+    })
+}
+
+impl RespDecoder {
+    /// Whether commands are performed as they come.
+    #[inline(always)]
+    fn is_usual(&self) -> bool {
+        self.mode <= Mode::Pushes
+            && !self.facts.has(Facts::CLIENT_FLAGS | Facts::PAUSES | Facts::WORDS_BEHIND)
+    }
+
+    /// See [`Decoder::next_plain`](crate::Decoder::next_plain).
+    #[inline(always)]
+    pub(crate) fn next_plain<'b, T>(
+        &mut self,
+        input: &'b [u8],
+        context: &Context<'b>,
+        take: impl TakeRequest<'b, T>,
+    ) -> Option<T> {
+        if !self.is_usual() {
+            return None;
+        }
+        let (key, form, consumed) = if self.keys.is_some() {
+            self.further_read(input)?
+        } else {
+            let (head, rest) = input.split_first_chunk::<13>()?;
+            let name = u32::from_le_bytes([head[8], head[9], head[10], 0]) & 0xdf_dfdf;
+            let is =
+                |beginning, other| head.starts_with(beginning) && name == u32::from_le_bytes(other);
+            let is_get = is(b"*2\r\n$3\r\n", *b"GET\0");
+            if !is_get && !is(b"*3\r\n$3\r\n", *b"SET\0") {
+                return None;
+            }
+            let mut words = Arguments(rest);
+            let key = words.next().filter(|key| is_key(key))?;
+            if !is_get {
+                let value = words.next()?;
+                if !context.limits.value_fits(value.len()) {
+                    return None;
+                }
+                let (operation, form) =
+                    (Operation::Store(stored(value)), self.begin(RespCommand::Set));
+                let (request, reply_context) = with_reply(key, operation, form, context);
+                return Some(take(input.len() - words.0.len(), request, reply_context));
+            }
+            (key, self.begin(RespCommand::Get), input.len() - words.0.len())
+        };
+        let (request, reply_context) =
+            with_reply(key, Operation::Get(Get::default()), form, context);
+        Some(take(consumed, request, reply_context))
+    }
+
+    /// The next step, if [`RespDecoder::next_plain`] has none.
+    #[inline(never)]
+    pub(crate) fn next_other<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+        if self.is_usual()
+            && self.keys.is_none()
+            && self.limited_rights().is_none()
+            && let Some(Recognised {
+                row: Row { command, way, .. },
+                words,
+                key,
+                arguments,
+                consumed,
+            }) = recognise(input)
+            && consumed <= context.limits.command_bytes_max()
+        {
+            let counted = Words { count: words, unfit: 0 };
+            let mut call = self.invocation(command, counted, arguments, consumed, context);
+            let operation = match way {
+                Way::Function(function) => {
+                    let operation = Operation::Call(Call::new(function, arguments));
+                    return request(
+                        key,
+                        operation,
+                        self.begin(command).of_call(arguments),
+                        consumed,
+                        context,
+                    );
+                }
+                Way::EachKey if words == 2 => {
+                    return request(
+                        key,
+                        command.on_each_key(),
+                        self.begin(command),
+                        consumed,
+                        context,
+                    );
+                }
+                Way::EachKey => return self.next_slow(input, context),
+                Way::Key => call.on_key(),
+                Way::String => call.on_string(),
+            };
+            if let Ok(operation) = operation {
+                return request(key, operation, self.begin(command), consumed, context);
+            }
+        }
+        self.next_slow(input, context)
+    }
+
+    /// Notes that a command is taken, and returns the form of its answer.
+    #[inline(always)]
+    pub(super) fn begin(&mut self, command: RespCommand) -> RespForm {
+        self.arrival = Arrival::default();
+        self.command = Some(command);
+        RespForm::new(command, self.is_version3())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bumpalo::Bump;
+    use ringlane_seeded::prelude::*;
+
+    use super::*;
+    use crate::Limits;
+    use crate::pieces::NOW;
+    use ringlane_types::hash::HashSecret;
+
+    fn command(name: &[u8], words: &[&[u8]]) -> Vec<u8> {
+        let mut bytes = format!("*{}\r\n", words.len() + 1).into_bytes();
+        [name].iter().chain(words).for_each(|word| Arguments::push(&mut bytes, word));
+        bytes
+    }
+
+    /// Decodes all of `input` with and without the short ways.
+    fn assert_both_ways_agree(mut input: &[u8]) {
+        let (scratch, secret) = (Bump::new(), HashSecret::of_seed(1));
+        let limits = Limits { item_bytes_max: 128, ..Limits::default() };
+        let context =
+            Context { limits: &limits, now: NOW, hash_secret: &secret, scratch: &scratch };
+        let (mut short, mut general) = (RespDecoder::default(), RespDecoder::default());
+        loop {
+            let (step, wanted) = (short.next(input, &context), general.next_slow(input, &context));
+            assert_eq!(
+                format!("{step:?} {short:?}"),
+                format!("{wanted:?} {general:?}"),
+                "{}",
+                input.escape_ascii()
+            );
+            let Step::Request { consumed, skip: 0, .. } = step else { return };
+            input = &input[consumed..];
+        }
+    }
+
+    #[test]
+    fn every_command_means_the_same_on_either_way() {
+        let long = [b'v'; 300];
+        let lists: [&[&[u8]]; 12] = [
+            &[b""],
+            &[b"k"],
+            &[b"k", b"7"],
+            &[b"k", b"-9223372036854775808"],
+            &[b"k", &long],
+            &[b"k", b""],
+            &[b"k", b"7", b"NX"],
+            &[b"k", b"7", b"8"],
+            &[b"k", b"v", b"EX", b"7"],
+            &[b"k", b"1", b"2", b"3", b"4"],
+            &[b"k", b"1", b"2", b"3", b"km", b"STORE", b"other"],
+            &[b"k", b"1", b"2", b"3", b"4", b"5", b"6", b"7", b"8"],
+        ];
+        for (spec, words) in RESP_COMMANDS.iter().flat_map(|spec| lists.map(|words| (spec, words)))
+        {
+            for name in [spec.command.name.to_string(), spec.command.name.to_lowercase()] {
+                assert_both_ways_agree(&command(name.as_bytes(), words).repeat(2));
+            }
+        }
+    }
+
+    #[test]
+    fn the_usual_commands_have_a_short_way() {
+        for name in ["DEL", "exists", "IncrBy", "EXPIRE", "HGET", "ZADD", "SMEMBERS"] {
+            let input =
+                [2, 3, 4].map(|words| command(name.as_bytes(), &vec![&b"1"[..]; words - 1]));
+            assert!(input.iter().any(|input| recognise(input).is_some()), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_name_with_blanks_or_zeros_behind_it_is_none() {
+        for name in [&b"TTL "[..], b"TTL\0", b"TTL \0 \0 ", b"\0", b" "] {
+            assert!(recognise(&command(name, &[b"key"])).is_none(), "{name:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_command_that_is_cut_or_spoiled_means_the_same_on_either_way(
+            name in prop::sample::select(&["GET", "SET", "MGET", "DEL", "INCR", "EXPIRE", "HSET"][..]),
+            words in prop::collection::vec("[0-9k]{0,12}", 1..5),
+            spoiled in prop::option::of((any::<prop::sample::Index>(), any::<u8>())),
+            cut in any::<prop::sample::Index>(),
+        ) {
+            let words: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
+            let mut input = command(name.as_bytes(), &words).repeat(2);
+            if let Some((at, byte)) = spoiled {
+                *at.get_mut(&mut input) = byte;
+            }
+            assert_both_ways_agree(&input[..=cut.index(input.len())]);
+        }
+    }
+}

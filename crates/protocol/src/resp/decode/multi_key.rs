@@ -1,0 +1,168 @@
+//! Commands on several keys, or names of channels: a request for each, so that a connection may pause
+//! between two.
+
+use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
+use super::line::{first_word_end, take_from_line};
+use super::{Decoded, Facts, RespDecoder, is_key, request, stored};
+use crate::resp::{RespCommand, RespForm, TransactionCommand};
+use crate::{Context, ReplyContext, ReplyForm, Step};
+use ringlane_types::call::Arguments;
+use ringlane_types::command::{Categories, Gather};
+use ringlane_types::key::Key;
+use ringlane_types::request::{Body, Delete, Get, Operation, Store};
+use ringlane_types::transaction::STEPS_MAX;
+
+/// The keys of a command that are still to be requested. Packed: a connection has no byte to spare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(Rust, packed)]
+pub(super) struct KeysLeft {
+    command: RespCommand,
+    count: u32,
+    left: u32,
+    /// They came on a line.
+    on_line: bool,
+}
+
+impl KeysLeft {
+    /// Whether each has an element of the command's answer.
+    pub(super) fn are_listed(self) -> bool {
+        self.command.spec().command.gather == Gather::List
+    }
+}
+
+impl RespDecoder {
+    /// The next key of an MGET that is an array and has begun, with its form and the bytes that it takes.
+    #[inline(always)]
+    pub(super) fn further_read<'b>(
+        &mut self,
+        input: &'b [u8],
+    ) -> Option<(&'b [u8], RespForm, usize)> {
+        let keys =
+            self.keys.filter(|keys| { keys.command } == RespCommand::MGet && !keys.on_line)?;
+        let mut words = Arguments(input);
+        let key = words.next()?;
+        let is_last = keys.left == 1;
+        self.keys = (!is_last).then_some(KeysLeft { left: keys.left - 1, ..keys });
+        let form = RespForm::new(RespCommand::MGet, self.is_version3()).among_keys(false, is_last);
+        Some((key, form, input.len() - words.0.len()))
+    }
+}
+
+impl RespCommand {
+    /// What EXISTS, TOUCH, DEL or UNLINK does to each of its keys.
+    #[inline]
+    pub(super) fn on_each_key(self) -> Operation<'static> {
+        match self {
+            Self::Exists => Operation::Get(Get::INSPECT),
+            Self::Touch => Operation::Get(Get { no_use: false, ..Get::INSPECT }),
+            _ => Operation::Delete(Delete::default()),
+        }
+    }
+
+    /// Whether its keys are worked on together, by a program.
+    fn has_collections(self) -> bool {
+        self == Self::PfCount || self.program(Arguments(b"")).is_some()
+    }
+
+    /// Whether each of its keys, or names of channels, is asked for by a request of its own.
+    pub(super) fn asks_key_by_key(self) -> bool {
+        use RespCommand::*;
+        let command = &self.spec().command;
+        let is_whole =
+            matches!(self, MSetNx | Watch) || self.is_transfer() || self.has_collections();
+        command.keys.are_many() && !is_whole && !self.runs_script()
+            || self.on_channel(b"").is_some()
+    }
+}
+
+impl RespDecoder {
+    /// The request for the first of the keys.
+    pub(super) fn first_key<'b>(
+        &mut self,
+        call: &Invocation<'b, '_>,
+        input: &'b [u8],
+    ) -> Decoded<'b> {
+        let Invocation { command, arguments, consumed, context, .. } = *call;
+        let (step, places) = if command == RespCommand::MSet { (2, 0b10) } else { (1, 0b11) };
+        // An error for a later key would stand among the elements of an answer that has begun. Names of
+        // channels have other limits.
+        if call.words.unfit & places != 0
+            && !command.spec().command.categories.contain(Categories::PUBSUB)
+        {
+            return Err(KEY_LENGTH);
+        }
+        let words = call.words.count - 1;
+        if !words.is_multiple_of(step) {
+            return Err(wrong_number(command));
+        }
+        let count = (words / step) as u32;
+        if consumed <= context.limits.atomic_write_bytes_max
+            && (2..STEPS_MAX).contains(&(count as usize))
+            && !self.facts.has(Facts::NESTED)
+            && let Some(write) = call.as_atomic_write()
+        {
+            return Ok(call.transact(write));
+        }
+        let on_line = input[0] != b'*';
+        let from = if on_line { first_word_end(input) } else { consumed - arguments.0.len() };
+        Ok(self.next_key(KeysLeft { command, count, left: count, on_line }, input, from, context))
+    }
+
+    /// The request for the next key of a command, whose words begin at or behind `from`.
+    pub(super) fn next_key<'b>(
+        &mut self,
+        keys: KeysLeft,
+        input: &'b [u8],
+        from: usize,
+        context: &Context<'b>,
+    ) -> Step<'b> {
+        let KeysLeft { command, count, left, on_line } = keys;
+        let has_value = command == RespCommand::MSet;
+        let (key, value, rest) = if on_line {
+            take_from_line(&input[from..], has_value, left == 1, context)
+        } else {
+            let mut words = Arguments(&input[from..]);
+            let Some(key) = words.next() else { return Step::Incomplete };
+            let value = if has_value { words.next() } else { Some(&b""[..]) };
+            let Some(value) = value else { return Step::Incomplete };
+            (key, value, words.0)
+        };
+        let consumed = input.len() - rest.len();
+        self.keys = (left > 1).then_some(KeysLeft { left: left - 1, ..keys });
+        if let Some(command) = command.on_channel(key) {
+            let reply_context = ReplyForm::Resp(RespForm::new(keys.command, self.is_version3()));
+            let reply_context = ReplyContext { form: reply_context, key: &[], tail: &[] };
+            return Step::Channel { consumed, command, reply_context };
+        }
+        debug_assert!(is_key(key), "looked at before the first request");
+        let operation = match command {
+            RespCommand::MGet => Operation::Get(Get::default()),
+            RespCommand::MSet if context.limits.value_fits(value.len()) => {
+                Operation::Store(stored(value))
+            }
+            RespCommand::MSet => {
+                Operation::Store(Store { value: Body::Refused(value.len() as u64), ..stored(b"") })
+            }
+            _ => command.on_each_key(),
+        };
+        let list = if command == RespCommand::MGet && left == count { count } else { 0 };
+        let form = RespForm { list, ..RespForm::new(command, self.is_version3()) };
+        request(key, operation, form.among_keys(left == count, left == 1), consumed, context)
+    }
+}
+
+impl<'b> Invocation<'b, '_> {
+    /// The transaction for a write whose keys have one hash tag, and so can replicate as a unit.
+    fn as_atomic_write(&self) -> Option<TransactionCommand<'b>> {
+        let Self { arguments, database, context: Context { limits, .. }, .. } = *self;
+        let (write, step) = match self.command {
+            RespCommand::MSet => (TransactionCommand::StoreAll(arguments), 2),
+            RespCommand::Del | RespCommand::Unlink => (TransactionCommand::DeleteAll(arguments), 1),
+            _ => return None,
+        };
+        let mut tags =
+            arguments.step_by(step).map(|bytes| Key { database, bytes }.tag(limits.pinned));
+        let first = tags.next()?;
+        tags.all(|tag| tag == first).then_some(write)
+    }
+}

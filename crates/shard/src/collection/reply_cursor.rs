@@ -1,0 +1,196 @@
+//! Answers that are sent in parts: a *reading* of a large collection as it was when the command took place.
+//!
+//! Its blocks are [frozen](crate::snapshot::frozen), and the key is free at once: a client that reads slowly holds up
+//! nobody. If the collection is removed meanwhile, its memory stays, as that of a staged item. What readings hold
+//! besides is bounded; one that would pass the bound, or whose client has stopped, ends, and its connection with it.
+
+use std::time::Duration;
+
+use crate::Shard;
+use crate::item::{self, Head};
+use crate::snapshot::frozen::Frozen;
+use ringlane_collections::{BlockId, LongReply};
+use ringlane_types::call::Call;
+use ringlane_types::data::{DataWriter, EncodedResp, NextPart};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::request::{ItemRef, Response};
+use ringlane_types::time::Instant;
+
+/// A part ends with the block that makes it this long.
+const PART_BYTES: usize = 48 << 10;
+/// What the readings of a core may hold: lists of blocks, and copies of those that have changed.
+const HELD_BYTES_MAX: usize = 32 << 20;
+/// How long a reading waits for its client, and how long while another one needs its room.
+const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE_WHEN_FULL: Duration = Duration::from_secs(2);
+
+const TOO_MANY: &[u8] =
+    b"-OOM too many long answers are being sent: try again, or use a SCAN command\r\n";
+
+/// The readings of a shard.
+#[derive(Default)]
+pub(super) struct Readings {
+    all: Vec<ReplyCursor>,
+    pub(super) last_number: u64,
+    /// The items and chains of collections that were removed while they were read.
+    removed: Vec<(ItemRef, u32)>,
+}
+
+struct ReplyCursor {
+    /// That of its next part: one that is asked for again has been lost on its way, and the answer with it.
+    number: u64,
+    hash: KeyHash,
+    frozen: Frozen,
+    rest: LongReply,
+    /// When its last part was written.
+    used: Instant,
+}
+
+impl Readings {
+    #[inline]
+    pub(super) fn are_none(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// A number for a ticket that no earlier process of this node has given out.
+    pub(super) fn next_number(&mut self, now: Instant) -> u64 {
+        self.last_number = (self.last_number + 1).max(now.as_millis() << 16);
+        self.last_number
+    }
+
+    fn bytes(&self) -> usize {
+        self.all.iter().map(|reading| PART_BYTES + reading.frozen.bytes()).sum()
+    }
+
+    fn need(&self, chain: u32) -> bool {
+        self.all.iter().any(|reading| reading.frozen.chain == Some(chain))
+    }
+}
+
+impl Shard {
+    /// Answers with the first part of what the last command has begun to answer of the collection in `head`.
+    #[cold]
+    pub(super) fn begin_reading(
+        &mut self,
+        head: &Head,
+        mut rest: LongReply,
+        now: Instant,
+    ) -> Response<'_> {
+        if self.collections.readings.bytes() > HELD_BYTES_MAX / 2 {
+            self.end_readings(|reading| now.since(reading.used) >= PATIENCE_WHEN_FULL);
+        }
+        // The other half is for copies.
+        if self.collections.readings.bytes() > HELD_BYTES_MAX / 2 {
+            return Response::Data(EncodedResp(TOO_MANY));
+        }
+        let chain = head.chain(self.slab.memory()).expect("it is large");
+        let collection = self.chains[chain as usize].collection.as_ref().expect("one of this type");
+        let frozen = self.freeze_blocks((head, chain), rest.blocks(collection), now);
+        self.write_part(ReplyCursor {
+            number: 0,
+            hash: self.hash_of(head),
+            frozen,
+            rest,
+            used: now,
+        })
+    }
+
+    /// Answers with the next part of the reading that `call` names; with a miss if that has ended.
+    #[cold]
+    pub(crate) fn read_on(&mut self, hash: KeyHash, call: &Call<'_>, now: Instant) -> Response<'_> {
+        self.take_unfinished_call();
+        let number = NextPart::named_by(call.arguments).map_or(0, |next| next.number);
+        let all = &mut self.collections.readings.all;
+        let Some(at) = all.iter().position(|it| it.number == number && it.hash == hash) else {
+            return self.reply_to_queued(number, call.reply_limit, now);
+        };
+        let reading = ReplyCursor { used: now, ..all.swap_remove(at) };
+        self.scratch.reply.clear();
+        self.write_part(reading)
+    }
+
+    fn write_part(&mut self, mut reading: ReplyCursor) -> Response<'_> {
+        let (mut reply, mut has_more) = (std::mem::take(&mut self.scratch.reply), true);
+        // Fields that have expired make no answer, so blocks are counted, too.
+        for _ in 0..PART_BYTES >> 10 {
+            has_more = self.with_frozen_block(&mut reading.frozen, |elements| {
+                reading.rest.write_block(elements, &mut DataWriter(&mut reply));
+            });
+            if !has_more || reply.len() >= PART_BYTES {
+                break;
+            }
+        }
+        reading.number = self.collections.readings.next_number(reading.used);
+        DataWriter(&mut reply).make_part(has_more.then_some(reading.number));
+        self.work = self.work.wrapping_add((reply.len() / super::REPLY_BYTES_PER_WORK) as u32);
+        self.scratch.reply = reply;
+        self.collections.readings.all.extend(has_more.then_some(reading));
+        self.end_readings(|_| false);
+        Response::Data(EncodedResp(&self.scratch.reply))
+    }
+
+    /// Lets the readings copy a block that is about to change or go.
+    pub(crate) fn preserve_for_readings(&mut self, owner: ItemRef, block: BlockId, is_new: bool) {
+        let mut readings = std::mem::take(&mut self.collections.readings);
+        for reading in &mut readings.all {
+            self.preserve_frozen(&mut reading.frozen, owner, block, is_new);
+        }
+        if readings.bytes() > HELD_BYTES_MAX
+            && let Some(at) =
+                (0..readings.all.len()).max_by_key(|at| readings.all[*at].frozen.bytes())
+        {
+            readings.all.swap_remove(at);
+        }
+        self.collections.readings = readings;
+    }
+
+    /// Keeps an item that is to be freed if its chain is being read. False if it is not.
+    pub(crate) fn keep_for_readings(&mut self, item: ItemRef, chain: u32) -> bool {
+        let is_needed = self.collections.readings.need(chain);
+        if is_needed {
+            let head = Head::read(self.slab.memory(), item);
+            item::set_large_bytes(self.slab.memory_mut(), &head, 0);
+            item::write_staged(self.slab.memory_mut(), item);
+            self.slab.hold(item);
+            self.collections.readings.removed.push((item, chain));
+        }
+        is_needed
+    }
+
+    /// Ends the readings whose clients have stopped.
+    #[inline]
+    pub(crate) fn end_stale_readings(&mut self, now: Instant) {
+        let readings = &self.collections.readings;
+        if !readings.are_none() || !readings.removed.is_empty() {
+            self.end_readings(|reading| now.since(reading.used) >= PATIENCE);
+        }
+    }
+
+    /// Whether a reply is being sent from the collection of this item.
+    pub(crate) fn has_readings_of(&self, head: &Head) -> bool {
+        head.chain(self.slab.memory()).is_some_and(|chain| self.collections.readings.need(chain))
+    }
+
+    /// Ends those of an item whose memory is needed at once.
+    pub(crate) fn end_readings_of(&mut self, head: &Head) {
+        let chain = head.chain(self.slab.memory());
+        self.collections.readings.all.retain(|reading| reading.frozen.chain != chain);
+    }
+
+    /// Ends all of them.
+    pub(crate) fn abandon_readings(&mut self) {
+        self.end_readings(|_| true);
+    }
+
+    /// Ends some, and frees what nobody reads any more.
+    fn end_readings(&mut self, ends: impl Fn(&ReplyCursor) -> bool) {
+        self.collections.readings.all.retain(|reading| !ends(reading));
+        while let readings = &mut self.collections.readings
+            && let Some(at) = readings.removed.iter().position(|(_, chain)| !readings.need(*chain))
+        {
+            let (item, chain) = readings.removed.swap_remove(at);
+            self.slab.unhold(item);
+            self.changing(|shard| shard.free_item(item, chain));
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! The ledger: the little that a shard writes beside its items, so that the next process can find them.
+//!
+//! ```text
+//! words, 4 KiB | provenance, 32 KiB | a word for each page | summary | tombstones, in two halves | tokens
+//! ```
+//!
+//! One word says whether the shard is *settled*: between two changes. Then the ledger, the index and the headers of
+//! items and pieces agree, and everything else follows from them. A process that is killed has made its stores in
+//! the order of its instructions, so only the compiler has to be kept from moving any across that word.
+
+use std::sync::atomic::{Ordering, compiler_fence};
+
+use crate::region::Region;
+use ringlane_types::key::Database;
+
+const WORD_BYTES: usize = size_of::<u64>();
+const RECOVERY_METADATA_AT: usize = 4 << 10;
+/// Longest provenance: that of a cluster of some 1,600 nodes.
+pub(super) const RECOVERY_METADATA_BYTES_MAX: usize = 32 << 10;
+const PAGES_AT: usize = RECOVERY_METADATA_AT + RECOVERY_METADATA_BYTES_MAX;
+/// Words of a summary at most, for each page and besides.
+const SUMMARY_WORDS: (usize, usize) = (3, 2048);
+/// Bytes of tombstones for each byte of tokens.
+const TOMBSTONES_PER_TOKENS: usize = 4;
+
+/// The number of a word, or of the first of several.
+#[derive(Clone, Copy)]
+pub(super) enum Word {
+    /// 1 between two changes.
+    Settled,
+    /// The time of the last turn.
+    Seen,
+    /// The size of a page as a power of two, the pages that there is room for, and those that were ever used.
+    PageShift,
+    PageCount,
+    Touched,
+    /// The time of the TTL wheel, from which deadlines count.
+    Tick,
+    Buckets,
+    /// The eviction policy, and its bits of an access time.
+    Eviction,
+    FrequencyMask,
+    /// Processes in a row that took the memory and failed before they had verified it.
+    Doubts,
+    /// 1 after a graceful stop, which may have left a summary.
+    Closed,
+    SummaryWords,
+    RecoveryMetadataBytes,
+    /// The half that tombstones are written to, and the newest version that was overwritten.
+    TombstoneHalf,
+    TombstonesLost,
+    /// Slots for tokens that have ever been used.
+    TokenSlots,
+    /// For each half its length, and its newest version.
+    TombstoneBytes = 16,
+    TombstonesNewest = 18,
+    /// The state of flushes, 34 words.
+    Flush = 32,
+    /// From here on they are about the whole node, and stay when the items are dropped: which databases have changed
+    /// places, and when a flush is due in each.
+    Databases = 128,
+    FlushDue = 129,
+}
+
+const _: () =
+    assert!((Word::FlushDue as usize + Database::COUNT_MAX) * WORD_BYTES <= RECOVERY_METADATA_AT);
+
+/// What a page holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PageRole {
+    Free,
+    /// Buckets of the index: this is its page number so and so.
+    Segment(u32),
+    /// Overflow lines of the index.
+    Overflow,
+    /// Chunks of this size. Pieces are among the first `piece_bound`, which all have a header.
+    Chunks {
+        bytes: u32,
+        piece_bound: u32,
+    },
+}
+
+/// The ledger of one shard.
+pub(super) struct RestartMetadata {
+    bytes: Region,
+    pub(super) is_changing: bool,
+    /// Something is under way that consists of several changes.
+    pub(super) is_held: bool,
+    /// The index has other pages, or the state of flushes or the policy is another.
+    pub(super) is_rearranged: bool,
+    /// The walk over a memory that was taken over has ended, and nobody has been told.
+    pub(super) is_verified: bool,
+}
+
+impl RestartMetadata {
+    /// Its length for so many pages, and bytes of tombstones.
+    pub(super) const fn bytes_for(pages: usize, tombstone_bytes: usize) -> usize {
+        PAGES_AT
+            + (pages + SUMMARY_WORDS.0 * pages + SUMMARY_WORDS.1) * WORD_BYTES
+            + tombstone_bytes
+            + tombstone_bytes / TOMBSTONES_PER_TOKENS
+    }
+
+    /// The one in these bytes.
+    pub(super) fn new(bytes: Region) -> Self {
+        Self { bytes, is_changing: false, is_held: false, is_rearranged: true, is_verified: false }
+    }
+
+    /// Makes it that of an empty shard, within a change.
+    pub(super) fn reset(&mut self, page_shift: u32, pages: usize) {
+        self.unsettle();
+        self.bytes[..Word::Databases as usize * WORD_BYTES].fill(0);
+        self.bytes[PAGES_AT..][..pages * WORD_BYTES].fill(0);
+        self.set(Word::PageShift, page_shift.into());
+        self.set(Word::PageCount, pages as u64);
+        self.is_rearranged = true;
+    }
+
+    /// Whether its pages are those of a memory of this length.
+    pub(super) fn describes(&self, memory_bytes: usize) -> bool {
+        let (shift, pages) = (self.get(Word::PageShift), self.get(Word::PageCount));
+        (16..=20).contains(&shift)
+            && pages == memory_bytes as u64 >> shift
+            && self.get(Word::Touched) <= pages
+            && Self::bytes_for(pages as usize, 0) <= self.bytes.len()
+    }
+
+    /// Says that a change begins.
+    #[inline]
+    pub(super) fn unsettle(&mut self) {
+        self.is_changing = true;
+        self.set(Word::Settled, 0);
+        compiler_fence(Ordering::SeqCst);
+    }
+
+    /// Says that it has ended.
+    #[inline]
+    pub(super) fn commit(&mut self) {
+        compiler_fence(Ordering::SeqCst);
+        self.set(Word::Settled, 1);
+        self.is_changing = false;
+    }
+
+    #[inline]
+    pub(super) fn get(&self, word: Word) -> u64 {
+        self.get_nth(word, 0)
+    }
+
+    #[inline]
+    pub(super) fn set(&mut self, word: Word, value: u64) {
+        self.set_nth(word, 0, value);
+    }
+
+    /// One of several words.
+    #[inline]
+    pub(super) fn get_nth(&self, word: Word, number: usize) -> u64 {
+        self.read((word as usize + number) * WORD_BYTES)
+    }
+
+    #[inline]
+    pub(super) fn set_nth(&mut self, word: Word, number: usize, value: u64) {
+        self.write((word as usize + number) * WORD_BYTES, value);
+    }
+
+    pub(super) fn page(&self, number: u32) -> PageRole {
+        let word = self.read(PAGES_AT + number as usize * WORD_BYTES);
+        match (word as u32, (word >> 32) as u32) {
+            (0, _) => PageRole::Free,
+            (1, segment) => PageRole::Segment(segment),
+            (2, _) => PageRole::Overflow,
+            (bytes, piece_bound) => PageRole::Chunks { bytes, piece_bound },
+        }
+    }
+
+    pub(super) fn set_page(&mut self, number: u32, role: PageRole) {
+        let (low, high) = match role {
+            PageRole::Free => (0, 0),
+            PageRole::Segment(segment) => (1, segment),
+            PageRole::Overflow => (2, 0),
+            PageRole::Chunks { bytes, piece_bound } => (bytes, piece_bound),
+        };
+        self.write(PAGES_AT + number as usize * WORD_BYTES, u64::from(high) << 32 | u64::from(low));
+    }
+
+    /// The pages that were ever used.
+    pub(super) fn pages(&self) -> impl Iterator<Item = (u32, PageRole)> {
+        (0..self.get(Word::Touched) as u32).map(|number| (number, self.page(number)))
+    }
+
+    pub(super) fn recovery_metadata(&self) -> &[u8] {
+        let bytes =
+            (self.get(Word::RecoveryMetadataBytes) as usize).min(RECOVERY_METADATA_BYTES_MAX);
+        &self.bytes[RECOVERY_METADATA_AT..][..bytes]
+    }
+
+    pub(super) fn set_recovery_metadata(&mut self, recovery_metadata: &[u8]) {
+        self.bytes[RECOVERY_METADATA_AT..PAGES_AT][..recovery_metadata.len()]
+            .copy_from_slice(recovery_metadata);
+        self.set(Word::RecoveryMetadataBytes, recovery_metadata.len() as u64);
+    }
+
+    /// Takes the summary; it is empty unless the last process has stopped gracefully.
+    pub(super) fn take_summary(&mut self) -> Vec<u64> {
+        let (start, end) = self.summary_bounds();
+        let words = (start..end).step_by(WORD_BYTES).take(self.get(Word::SummaryWords) as usize);
+        let summary = words.map(|at| self.read(at)).collect();
+        self.set(Word::SummaryWords, 0);
+        self.set(Word::Closed, 0);
+        summary
+    }
+
+    pub(super) fn set_summary(&mut self, summary: &[u64]) {
+        let (start, end) = self.summary_bounds();
+        assert!(start + size_of_val(summary) <= end, "there is room for any summary");
+        summary.iter().zip((start..).step_by(WORD_BYTES)).for_each(|(it, at)| self.write(at, *it));
+        self.set(Word::SummaryWords, summary.len() as u64);
+    }
+
+    /// One of the two halves of the room for tombstones.
+    pub(super) fn tombstones(&mut self, half: usize) -> &mut [u8] {
+        let (start, end) = self.tombstone_bounds();
+        let bytes = (end - start) / 2;
+        &mut self.bytes[start + half * bytes..][..bytes]
+    }
+
+    /// The room for the CAS tokens of clients.
+    pub(super) fn tokens(&mut self) -> &mut [u8] {
+        let (_, start) = self.tombstone_bounds();
+        &mut self.bytes[start..]
+    }
+
+    /// All of it.
+    #[cfg(test)]
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    fn tombstone_bounds(&self) -> (usize, usize) {
+        let ((_, start), end) = (self.summary_bounds(), self.bytes.len());
+        (start, end - (end - start) / (TOMBSTONES_PER_TOKENS + 1))
+    }
+
+    fn summary_bounds(&self) -> (usize, usize) {
+        let pages = self.get(Word::PageCount) as usize;
+        (PAGES_AT + pages * WORD_BYTES, Self::bytes_for(pages, 0))
+    }
+
+    #[inline]
+    fn read(&self, at: usize) -> u64 {
+        u64::from_le_bytes(self.bytes[at..at + WORD_BYTES].try_into().expect("a word"))
+    }
+
+    #[inline]
+    fn write(&mut self, at: usize, value: u64) {
+        self.bytes[at..at + WORD_BYTES].copy_from_slice(&value.to_le_bytes());
+    }
+}

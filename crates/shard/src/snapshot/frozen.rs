@@ -1,0 +1,170 @@
+//! A large collection as it was when the snapshot reached it, while clients go on changing it.
+//!
+//! The list of its blocks is noted at once, and shares its memory with the collection's own until that changes.
+//! A block that is about to change, move or go before it has been written is copied first. So a command pays for the
+//! blocks that it touches, no more is ever held than the collection had, and however busy it is, it is written once.
+//!
+//! Refused: beginning again at each change, which never ends on a busy queue; copying all of it in one turn.
+
+use std::collections::{BTreeMap, HashSet};
+
+use super::PART_BYTES;
+use crate::item::{self, Head};
+use crate::{PIECE_HEADER_BYTES, Shard};
+use ringlane_collections::{BlockId, BlockList, Collection};
+use ringlane_snapshot::{CoreSummary, SavedItem, put_element};
+use ringlane_types::key::Key;
+use ringlane_types::request::ItemRef;
+use ringlane_types::time::Instant;
+
+/// What is left to write of it.
+pub(crate) struct Frozen {
+    /// The number of its chain; `None` once its item has gone.
+    pub(crate) chain: Option<u32>,
+    /// What its next record says.
+    saved: SavedItem,
+    /// Its blocks, with the bytes of their elements.
+    blocks: BlockList,
+    /// Blocks that need no copy: they have been written or copied, or are new.
+    settled: Settled,
+    copies: BTreeMap<u32, Box<[u8]>>,
+    /// Bytes of those.
+    copied_bytes: usize,
+}
+
+/// A set of blocks in many small tables, so that neither making it nor its growth takes long.
+struct Settled {
+    tables: Vec<HashSet<u32, ahash::RandomState>>,
+    hasher: ahash::RandomState,
+    count: usize,
+}
+
+impl Settled {
+    /// One for about so many blocks.
+    fn new(blocks: usize, hasher: ahash::RandomState) -> Self {
+        const TABLE_BLOCKS: usize = 1024;
+        // Under the same hasher, the blocks of one table would have some bits of their hashes in common.
+        let empty =
+            HashSet::with_hasher(ahash::RandomState::with_seed(hasher.hash_one(0) as usize));
+        Self { tables: vec![empty; 16 + blocks / TABLE_BLOCKS], hasher, count: 0 }
+    }
+
+    /// False if it has the block already.
+    fn insert(&mut self, block: u32) -> bool {
+        let table = self.hasher.hash_one(block) as usize % self.tables.len();
+        let is_new = self.tables[table].insert(block);
+        self.count += usize::from(is_new);
+        is_new
+    }
+}
+
+impl Frozen {
+    /// About the bytes that it holds, if the collection changes all over.
+    pub(crate) fn bytes(&self) -> usize {
+        self.copied_bytes + 24 * self.blocks.len() + 8 * self.settled.count
+    }
+}
+
+impl Shard {
+    /// Freezes the collection in this chain.
+    pub(crate) fn freeze(&self, head: &Head, chain: u32, now: Instant) -> Frozen {
+        let collection = self.chains[chain as usize].collection.as_ref().expect("one of this type");
+        self.freeze_blocks((head, chain), collection.element_blocks(), now)
+    }
+
+    /// The same of some of its blocks, in any order.
+    pub(crate) fn freeze_blocks(
+        &self,
+        (head, chain): (&Head, u32),
+        blocks: BlockList,
+        now: Instant,
+    ) -> Frozen {
+        let hasher = self.hash_secret.table_hasher();
+        Frozen {
+            chain: Some(chain),
+            saved: self.saved_item(head, now),
+            settled: Settled::new(blocks.len(), hasher),
+            blocks,
+            copies: BTreeMap::new(),
+            copied_bytes: 0,
+        }
+    }
+
+    /// Appends its next part. False after the last one.
+    pub(super) fn put_frozen(
+        &self,
+        (frozen, key): (&mut Frozen, Key<'_>),
+        summary: &mut CoreSummary,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let (mut saved, start) = (frozen.saved, out.len());
+        saved.put(key, out, |out| {
+            while out.len() - start < PART_BYTES
+                && self.visit_frozen_block(frozen, |it| put_element(it, out))
+            {}
+            frozen.blocks.len() == 0
+        });
+        (saved.is_last, frozen.saved.is_first) = (frozen.blocks.len() == 0, false);
+        summary.count(&saved, out.len() - start);
+        !saved.is_last
+    }
+
+    /// Shows the strings of its next block. False if no other follows.
+    pub(crate) fn visit_frozen_block(&self, frozen: &mut Frozen, visit: impl FnMut(&[u8])) -> bool {
+        let value_type = frozen.saved.value_type;
+        self.with_frozen_block(frozen, |elements| {
+            Collection::visit_block(value_type, elements, visit)
+        })
+    }
+
+    /// The same with its elements as they lie there.
+    pub(crate) fn with_frozen_block(&self, frozen: &mut Frozen, visit: impl FnOnce(&[u8])) -> bool {
+        let Some((block, bytes)) = frozen.blocks.next() else { return false };
+        frozen.settled.insert(block.0);
+        let copy = frozen.copies.remove(&block.0);
+        let start = item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES;
+        let elements = &copy.as_deref().unwrap_or(&self.slab.memory()[start..])[..bytes as usize];
+        visit(elements);
+        frozen.copied_bytes -= copy.map_or(0, |copy| copy.len());
+        frozen.blocks.len() > 0
+    }
+
+    /// Notes that a block of the collection in the item `owner` is about to change or go, or `is_new`.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn preserve_block(&mut self, owner: ItemRef, block: BlockId, is_new: bool) {
+        self.preserve_for_exports(owner, block, is_new);
+        self.preserve_for_readings(owner, block, is_new);
+        let Some(mut saving) = self.saving.take() else { return };
+        if let Some(frozen) = saving.frozen() {
+            self.preserve_frozen(frozen, owner, block, is_new);
+        }
+        self.saving = Some(saving);
+    }
+
+    /// The same for one who needs it as it was.
+    pub(crate) fn preserve_frozen(
+        &self,
+        frozen: &mut Frozen,
+        owner: ItemRef,
+        block: BlockId,
+        is_new: bool,
+    ) {
+        let memory = self.slab.memory();
+        if frozen.chain.is_some()
+            && owner != ItemRef(0)
+            && frozen.chain == Head::read(memory, owner).chain(memory)
+            && frozen.settled.insert(block.0)
+            && !is_new
+        {
+            frozen.copies.insert(block.0, self.block(block).into());
+            frozen.copied_bytes += self.block(block).len();
+        }
+    }
+
+    fn block(&self, block: BlockId) -> &[u8] {
+        let chunk = ItemRef(block.0);
+        &self.slab.memory()[item::offset(chunk)..]
+            [PIECE_HEADER_BYTES..self.slab.chunk_bytes_of(chunk)]
+    }
+}

@@ -1,0 +1,92 @@
+//! The items of a memory as the records of a snapshot, for a node that cannot use them where they are: one with other
+//! cores, another size or another layout.
+
+use std::rc::Rc;
+
+use super::memory::{MemoryLoss, PersistentMemory};
+use super::survey::{ChunkSet, look_ahead, sound_head};
+use crate::item::{self, Head, Kind};
+use crate::restart_metadata::{PageRole, Word};
+use crate::slab::Slab;
+use crate::{MEMORY_BYTES_MIN, Shard, ShardConfig};
+use ringlane_snapshot::SavedRecord;
+use ringlane_types::hash::HashSecret;
+use ringlane_types::time::Instant;
+
+/// A memory whose items can be read once.
+pub struct RecoveredItems {
+    /// It knows their memory, chains, deadlines and flushes, and can do nothing but show them.
+    shard: Shard,
+    live: ChunkSet,
+}
+
+impl PersistentMemory {
+    /// The bytes that [`RecoveredItems::drain`] may have shown before it discards any.
+    pub fn chained_bytes(&self) -> u64 {
+        let has_pieces =
+            |(_, role): &(_, _)| matches!(role, PageRole::Chunks { piece_bound: 1.., .. });
+        let bytes = || {
+            (self.restart_metadata.pages().filter(has_pieces).count() as u64)
+                << self.restart_metadata.get(Word::PageShift)
+        };
+        self.check().map_or(0, |()| bytes())
+    }
+}
+
+impl RecoveredItems {
+    /// Finds the items of a memory.
+    ///
+    /// # Errors
+    /// Why none of them can be trusted.
+    pub fn of(memory: PersistentMemory) -> Result<Self, MemoryLoss> {
+        memory.check()?;
+        let mut shard = Shard::new(&ShardConfig::tiny(), Rc::new(HashSecret::of_seed(0)), 0, 1);
+        shard.frequency_mask = memory.restart_metadata.get(Word::FrequencyMask) as u32;
+        shard.slab = Slab::persistent(MEMORY_BYTES_MIN, memory.items, memory.restart_metadata);
+        let (live, _) = shard.survey().ok_or(MemoryLoss::Damaged)?;
+        let remains = Self { shard, live };
+        let (mut items, mut chained) = (0, 0);
+        for head in (0..remains.live.page_count()).flat_map(|page| remains.heads(page)) {
+            let chain = head.ok_or(MemoryLoss::Damaged)?.chain(remains.shard.slab.memory());
+            (items, chained) = (items + 1, chained + usize::from(chain.is_some()));
+        }
+        let is_sound = items == remains.shard.index.len() && chained == remains.shard.chains.len();
+        is_sound.then_some(remains).ok_or(MemoryLoss::Damaged)
+    }
+
+    /// Shows the records of all items that are alive at `now`, and gives each page to `discard` when it is done with it.
+    pub fn drain(
+        mut self,
+        now: Instant,
+        mut visit: impl FnMut(SavedRecord<'_>),
+        mut discard: impl FnMut(&mut [u8]),
+    ) {
+        let mut record = Vec::new();
+        // Those with pieces come first, since their pieces may be in any page.
+        for is_chained in [true, false].into_iter().skip(usize::from(self.shard.chains.is_empty()))
+        {
+            for page in 0..self.live.page_count() {
+                let (shard, memory) = (&self.shard, self.shard.slab.memory());
+                let is_due = |head: &Head| head.chain(memory).is_some() == is_chained;
+                for head in self.heads(page).flatten().filter(is_due) {
+                    if shard.is_alive(&head, now) {
+                        shard.visit_records(&head, now, &mut record, &mut visit);
+                    }
+                }
+                if !is_chained {
+                    discard(&mut self.shard.slab.memory_mut()[self.live.bounds(page)]);
+                }
+            }
+        }
+    }
+
+    /// The items of a page; `None` for one that is damaged.
+    fn heads(&self, page: u32) -> impl Iterator<Item = Option<Head>> {
+        let (memory, bytes) = (self.shard.slab.memory(), self.live.chunk_bytes(page));
+        let chunks =
+            self.live.chunks(page).inspect(move |(chunk, _)| look_ahead(memory, *chunk, bytes));
+        let items =
+            chunks.filter(|(chunk, is_live)| *is_live && item::kind(memory, *chunk) != Kind::Piece);
+        items.map(move |(item, _)| sound_head(memory, item, bytes as usize))
+    }
+}

@@ -1,0 +1,84 @@
+//! Tombstones that outlive the process. Their table is on the heap, so each is also appended to the ledger, and the
+//! next process enters them again. When one half of the room is full the other one is overwritten, and the next process
+//! [tells its cluster](Shard::take_unloaded_tombstones).
+
+use crate::Shard;
+use crate::restart_metadata::{RestartMetadata, Word};
+use crate::tombstone::Tombstone;
+use ringlane_types::key::{Database, Key};
+use ringlane_types::time::Instant;
+use ringlane_types::wire::{Reader, SliceWriter, Writer};
+
+/// Version, time, database and the length of the key.
+const ENTRY_BYTES: usize = 8 + 8 + 1 + 4;
+
+impl RestartMetadata {
+    /// Appends the tombstone of a key, or that it has none any more.
+    #[cold]
+    pub(crate) fn record_tombstone(&mut self, key: Key<'_>, tombstone: Option<Tombstone>) {
+        let (version, until) = tombstone.map_or((0, 0), |it| (it.version, it.until.as_millis()));
+        let (mut half, bytes) =
+            (self.get(Word::TombstoneHalf) as usize % 2, ENTRY_BYTES + key.len());
+        if self.get_nth(Word::TombstoneBytes, half) as usize + bytes > self.tombstones(half).len() {
+            half = 1 - half;
+            let lost =
+                self.get(Word::TombstonesLost).max(self.get_nth(Word::TombstonesNewest, half));
+            self.set(Word::TombstonesLost, lost);
+            self.set_nth(Word::TombstoneBytes, half, 0);
+            self.set(Word::TombstoneHalf, half as u64);
+        }
+        let at = self.get_nth(Word::TombstoneBytes, half) as usize;
+        let mut out = SliceWriter::new(&mut self.tombstones(half)[at..at + bytes]);
+        out.put_u64(version);
+        out.put_u64(until);
+        out.put_u8(key.database.number());
+        out.put_long(key.bytes);
+        out.finish();
+        self.set_nth(Word::TombstoneBytes, half, (at + bytes) as u64);
+        self.set_nth(
+            Word::TombstonesNewest,
+            half,
+            version.max(self.get_nth(Word::TombstonesNewest, half)),
+        );
+    }
+
+    /// Forgets all tombstones, and where the records were from.
+    pub(crate) fn clear_records(&mut self) {
+        self.set_recovery_metadata(&[]);
+        (0..2).for_each(|half| self.set_nth(Word::TombstoneBytes, half, 0));
+    }
+}
+
+impl Shard {
+    /// Enters the tombstones of the ledger whose keys have not been stored since, however old they are: other nodes may
+    /// have been off for as long. `None` if they are damaged.
+    pub(super) fn replay_tombstones(&mut self, now: Instant) -> Option<()> {
+        let Some(mut tombstones) = self.tombstones.take() else { return Some(()) };
+        let mut restart_metadata = self.slab.restart_metadata.take().expect("its memory lasts");
+        tombstones.table.note_lost(restart_metadata.get(Word::TombstonesLost));
+        let newer = restart_metadata.get(Word::TombstoneHalf) as usize % 2;
+        let outcome = [1 - newer, newer].into_iter().try_for_each(|half| {
+            let bytes = restart_metadata.get_nth(Word::TombstoneBytes, half) as usize;
+            let mut entries = Reader::new(restart_metadata.tombstones(half).get(..bytes)?);
+            while entries.left() > 0 {
+                let (key, tombstone) = read_entry(&mut entries)?;
+                let hash = self.hash_key(key);
+                if tombstone.version != 0 && self.find_any(key.bytes, hash).is_none() {
+                    tombstones.table.insert((key.bytes, hash), tombstone, now);
+                } else {
+                    tombstones.table.remove(hash);
+                }
+            }
+            Some(())
+        });
+        (self.tombstones, self.slab.restart_metadata) = (Some(tombstones), Some(restart_metadata));
+        outcome
+    }
+}
+
+fn read_entry<'b>(entries: &mut Reader<'b>) -> Option<(Key<'b>, Tombstone)> {
+    let (version, until) = (entries.u64().ok()?, Instant::from_millis(entries.u64().ok()?));
+    let database = Database::new(entries.u8().ok()?)?;
+    let bytes = entries.long().ok().filter(|key| u16::try_from(key.len()).is_ok())?;
+    Some((Key { database, bytes }, Tombstone { version, until }))
+}

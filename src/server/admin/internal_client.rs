@@ -1,0 +1,187 @@
+//! Commands that the admin port has a core perform for a user, over a connection of its own.
+//!
+//! A core gets one end of a pair of sockets and serves it like a client that has logged in. So rights, quotas, the
+//! audit log and the way to other cores and nodes are those of every client. Refused: a way to the items for the
+//! admin port alone, which would have to repeat all of that.
+
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::Ordering;
+
+use futures_lite::{AsyncReadExt, AsyncWriteExt};
+use glommio::net::TcpStream;
+
+use super::reports::bad_request;
+use super::{Admin, PATIENCE, within};
+use crate::server::core_message::CoreMessage;
+use crate::server::glommio_fd;
+use ringlane_admin::http::{HttpResponse, HttpStatus};
+use ringlane_types::data::DataWriter;
+use ringlane_types::users::User;
+
+/// Longest answer in bytes; a longer one ends the errand.
+const REPLY_BYTES_MAX: usize = 256 << 10;
+
+/// A connection to a core, logged in as a user. Dropping it closes it.
+pub(super) struct InternalClient(TcpStream);
+
+/// An answer in Redis' protocol.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum RespValue {
+    Number(i64),
+    /// A word or a value; empty for one that does not exist.
+    Bytes(Vec<u8>),
+    List(Vec<RespValue>),
+    Error(String),
+}
+
+impl Admin {
+    /// Opens a connection for `user`, which counts against the node's limit and the user's quota. `None` on a
+    /// node without users.
+    ///
+    /// # Errors
+    /// The refusal, if there is no room for it.
+    pub(super) fn internal_client(
+        &self,
+        user: Option<&User>,
+    ) -> Result<InternalClient, HttpResponse> {
+        let (node, kind) = (&self.node, self.node.config.unix_kind());
+        let pair = UnixStream::pair().ok().filter(|_| node.admit(kind));
+        let (near, far) = pair.ok_or_else(|| unavailable("the node has too many connections"))?;
+        let core = node.least_loaded_core(0);
+        node.cores[core].connections.fetch_add(1, Ordering::Relaxed);
+        let name = user.map(|user| user.name.clone());
+        self.mesh.send(core, CoreMessage::Errand(far.into(), kind, name));
+        Ok(InternalClient(glommio_fd::stream(near.into())))
+    }
+
+    /// The database that a parameter names.
+    ///
+    /// # Errors
+    /// The refusal, if the node has none of this number.
+    pub(super) fn database(&self, parameter: &[u8]) -> Result<u8, HttpResponse> {
+        let is_it = |number: &u8| number.to_string().as_bytes() == parameter;
+        let found = (0..self.node.config.databases).find(is_it);
+        found.ok_or_else(|| bad_request("this node has no such database"))
+    }
+}
+
+/// The outcome of what is asked on an errand.
+///
+/// # Errors
+/// Its refusal, or one for taking too long.
+pub(super) async fn in_time<T>(
+    asking: impl Future<Output = Result<T, HttpResponse>>,
+) -> Result<T, HttpResponse> {
+    let late = || Err(unavailable("no answer in time: what was asked may still be done"));
+    within(PATIENCE, asking).await.unwrap_or_else(late)
+}
+
+impl InternalClient {
+    /// Has a new errand use a database. The first one is not asked for, since that takes a right of its own.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub(super) async fn select(&mut self, database: u8) -> Result<(), HttpResponse> {
+        if database != 0 {
+            self.ask(&[b"SELECT", database.to_string().as_bytes()]).await?;
+        }
+        Ok(())
+    }
+
+    /// The answer to a command of Redis.
+    ///
+    /// # Errors
+    /// The refusal: 403 if the user lacks a right, 400 for a wrong argument, 503 for any other failure.
+    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<RespValue, HttpResponse> {
+        let mut command = Vec::new();
+        let mut writer = DataWriter(&mut command);
+        writer.list(words.len());
+        words.iter().for_each(|word| writer.bytes(word));
+        let closed =
+            || unavailable("the user has too many connections or requests, or has changed");
+        self.0.write_all(&command).await.map_err(|_| closed())?;
+        let (mut input, mut buffer) = (Vec::new(), vec![0; 32 << 10]);
+        while input.len() <= REPLY_BYTES_MAX {
+            let bytes = self.0.read(&mut buffer).await.ok().filter(|bytes| *bytes > 0);
+            input.extend_from_slice(&buffer[..bytes.ok_or_else(closed)?]);
+            match RespValue::read(&mut &input[..]) {
+                Some(RespValue::Error(line)) => return Err(refusal(&line)),
+                Some(reported) => return Ok(reported),
+                None => {}
+            }
+        }
+        Err(unavailable("the answer is too long to be shown"))
+    }
+}
+
+impl RespValue {
+    /// Takes an answer from the start of `input`, which a core has written; `None` while it is incomplete.
+    fn read(input: &mut &[u8]) -> Option<Self> {
+        let end = memchr::memmem::find(input, b"\r\n")?;
+        let (kind, line) = input.split_off(..end + 2)?[..end].split_first()?;
+        let number = || std::str::from_utf8(line).ok()?.parse::<i64>().ok();
+        Some(match kind {
+            b':' => RespValue::Number(number()?),
+            b'+' => RespValue::Bytes(line.into()),
+            b'$' => match usize::try_from(number()?) {
+                Ok(bytes) => RespValue::Bytes(input.split_off(..bytes + 2)?[..bytes].into()),
+                Err(_) => RespValue::Bytes(Vec::new()),
+            },
+            b'*' => {
+                RespValue::List((0..number()?).map(|_| Self::read(input)).collect::<Option<_>>()?)
+            }
+            _ => RespValue::Error(String::from_utf8_lossy(line).into()),
+        })
+    }
+
+    /// The number that it is, if it is one.
+    pub(super) fn number(&self) -> Option<i64> {
+        if let RespValue::Number(number) = self { Some(*number) } else { None }
+    }
+
+    /// The word or value that it is, or nothing.
+    pub(super) fn bytes(&self) -> &[u8] {
+        if let RespValue::Bytes(bytes) = self { bytes } else { &[] }
+    }
+
+    /// The list that it is, or an empty one.
+    pub(super) fn list(&self) -> &[RespValue] {
+        if let RespValue::List(list) = self { list } else { &[] }
+    }
+}
+
+fn refusal(error: &str) -> HttpResponse {
+    match error.split_once(' ') {
+        Some(("NOPERM" | "NOAUTH", why)) => HttpResponse::text(HttpStatus::Forbidden, why),
+        Some(("ERR", why)) if why.starts_with("invalid") || why.contains("pattern") => {
+            HttpResponse::text(HttpStatus::BadRequest, why)
+        }
+        _ => unavailable(error),
+    }
+}
+
+/// A 503 with this reason.
+pub(super) fn unavailable(why: &str) -> HttpResponse {
+    HttpResponse::text(HttpStatus::Unavailable, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_is_read_only_when_it_is_whole() {
+        let reply = b"*4\r\n$4\r\n\r\n:1\r\n*1\r\n:-2\r\n+list\r\n$-1\r\n";
+        let bytes = |bytes: &[u8]| RespValue::Bytes(bytes.into());
+        let parts = vec![
+            bytes(b"\r\n:1"),
+            RespValue::List(vec![RespValue::Number(-2)]),
+            bytes(b"list"),
+            bytes(b""),
+        ];
+        assert_eq!(RespValue::read(&mut &reply[..]), Some(RespValue::List(parts)));
+        for end in 0..reply.len() {
+            assert_eq!(RespValue::read(&mut &reply[..end]), None, "{end}");
+        }
+    }
+}

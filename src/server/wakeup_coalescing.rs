@@ -1,0 +1,88 @@
+//! Decides whether a core sleeps until several requests have arrived, rather than the first.
+//!
+//! A core that is far from saturated is woken for nearly every request, and wakes its client for every answer.
+//! Handling a few together saves both, and delays the first of them. So a core waits only for as many as have
+//! lately arrived in half of `--gather`, and only for a small part of its active connections: the others may
+//! be waiting for these answers. It does not wait while it works with other cores or nodes, since a request
+//! would wait at each hop.
+
+use std::time::Duration;
+
+use ringlane_sys::net_ring::WaitLimit;
+use ringlane_types::time::Instant;
+
+/// A core that is busy for more than this part of its time, in percent, finds enough without waiting.
+const BUSY_PERCENT_MAX: u32 = 80;
+/// At most one in this many active connections is waited for.
+const CONNECTIONS_PER_ARRIVAL: u32 = 4;
+/// For fewer the timer costs more than the wake-ups that it saves.
+const ARRIVALS_MIN: u32 = 2;
+
+/// What a core has done since it started.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Effort {
+    pub(super) at: Instant,
+    /// Its CPU time.
+    pub(super) busy: Duration,
+    /// Requests that it has sent to other cores, or answered for them.
+    pub(super) shared_requests: u64,
+}
+
+/// One core's decision.
+pub(super) struct WakeupCoalescing {
+    /// The longest wait.
+    limit: Duration,
+    last: Effort,
+    has_time: bool,
+}
+
+impl WakeupCoalescing {
+    pub(super) fn new(limit: Duration) -> Self {
+        Self { limit, last: Effort::default(), has_time: false }
+    }
+
+    /// Judges the time since the last call.
+    pub(super) fn review(&mut self, effort: Effort) {
+        let last = std::mem::replace(&mut self.last, effort);
+        let (busy, elapsed) = (effort.busy.saturating_sub(last.busy), effort.at.since(last.at));
+        self.has_time = busy * 100 < elapsed * BUSY_PERCENT_MAX
+            && effort.shared_requests == last.shared_requests;
+    }
+
+    /// How to sleep after a millisecond in which this many connections were `active`.
+    #[inline]
+    pub(super) fn wait_limit(&self, active: u32) -> WaitLimit {
+        let likely = active * self.limit.subsec_micros() / 2000;
+        match likely.min(active / CONNECTIONS_PER_ARRIVAL) {
+            arrivals @ ARRIVALS_MIN.. if self.has_time => WaitLimit::Several(arrivals, self.limit),
+            _ => WaitLimit::Endless,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_micros(200);
+
+    fn after_a_second(limit: Duration, busy_millis: u64, shared_requests: u64) -> WakeupCoalescing {
+        let mut wakeup_coalescing = WakeupCoalescing::new(limit);
+        let (at, busy) = (Instant::from_millis(1000), Duration::from_millis(busy_millis));
+        wakeup_coalescing.review(Effort { at, busy, shared_requests });
+        wakeup_coalescing
+    }
+
+    #[test]
+    fn only_a_core_with_time_and_many_connections_of_its_own_waits() {
+        assert_eq!(after_a_second(LIMIT, 500, 0).wait_limit(50), WaitLimit::Several(5, LIMIT));
+        for (wakeup_coalescing, active) in [
+            (after_a_second(LIMIT * 5, 500, 0), 4),
+            (after_a_second(LIMIT, 950, 0), 50),
+            (after_a_second(LIMIT, 500, 1), 50),
+            (after_a_second(Duration::ZERO, 500, 0), 50),
+        ] {
+            assert_eq!(wakeup_coalescing.wait_limit(active), WaitLimit::Endless);
+        }
+    }
+}
