@@ -41,6 +41,7 @@ fn reads_of_collections_count_but_the_steps_of_a_move_do_not() {
     }
     assert_eq!(redis.ask("RPOPLPUSH absent other"), "$-1");
     assert_eq!((server.stat("get_hits"), server.stat("get_misses")), (2, 1));
+    assert_eq!(server.connect().stats_of("rates")["total:protocols:redis:misses"], "1");
 }
 
 #[test]

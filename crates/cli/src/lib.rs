@@ -213,6 +213,7 @@ fn refusal(error: &clap::Error, arguments: &[OsString]) -> Result<Command, CliEr
         Some(ContextValue::Strings(texts)) => texts.join(", "),
         _ => String::new(),
     };
+    let is_configuration = |word: &str| word.ends_with(".conf") || word.ends_with(".toml");
     let has_word = |word: &str| arguments.iter().any(|it| it == word);
     let argument = text(ContextKind::InvalidArg);
     let flag = argument.split([' ', '[', '=']).next().unwrap_or_default();
@@ -232,6 +233,12 @@ fn refusal(error: &clap::Error, arguments: &[OsString]) -> Result<Command, CliEr
             if arguments.iter().any(|it| it.as_encoded_bytes().starts_with(b"--requirepass")) =>
         {
             "a word is neither a flag nor a command: quote a password that has spaces".into()
+        }
+        ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand
+            if is_configuration(&argument)
+                || is_configuration(&text(ContextKind::InvalidSubcommand)) =>
+        {
+            "a file is no argument: give a configuration file with --config".into()
         }
         ErrorKind::UnknownArgument => format!(
             "{} is neither a flag nor a command: `{command} --help` lists both",
@@ -399,5 +406,12 @@ mod tests {
         assert!(complaint("--daemonize yes").contains("foreground"));
         assert!(complaint("--maxmemory 0").contains("always has a limit"));
         assert!(!complaint("--requirepass two words").contains("words"));
+    }
+
+    #[test]
+    fn a_configuration_file_as_an_argument_names_the_flag() {
+        for line in ["redis.conf", "check /etc/ringlane.toml"] {
+            assert!(complaint(line).contains("with --config"), "{line}");
+        }
     }
 }

@@ -11,7 +11,8 @@ use ringlane_config::tls::TlsConfig;
 use ringlane_config::{
     AuthFile, CONNECTION_MEMORY_BYTES, CORE_CONNECTION_MEMORY_BYTES, CORE_MEMORY_BYTES_MIN,
     ClusterConfig, Config, JournalConfig, LogLevel, MEMORY_BYTES, MEMORY_GROWTH, MemoryPlace, PORT,
-    Pinning, Queues, SnapshotConfig, UnixSocket, WarmConfig, describe, descriptors,
+    Pinning, Queues, SnapshotConfig, SnapshotSchedule, UnixSocket, WarmConfig, describe,
+    descriptors,
 };
 use ringlane_shard::Eviction;
 use ringlane_sys::host::HostFacts;
@@ -55,6 +56,9 @@ fn complete(
         addresses(&inputs, &config, &mut notes)?;
     let mode = inputs.unix_mode.unwrap_or(0o700);
     config.unix_socket = inputs.unix_socket.clone().map(|path| UnixSocket { path, mode });
+    if config.unix_socket.is_some() && mode & 0o002 != 0 {
+        notes.push(format!("--unix-mode {mode:o} is octal, and lets every local user connect"));
+    }
     if !settings.has("memory") {
         config.memory_bytes = MEMORY_BYTES.min(host.memory_bytes / 4) >> 20 << 20;
     }
@@ -112,13 +116,14 @@ fn check_persistence(
     inputs: &SettingInputs,
     config: &Config,
 ) -> Result<(), CliError> {
-    let off = [SettingValue::new(false)];
+    let off = [SettingValue::new(false), SettingValue::new(SnapshotSchedule::default())];
+    let is_off = |values: &[SettingValue]| values.iter().all(|it| off.contains(it));
     for (section, is_enabled, flags) in [
         (ConfigSection::Snapshots, config.snapshots.is_some(), "--snapshot-dir"),
         (ConfigSection::Journal, config.journal.is_some(), "--log-dir"),
         (ConfigSection::Warm, config.warm.is_some(), "--memory-dir or --memory-fd-store"),
     ] {
-        let mut given = settings.given().filter(|(_, values)| !is_enabled && *values != off);
+        let mut given = settings.given().filter(|(_, values)| !is_enabled && !is_off(values));
         if let Some((setting, _)) = given.find(|(it, _)| it.section == Some(section)) {
             let name = setting.name;
             return Err(CliError(format!("--{name} has no effect alone: give {flags} too")));
@@ -512,6 +517,18 @@ mod tests {
         assert_eq!(config("", &quota(2000)).pinning, Pinning::Off);
         assert_eq!(config("", &quota(4000)).pinning, Pinning::Auto);
         assert_eq!(config("--cpus 0,1 --pin auto", &host()).pinning, Pinning::Auto);
+    }
+
+    #[test]
+    fn a_socket_that_every_user_can_write_gets_a_warning() {
+        let notes = |line| resolve(settings(line), &host()).expect(line).notes;
+        assert!(notes("-s socket --unix-mode 432")[0].contains("every local user"));
+        assert!(notes("-s socket --unix-mode 660").is_empty());
+    }
+
+    #[test]
+    fn an_empty_schedule_needs_no_snapshot_directory() {
+        assert!(config("--snapshot-every=", &host()).snapshots.is_none());
     }
 
     #[test]

@@ -32,7 +32,8 @@ impl Queues {
             ("--output-buffer", self.output_bytes_max, 4 << 10, 16 << 20),
         ] {
             require((least..=most).contains(&u64::from(bytes)), || {
-                format!("{flag} is out of range: use {} to {}", Size(least), Size(most))
+                let (least, most) = (Size(least), Size(most));
+                format!("{flag} is out of range: use {least} to {most}; a plain number counts MiB")
             })?;
         }
         Ok(())

@@ -52,11 +52,11 @@ impl FromStr for SnapshotSchedule {
     fn from_str(text: &str) -> Result<Self, String> {
         let words: Vec<_> = text.split_whitespace().collect();
         let pair = |pair: &[&str]| match pair {
-            [time] if words.len() == 1 => Some((time.parse::<UnitDuration>().ok()?.0, 0)),
             [time, changes] => Some((time.parse::<UnitDuration>().ok()?.0, changes.parse().ok()?)),
             _ => None,
         };
-        words.chunks(2).map(pair).collect::<Option<_>>().map(Self).ok_or_else(|| {
+        let period = || Some(vec![(text.parse::<UnitDuration>().ok()?.0, 0)]);
+        words.chunks(2).map(pair).collect::<Option<_>>().or_else(period).map(Self).ok_or_else(|| {
             "is not a duration: use one such as 15m, or pairs of a duration and a number of changes such as \
              \"900 1 300 100\""
                 .into()

@@ -105,7 +105,8 @@ impl FromStr for Micros {
         let micros = duration_in(text, MICROSECOND, MICROSECOND);
         let micros = micros.and_then(|micros| u32::try_from(micros).ok());
         micros.map(|micros| Self(MICROSECOND * micros)).ok_or_else(|| {
-            "is not a duration: use a number of microseconds, a unit as in 1ms, or 0 for none"
+            "is not a duration below 71 minutes: use a number of microseconds, a unit as in 1ms, \
+             or 0 for none"
                 .into()
         })
     }

@@ -17,6 +17,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
+    #[serde(default)]
     users: BTreeMap<String, Entry>,
 }
 
@@ -51,7 +52,18 @@ pub fn parse_toml(bytes: &[u8]) -> Result<Users, String> {
     // Not the parser's own message, which may quote a password.
     let file: File = toml::from_slice(bytes).map_err(|error| {
         let before = &bytes[..error.span().map_or(0, |span| span.start)];
-        format!("is wrong in line {}: {FORM}", before.split(|&byte| byte == b'\n').count())
+        let index = before.iter().filter(|&&byte| byte == b'\n').count();
+        let line =
+            String::from_utf8_lossy(bytes.split(|&it| it == b'\n').nth(index).unwrap_or(b""));
+        let cause = match error.message() {
+            missing if missing.starts_with("missing field") => format!(" ({missing})"),
+            _ if line.contains(['\u{a0}', '\u{202f}']) => " (it has a non-breaking space)".into(),
+            _ if line.contains(['“', '”', '‘', '’']) => {
+                " (it has typographic quotes)".into()
+            }
+            _ => String::new(),
+        };
+        format!("is wrong in line {}{cause}: {FORM}", index + 1)
     })?;
     if file.users.is_empty() {
         return Err(format!("names no user: {FORM}"));
@@ -123,6 +135,19 @@ mod tests {
             [("a", "m=4000000000,t=2"), ("a", "m=19456,t=1000"), ("a:b", "m=19456,t=2")]
         {
             assert!(parse(name, cost).is_err(), "{name} {cost}");
+        }
+    }
+
+    #[test]
+    fn an_error_names_its_cause_and_no_password() {
+        for (text, cause) in [
+            ("", "names no user"),
+            ("[users.a]\n", "missing field `rules`"),
+            ("[users.a]\nrules\u{a0}= \"\"", "line 2 (it has a non-breaking space)"),
+            ("[users.a]\nrules = \"\"\npasswords = \"secret\"", "line 3: write"),
+        ] {
+            let error = parse_toml(text.as_bytes()).expect_err(text);
+            assert!(error.contains(cause) && !error.contains("secret"), "{error}");
         }
     }
 }

@@ -17,6 +17,12 @@ pub(in crate::server) struct EdgeStats {
 }
 
 impl CoreState {
+    fn collection_reads(&self) -> Reads {
+        let Counters { collection_hits: hits, collection_misses: misses, .. } =
+            *self.engine.shard.counters();
+        Reads { keys: hits + misses, misses }
+    }
+
     /// This core's statistics.
     pub(super) fn stats(&self) -> CoreStats {
         let shard = &self.engine.shard;
@@ -26,11 +32,12 @@ impl CoreState {
         let (connection_bytes, connection_bytes_peak) = self.memory.usage();
         let buffer_bytes =
             u64::from(queues.receive_buffers) * u64::from(queues.receive_buffer_bytes);
+        let mut commands = self.engine.commands.clone();
+        commands.collection_reads = self.collection_reads();
         CoreStats {
             counters: shard.counters().clone(),
             changes: shard.change_count(),
             connections: self.counters.clone(),
-            commands: self.engine.commands.clone(),
             latency: self.stopwatch.report(self.now),
             messages: self.engine.pubsub.counters.clone(),
             subscribers: self.engine.pubsub.subscribers() as u64,
@@ -41,7 +48,8 @@ impl CoreState {
             tracked_keys: self.engine.pubsub.tracked_keys() as u64,
             gauges: shard.gauges(),
             types: shard.usage_by_type(),
-            recent: self.history.recent(self.now.as_secs(), &self.engine.commands),
+            recent: self.history.recent(self.now.as_secs(), &commands),
+            commands,
             peak_bytes: self.peak_bytes,
             database_items: self.by_known_numbers(shard.database_items()),
             expiring_items: self.by_known_numbers(shard.expiring_items()),
@@ -67,9 +75,7 @@ impl CoreState {
 
     /// Notes the counters from which windows are computed. Call it several times a second.
     pub(in crate::server) fn record_outcomes(&mut self) {
-        let Counters { collection_hits: hits, collection_misses: misses, .. } =
-            *self.engine.shard.counters();
-        self.engine.commands.collection_reads = Reads { keys: hits + misses, misses };
+        self.engine.commands.collection_reads = self.collection_reads();
         self.history.record(self.now.as_secs(), &self.engine.commands);
         if let Some(prefixes) = &mut self.engine.response_hooks.prefixes {
             prefixes.advance(self.now.as_secs());

@@ -28,10 +28,11 @@ function valueOf(item) {
 
 const COLUMNS = { list: ["Element"], set: ["Member"], hash: ["Field", "Value"], zset: ["Member", "Score"], stream: ["Id", "Fields"] };
 
-/** The first elements of a collection. The last column has all remaining cells of a row. */
+/** The first elements of a collection. The fields and values of a stream's entry share a column. */
 function elementsOf({ type, rows, elements }) {
   const titles = COLUMNS[type];
-  const cells = (row, at) => (at < titles.length - 1 ? [row[at]] : row.slice(at)).map(keyText).join(" ");
+  const quoted = (cell) => `"${keyText(cell).replaceAll('"', "\\x22")}"`;
+  const cells = (row, at) => (type === "stream" && at > 0 ? row.slice(at).map(quoted).join(" ") : keyText(row[at]));
   const shown = table(titles.map((title, at) => [title, (row) => cells(row, at), "wrap key"]), "It has no elements.");
   shown.show(rows);
   return [shown.node, rows.length < elements && hint(`These are ${rows.length} of ${exact(elements)} elements.`)];

@@ -36,7 +36,9 @@ pub fn count_of<T: TryFrom<i64> + Display>(
     most: T,
 ) -> Result<T, String> {
     let count = duration_in(text, unit, unit).map(|count| count.to_string());
+    let unit = humantime::format_duration(unit);
     integer(count.as_deref().unwrap_or(text), least, most)
+        .map_err(|reason| format!("{reason}, or a duration that is a multiple of {unit}"))
 }
 
 /// A size whose plain number counts bytes, 0 included.
@@ -59,6 +61,9 @@ pub fn port(text: &str) -> Result<u16, String> {
 
 pub fn listen_address(text: &str, host: &HostLookups) -> Result<ListenArgument, String> {
     let text = text.trim();
+    if text.contains(' ') {
+        return Err("is not one address: separate addresses by commas".into());
+    }
     let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']')).unwrap_or(text);
     if let Ok(ip) = bare.parse() {
         return Ok(ListenArgument { ip, port: None });
@@ -232,6 +237,21 @@ mod tests {
         for text in ["", "s", "-1s", "5M", "1x", "100us", "99999999999d"] {
             assert!(span(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn errors_name_the_unit_and_the_separator() {
+        let minutes = count_of(Duration::from_secs(60), "30s", 0, u32::MAX);
+        assert!(minutes.unwrap_err().ends_with("a multiple of 1m"));
+        let two = listen_address("127.0.0.1 ::1", &HostLookups::UNAVAILABLE);
+        assert!(two.unwrap_err().contains("commas"));
+    }
+
+    #[test]
+    fn a_schedule_takes_a_duration_with_spaces() {
+        let schedule = |text: &str| text.parse::<crate::SnapshotSchedule>().expect(text);
+        assert_eq!(schedule("1h 30m"), schedule("90m"));
+        assert_ne!(schedule("1h 30"), schedule("3630"));
     }
 
     #[test]
