@@ -1,79 +1,65 @@
-//! A histogram of microseconds whose buckets grow with their values, as those of HdrHistogram do.
+//! A histogram of latencies in microseconds, on the `hdrhistogram` crate.
 //!
-//! Below 32 µs each microsecond has a bucket; from there on each doubling has sixteen. So a percentile is at
-//! most a sixteenth too high, and never too low. Refused: the hdrhistogram crate, since this is on the path of
-//! every send, where one bucket is found for two histograms and nothing else needs to be kept up to date.
+//! With one significant digit, each microsecond below 32 µs has its own bucket, and each doubling
+//! above has sixteen. A percentile is therefore at most a sixteenth too high, and never too low.
 
-/// Buckets of each doubling, as a power of two.
-const STEP_BITS: u32 = 4;
-/// Buckets for all values: 3,712 bytes.
-const BUCKETS_MAX: usize = bucket_of(u32::MAX) + 1;
+use hdrhistogram::Histogram;
+
+const SIGNIFICANT_DIGITS: u8 = 1;
 
 /// Counts of durations.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct LatencyHistogram {
-    /// Up to the last bucket that was ever used, so that it is cheap to copy.
-    counts: Vec<u64>,
+    /// Allocated on first use, since most commands are never called. It grows to at most 4 KiB.
+    counts: Option<Box<Histogram<u64>>>,
+    /// The sum and the maximum are exact, unlike those of the buckets.
     sum_micros: u64,
     max_micros: u32,
 }
 
-#[inline]
-const fn bucket_of(micros: u32) -> usize {
-    let shift = (micros | 1 << STEP_BITS).ilog2() - STEP_BITS;
-    ((shift << STEP_BITS) + (micros >> shift)) as usize
-}
-
-/// The least value beyond a bucket.
-fn end_of(bucket: usize) -> u64 {
-    let shift = (bucket >> STEP_BITS).saturating_sub(1);
-    ((bucket - (shift << STEP_BITS) + 1) as u64) << shift
+#[cold]
+fn empty_counts() -> Box<Histogram<u64>> {
+    Box::new(Histogram::new(SIGNIFICANT_DIGITS).expect("the precision is valid"))
 }
 
 impl LatencyHistogram {
     /// Counts `count` calls that took `micros` each.
     #[inline]
     pub fn record(&mut self, micros: u32, count: u32) {
-        let bucket = bucket_of(micros);
-        if bucket >= self.counts.len() {
-            self.grow(bucket + 1);
-        }
-        self.counts[bucket] += u64::from(count);
+        let counts = self.counts.get_or_insert_with(empty_counts);
+        counts.record_n(micros.into(), count.into()).expect("the histogram grows");
         self.sum_micros = self.sum_micros.wrapping_add(u64::from(micros) * u64::from(count));
         self.max_micros = self.max_micros.max(micros);
     }
 
-    #[cold]
-    fn grow(&mut self, buckets: usize) {
-        assert!(buckets <= BUCKETS_MAX, "{buckets} buckets");
-        self.counts.reserve_exact(buckets - self.counts.len());
-        self.counts.resize(buckets, 0);
-    }
-
-    /// Adds the calls of another.
+    /// Adds the calls of another histogram.
     pub fn add(&mut self, other: &Self) {
-        if other.counts.len() > self.counts.len() {
-            self.grow(other.counts.len());
+        if let Some(more) = other.used_counts() {
+            self.counts.get_or_insert_with(empty_counts).add(more).expect("the histogram grows");
         }
-        self.counts.iter_mut().zip(&other.counts).for_each(|(sum, more)| *sum += more);
         self.sum_micros = self.sum_micros.wrapping_add(other.sum_micros);
         self.max_micros = self.max_micros.max(other.max_micros);
     }
 
-    /// Moves the calls of another here.
+    /// Moves the calls of another histogram here.
     pub fn take_from(&mut self, other: &mut Self) {
-        self.add(&std::mem::take(other));
+        self.add(other);
+        other.clear();
     }
 
     /// Forgets all calls and keeps its memory.
     pub fn clear(&mut self) {
-        self.counts.fill(0);
+        self.counts.iter_mut().for_each(|counts| counts.reset());
         (self.sum_micros, self.max_micros) = (0, 0);
+    }
+
+    fn used_counts(&self) -> Option<&Histogram<u64>> {
+        self.counts.as_deref().filter(|counts| !counts.is_empty())
     }
 
     /// The number of calls.
     pub fn calls(&self) -> u64 {
-        self.counts.iter().sum()
+        self.used_counts().map_or(0, Histogram::len)
     }
 
     /// The time of all calls together.
@@ -86,23 +72,36 @@ impl LatencyHistogram {
         self.max_micros
     }
 
-    /// The number of calls that took less than `micros`: exact if a bucket begins there, as at each power of two.
+    /// The number of calls that took less than `micros`. It is exact if a bucket begins there, as at
+    /// each power of two.
     pub fn calls_below(&self, micros: u64) -> u64 {
-        let buckets = u32::try_from(micros).map_or(BUCKETS_MAX, bucket_of);
-        self.counts.iter().take(buckets).sum()
+        let Some(counts) = self.used_counts() else { return 0 };
+        let last = counts.lowest_equivalent(micros).checked_sub(1);
+        last.map_or(0, |last| counts.count_between(0, last))
     }
 
     /// The time within which this many thousandths of the calls ended; 0 without any.
     pub fn percentile(&self, thousandths: u32) -> u32 {
-        let wanted = (u128::from(self.calls()) * u128::from(thousandths)).div_ceil(1000);
-        let mut seen = 0;
-        let bucket = self.counts.iter().position(|count| {
-            seen += u128::from(*count);
-            seen >= wanted
-        });
-        bucket.map_or(0, |bucket| (end_of(bucket) - 1).min(self.max_micros.into()) as u32)
+        let Some(counts) = self.used_counts() else { return 0 };
+        // The crate rounds the rank up, so half a call less keeps rounding errors from adding one.
+        let rank = (u128::from(counts.len()) * u128::from(thousandths)).div_ceil(1000);
+        let quantile = (rank as f64 - 0.5).max(0.0) / counts.len() as f64;
+        counts.value_at_quantile(quantile).min(self.max_micros.into()) as u32
     }
 }
+
+impl PartialEq for LatencyHistogram {
+    fn eq(&self, other: &Self) -> bool {
+        let buckets = |it: &Self| {
+            let recorded = it.used_counts().into_iter().flat_map(Histogram::iter_recorded);
+            Vec::from_iter(recorded.map(|it| (it.value_iterated_to(), it.count_at_value())))
+        };
+        (self.sum_micros, self.max_micros, buckets(self))
+            == (other.sum_micros, other.max_micros, buckets(other))
+    }
+}
+
+impl Eq for LatencyHistogram {}
 
 #[cfg(test)]
 mod tests {
@@ -111,13 +110,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_follow_each_other_without_gaps() {
-        for bucket in 0..BUCKETS_MAX - 1 {
-            let end = end_of(bucket) as u32;
-            assert_eq!((bucket_of(end - 1), bucket_of(end)), (bucket, bucket + 1));
-        }
-        assert_eq!(end_of(BUCKETS_MAX - 1), 1 << 32);
-        assert_eq!(BUCKETS_MAX * size_of::<u64>(), 3712);
+    fn the_extremes_fit_and_a_drained_histogram_equals_a_new_one() {
+        let [mut times, mut all] = [(); 2].map(|()| LatencyHistogram::default());
+        [0, 31, u32::MAX].into_iter().for_each(|micros| times.record(micros, 1));
+        all.take_from(&mut times);
+        assert_eq!([0, 1, 31, 32, u64::MAX].map(|it| all.calls_below(it)), [0, 1, 1, 2, 3]);
+        assert_eq!([1, 500, 1000].map(|it| all.percentile(it)), [0, 31, u32::MAX]);
+        assert!(all.used_counts().is_some_and(|it| it.distinct_values() * 8 <= 4096));
+        assert!(times == LatencyHistogram::default() && times != all);
     }
 
     proptest! {
