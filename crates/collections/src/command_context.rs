@@ -6,6 +6,7 @@ use crate::progress::{Pace, SLICE_BYTES, SliceProgress};
 use crate::{Collection, CollectionContext};
 use ringlane_types::call::{Arguments, Call, KeyCommand, integer};
 use ringlane_types::data::DataWriter;
+use ringlane_types::hash::split_mix;
 use ringlane_types::limit_errors;
 use ringlane_types::time::Instant;
 
@@ -168,12 +169,7 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
 
     /// A number below `bound`, which is not 0.
     pub(crate) fn random(&mut self, bound: usize) -> usize {
-        // SplitMix64: what comes next cannot be told from what was answered.
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((u128::from(mixed ^ mixed >> 31) * bound as u128) >> 64) as usize
+        ((u128::from(split_mix(&mut self.random)) * bound as u128) >> 64) as usize
     }
 }
 

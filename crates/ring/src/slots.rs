@@ -3,6 +3,7 @@
 //! Cluster-aware clients of Redis do not know nodes' points: they number 16,384 slots, and a node
 //! tells them who owns which. For them a ring can place keys by slot.
 
+use crc::{CRC_16_XMODEM, Crc, Table};
 use ringlane_types::key::hash_tag;
 
 use super::Point;
@@ -14,34 +15,7 @@ const SLOT_BITS: u32 = 14;
 /// Bits of a point below its slot.
 const BITS_BELOW: u32 = u32::BITS - SLOT_BITS;
 
-/// Tables of CRC-16/XMODEM: what a byte contributes that is followed by this many others.
-const TABLES: [[u16; 256]; 8] = tables();
-
-const fn tables() -> [[u16; 256]; 8] {
-    const POLYNOMIAL: u16 = 0x1021;
-    let mut tables = [[0; 256]; 8];
-    let mut byte = 0;
-    while byte < 256 {
-        let (mut crc, mut bit) = ((byte as u16) << 8, 0);
-        while bit < 8 {
-            crc = if crc >> 15 == 1 { crc << 1 ^ POLYNOMIAL } else { crc << 1 };
-            bit += 1;
-        }
-        tables[0][byte] = crc;
-        byte += 1;
-    }
-    let mut followers = 1;
-    while followers < 8 {
-        let mut byte = 0;
-        while byte < 256 {
-            let before = tables[followers - 1][byte];
-            tables[followers][byte] = before << 8 ^ tables[0][(before >> 8) as usize];
-            byte += 1;
-        }
-        followers += 1;
-    }
-    tables
-}
+static CRC_16: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
 
 /// The slot of `key`, which follows from its [`hash_tag`].
 #[inline]
@@ -49,19 +23,9 @@ pub fn slot_of(key: &[u8]) -> u16 {
     slot_of_tag(hash_tag(key))
 }
 
-/// Eight bytes at a time: their look-ups do not wait for each other.
+/// The slot of all keys with this hash tag.
 pub(super) fn slot_of_tag(tag: &[u8]) -> u16 {
-    let (eights, rest) = tag.as_chunks::<8>();
-    let crc = eights.iter().fold(0u16, |crc, eight| {
-        let [high, low] = crc.to_be_bytes();
-        let mut bytes = *eight;
-        bytes[0] ^= high;
-        bytes[1] ^= low;
-        let each = bytes.iter().zip(TABLES.iter().rev());
-        each.fold(0, |crc, (byte, table)| crc ^ table[usize::from(*byte)])
-    });
-    let step = |crc: u16, byte: &u8| crc << 8 ^ TABLES[0][usize::from((crc >> 8) as u8 ^ byte)];
-    rest.iter().fold(crc, step) % SLOTS
+    CRC_16.checksum(tag) % SLOTS
 }
 
 /// Where the keys of a slot are: the first point of its range.

@@ -97,12 +97,7 @@ impl HashSecret {
     /// The secret of `seed`, for runs that must be repeatable: SplitMix64. Who knows the seed, or
     /// can try 2^64 of them, knows the secret.
     pub fn of_seed(mut seed: u64) -> Self {
-        Self::drawn(|| {
-            seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mixed = (seed ^ seed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-            mixed ^ mixed >> 31
-        })
+        Self::drawn(|| split_mix(&mut seed))
     }
 
     /// A number that follows from the secret and `purpose`, for generators and other hashes.
@@ -266,6 +261,21 @@ const fn finish(sum: u128) -> u64 {
     let value = (sum >> 72) as u64;
     let value = (value ^ value >> 32).wrapping_mul(FACTOR << SPARE) >> SPARE;
     value ^ value >> 28
+}
+
+/// Advances a SplitMix64 generator and returns its next number.
+#[inline]
+pub fn split_mix(state: &mut u64) -> u64 {
+    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    mix(*state)
+}
+
+/// Scrambles a number with the finalizer of SplitMix64.
+#[inline]
+pub fn mix(mut number: u64) -> u64 {
+    number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ number >> 31
 }
 
 #[cfg(test)]

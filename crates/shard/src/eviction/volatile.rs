@@ -12,6 +12,7 @@ use super::{ChunkState, Policy};
 use crate::item::{self, Head};
 use crate::prefetch::prefetch;
 use crate::{Eviction, Shard};
+use ringlane_types::hash::mix;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
@@ -22,13 +23,6 @@ const SAMPLE_BUCKETS: u64 = 32;
 
 /// Keys with their ranks.
 type Sample = ArrayVec<(u64, Head), SAMPLE_KEYS>;
-
-/// Scrambles a number (the finalizer of SplitMix64).
-fn mix(mut number: u64) -> u64 {
-    number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ number >> 31
-}
 
 impl Shard {
     /// Whether the policy evicts only keys with a TTL, and there are some.

@@ -1,64 +1,32 @@
 //! Keys that a text line cannot hold, as base64 (RFC 4648, with padding).
 
 use arrayvec::ArrayVec;
+use base64ct::{Base64, Base64Unpadded, Encoding};
 
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 
 /// A decoded key.
 pub(crate) type DecodedKey = ArrayVec<u8, MEMCACHED_KEY_BYTES_MAX>;
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
-/// Not a digit.
-const NONE: u8 = 0xff;
-
-/// The value of each byte.
-const DIGITS: [u8; 256] = {
-    let mut digits = [NONE; 256];
-    let mut i = 0;
-    while i < ALPHABET.len() {
-        digits[ALPHABET[i] as usize] = i as u8;
-        i += 1;
-    }
-    digits
-};
+/// The length of the longest key in base64.
+const TEXT_BYTES_MAX: usize = MEMCACHED_KEY_BYTES_MAX.div_ceil(3) * 4;
 
 /// Decodes `text`; `None` if it is empty, not base64 or longer than a key.
 pub(crate) fn decode(text: &[u8]) -> Option<DecodedKey> {
-    let (quads, []) = text.as_chunks::<4>() else { return None };
-    let (last, whole) = quads.split_last()?;
-    let mut key = DecodedKey::new();
-    for quad in whole {
-        key.try_extend_from_slice(&bytes(*quad)?).ok()?;
-    }
-    let (quad, padding) = match *last {
-        [a, b, b'=', b'='] => ([a, b, b'A', b'A'], 2),
-        [a, b, c, b'='] => ([a, b, c, b'A'], 1),
-        quad => (quad, 0),
-    };
-    key.try_extend_from_slice(&bytes(quad)?[..3 - padding]).ok()?;
-    Some(key)
+    let mut digits = ArrayVec::<u8, TEXT_BYTES_MAX>::try_from(text).ok()?;
+    let ([.., last], []) = digits.as_chunks_mut::<4>() else { return None };
+    // memcached ignores stray bits in the last digit. The crate does so only without padding.
+    let padding = last.iter().rev().take(2).take_while(|&&digit| digit == b'=').count();
+    last[4 - padding..].fill(b'A');
+    let bytes = Base64Unpadded::decode_in_place(&mut digits).ok()?;
+    bytes[..bytes.len() - padding].try_into().ok()
 }
 
 /// Appends `key` in base64.
 pub(crate) fn encode(key: &[u8], mut push: impl FnMut(&[u8])) {
-    for group in key.chunks(3) {
-        let [a, b, c] = [0, 1, 2].map(|i| group.get(i).copied().unwrap_or(0));
-        let digit = |bits: u8| ALPHABET[usize::from(bits & 63)];
-        let quad = [digit(a >> 2), digit(a << 4 | b >> 4), digit(b << 2 | c >> 6), digit(c)];
-        push(&quad[..group.len() + 1]);
-        push(&b"=="[..3 - group.len()]);
+    for part in key.chunks(48) {
+        push(Base64::encode(part, &mut [0; 64]).expect("48 bytes make 64 digits").as_bytes());
     }
-}
-
-/// Three bytes from four digits.
-fn bytes(quad: [u8; 4]) -> Option<[u8; 3]> {
-    let digits = quad.map(|byte| DIGITS[usize::from(byte)]);
-    if digits.contains(&NONE) {
-        return None;
-    }
-    let [a, b, c, d] = digits;
-    Some([a << 2 | b >> 4, b << 4 | c >> 2, c << 6 | d])
 }
 
 #[cfg(test)]
@@ -92,6 +60,12 @@ mod tests {
         for bad in ["", "Zm9", "Zm9v!", "Zm9=Zm9v", "Z===", "====", "Zm 9", "Zm9v="] {
             assert_eq!(decode(bad.as_bytes()), None, "{bad:?}");
         }
+    }
+
+    #[test]
+    fn stray_bits_are_ignored_and_a_long_key_is_refused() {
+        assert_eq!(decode(b"Zh==").unwrap().as_slice(), b"f");
+        assert_eq!(decode(&encoded(&[0; MEMCACHED_KEY_BYTES_MAX + 1])), None);
     }
 
     proptest! {
