@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use super::CliError;
 use super::dialling::{Dialling, PATIENCE, Stream};
-pub(super) use resp::RedisReply;
 use ringlane_config::values::{complaint, printable};
+pub(super) use ringlane_protocol::resp::RedisReply;
 
 mod http;
 pub(super) mod resp;

@@ -15,6 +15,7 @@ use super::{Admin, PATIENCE, within};
 use crate::server::core_message::CoreMessage;
 use crate::server::glommio_fd;
 use ringlane_admin::http::{HttpResponse, HttpStatus};
+use ringlane_protocol::resp::{RedisReply, RespValue, Unread};
 use ringlane_types::data::DataWriter;
 use ringlane_types::users::User;
 
@@ -23,16 +24,6 @@ const REPLY_BYTES_MAX: usize = 256 << 10;
 
 /// A connection to a core, logged in as a user. Dropping it closes it.
 pub(super) struct InternalClient(TcpStream);
-
-/// An answer in Redis' protocol.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum RespValue {
-    Number(i64),
-    /// A word or a value; empty for one that does not exist.
-    Bytes(Vec<u8>),
-    List(Vec<RespValue>),
-    Error(String),
-}
 
 impl Admin {
     /// Opens a connection for `user`, which counts against the node's limit and the user's quota. `None` on a
@@ -92,7 +83,7 @@ impl InternalClient {
     ///
     /// # Errors
     /// The refusal: 403 if the user lacks a right, 400 for a wrong argument, 503 for any other failure.
-    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<RespValue, HttpResponse> {
+    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<RedisReply, HttpResponse> {
         let mut command = Vec::new();
         let mut writer = DataWriter(&mut command);
         writer.list(words.len());
@@ -104,49 +95,14 @@ impl InternalClient {
         while input.len() <= REPLY_BYTES_MAX {
             let bytes = self.0.read(&mut buffer).await.ok().filter(|bytes| *bytes > 0);
             input.extend_from_slice(&buffer[..bytes.ok_or_else(closed)?]);
-            match RespValue::read(&mut &input[..]) {
-                Some(RespValue::Error(line)) => return Err(refusal(&line)),
-                Some(reported) => return Ok(reported),
-                None => {}
+            match RespValue::read(&input).map(|(reply, _)| reply.into()) {
+                Ok(RedisReply::Error(line)) => return Err(refusal(&line)),
+                Ok(reply) => return Ok(reply),
+                Err(Unread::Invalid) => return Err(unavailable("the reply cannot be shown")),
+                Err(Unread::Incomplete) => {}
             }
         }
         Err(unavailable("the answer is too long to be shown"))
-    }
-}
-
-impl RespValue {
-    /// Takes an answer from the start of `input`, which a core has written; `None` while it is incomplete.
-    fn read(input: &mut &[u8]) -> Option<Self> {
-        let end = memchr::memmem::find(input, b"\r\n")?;
-        let (kind, line) = input.split_off(..end + 2)?[..end].split_first()?;
-        let number = || std::str::from_utf8(line).ok()?.parse::<i64>().ok();
-        Some(match kind {
-            b':' => RespValue::Number(number()?),
-            b'+' => RespValue::Bytes(line.into()),
-            b'$' => match usize::try_from(number()?) {
-                Ok(bytes) => RespValue::Bytes(input.split_off(..bytes + 2)?[..bytes].into()),
-                Err(_) => RespValue::Bytes(Vec::new()),
-            },
-            b'*' => {
-                RespValue::List((0..number()?).map(|_| Self::read(input)).collect::<Option<_>>()?)
-            }
-            _ => RespValue::Error(String::from_utf8_lossy(line).into()),
-        })
-    }
-
-    /// The number that it is, if it is one.
-    pub(super) fn number(&self) -> Option<i64> {
-        if let RespValue::Number(number) = self { Some(*number) } else { None }
-    }
-
-    /// The word or value that it is, or nothing.
-    pub(super) fn bytes(&self) -> &[u8] {
-        if let RespValue::Bytes(bytes) = self { bytes } else { &[] }
-    }
-
-    /// The list that it is, or an empty one.
-    pub(super) fn list(&self) -> &[RespValue] {
-        if let RespValue::List(list) = self { list } else { &[] }
     }
 }
 
@@ -163,25 +119,4 @@ fn refusal(error: &str) -> HttpResponse {
 /// A 503 with this reason.
 pub(super) fn unavailable(why: &str) -> HttpResponse {
     HttpResponse::text(HttpStatus::Unavailable, why)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_answer_is_read_only_when_it_is_whole() {
-        let reply = b"*4\r\n$4\r\n\r\n:1\r\n*1\r\n:-2\r\n+list\r\n$-1\r\n";
-        let bytes = |bytes: &[u8]| RespValue::Bytes(bytes.into());
-        let parts = vec![
-            bytes(b"\r\n:1"),
-            RespValue::List(vec![RespValue::Number(-2)]),
-            bytes(b"list"),
-            bytes(b""),
-        ];
-        assert_eq!(RespValue::read(&mut &reply[..]), Some(RespValue::List(parts)));
-        for end in 0..reply.len() {
-            assert_eq!(RespValue::read(&mut &reply[..end]), None, "{end}");
-        }
-    }
 }

@@ -9,10 +9,11 @@ use base64ct::{Base64, Encoding};
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::internal_client::{InternalClient, RespValue, in_time, unavailable};
+use super::internal_client::{InternalClient, in_time, unavailable};
 use super::reports::{json_response, wanted_key};
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_metrics::stats::url_encoded;
+use ringlane_protocol::resp::RedisReply;
 use ringlane_types::users::User;
 
 /// Bytes that are shown of a value; the rest of a longer one stays where it is.
@@ -147,8 +148,8 @@ async fn elements(
         [_cursor, items] if command[0].ends_with(b"SCAN") => items.list(),
         items => items,
     };
-    let cell = |item: &RespValue| url_encoded(item.bytes());
-    let row = |items: &[RespValue]| -> Value {
+    let cell = |item: &RedisReply| url_encoded(item.bytes());
+    let row = |items: &[RedisReply]| -> Value {
         match items[0].list() {
             [id, fields] => std::iter::once(id).chain(fields.list()).map(cell).collect(),
             _ => items.iter().map(cell).collect(),

@@ -3,40 +3,12 @@
 use std::io::{self, BufRead, ErrorKind};
 use std::time::Duration;
 
-use super::{PATIENCE, Port, Wire, read_bytes, read_line, send};
+use super::{PATIENCE, Port, Wire, send};
+use ringlane_protocol::resp::{RedisReply, RespValue, Unread};
 use ringlane_types::data::DataWriter;
 
-/// Lists within lists: the answer to SCAN has two levels.
-const DEPTH_MAX: u32 = 2;
-
-/// An answer.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum RedisReply {
-    Number(i64),
-    /// A word or a value.
-    Bytes(Vec<u8>),
-    /// A value that does not exist.
-    Nothing,
-    List(Vec<RedisReply>),
-    Error(String),
-}
-
-impl RedisReply {
-    /// The word or value that it is, or nothing.
-    pub(crate) fn bytes(&self) -> &[u8] {
-        if let Self::Bytes(bytes) = self { bytes } else { &[] }
-    }
-
-    /// The same as text.
-    pub(crate) fn text(&self) -> String {
-        String::from_utf8_lossy(self.bytes()).into()
-    }
-
-    /// The list that it is, or an empty one.
-    pub(crate) fn list(&self) -> &[Self] {
-        if let Self::List(list) = self { list } else { &[] }
-    }
-}
+/// The longest reply that is read: the largest value, and a margin for the rest.
+const REPLY_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 
 /// A connection that has logged in, if it has to, and chosen its database.
 pub(crate) fn open(port: Port<'_>, database: u8) -> io::Result<Wire> {
@@ -87,35 +59,39 @@ impl Pipelined {
         let Self { bytes, count } = std::mem::take(self);
         // A node may refuse a long value and close before all of it is sent; its reason says more than that.
         let mut unsent = send(wire, &bytes).err();
-        let next =
-            |_| match read(wire, DEPTH_MAX).map_err(|error| unsent.take().unwrap_or(error))? {
-                RedisReply::Error(why) if why.starts_with("NOAUTH") => {
-                    Err(ErrorKind::PermissionDenied.into())
-                }
-                reply => Ok(reply),
-            };
+        let next = |_| match read(wire).map_err(|error| unsent.take().unwrap_or(error))? {
+            RedisReply::Error(why) if why.starts_with("NOAUTH") => {
+                Err(ErrorKind::PermissionDenied.into())
+            }
+            reply => Ok(reply),
+        };
         (0..count).map(next).collect()
     }
 }
 
-fn read(wire: &mut impl BufRead, depth: u32) -> io::Result<RedisReply> {
-    let line = read_line(wire)?;
-    let (kind, rest) = line.split_at_checked(1).ok_or(ErrorKind::InvalidData)?;
-    Ok(match (kind, rest.parse::<i64>()) {
-        ("+", _) => RedisReply::Bytes(rest.into()),
-        ("-", _) => RedisReply::Error(rest.into()),
-        (":", Ok(number)) => RedisReply::Number(number),
-        ("$" | "*", Ok(..0)) => RedisReply::Nothing,
-        ("$", Ok(length)) => {
-            let bytes = read_bytes(wire, length.unsigned_abs())?;
-            read_line(wire)?;
-            RedisReply::Bytes(bytes)
+/// Reads one reply, and leaves later ones in `wire`.
+fn read(wire: &mut impl BufRead) -> io::Result<RedisReply> {
+    let mut input = Vec::new();
+    while input.len() <= REPLY_BYTES_MAX {
+        let (known, arrived) = (input.len(), wire.fill_buf()?);
+        if arrived.is_empty() {
+            return Err(ErrorKind::UnexpectedEof.into());
         }
-        ("*", Ok(count)) if depth > 0 => {
-            RedisReply::List((0..count).map(|_| read(wire, depth - 1)).collect::<io::Result<_>>()?)
+        input.extend_from_slice(arrived);
+        // Only a line feed can complete a reply.
+        if known == 0 || arrived.contains(&b'\n') {
+            match RespValue::read(&input) {
+                Ok((reply, length)) => {
+                    wire.consume(length - known);
+                    return Ok(reply.into());
+                }
+                Err(Unread::Invalid) => break,
+                Err(Unread::Incomplete) => {}
+            }
         }
-        _ => return Err(ErrorKind::InvalidData.into()),
-    })
+        wire.consume(input.len() - known);
+    }
+    Err(ErrorKind::InvalidData.into())
 }
 
 #[cfg(test)]
@@ -127,10 +103,15 @@ mod tests {
     fn an_answer_is_read_whole_or_not_at_all() {
         let reply = b"*4\r\n$4\r\n\r\n:1\r\n*1\r\n:-2\r\n$0\r\n\r\n$-1\r\n";
         let parts = vec![Bytes(b"\r\n:1".into()), List(vec![Number(-2)]), Bytes(vec![]), Nothing];
-        assert_eq!(read(&mut &reply[..], DEPTH_MAX).ok(), Some(List(parts)));
-        assert!((0..reply.len()).all(|end| read(&mut &reply[..end], DEPTH_MAX).is_err()));
-        for hostile in ["*1\r\n*1\r\n*1\r\n:1\r\n", "$9223372036854775807\r\nx", "é\r\n"] {
-            assert!(read(&mut hostile.as_bytes(), DEPTH_MAX).is_err(), "{hostile}");
+        let two = [reply, &b":7\r\n"[..]].concat();
+        let mut wire = io::BufReader::with_capacity(3, &two[..]);
+        assert_eq!(
+            [read(&mut wire).ok(), read(&mut wire).ok()],
+            [Some(List(parts)), Some(Number(7))]
+        );
+        assert!((0..reply.len()).all(|end| read(&mut &reply[..end]).is_err()));
+        for hostile in [&"*1\r\n".repeat(99), "$9223372036854775807\r\nx", "é\r\n"] {
+            assert!(read(&mut hostile.as_bytes()).is_err(), "{hostile}");
         }
     }
 }

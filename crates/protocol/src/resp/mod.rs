@@ -18,6 +18,7 @@ mod deny_oom;
 mod encode;
 mod introspection;
 mod options;
+mod reply;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -41,6 +42,7 @@ pub use encode::{
     popped,
 };
 pub(super) use encode::{encode_further_part, encode_gathered};
+pub use reply::{RedisReply, RespValue, Unread};
 pub use ringlane_types::dump::{dumped, restored};
 pub use transfer::{Transfer, TransferKind, TransferOutcome, encode_transfer};
 pub use written_keys::{WRITTEN_BYTES_KEPT, WrittenKeys};
