@@ -1,42 +1,46 @@
-//! One core's part in the cluster: it answers requests for keys that other nodes hold, or hold too.
+//! Per-core replication coordinator: serves requests for keys that are stored on other nodes or
+//! replicated to them.
 //!
-//! A request comes here from the core's engine, from a client of this node, or forwarded by
-//! another node. A node that is no replica of the key forwards the request to one that is, and that
-//! is the only hop. A replica coordinates: it brings its own record up to date by a read quorum
-//! where the request depends on what is there, performs the request on its own store, and hands the
-//! outcome to the other replicas until a write quorum has it.
+//! A request comes from a client of this node, through the core's engine, or is forwarded by
+//! another node. A node that is not a replica of the key forwards the request to a replica, and
+//! that is the only hop. The replica coordinates the request. If the request depends on the current
+//! record, the replica first updates its copy by a quorum read. It then executes the request on the
+//! local store and sends the result to the other replicas until a write quorum has it.
 //!
 //! ```text
-//!            no replica -> Forwarded ------------------------------------------> answer
+//!            no replica -> Forwarded ------------------------------------------> reply
 //! request -> replica, range still arriving -> Fetching --.
-//!            replica ------------------------------------+-> Reading -> Writing -> answer
+//!            replica ------------------------------------+-> Reading -> Writing -> reply
 //! ```
 //!
-//! What makes this safe, in the order of the arguments:
-//! - Replicas act only on messages stamped with the view they are in themselves, so both sides
-//!   agree on who the replicas are.
-//! - A node that became a replica through a new view takes part for a key only after it has copied
-//!   the key from enough of the former holders, all of which have left the old view for good by
-//!   then (`RangeTransfer`).
-//! - A write is acknowledged by a replica only if it is the newest there. A write that meets a newer
-//!   one is retried with a newer version; so an acknowledged write is newer than every one
-//!   acknowledged before it, whatever the clocks say.
-//! - A write computed from the current record (`incr`, `cas`, `append`, `delete`) is *guarded*:
-//!   replicas refuse it when they hold something that its coordinator had not seen.
+//! The safety argument, in order:
+//! - Replicas act only on messages stamped with their own *view* (the agreed membership and its
+//!   hash ring), so both sides agree on the replica set.
+//! - A node that became a replica in a new view serves a key only after it has copied the key from
+//!   enough former holders, all of which have permanently left the old view by then
+//!   (`RangeTransfer`).
+//! - A replica acknowledges a write only if it holds nothing newer. A write that meets a newer
+//!   record is retried with a newer version, so an acknowledged write is newer than every write
+//!   acknowledged before it, regardless of clock skew.
+//! - A write computed from the current record (`incr`, `cas`, `append`, `delete`) is *guarded*: a
+//!   replica refuses the write if it holds a record that the coordinator had not seen.
 //!
-//! Requests of one connection for one key are performed one after the other (`KeyQueues`).
+//! Requests from one connection for one key execute in order (`KeyQueues`).
 //!
-//! If a link is congested, an operation keeps its request until there is room (`congested`). This
-//! does not count as a failure.
+//! If a link is congested, an operation keeps its request until the link has capacity
+//! (`congested`). Congestion does not count as a failure.
 //!
-//! Nothing here blocks: operations in progress are in a table, replies find them by id, and a check
-//! every [`CHECK_EVERY`] resends what was lost, asks further replicas or gives up. Reads ask another
-//! one sooner (`hedging`). What each does is its phase; see `operation`, and `progress` for what drives it.
+//! The coordinator never blocks. Operations in progress are kept in a table, and replies are
+//! matched to them by id. A check every [`CHECK_EVERY`] resends lost messages, asks further
+//! replicas or gives up. Reads ask another replica sooner (`hedging`). See `operation` for an
+//! operation's state and phase, and `progress` for the events that advance it.
 //!
-//! Reads have three short cuts: to the nearest replica (`replica_selector`), to none at all for a hot key (`leases`), and
-//! past a quorum that cannot be had (`stale`). A `transaction` is a guarded write of several keys.
+//! Reads have three shortcuts: they prefer the nearest replica (`replica_selector`), contact no
+//! replica for a hot key (`leases`), and can bypass an unreachable quorum (`stale`). A
+//! `transaction` is a guarded write of several keys.
 //!
-//! Of a large collection replicas are sent what a write has done to it. One that lacks the version before does a `catch_up`.
+//! A write to a large collection is replicated as a delta. A replica that lacks the preceding
+//! version runs a `catch_up`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -164,12 +168,12 @@ const _: () = assert!(HISTORY_MAX >= 2, "what a view assigns is known from the o
 
 /// What the coordinator needs done outside.
 pub trait Effects {
-    /// Where messages for `to` are collected; `None` when there is no link. What is written here is
-    /// sent, however much is queued: it is for answers, which somebody waits for.
+    /// Returns the outgoing buffer for `to`, or `None` if there is no link. Its contents are sent
+    /// regardless of the queue's length: the buffer is for replies, which a peer is waiting for.
     fn buffer_for(&mut self, to: Peer) -> Option<&mut Vec<u8>>;
 
-    /// Where a request of about `bytes` for `to` is collected. If it does not fit,
-    /// [`Coordinator::on_buffer_available`] is called as soon as there is room.
+    /// Returns the outgoing buffer for a request of about `bytes` to `to`. If the request does not
+    /// fit, [`Coordinator::on_buffer_available`] is called as soon as the link has capacity.
     fn request_buffer(&mut self, to: Peer, _bytes: usize) -> PeerBuffer<'_> {
         self.buffer_for(to).map_or(PeerBuffer::Unlinked, PeerBuffer::Open)
     }
@@ -179,8 +183,8 @@ pub trait Effects {
         self.request_buffer(to, bytes)
     }
 
-    /// Whether a long answer to `to` should be made now. If not,
-    /// [`Coordinator::on_buffer_available`] is called when it should.
+    /// Whether a long reply to `to` should be built now. If not,
+    /// [`Coordinator::on_buffer_available`] is called when the link can take the reply.
     fn takes_long_reply(&mut self, _to: Peer) -> bool {
         true
     }
@@ -196,10 +200,11 @@ pub trait Effects {
         None
     }
 
-    /// Answers a client's request.
+    /// Replies to a client's request.
     fn reply(&mut self, requester: ClientRef, response: &Response<'_>);
 
-    /// Answers a client's request with a response encoded by the codec, which must be complete.
+    /// Replies to a client's request with a response encoded by the codec. The encoding must be
+    /// complete.
     fn pass_on(&mut self, requester: ClientRef, response: &[u8]) {
         self.reply(requester, &codec::decode_response(response).expect("whole"));
     }
@@ -210,7 +215,7 @@ pub trait Effects {
     /// Clients that keep the value of `key`, or without one any value, are to forget it.
     fn invalidate(&mut self, _key: Option<Key<'_>>) {}
 
-    /// Another node tells of a client that waits for elements.
+    /// Handles another node's note about a client that is blocked waiting for elements.
     fn record_wait(&mut self, _note: super::message::WaitNote) {}
 
     /// Everything this core gained up to the roster of this epoch has been copied.
@@ -390,7 +395,8 @@ impl Coordinator {
     }
 
     /// Whether this node alone holds the keys at `point`, all of them have been copied, and no
-    /// other replica needs to know of a change: the request can be answered from the store at once.
+    /// other replica needs to know of a change. If so, a request can be served directly from the
+    /// store.
     #[inline]
     pub fn is_sole_replica(&self, point: Point) -> bool {
         self.topology.is_sole_replica(point) && !self.holding.holds(point)
@@ -402,14 +408,15 @@ impl Coordinator {
         self.settings.replication.replicas() == 1
     }
 
-    /// A version newer than any this core has seen, for a write answered from the store.
+    /// Returns a version newer than any this core has seen, for a write served directly from the
+    /// store.
     #[inline]
     pub fn next_version(&mut self, now: Instant) -> Version {
         self.clock.next(now)
     }
 
-    /// Handles a client's request, whose key is at `point`. It is answered through `turn.effects`,
-    /// now or later.
+    /// Handles a client's request, whose key is at `point`. The reply is delivered through
+    /// `turn.effects`, now or later.
     pub fn request<S: ReplicaStore, O: Effects>(
         &mut self,
         requester: ClientRef,

@@ -1,11 +1,13 @@
-//! A census: how many replicas hold a write that was answered earlier. Redis' WAIT asks for it.
+//! Ack counts for Redis' WAIT: counts the replicas that hold a previously acknowledged write.
 //!
-//! A write is answered when its quorum has it, and nobody keeps count of later acknowledgements: that would cost
-//! every write something. So the replicas are asked again, as by a read, and those that lag are repaired. A replica
-//! counts if it holds a record that is not older than the *floor*, a version that includes the write.
+//! A write is acknowledged once its quorum has it. Later acknowledgements are not counted, because
+//! that would add a cost to every write. Instead the replicas are queried again, as for a read, and
+//! lagging replicas are repaired. A replica counts if its record is not older than the *floor*, a
+//! version that includes the write.
 //!
-//! Among replicas that meet every write quorum, the newest record is such a floor. Where the write quorum is a
-//! minority, too few may be alive for that, so there the versions of the latest writes are remembered.
+//! Among replicas that intersect every write quorum, the newest record is such a floor. If the
+//! write quorum is a minority, too few replicas may be alive for that, so the core then remembers
+//! the versions of the latest writes.
 
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
@@ -23,11 +25,11 @@ use ringlane_types::request::{Consistency, Operation as Command, Request, Respon
 /// Latest writes whose versions a core remembers, at most.
 const WRITES_KEPT: usize = 4096;
 
-/// The question of a census, and its answer.
+/// An ack count request, or its result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AckCount {
-    /// A version that includes the write; [`Version::NONE`] if none is known. Asking again with that of the answer
-    /// keeps later writes of others from moving the goal.
+    /// A version that includes the write; [`Version::NONE`] if none is known. A retry passes the
+    /// floor of the previous result, so that later writes by other clients do not raise it.
     pub floor: Version,
     /// How many replicas are enough, or how many hold the write.
     pub replicas: u8,
@@ -50,7 +52,8 @@ impl AckCount {
         }
     }
 
-    /// What a coordinator has answered. If the census failed, no replica is known to hold the write.
+    /// Decodes a coordinator's response. If the ack count failed, no replica is known to hold the
+    /// write.
     pub fn replied_by(response: &Response<'_>) -> Self {
         match response {
             Response::Data(EncodedResp(bytes)) => Self::from_bytes(bytes),
@@ -90,8 +93,8 @@ impl LatestWrites {
 }
 
 impl Coordinator {
-    /// Counts the replicas that hold the latest answered write of `key`. The answer, through `turn.effects`, is for
-    /// [`AckCount::replied_by`].
+    /// Counts the replicas that hold the latest acknowledged write of `key`. The response is
+    /// delivered through `turn.effects` and decoded by [`AckCount::replied_by`].
     pub fn take_ack_count<S: ReplicaStore, O: Effects>(
         &mut self,
         requester: ClientRef,
@@ -109,7 +112,7 @@ impl Coordinator {
         self.request(requester, Consistency::One, self.point_of(key), &request, turn);
     }
 
-    /// A client's request has been performed under `version`.
+    /// Records that a client's request has been executed under `version`.
     #[inline]
     pub(super) fn record_executed(&mut self, task: &Task, version: Version) {
         if task.asked.kind.may_change() && !self.settings.replication.writes_meet() {
@@ -119,7 +122,7 @@ impl Coordinator {
         }
     }
 
-    /// Goes on with a census whose replicas have answered nothing newer than `held`.
+    /// Continues an ack count whose replicas have returned nothing newer than `held`.
     #[cold]
     pub(super) fn count_replicas<S: ReplicaStore, O: Effects>(
         &mut self,

@@ -1,18 +1,18 @@
-//! Anti-entropy: in the background, two replicas find out what one of them lacks.
+//! Anti-entropy: two replicas compare their records in the background and exchange the differences.
 //!
-//! Hints and repairs are kept only in memory and are bounded, so some writes reach a replica by
-//! neither. With one other node after another, and pausing in between, a core compares what both
-//! should hold: the circle is cut into segments, each side sums digests of the records in each, and
-//! only segments whose digests differ are listed, key by key with versions. What is newer here is
-//! sent; what is newer there is requested.
+//! Hints and repairs are bounded and kept only in memory, so both can fail to deliver a write. A
+//! core therefore compares the records it shares with each other node in turn, pausing between
+//! nodes. The hash ring is split into segments, and each side sums the digests of its records per
+//! segment. Only segments whose digests differ are listed, as keys with versions. The core then
+//! sends the records that are newer locally and requests the records that are newer on the peer.
 //!
 //! ```text
 //! A: Compare (digests) -> B: Compared, or Listing -> A: Merge ..., Want -> B: Merge ...
 //! ```
 //!
-//! Of two nodes the one with the smaller key begins. All scans proceed in steps. The newest writes
-//! are left out, since they may be in progress, and so are deletions that are about to be
-//! forgotten: replicas forget them at different times and would send them back and forth.
+//! The node with the smaller key starts the round. All scans are incremental. The newest writes are
+//! skipped, since they may be in progress. Tombstones that are about to expire are skipped too:
+//! replicas drop them at different times and would send them back and forth.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ const SEGMENTS: usize = 64;
 const SEGMENT_SHIFT: u32 = 32 - SEGMENTS.trailing_zeros();
 /// Writes younger than this are left out.
 const SETTLE_FOR: Duration = Duration::from_secs(3);
-/// A round without an answer for this long is given up.
+/// A round is abandoned after this long without a reply.
 const ROUND_FOR: Duration = Duration::from_secs(20);
 /// Records examined in one step, and the time until the next.
 const STEP_RECORDS: usize = 256;
@@ -45,7 +45,8 @@ const STEP_EVERY: Duration = Duration::from_millis(2);
 const LISTING_BYTES: usize = 256 << 10;
 /// Bytes of records sent in one step.
 const SEND_BYTES: usize = 256 << 10;
-/// Rounds of others answered at a time; further ones are ignored and will be started again later.
+/// Maximum number of peers' rounds served at a time. Further rounds are ignored, and the peers
+/// restart them later.
 const REPLIES_MAX: usize = 8;
 
 const _: () = {
@@ -343,7 +344,7 @@ impl AntiEntropy {
 }
 
 impl ReplyRound {
-    /// Continues answering; true when that is done.
+    /// Advances the reply to a peer's round. Returns true when the round is finished.
     fn advance<S: ReplicaStore, O: Effects>(
         &mut self,
         shared: &Shared<'_>,

@@ -1,4 +1,5 @@
-//! The background work of a core, one part each, beside what all of it shares.
+//! Split borrow of a coordinator into its background tasks (range transfers, anti-entropy) and
+//! their shared state.
 
 use super::Coordinator;
 use super::anti_entropy::AntiEntropy;

@@ -1,16 +1,21 @@
-//! Catching up: this core has heard of a version of a large collection that it cannot make of its own.
+//! Catch-up: fetches a newer version of a large collection that this core cannot derive from its
+//! own copy.
 //!
-//! Reads, repairs, hints, comparisons and range transfers carry only the version of such a collection. Whoever finds
-//! that newer than its own asks the sender, one answer at a time (`exports`). It gets the amendments that it lacks, if
-//! they are still known; else the collection as it is at that moment, in pieces, and then the amendments since.
+//! Reads, repairs, hints, anti-entropy and range transfers carry only the version of a large
+//! collection. A core whose copy is older pulls from the sender, one reply at a time (`exports`).
+//! The core receives the missing deltas if the sender still has them. Otherwise it receives a
+//! point-in-time copy of the collection in pieces, followed by the deltas since that copy.
 //!
 //! ```text
-//! Want (held) -> Records (amendments) -> Want (held) -> ...
+//! Want (held) -> Records (deltas) -> Want (held) -> ...
 //! Want (held) -> Piece 0 -> Want 1 -> ... -> last Piece -> Want (its version) -> Records -> ...
 //! ```
 //!
-//! What arrives is merged like a repair, and acknowledges nothing: a write is sent again and judged as usual.
-//! Refused: pushing the pieces, which takes a second kind of flow control beside the receiver's pace.
+//! Received data is merged like a repair and acknowledges no write: the write is resent and checked
+//! as usual.
+//!
+//! Rejected alternative: pushing the pieces, which needs a second kind of flow control besides the
+//! receiver's pace.
 
 use std::time::Duration;
 
@@ -36,7 +41,7 @@ const FIRST_PATIENCE: Duration = Duration::from_secs(1);
 /// A collection that has found no memory is left alone for this long.
 const REST: Duration = Duration::from_secs(10);
 
-/// How a catch-up goes on after an answer.
+/// The next step of a catch-up after a reply.
 enum Next {
     Piece,
     Anew,
@@ -149,12 +154,12 @@ impl Coordinator {
                 }
             }
         }
-        // The source may have got more since it answered.
+        // The source may have received more writes since it replied.
         let lacks = catch_up.lead.version > catch_up.asked_for.max(turn.held_version(key));
         if has_more || lacks { Next::Anew } else { Next::Done }
     }
 
-    /// Asks the next question, or ends the catch-up, and tells those who wait for its key.
+    /// Sends the next request or ends the catch-up, and notifies the waiters on its key.
     fn go_on<S: ReplicaStore, O: Effects>(
         &mut self,
         mut catch_up: CatchUp,
@@ -260,7 +265,8 @@ impl Coordinator {
         self.timers.set(Timer::CatchUps, due);
     }
 
-    /// Replicas whose newer version has arrived have answered. They are asked again if it is not on its way any more.
+    /// Marks a replica as replied once its newer version has arrived. If that version is no longer
+    /// being fetched, the replica is asked again.
     pub(super) fn record_arrivals<S: ReplicaStore, O: Effects>(
         &self,
         key: Key<'_>,
@@ -277,7 +283,8 @@ impl Coordinator {
         }
     }
 
-    /// The state of a replica that has answered with a version that has to be caught up with.
+    /// Requests a catch-up to the version that a replica has returned, and returns that replica's
+    /// state.
     pub(super) fn await_arrival(
         &mut self,
         key: Key<'_>,
@@ -292,7 +299,8 @@ impl Coordinator {
         }
     }
 
-    /// Large collections that this core is catching up with, and the bytes of the amendments that it keeps.
+    /// Returns the number of large collections that this core is catching up on, and the bytes of
+    /// retained deltas.
     pub fn catch_up_stats(&self) -> (usize, usize) {
         (self.catch_ups.len(), self.history.bytes())
     }

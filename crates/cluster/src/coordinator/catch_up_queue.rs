@@ -1,4 +1,5 @@
-//! The large collections that this core is catching up with, and those that wait for their turn. See `catch_up`.
+//! Tracks a core's running and queued catch-ups, which fetch newer versions of large collections
+//! from other nodes. See `catch_up`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,12 +11,13 @@ use super::super::version::Version;
 use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::time::Instant;
 
-/// Catch-ups at a time, whose answers may all arrive in one turn; and with those that requests wait for.
+/// Maximum number of concurrent catch-ups, whose replies may all arrive in one turn. The second
+/// limit includes urgent catch-ups, which a request is waiting for.
 pub(super) const RUNNING_MAX: usize = 3;
 pub(super) const URGENT_MAX: usize = 16;
-/// Further ones that wait for their turn. Whoever wants more asks again.
+/// Maximum number of queued catch-ups. Further catch-ups are dropped and must be requested again.
 const WAITING_MAX: usize = 4096;
-/// A question without an answer is repeated after this.
+/// A request is resent after this long without a reply.
 pub(super) const ASK_AGAIN_AFTER: Duration = Duration::from_millis(250);
 /// A silent source is given up after this.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
@@ -32,7 +34,7 @@ pub(super) struct CatchUpTarget {
 }
 
 impl CatchUpTarget {
-    /// One that nobody waits for.
+    /// A target that no request is waiting for.
     pub(super) fn of(source: Peer, version: Version) -> Self {
         Self { source, version, hint: 0, is_urgent: false }
     }
@@ -55,7 +57,7 @@ pub(super) struct CatchUp {
     /// The piece that it asks for, and the store's import of those before.
     pub piece: u32,
     pub import: Option<u64>,
-    /// Amendments are of no use to the record here.
+    /// Deltas cannot be applied to the local record, so a full copy is needed.
     pub needs_whole: bool,
     /// Set if the copy is kept beside the stored record instead of being merged.
     pub stages: Option<Staging>,

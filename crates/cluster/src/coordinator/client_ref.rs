@@ -1,13 +1,13 @@
-//! Who gets the answer to a request.
+//! Identifies the connection and pipeline slot that receive the reply to a request.
 
-/// Where a client's request came from, to route the answer. Opaque to the coordinator.
+/// The origin of a client's request, used to route the reply. Opaque to the coordinator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientRef {
     /// The core that has the connection.
     pub core: u32,
     /// The connection.
     pub connection: u32,
-    /// Tells it apart from earlier connections of this number.
+    /// Distinguishes the connection from earlier connections with the same number.
     pub generation: u32,
     /// The request's place in its pipeline.
     pub sequence: u32,

@@ -1,13 +1,13 @@
-//! Atomic commit of multi-key writes in a strict cluster.
+//! Atomic commit of multi-key writes in a strict cluster (W + R > N).
 //!
 //! A transaction commits when a *commit quorum* of replicas has applied it: N - R + 1, so that
-//! every read quorum contains one of them. Until a replica knows that, the transaction is an intent
-//! there, and reads of its keys wait. The coordinator applies it first. With a commit quorum of
-//! two, as at 3-2-2, any other replica that applies it has thereby committed it, so only the
-//! coordinator keeps an intent and no further message is needed.
+//! every read quorum contains one of them. Until a replica knows that, the transaction is an
+//! *intent* on that replica, and reads of its keys wait. The coordinator applies the transaction
+//! first. With a commit quorum of two, as at 3-2-2, the transaction commits as soon as any other
+//! replica applies it, so only the coordinator keeps an intent and no further message is needed.
 //!
-//! A write may build on an intent of its own coordinator. It then becomes an intent itself, which
-//! replicas apply only on top of its predecessors. A busy queue thus keeps its pipelining.
+//! A write may build on an intent of its own coordinator. The write then becomes an intent too,
+//! which replicas apply only on top of its predecessors. A busy queue thus keeps its pipelining.
 
 use std::time::Duration;
 
@@ -127,7 +127,7 @@ impl Coordinator {
 
     /// Whether a write of `from` that was computed from `base` must wait, because it would replace
     /// an undecided record that the sender may never have seen. If the sender then lost its data,
-    /// no report could tell whether the write builds on the intent.
+    /// no report could establish whether the write builds on the intent.
     #[cold]
     pub(super) fn would_bury_intent<S: ReplicaStore, O>(
         &mut self,

@@ -1,4 +1,5 @@
-//! How operations end: the requester is answered once, and the next in the queue may start.
+//! Completion of operations: replies to the requester exactly once and lets the next queued request
+//! start.
 
 use super::super::message::ForwardOutcome;
 use super::super::store::ReplicaStore;
@@ -58,7 +59,7 @@ impl Coordinator {
         Step::End(Ending::Short { needed, reached })
     }
 
-    /// Ends an operation: whoever waits for it is answered.
+    /// Ends an operation, and replies to the requester if it is still waiting.
     pub(super) fn end<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -69,7 +70,7 @@ impl Coordinator {
         assert!(!matches!(ending, Ending::Replied) || task.replied);
         assert!(!task.replied || !matches!(ending, Ending::Executed | Ending::Busy));
         let ending = match ending {
-            // Whether a read took place matters to nobody.
+            // A read has no effect, so it does not matter whether it was executed.
             Ending::Uncertain
                 if !task.asked.kind.may_change()
                     && matches!(task.asked.origin, Origin::Client(_)) =>
@@ -131,7 +132,7 @@ impl Coordinator {
         assert!(task.replied, "whoever waits for an operation is answered when it ends");
     }
 
-    /// Answers with the operation's response.
+    /// Replies with the operation's response.
     pub(super) fn reply<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &mut Task,
@@ -154,8 +155,8 @@ impl Coordinator {
         }
     }
 
-    /// Answers that the request was not, or may not have been, performed: a client by `response`,
-    /// another node by `outcome`.
+    /// Replies that the request was not, or may not have been, executed. A client receives
+    /// `response`, and another node receives `outcome`.
     fn refuse<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &mut Task,
@@ -171,13 +172,13 @@ impl Coordinator {
             Origin::Node(peer, asked) => {
                 self.reply_forward(peer, asked, outcome, task.version, b"", turn);
             }
-            // This node begins anew, and its links with it.
+            // This node is restarting, and so are its links.
             Origin::Message(_) if outcome == ForwardOutcome::Unknown => {}
             Origin::Message(peer) => self.reply_not_ready(peer, &task.request, turn),
         }
     }
 
-    /// Answers a client, whose next request for the same key may then start.
+    /// Replies to a client, whose next request for the same key may then start.
     fn reply_to_client<S: ReplicaStore, O: Effects>(
         &mut self,
         requester: ClientRef,
@@ -189,7 +190,7 @@ impl Coordinator {
         self.leave_queue(requester, key);
     }
 
-    /// Like [`Coordinator::report`], with a response encoded by the codec.
+    /// Like `reply_to_client`, with a response encoded by the codec.
     pub(super) fn pass_on<S: ReplicaStore, O: Effects>(
         &mut self,
         requester: ClientRef,
@@ -201,8 +202,9 @@ impl Coordinator {
         self.leave_queue(requester, key);
     }
 
-    /// Returns a client's read to the core that has the connection: its value exceeds its
-    /// allowance, so it has not been performed. It comes again when there is room for that much.
+    /// Returns a read, unexecuted, to the core that owns the client's connection, because the value
+    /// exceeds the reply limit. The read is resubmitted when the connection has capacity for the
+    /// value.
     pub(super) fn put_off<S: ReplicaStore, O: Effects>(
         &mut self,
         requester: ClientRef,

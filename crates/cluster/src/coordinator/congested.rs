@@ -1,12 +1,13 @@
-//! Operations that wait for room on a link, and what a peer's silence means.
+//! Backpressure on links between nodes: queues operations until a link has capacity, and detects
+//! silent peers.
 //!
-//! A link reports when its queue is full, and again when there is room. Until then an operation
-//! keeps its message and its deadline; operations waiting for one peer continue in the order in
-//! which they came. Congestion of a link is local and says nothing about the peer: its circuit
-//! breaker counts only requests that were sent and not answered, and lost links.
+//! A link reports when its queue is full, and again when it has capacity. Until then an operation
+//! keeps its message and its deadline. Operations waiting for the same peer resume in arrival
+//! order. Congestion is local and says nothing about the peer's health: the circuit breaker counts
+//! only lost links, and requests that were sent and got no reply.
 //!
-//! The bytes held by requests in progress are bounded
-//! (`CoordinatorSettings::operation_bytes_max`): a long one beyond that is refused as busy.
+//! The bytes held by requests in progress are bounded (`CoordinatorSettings::operation_bytes_max`).
+//! A long request beyond that bound is refused as busy.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -23,15 +24,15 @@ use ringlane_types::key::Key;
 use ringlane_types::request::{Consistency, Operation as Command, ReplyLimit, Request};
 use ringlane_types::time::Instant;
 
-/// A peer that is silent for this long, or for this part of the operation timeout if that is more,
-/// while it owes an answer counts as a failure for its circuit breaker.
+/// A peer that owes a reply and is silent for this long, or for this fraction of the operation
+/// timeout if that is longer, counts as a failure for its circuit breaker.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
 const SILENT_PART: u32 = 5;
 
 const _: () = assert!(SILENT_PART > 1, "a peer is silent before the operation is given up");
 
-/// Which operations wait for room on which peer's link, in their order. Those that have ended
-/// meanwhile are skipped when it is their turn.
+/// Per-peer FIFO queues of the operations that wait for link capacity. Operations that have ended
+/// meanwhile are skipped when dequeued.
 #[derive(Debug)]
 pub(super) struct CapacityQueues {
     by_peer: HashMap<Peer, VecDeque<OperationId>, ahash::RandomState>,
@@ -49,7 +50,7 @@ impl CapacityQueues {
 pub(super) enum Sent {
     /// Sent.
     Yes,
-    /// To be retried when there is room; the operation waits for that.
+    /// The operation waits, and retries when the link has capacity.
     Later,
     /// It cannot be sent.
     No,
@@ -63,7 +64,7 @@ impl Coordinator {
         self.topology.peers.heard(from, in_part, now);
     }
 
-    /// There is room on the link with `peer` again.
+    /// Resumes waiting operations when the link with `peer` has capacity again.
     pub fn on_buffer_available<S: ReplicaStore, O: Effects>(
         &mut self,
         peer: Peer,
@@ -74,7 +75,7 @@ impl Coordinator {
         while let Some(id) = waiting.pop_front() {
             self.with(id, turn, |this, operation, turn| this.try_again(operation, peer, turn));
             if self.capacity_queues.by_peer.contains_key(&peer) {
-                // No room again. Those behind it keep their places.
+                // The link is full again. The remaining operations keep their order.
                 break;
             }
         }
@@ -111,7 +112,7 @@ impl Coordinator {
         }
     }
 
-    /// Operation `id` is to be retried when there is room on the link with `peer`.
+    /// Queues operation `id` for a retry when the link with `peer` has capacity.
     pub(super) fn wait_for_capacity(&mut self, peer: Peer, id: OperationId) {
         assert!(peer.node != self.topology.me, "there is always room for the own store");
         self.counters.congested += 1;
@@ -141,9 +142,10 @@ impl Coordinator {
         }
     }
 
-    /// Whether an operation of `origin` that holds `bytes` is too much beside those in progress.
-    /// Short ones are bounded by the number of operations. What other nodes forward waits there
-    /// while there is no room, see [`Coordinator::forward_capacity`].
+    /// Whether the operations in progress hold too much memory to admit an operation of `origin`
+    /// that holds `bytes`. Short operations are bounded by the number of operations. Requests
+    /// forwarded by other nodes wait on those nodes while this core has no capacity; see
+    /// [`Coordinator::forward_capacity`].
     pub(super) fn holds_too_much(&self, origin: Origin, bytes: usize) -> bool {
         let forwarded = self.operations.forwarded_bytes();
         assert!(forwarded <= self.operations.held_bytes(), "what others forwarded is held, too");
@@ -154,8 +156,8 @@ impl Coordinator {
         bytes > operation::BYTES_KEPT && held >= self.settings.operation_bytes_max
     }
 
-    /// Whether `request` has to wait for room for its answer on the link with `peer`. Requests with
-    /// short answers wait, too, if they would overtake others.
+    /// Whether `request` may have a long reply and must wait until the link with `peer` has
+    /// capacity for that reply.
     pub(super) fn reply_must_wait<S: ReplicaStore, O: Effects>(
         &self,
         peer: Peer,
@@ -178,7 +180,7 @@ impl Coordinator {
             })
     }
 
-    /// Makes the operation wait for room for its request, or its answer, to `peer`.
+    /// Makes the operation wait until the link with `peer` has capacity for its request or reply.
     pub(super) fn congest(&mut self, operation: &mut Operation, peer: Peer) -> Step {
         assert!(!operation.task.replied, "nobody waits for room to no end");
         operation.phase = Phase::Congested(Congested { with: peer, stamp: self.topology.stamp() });
@@ -186,8 +188,8 @@ impl Coordinator {
         Step::Wait
     }
 
-    /// Makes a message that asks for the record of `key` wait until there is room for the answer.
-    /// True if it waits, or was answered otherwise.
+    /// Makes a message that requests the record of `key` wait until the link has capacity for the
+    /// reply. Returns true if the message waits or has been refused.
     pub(super) fn waits_for_capacity<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -205,8 +207,9 @@ impl Coordinator {
         true
     }
 
-    /// Begins an operation for a message about `key` that has to wait; `first` is what it waits
-    /// for. Without room in the table, or for its value, the sender is asked to come again.
+    /// Starts an operation for a message about `key` that has to wait; `first` begins the wait. If
+    /// there is no free slot in the table, or no memory for the message's value, the sender is
+    /// asked to retry.
     pub(super) fn hold_message<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -306,7 +309,7 @@ impl Coordinator {
         let moving = self.topology.peers.is_moving(to, now.before(self.silent_after()));
         let shut = !self.topology.peers.may_be_asked(node, now);
         if shut && task.replied {
-            // Nobody waits any more, so a hint is just as good.
+            // The requester already has its reply, so a hint suffices.
             self.hint_write(node, task, turn);
             return Some(State::Failed);
         }

@@ -1,8 +1,9 @@
-//! Evidence that a transaction has committed, for the recovery of its intent.
+//! Remembers evidence that a transaction has committed, for the recovery of its intent (an applied
+//! but undecided multi-key write).
 //!
-//! A replica can apply a transaction, pass one of its keys on, and then lose its data. Once that key
-//! is overwritten, no store shows that later writes depend on the transaction. So a core remembers
-//! the versions that it has heard of outside their own write.
+//! A replica can apply a transaction, pass one of its keys on, and then lose its data. Once that
+//! key is overwritten, no store shows that later writes depend on the transaction. A core therefore
+//! remembers the versions that it has seen in messages other than the write that created them.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Execution of single requests on the coordinator's own store.
+//! Executes single requests on the coordinator's local store.
 
 use super::operation::Task;
 use super::{Coordinator, Effects, Turn};
@@ -67,7 +67,7 @@ impl Coordinator {
                 > tolerated
     }
 
-    /// Keeps the amendment of the request that has just left a large collection.
+    /// Records the delta of the request that has just resulted in a large collection.
     fn remember_own<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &Task,
@@ -95,7 +95,7 @@ impl Coordinator {
         task.prior.version()
     }
 
-    /// Performs the request on the own store.
+    /// Executes the task's request on the local store.
     pub(super) fn execute<S: ReplicaStore, O: Effects>(
         &self,
         task: &mut Task,
@@ -109,7 +109,7 @@ impl Coordinator {
         self.execute_request(request, version, &mut task.response, turn);
     }
 
-    /// Performs one request on the own store, and appends its response.
+    /// Executes one request on the local store, and appends its response.
     #[inline]
     pub(super) fn execute_request<S: ReplicaStore, O: Effects>(
         &self,

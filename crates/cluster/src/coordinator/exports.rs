@@ -1,4 +1,5 @@
-//! The giving side of a catch-up: amendments from the history, or else the collection in pieces.
+//! Sends a large collection to a replica that is catching up: as deltas from the history, or else
+//! as a full copy in pieces.
 
 use super::super::link::Peer;
 use super::super::message::CollectionMessage;
@@ -11,15 +12,15 @@ use super::{Coordinator, Effects, Timer, Turn};
 use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::time::Instant;
 
-/// Collections that are sent at a time. Who asks for a further one asks again.
+/// Maximum number of collections exported at a time. Further requesters must retry.
 const EXPORTS_MAX: usize = 8;
-/// Amendments in one answer: repeating them takes a part of a turn.
+/// Maximum number of deltas per reply, so that replaying them takes only part of a turn.
 const DELTAS_MAX: usize = 256;
 /// The history has this part of the memory for operations, and all of it while a collection is sent: its receiver
 /// will need all that happens meanwhile.
 const HISTORY_PART: usize = 8;
 
-/// Who has asked, under which ticket.
+/// The requesting peer and its ticket.
 type Requester = (Peer, u64);
 
 /// A collection that is being sent.
@@ -40,12 +41,12 @@ struct Export {
 #[derive(Debug, Default)]
 pub(super) struct Exports {
     running: Vec<Export>,
-    /// Until when somebody may ask for what has happened during one.
+    /// The time until which a receiver may request the deltas written during an export.
     needs_history_until: Instant,
 }
 
 impl Coordinator {
-    /// Keeps `record`, which was just stored, if it is an amendment.
+    /// Adds `record`, which was just stored, to the history if it is a delta.
     pub(super) fn remember(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) {
         let part = if self.exports.needs_history_until > now { 1 } else { HISTORY_PART };
         self.history.add(key, record, self.settings.operation_bytes_max / part);
@@ -104,7 +105,7 @@ impl Coordinator {
         if self.continue_export(requester, piece, key, turn) {
             return;
         }
-        // The amendments before an intent are sent at once: the intent may need them to commit.
+        // The deltas that precede an intent are sent at once: the intent may need them to commit.
         let (point, stored) = (self.point_of(key), turn.held_version(key));
         let has_decided_part = held != Version::NONE
             && turn.held(key).is_some_and(|it| it.is_large)
@@ -125,7 +126,8 @@ impl Coordinator {
             }
             Some(record) => {
                 let record = RecordBuf::copied(&record);
-                // Who holds nothing, or cannot use amendments, is not sent the whole life of the collection.
+                // A requester that holds nothing, or cannot apply deltas, gets a copy instead of
+                // the collection's whole history.
                 let is_amendable = held != Version::NONE;
                 let Some(deltas) =
                     self.history.between(key, held, record.version()).filter(|_| is_amendable)
@@ -201,7 +203,7 @@ impl Coordinator {
         }
     }
 
-    /// Ends the exports for which nobody asks any more. Returns when to look again.
+    /// Ends the exports that are no longer being requested. Returns the time of the next check.
     pub(super) fn end_idle_exports<S: ReplicaStore, O: Effects>(
         &mut self,
         turn: &mut Turn<'_, S, O>,

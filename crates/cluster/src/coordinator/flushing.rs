@@ -1,12 +1,14 @@
-//! Flushes: how a core applies one, and how it is ordered with the writes of all other cores.
+//! Cluster-wide flushes (FLUSHALL, FLUSHDB, `flush_all`): applies a flush on one core and orders it
+//! with the writes of all other cores.
 //!
 //! A flush removes every record up to one version, but each core has its own version clock. The
-//! core of the client therefore runs two *barriers*, each a round trip to all cores of the other
-//! members. The first collects their newest versions, so the flush covers all acknowledged writes.
-//! The second delivers the flush, so every write after the client's reply has a newer version.
+//! client's core therefore runs two *barriers*, each a round trip to all cores of the other
+//! members. The first barrier collects their newest versions, so the flush covers all acknowledged
+//! writes. The second delivers the flush, so every write after the client's reply has a newer
+//! version.
 //!
-//! A member that does not reply cannot block a flush. In a strict cluster, fewer than W such
-//! members acknowledge no write alone, and the other replicas make them retry with a newer
+//! A member that does not reply cannot block a flush. In a strict cluster, fewer than W silent
+//! members cannot acknowledge a write alone, and the other replicas make them retry with a newer
 //! version. Otherwise the barrier lasts until the clocks have passed the flush's version.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -182,16 +184,17 @@ impl Coordinator {
         self.forget_copies();
     }
 
-    /// Nothing is answered any more from what other nodes have said so far.
+    /// Invalidates all hot-key copies and leases, so that no read is served from earlier replies of
+    /// other nodes.
     pub(super) fn forget_copies(&mut self) {
         self.hot_keys.forget_all();
         self.leases.end_all();
         self.operations.keep_no_copies();
     }
 
-    /// Tells every core that has a link with this one that everything up to `flushed` is gone. What this
-    /// core asks them from now on arrives after that, so nobody who knows of the flush reads anything
-    /// older.
+    /// Notifies every linked core that all records up to `flushed` are gone. This core's later
+    /// requests arrive after the notice, so a client that knows of the flush never reads older
+    /// data.
     pub fn announce_flush<S: ReplicaStore, O: Effects>(
         &mut self,
         flushed: Flushed,

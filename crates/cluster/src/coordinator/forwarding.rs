@@ -1,14 +1,18 @@
-//! Forwarding: another node's core performs the request.
+//! Forwards a client's request to a replica on another node, which executes it.
 //!
-//! A write whose node goes silent may still take place when that wakes up, and so cannot simply be repeated: the
-//! first attempt could overwrite what was written after the second. So a short `set` gets its version here. Every
-//! coordinator uses that one or none, so all attempts make one and the same record. If the version is too old, as
-//! for a key that many write at once, the coordinator is asked again to choose one; but after a silent one nobody
-//! can tell whether the write took place before the newer record, and its outcome is unknown.
+//! A write whose coordinator goes silent may still execute when that node wakes up, so it cannot
+//! simply be retried: the first attempt could overwrite a write made after the second. The
+//! forwarding node therefore assigns the version of a short `set`. Every coordinator uses that
+//! version or does not write, so all attempts produce the same record. If the version is too old,
+//! as for a key with many concurrent writers, the request is resent and the coordinator chooses the
+//! version. After a silent coordinator, however, the write may have executed before the newer
+//! record, so its outcome is unknown.
 //!
-//! A `delete` is computed from the record, since its answer tells what it found. It gets a version here too, but as a
-//! bound: no coordinator removes a record that is not older. So of several attempts one takes place, and none after
-//! a later write. They run side by side, as those of a read do: only the one that took place knows its answer.
+//! A `delete` is computed from the record, since its reply reports whether the key existed. The
+//! forwarding node assigns it a version too, but as a bound: a coordinator removes only an older
+//! record. So only one of several attempts takes effect, and none does after a later write. The
+//! attempts run concurrently, like those of a read, because only the attempt that took effect knows
+//! the reply.
 
 use std::time::Duration;
 
@@ -32,9 +36,9 @@ const DELETE_PATIENCE: Duration = Duration::from_millis(250);
 pub(super) enum Recipient {
     /// To this core.
     Sent(Peer),
-    /// Nowhere yet: there is no room on the link with this core.
+    /// Not sent yet: the link with this core is full.
     Congested(Peer),
-    /// Nobody can take it.
+    /// No replica can take the request.
     Nobody,
 }
 
@@ -154,7 +158,7 @@ impl Coordinator {
         !self.may_be_leased(task) && self.hot_keys.count(task.key.get(), now)
     }
 
-    /// Answers a plain read of a hot key from a copy, if there is one.
+    /// Serves a plain read of a hot key from a cached copy, if there is one.
     fn reply_by_copy<S: ReplicaStore, O: Effects>(
         &mut self,
         requester: ClientRef,
@@ -181,7 +185,7 @@ impl Coordinator {
         true
     }
 
-    /// Keeps the answer to a plain read of a hot key.
+    /// Caches the reply to a plain read of a hot key.
     fn keep_copy(&mut self, task: &Task, read: &Forwarded, reply: &[u8], now: Instant) {
         assert!(task.replied, "the requester comes first");
         if read.hot
@@ -192,8 +196,8 @@ impl Coordinator {
         }
     }
 
-    /// Whether a copy may answer: no stricter consistency is requested than is configured, and that
-    /// promises no more than a copy can keep.
+    /// Whether a cached copy may serve the request: the request uses the configured consistency,
+    /// and that level guarantees no more than a copy can provide.
     fn may_be_copied(&self, task: &Task) -> bool {
         task.asked.kind == Kind::PlainGet
             && task.asked.consistency.is_configured()
@@ -305,7 +309,7 @@ impl Coordinator {
         hedges
     }
 
-    /// The node that a request was forwarded to has answered.
+    /// Handles the reply to a forwarded request.
     pub(super) fn forward_replied<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -315,7 +319,7 @@ impl Coordinator {
         bytes: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) {
-        // Even if it comes too late: a node that answers can be asked.
+        // Even a late reply shows that the node can take requests.
         self.topology.peers.succeeded(from.node, turn.now);
         self.with(id, turn, |this, operation, turn| {
             let Operation { task, phase } = operation;
@@ -353,7 +357,7 @@ impl Coordinator {
                     this.put_off(requester, task, value_bytes, turn);
                     Step::End(Ending::Replied)
                 }
-                // No correct peer reports a value within the allowance as over it.
+                // A correct peer never reports a value within the reply limit as too large.
                 Ok(Response::ReplyTooLarge { .. }) | Err(_) => {
                     this.counters.malformed += 1;
                     Step::End(Ending::Uncertain)
@@ -375,7 +379,8 @@ impl Coordinator {
         });
     }
 
-    /// A node that a request was forwarded to has not performed it, or cannot tell. Another one may.
+    /// Handles a reply that a forwarded request was not executed, or has an unknown outcome.
+    /// Another node may still execute the request.
     fn forward_refused<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,

@@ -1,8 +1,8 @@
-//! Backpressure from replicas that are full and cannot evict.
+//! Backpressure from replicas that are out of memory and cannot evict.
 //!
-//! A replica cannot refuse a write for lack of memory: the coordinator has already executed it. The
-//! replica exceeds its limit instead and tells all coordinators, which then refuse writes that would
-//! grow its keys.
+//! A replica cannot refuse a write for lack of memory, because the coordinator has already executed
+//! the write. The replica exceeds its limit instead and notifies all coordinators, which then
+//! refuse writes that would grow its keys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(super) struct FullReplicas {
 }
 
 impl FullReplicas {
-    /// Tells all cores of the other nodes about this core's `pressure`, if that is due.
+    /// Reports this core's `pressure` to all cores of the other nodes, if a report is due.
     #[inline]
     pub(super) fn announce(
         &mut self,

@@ -1,7 +1,9 @@
-//! A replica's side of read leases (`leases`): no write that it coordinates is acknowledged while a copy lives.
+//! Replica side of read leases (`leases`): delays the acknowledgement of a write that this core
+//! coordinates while another core holds a leased copy of the key.
 //!
-//! A node that becomes a replica in a new view knows nothing of earlier grants. But it writes only after it has
-//! copied the key from a former replica, and that hands nothing over until they have run out.
+//! A node that becomes a replica in a new view knows nothing of earlier grants. But that node
+//! writes only after it has copied the key from a former replica, which hands nothing over until
+//! its grants have expired.
 
 use std::time::Duration;
 
@@ -40,9 +42,9 @@ pub(super) struct Grants {
 
 #[derive(Debug, Default)]
 struct Grant {
-    /// Who may have a copy, and for how long.
+    /// The cores that may hold a copy, each with the expiry time of its lease.
     holders: Vec<(Peer, Instant)>,
-    /// The ticket under which they were told to drop it. Nobody else gets one meanwhile.
+    /// The ticket of the revocation sent to the holders. No lease is granted meanwhile.
     revocation: Option<u64>,
     /// Writes that wait for that.
     writes: Vec<OperationId>,
@@ -76,7 +78,7 @@ impl Grants {
         self.by_key.get_mut(key).filter(|grant| grant.is_live(now))
     }
 
-    /// Whether a write of `key` has to wait for holders that were told to drop their copies.
+    /// Whether a write of `key` must wait for holders whose leases are being revoked.
     #[inline]
     pub(super) fn delay_write(&mut self, key: Key<'_>, now: Instant) -> bool {
         self.live(key, now).is_some_and(|grant| grant.revocation.is_some())

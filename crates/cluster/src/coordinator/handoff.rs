@@ -1,4 +1,5 @@
-//! Handoff: replicas that missed a write are sent it when they are back.
+//! Hinted handoff: keeps the writes that a replica missed, and delivers them when the replica
+//! returns.
 
 use std::time::Duration;
 

@@ -1,16 +1,18 @@
-//! Hedging: a read whose answer is late is sent to the next replica as well, and the first answer counts.
+//! Hedged reads: a read whose reply is late is also sent to the next replica, and the first reply
+//! wins.
 //!
-//! Every read is looked at once after [`HEDGE_AFTER_MIN`]. Most have ended by then. If the node it
-//! waits for is later than usual ([`hedge_delay`](crate::hedge_delay)), another one is asked: as the
-//! coordinator, if the read was forwarded, else as one more replica for the quorum. Nothing is taken
-//! back, so the answer is as consistent as without.
+//! Every read is checked once after [`HEDGE_AFTER_MIN`], by which time most have completed. If the
+//! awaited node is slower than usual ([`hedge_delay`](crate::hedge_delay)), another node is asked:
+//! as the coordinator if the read was forwarded, otherwise as an extra replica for the quorum. No
+//! request is cancelled, so the reply is as consistent as without hedging.
 //!
-//! A core that has sent nothing at all since it was asked counts as stalled until it is heard of, and
-//! others are asked before it. So a stopped node costs one delay, not one for each read, and hedges
-//! stay rare: they have a budget, or they would double the load of a cluster that is slow because it
-//! has too much to do.
+//! A core that has sent nothing since the request counts as stalled until its next message, and
+//! other cores are asked first. A stopped node thus costs one delay instead of one per read, and
+//! hedges stay rare. Hedges have a budget, because they would otherwise double the load of a
+//! cluster that is slow from overload.
 //!
-//! A `set` or `delete` is repeated elsewhere within the same budget; `forwarding` says why that is safe.
+//! A `set` or `delete` is retried on another node within the same budget; `forwarding` explains why
+//! that is safe.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -81,7 +83,7 @@ impl Coordinator {
         self.hedging.due.push_back((at, id));
     }
 
-    /// Looks at the reads that have not been answered at once.
+    /// Checks the reads that did not get a prompt reply, and hedges the late reads.
     pub(super) fn run_hedges<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         if !self.timers.is_due(Timer::Hedges, turn.now) {
             return;
@@ -107,7 +109,7 @@ impl Coordinator {
         self.timers.set(Timer::Hedges, self.hedging.due.front().map(|(at, _)| *at));
     }
 
-    /// Whether a read waits for an answer that is not late yet, and will be soon.
+    /// Whether a read is waiting for a reply that is not late yet, but soon will be.
     fn is_early(&mut self, operation: &Operation, now: Instant) -> bool {
         let peers = &mut self.topology.peers;
         let mut early = |node, since| now.since(since) < peers.hedge_after(node);
@@ -121,7 +123,7 @@ impl Coordinator {
         }
     }
 
-    /// Asks one more node if an answer is late.
+    /// Asks one more node if a reply is late.
     pub(super) fn hedge<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -152,7 +154,7 @@ impl Coordinator {
         }
     }
 
-    /// Sends a read that `first` has not answered to another replica, too, but not to a third one.
+    /// Sends a read that `first` has not served to a second replica as well, but never to a third.
     pub(super) fn forward_also<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -186,7 +188,7 @@ impl Coordinator {
         is_late
     }
 
-    /// Whether the answer of `peer` to a request sent at `since` is late; notes that it is.
+    /// Whether the reply of `peer` to a request sent at `since` is late. If so, records the delay.
     fn is_late(&mut self, peer: Peer, since: Instant, now: Instant) -> bool {
         let peers = &mut self.topology.peers;
         let is_late = now.since(since) >= peers.hedge_after(peer.node);

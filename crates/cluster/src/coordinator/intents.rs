@@ -121,7 +121,8 @@ impl TagIntents {
         self.position(version).is_ok()
     }
 
-    /// Whether a further intent may build on these. A waiter stops that, so it cannot starve.
+    /// Whether another intent may build on this tag's intents. A waiter prevents that, so that its
+    /// wait is bounded.
     pub(super) fn can_grow(&self) -> bool {
         !self.is_in_doubt
             && self.waiters.is_empty()

@@ -1,12 +1,12 @@
-//! The order of requests that one connection sends for one key.
+//! Keeps the requests of one connection for one key in order.
 //!
-//! Clients pipeline requests and expect each to see the effect of the one before it: a `get` after
-//! a `delete` without a reply must miss. Operations take different amounts of time, so a request
-//! starts only when its connection's previous one for the same key has been answered. Requests for
-//! other keys and of other connections do not wait.
+//! Clients pipeline requests and expect each request to see the effect of the previous one: a `get`
+//! after a `delete` without a reply must miss. Operations take different amounts of time, so a
+//! request starts only when the connection's previous request for the same key has its reply.
+//! Requests for other keys, or from other connections, do not wait.
 //!
-//! Where each key has one copy, the link to it keeps the order of short requests. Only a long one, which they
-//! would overtake, begins a queue there.
+//! If each key has a single replica, the link to that replica keeps short requests in order. Only a
+//! long request, which short requests would overtake, then starts a queue.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -80,7 +80,8 @@ impl KeyQueues {
         self.queues.contains_key(&key)
     }
 
-    /// A request has been answered: the one whose turn it was, or one from before the queue began.
+    /// Records that a request has its reply. The request is either the head of the queue or older
+    /// than the queue.
     pub(super) fn leave(&mut self, key: QueueKey, sequence: u32) {
         let Entry::Occupied(mut queue) = self.queues.entry(key) else { return };
         if queue.get().started != sequence {

@@ -1,16 +1,21 @@
-//! Read leases: in a strict cluster a core answers reads of a hot key by itself, and is never out of date.
+//! Read leases: in a strict cluster, a core serves reads of a hot key from a local copy that is
+//! never stale.
 //!
-//! The holder asks *all* replicas for their record. Each of them promises, for a moment, to acknowledge no write
-//! of the key that it coordinates until the holder has dropped its copy (`grants`). Every write is coordinated by
-//! a replica, so it is either in the copy or waits for its end (after Gray and Cheriton, "Leases", 1989).
+//! The holder asks *all* replicas for their record. Each replica promises, for a short time, not to
+//! acknowledge a write of the key that it coordinates until the holder has dropped its copy
+//! (`grants`). Every write is coordinated by a replica, so the write is either in the copy or waits
+//! for the lease to end (after Gray and Cheriton, "Leases", 1989).
 //!
 //! ```text
 //! holder  Lease ->  each replica  -> Granted        a write:  Revoke -> holder -> Released -> acknowledged
 //! ```
 //!
-//! The holder counts the time from before it asked, a replica from after it was asked, so clocks need not
-//! agree. No read waits for a lease: without one it asks its quorum. Refused: grants of a read quorum only. Every
-//! replica would have to hold back its acknowledgements, and one that restarts would forget to.
+//! The holder times the lease from before it sent the request, and a replica from after it received
+//! the request, so clocks need not agree. A read never waits for a lease: without a lease, the read
+//! goes to its quorum.
+//!
+//! Rejected alternative: grants from a read quorum only. Every replica would have to delay its
+//! acknowledgements, and a restarted replica would forget to.
 
 use std::time::Duration;
 
@@ -66,7 +71,8 @@ struct LeaseRequest {
 }
 
 impl Leases {
-    /// Room for as many as fit into `bytes_max` at their largest, while each is being renewed.
+    /// Creates a table for as many maximum-size leases as fit into `bytes_max` while each is being
+    /// renewed.
     pub(super) fn new(bytes_max: usize, hasher: ahash::RandomState) -> Self {
         let count_max = (bytes_max / (2 * LEASED_BYTES_MAX)).min(COUNTED_MAX);
         Self { by_key: KeyMap::new(hasher), count_max }
@@ -85,7 +91,8 @@ impl Leases {
         self.by_key.clear();
     }
 
-    /// The state of a hot key, if there is room for it. Those that were not read after `idle_since` give way.
+    /// Returns the lease state of a hot key, if the table has space for it. Keys not read since
+    /// `idle_since` are evicted.
     fn of(&mut self, key: Key<'_>, idle_since: Instant) -> Option<&mut Lease> {
         if self.by_key.get(key).is_none() {
             self.by_key.retain(|_, lease| lease.since >= idle_since);
@@ -99,7 +106,8 @@ impl Leases {
 }
 
 impl Coordinator {
-    /// Whether leases may answer this request, and so count it as hot or not.
+    /// Whether a lease may serve this request. If so, the lease code also counts the request for
+    /// hot-key detection.
     #[inline]
     pub(super) fn may_be_leased(&self, task: &Task) -> bool {
         self.settings.replication.is_strict()
@@ -110,7 +118,8 @@ impl Coordinator {
             && self.topology.is_member
     }
 
-    /// Answers a client's read from a lease, if there is one; asks for one if that is worth it.
+    /// Serves a client's read from a lease, if there is one. Requests a lease if that is
+    /// worthwhile.
     pub(super) fn reply_by_lease<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &mut Task,
@@ -233,7 +242,8 @@ impl Default for LeaseSettings {
     }
 }
 
-/// Makes `response` the answer to a meta get. False if that could change the item, and is for the replicas.
+/// Adapts `response` to a meta get. Returns false if the meta get could change the item and must go
+/// to the replicas.
 fn suits_meta_get(task: &Task, response: &mut Response<'_>) -> bool {
     let request = codec::decode_request(&task.request).expect("checked at first");
     let Command::Get(get) = request.operation else { return false };

@@ -1,11 +1,13 @@
-//! Commands on a large collection that take more than one request.
+//! Commands on a large collection whose reply takes several requests to fetch.
 //!
-//! The first request is a read or a write like any other, with its quorum. The replica that performs it answers with
-//! the first part and a ticket, and keeps the rest: the collection as it was then, or a search that goes on. The node of
-//! the client notes in the ticket who that is, and asks there for one part after the other, whatever becomes of the ring.
-//! So a long answer is of one version, and travels no faster than its client reads.
+//! The first request is an ordinary quorum read or write. The replica that executes it returns the
+//! first part and a ticket, and keeps the rest: a point-in-time version of the collection, or a
+//! search in progress. The client's node records that replica in the ticket and requests each
+//! further part from it, even if the ring changes. A long reply therefore reflects a single
+//! version, and is transferred no faster than the client reads.
 //!
-//! Refused: going on at another replica when that one dies. Replicas hash differently, and the version may be gone.
+//! Rejected alternative: continuing on another replica if the first dies. Replicas hash
+//! differently, and the version may be gone.
 
 use std::time::Duration;
 
@@ -25,7 +27,7 @@ use ringlane_types::request::Operation as Command;
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 impl Coordinator {
-    /// Asks for the next part of an answer where the rest of it is.
+    /// Requests the next part of a reply from the node that holds the rest.
     #[cold]
     pub(super) fn read_on<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -98,7 +100,7 @@ impl Coordinator {
     }
 }
 
-/// The other node that has the rest of the answer that `task` asks for.
+/// Returns the remote node that holds the rest of the reply that `task` requests.
 fn holder_of(task: &Task) -> Option<NodeKey> {
     let Command::Call(call) = codec::decode_request(&task.request).ok()?.operation else {
         return None;

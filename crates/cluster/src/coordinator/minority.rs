@@ -1,4 +1,5 @@
-//! What a core does while members are missing that the cluster cannot do without.
+//! Handles the loss of a majority or of a write quorum: retains tombstones, and refuses writes on
+//! the minority side of a strict cluster.
 
 use super::operation::Ending;
 use crate::manager_notice::Attendance;

@@ -1,4 +1,5 @@
-//! What happens around a core: views, other nodes that come and go, links with them.
+//! Handles cluster events on a core: view changes, liveness changes of other nodes, and links that
+//! open or close.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use crate::recovery_metadata::RecoveryMetadata;
 use ringlane_types::time::Instant;
 
 impl Coordinator {
-    /// Handles a notice of the governor to all cores of the node.
+    /// Handles a notice that the cluster manager sends to all cores of the node.
     pub fn notice<S: ReplicaStore, O: Effects>(
         &mut self,
         notice: ManagerNotice,

@@ -1,4 +1,5 @@
-//! A core's part in data that outlives its process: what is saved with it, and what holds while it is compared.
+//! Per-core handling of persisted data in a cluster: the recovery metadata saved with the data, and
+//! the tombstones kept while restored data is reconciled.
 
 use std::sync::Arc;
 
@@ -13,14 +14,15 @@ use ringlane_types::time::Instant;
 /// What a core knows of the origin of its records.
 #[derive(Debug, Default)]
 pub(super) struct FreshnessWatermark {
-    /// By the governor's last word, or as it was loaded.
+    /// The latest metadata from the cluster manager, or the metadata loaded with the data.
     pub recovery_metadata: Option<Arc<RecoveryMetadata>>,
-    /// The governor hears of flushes later than the cores.
+    /// The cluster manager learns of flushes later than the cores do.
     pub flushed: Flushed,
 }
 
 impl Coordinator {
-    /// The store has been filled with data of this provenance. Comes before all notices.
+    /// Applies the recovery metadata of the data just loaded into the store. Must be called before
+    /// any notice.
     pub fn restore<S: ReplicaStore, O: Effects>(
         &mut self,
         recovery_metadata: &RecoveryMetadata,
@@ -47,7 +49,8 @@ impl Coordinator {
         Some(recovery_metadata)
     }
 
-    /// Has the store keep what members with old data must be told, as `view` is about to take effect.
+    /// Makes the store keep the tombstones that members with old data will need. Called just before
+    /// `view` takes effect.
     pub(super) fn expect_old_data<S: ReplicaStore, O: Effects>(
         &self,
         view: &View,

@@ -1,12 +1,12 @@
-//! Fetching: a key whose range is still being copied is fetched from its former holders first.
+//! Fetches a key on demand from its former holders while its range is still being transferred.
 //!
-//! A node that became a replica through a new view takes part for a key only after it has copied
-//! the key from enough of those who held it under the previous view. All of them are in the new
-//! view when they answer, so no quorum of the old view can act unnoticed by the new one. A fetched
-//! key is remembered, so that a busy one is not fetched for every request.
+//! A node that became a replica in a new view serves a key only after it has copied the key from
+//! enough of the key's holders in the previous view. Those holders reply only once they are in the
+//! new view, so no quorum of the old view can act unnoticed by the new view. Fetched keys are
+//! remembered, so that a busy key is not fetched for every request.
 //!
-//! Where availability comes before strictness, former holders that are away are not waited for, and
-//! records already here are answered without asking anybody, unless old data is being exchanged.
+//! A cluster that is not strict favours availability: it does not wait for unreachable former
+//! holders, and serves local records without a fetch, unless old data is being exchanged.
 
 use super::super::link::Peer;
 use super::super::message::Message;
@@ -153,12 +153,13 @@ impl Coordinator {
         self.continue_fetch(operation, turn.now)
     }
 
-    /// Continues when enough have answered.
+    /// Continues the operation once enough former holders have replied.
     pub(super) fn continue_fetch(&mut self, operation: &mut Operation, now: Instant) -> Step {
         let Operation { task, phase: Phase::Fetching(fetch) } = operation else {
             unreachable!("the caller has seen its phase");
         };
-        // Old data may hold a deleted key, so whoever lives is waited for, also before there is a link with it.
+        // Old data may contain a deleted key, so the fetch waits for every live holder, even one
+        // that has no link yet.
         let transfer = self.topology.pending_transfer(task.asked.point, task.fetched_epoch);
         let lives = |holder: &Replica<Version>| {
             !matches!(holder.state, State::Replied(_))

@@ -1,7 +1,8 @@
-//! One operation: what is asked, by whom, and the phase it is in.
+//! The state of one operation, a request in progress on the coordinator: its request, requester and
+//! current phase.
 //!
-//! The [`Task`] is the same from start to end. What follows from an answer, a lost link or a
-//! new view is a [`Step`], which the coordinator performs (`Coordinator::run`).
+//! The [`Task`] stays the same from start to end. A reply, a lost link or a new view yields a
+//! [`Step`], which the coordinator executes (`Coordinator::run`).
 
 use super::super::identity::NodeKey;
 use super::super::link::Peer;
@@ -23,31 +24,32 @@ use ringlane_types::transaction::steps_of;
 /// Capacity that a finished operation's buffers may keep.
 pub(super) const BYTES_KEPT: usize = 4 << 10;
 
-/// Who waits for the end of an operation.
+/// The requester that waits for an operation to end.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
     /// A client of this node.
     Client(ClientRef),
-    /// Another node, which forwarded the request and waits for the answer to its own operation.
+    /// Another node, which forwarded the request and waits for the reply to its own operation.
     Node(Peer, OperationId),
-    /// Another node, whose message waits until this core has what it asks about. Without a message nobody
-    /// waits: the key is only to be fetched.
+    /// Another node, whose message waits until this core has the requested key. Without a message
+    /// there is no waiter, and the operation only fetches the key.
     Message(Peer),
 }
 
-/// What a request can do to its key, as far as this decides how the request is performed.
+/// Classifies a request by its effect on the key, which determines how the request is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Reads only the value: a copy can answer it.
+    /// Reads only the value, so a cached copy can serve the request.
     PlainGet,
     /// Reads more than that, and changes nothing.
     Read,
-    /// A meta get that changes the item only if it is stale and nobody has the lease yet. It is a
-    /// read until the newest record says so, since a read can be asked again anywhere.
+    /// A meta get that changes the item only if the item is stale and no client has the lease yet.
+    /// The request counts as a read until the newest record shows otherwise, since a read can be
+    /// retried on any node.
     LeaseRead,
     /// A step through a collection, whose cursor means something on one replica only: the first that is there.
     Scan,
-    /// Asks for the next part of an answer, which one node has.
+    /// Requests the next part of a long reply, which only one node holds.
     ContinueReply,
     /// Asks how many replicas hold the record.
     AckCount,
@@ -99,8 +101,8 @@ pub(super) struct RequestInfo {
     pub until: Instant,
 }
 
-/// Who gives a forwarded set its version. For a forwarded delete that version is a bound: it removes only what is
-/// older.
+/// Determines which node assigns the version of a forwarded set. For a forwarded delete the version
+/// is a bound: the delete removes only older records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Versioning {
     /// The node that forwards it may.
@@ -139,7 +141,7 @@ pub(super) struct Task {
     /// How often it has begun to ask replicas something else.
     round: u32,
     pub asked: RequestInfo,
-    /// Whoever asked has been answered; the rest is for the replicas.
+    /// The requester has its reply; any remaining work is replication.
     pub replied: bool,
     /// It is listed among those that wait for a hold.
     pub is_parked: bool,
@@ -274,7 +276,7 @@ impl Task {
         }
     }
 
-    /// Whoever asked is being answered, which happens once.
+    /// Marks the reply to the requester as sent, which happens exactly once.
     pub(super) fn set_replied(&mut self) {
         assert!(!self.replied, "a request is answered once");
         self.replied = true;
@@ -287,7 +289,7 @@ impl Task {
         reply_limit.unwrap_or(ReplyLimit::FULL)
     }
 
-    /// The requester has been answered: what was kept for that is no longer needed.
+    /// Frees the data that is no longer needed once the requester has its reply.
     pub(super) fn release(&mut self) {
         for buffer in [&mut self.request, &mut self.response] {
             buffer.clear();
@@ -309,7 +311,7 @@ impl Task {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(super) enum Step {
-    /// It waits for an answer, for room or for its next check.
+    /// The operation waits for a reply, for link capacity or for its next check.
     Wait,
     /// It starts, or starts again, under the view in effect.
     Route,
@@ -319,7 +321,7 @@ pub(super) enum Step {
     Coordinate,
     /// It asks replicas what they hold, and what they promise.
     Read,
-    /// The newest record is here: the request is performed on it.
+    /// The local record is the newest, so the request is executed on it.
     Execute,
     /// It ends.
     End(Ending),
@@ -328,15 +330,15 @@ pub(super) enum Step {
 /// How an operation ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// Whoever asked has been answered.
+    /// The requester already has its reply.
     Replied,
-    /// It was performed, and its response is the answer.
+    /// The request was executed, and its response is sent as the reply.
     Executed,
     /// Too few replicas took part.
     Short { needed: u8, reached: u8 },
-    /// It may have been performed or not.
+    /// The request may or may not have been executed.
     Uncertain,
-    /// It was not performed: it would hold too much, or found no room on its link.
+    /// The request was not executed: it would hold too much memory, or its link had no capacity.
     Busy,
     /// It was not begun: the asking node has to decide again where it belongs.
     NotBegun,
@@ -390,7 +392,7 @@ impl Operation {
         }
     }
 
-    /// The node that it has asked first to perform it or to read, if that has not answered yet.
+    /// Returns the first node that was asked to execute or read and has not replied yet.
     pub(super) fn awaited(&self) -> Option<NodeKey> {
         match &self.phase {
             Phase::Forwarded(forwarded) => Some(forwarded.to.node),
@@ -399,8 +401,8 @@ impl Operation {
         }
     }
 
-    /// The replica on `node` that waited for room need not wait any more, and is unasked again.
-    /// Returns whether there was one.
+    /// Resets the replica on `node` to unasked if it was waiting for link capacity. Returns whether
+    /// it was waiting.
     pub(super) fn end_congestion(&mut self, node: NodeKey) -> bool {
         match &mut self.phase {
             Phase::Fetching(fetch) => fetch.holders.end_congestion(node),

@@ -1,13 +1,14 @@
-//! The table of operations in progress.
+//! The table of a coordinator's operations (requests in progress).
 //!
-//! It has a fixed number of slots. An operation reuses the memory of a former one, so a busy core
-//! allocates nothing for it. An id consists of a slot and how often that was used: an answer to an
-//! operation that has ended finds none.
+//! The table has a fixed number of slots. An operation reuses the memory of an earlier operation,
+//! so a busy core allocates nothing for it. An id consists of a slot and that slot's use count, so
+//! a reply to an operation that has ended matches nothing.
 //!
-//! While something is done with an operation it is *lent*: out of the table, so that the
-//! coordinator can be used beside it. One function borrows (`Coordinator::run`), and it returns the
-//! operation together with whether it has ended. Between two turns nothing is lent, which is
-//! asserted: an operation that is forgotten would be a slot lost for good.
+//! While an operation is being processed it is *lent*: moved out of the table, so that the
+//! coordinator can be borrowed at the same time. One function borrows operations
+//! (`Coordinator::run`), and returns each together with whether it has ended. An assertion checks
+//! that nothing is lent between turns, because a forgotten operation would leak its slot
+//! permanently.
 
 use super::super::message::OperationId;
 use super::operation::{Operation, Origin, Progress, RequestInfo};

@@ -1,8 +1,9 @@
-//! What an operation knows in each of its phases, and what follows from that alone.
+//! The state of an operation in each phase (forwarding, fetching, reading, writing), and the
+//! decisions that depend only on that state.
 //!
-//! Each [`Phase`] owns what only it needs and is built whole when it begins, so nothing of a former
-//! phase, or of another operation, can be mistaken for its own. What the coordinator does in a phase
-//! is in the file of that phase.
+//! Each [`Phase`] owns the data that only it needs and is fully initialised when it begins, so no
+//! state leaks in from an earlier phase or another operation. The coordinator's actions in a phase
+//! are in that phase's module.
 
 use super::super::identity::NodeKey;
 use super::super::link::Peer;
@@ -15,9 +16,9 @@ use ringlane_types::time::Instant;
 pub(super) enum Phase {
     /// To be started, or started again, at the next check.
     Waiting,
-    /// Not started: its connection's previous request for the same key has not been answered.
+    /// Not started: the connection's previous request for the same key has no reply yet.
     Queued,
-    /// There is no room for the request, or for the answer, on the link with that core.
+    /// The link with the peer has no capacity for the request or the reply.
     Congested(Congested),
     /// Asks the former holders of the key for their records.
     Fetching(Fetch),
@@ -43,7 +44,7 @@ impl Phase {
     }
 }
 
-/// Waits for room on a link.
+/// The state of an operation that waits for link capacity.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Congested {
     /// The link's other end.
@@ -62,7 +63,7 @@ pub(super) struct Forwarded {
     pub hedge: Option<Peer>,
     /// Whether there has been one.
     pub is_hedged: bool,
-    /// Whether its key was hot then, so that the answer is worth a copy.
+    /// Whether the key was hot when the request was sent, so that the reply is worth caching.
     pub hot: bool,
 }
 
@@ -77,7 +78,8 @@ impl Forwarded {
         self.to.node == node || self.hedge.is_some_and(|hedge| hedge.node == node)
     }
 
-    /// One of those asked, `node`, will not perform it. Returns whether the other one may.
+    /// Stops waiting for `node`, which was asked but will not execute the request. Returns whether
+    /// a second node may still execute it.
     pub(super) fn do_without(&mut self, node: NodeKey) -> bool {
         assert!(self.is_asked(node), "whoever was not asked is not waited for");
         let Some(hedge) = self.hedge.take() else { return false };
@@ -95,14 +97,14 @@ pub(super) struct Fetch {
     pub stamp: u64,
     /// The transfer whose holders they are.
     pub epoch: u64,
-    /// How many holders must answer.
+    /// The number of holders that must reply.
     pub needed: u8,
-    /// They answer with the version that they hold.
+    /// The former holders. Each replies with the version that it holds.
     pub holders: Replicas<Version>,
 }
 
 impl Fetch {
-    /// How many holders must answer.
+    /// Returns the number of holders that must reply.
     pub(super) fn needed(&self) -> u8 {
         self.needed
     }
@@ -122,21 +124,21 @@ impl Fetch {
 pub(super) struct Read {
     /// Digest of the view of `replicas`.
     pub stamp: u64,
-    /// How many of them must answer.
+    /// The number of replicas that must reply.
     pub needed: u8,
     /// The version held here when it began, which the request names.
     pub known: Version,
-    /// The version that they are asked to promise; [`Version::NONE`] if nothing is computed from
-    /// what they answer.
+    /// The version that the replicas are asked to promise; [`Version::NONE`] if no write is
+    /// computed from their replies.
     pub promise: Version,
-    /// They answer with the version that they hold.
+    /// Each replica replies with the version that it holds.
     pub replicas: Replicas<Version>,
     /// Since when replicas beyond the quorum are asked, because the quorum has no record.
     pub searches_since: Option<Instant>,
 }
 
 impl Read {
-    /// How many replicas must answer before it can end.
+    /// Returns the number of replicas that must reply before the read can end.
     pub(super) fn needed(&self) -> u8 {
         match self.searches_since {
             Some(_) => self.needed.max(self.replicas.replied() as u8 + 1),
@@ -144,12 +146,13 @@ impl Read {
         }
     }
 
-    /// Whether enough replicas have answered.
+    /// Whether enough replicas have replied.
     pub(super) fn is_complete(&self) -> bool {
         self.replicas.replied() >= self.needed as usize
     }
 
-    /// Whether it has to be repeated although enough have answered, when version `held` is here.
+    /// Whether the read must be repeated although enough replicas have replied. `held` is the local
+    /// version.
     pub(super) fn is_outdated(&self, held: Version) -> bool {
         // A write was undone here, and replicas were asked only for anything newer than it; or one
         // of them has promised another node a newer version.
@@ -160,7 +163,7 @@ impl Read {
     }
 }
 
-/// How a replica has answered a write.
+/// A replica's reply to a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ack {
     /// It holds the write, or something computed from it.
@@ -173,7 +176,8 @@ pub(super) enum Ack {
     Unreached,
 }
 
-/// The request has been performed here, and the replicas are sent the result.
+/// The state of a write that has been executed locally and whose result is being sent to the
+/// replicas.
 #[derive(Debug)]
 pub(super) struct Write {
     /// Digest of the view of `replicas`.
@@ -194,11 +198,12 @@ pub(super) struct Write {
 pub(super) enum Verdict {
     /// Others may still acknowledge it.
     Wait,
-    /// All replicas have answered or are away, and nobody waits for the operation.
+    /// All replicas have replied or are unreachable, and the requester already has its reply.
     Done,
     /// A blind write met a newer one: it is repeated under a newer version.
     Retry,
-    /// A guarded write was refused by all others that were sent it: it is undone, if nobody has seen it.
+    /// Every other replica that was sent the guarded write refused it. The write is undone if it
+    /// has not been observed.
     Undo,
     /// Too few will acknowledge it.
     Short,
@@ -219,7 +224,8 @@ impl Write {
         self.replicas.count(|state| *state == State::Replied(ack))
     }
 
-    /// What follows from the answers so far; `replied`: nobody waits for it any more.
+    /// Returns the verdict from the replies so far. `replied` means that the requester is no longer
+    /// waiting.
     pub(super) fn verdict(&self, replied: bool) -> Verdict {
         let (applied, needed) = (self.applied(), self.needed as usize);
         let open = |state: &State<Ack>| !matches!(state, State::Replied(_) | State::Failed);

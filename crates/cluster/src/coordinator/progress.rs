@@ -1,4 +1,5 @@
-//! What drives operations: every event is a function on one of them, and yields its next [`Step`].
+//! Drives the state machine of operations: each event is applied to one operation and yields its
+//! next [`Step`].
 
 use super::super::identity::NodeKey;
 use super::super::message::OperationId;
@@ -55,7 +56,8 @@ impl Coordinator {
         }
     }
 
-    /// Runs `act` on a lent operation, performs what follows, and returns it to the table.
+    /// Runs `act` on a lent operation, executes the resulting steps, and returns the operation to
+    /// the table.
     pub(super) fn run<S: ReplicaStore, O: Effects>(
         &mut self,
         mut operation: Box<Operation>,
@@ -98,9 +100,9 @@ impl Coordinator {
         progress
     }
 
-    /// Starts requests that waited for an earlier answer, which has been given. One that has waited
-    /// until its deadline ends without an attempt: otherwise each of many requests for one silent
-    /// replica would make the next one wait for a whole timeout.
+    /// Starts the queued requests whose predecessor has its reply. A request that has waited until
+    /// its deadline ends without an attempt: otherwise each of many requests for one silent replica
+    /// would delay the next by a whole timeout.
     pub(super) fn begin_queued<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         while self.intents.has_woken() {
             self.resume_woken(turn);
@@ -160,8 +162,8 @@ impl Coordinator {
         self.recheck(|operation| operation.waits_for(node), turn);
     }
 
-    /// Checks an operation in progress: whether its time is over, its view still in effect, and
-    /// whoever it waits for still there.
+    /// Checks an operation in progress: whether it has timed out, its view is still in effect, and
+    /// the nodes it waits for are still present.
     pub(super) fn check<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,

@@ -1,4 +1,4 @@
-//! `PUBLISH` across nodes.
+//! Delivers `PUBLISH` messages to the other nodes of the cluster.
 
 use super::{Coordinator, Effects, Turn};
 use crate::link::{Peer, PeerBuffer};
@@ -16,10 +16,11 @@ impl Coordinator {
         })
     }
 
-    /// Sends a message to the subscribers of all other nodes, once to each: to the core there that its
-    /// channel's name chooses, so that messages of one channel stay in order, but for one long enough to
-    /// be sent in pieces ([`LONG_BYTES`](crate::flow::LONG_BYTES)), which shorter ones overtake. A node for which too much
-    /// is queued misses it.
+    /// Sends a message once to each other node, for that node's subscribers. The channel name
+    /// selects the receiving core, so the messages of a channel stay in order, except that shorter
+    /// messages overtake a message long enough to be sent in pieces
+    /// ([`LONG_BYTES`](crate::flow::LONG_BYTES)). A node whose link queue is full misses the
+    /// message.
     pub fn publish<S: ReplicaStore, O: Effects>(
         &mut self,
         (kind, channel, message): (ChannelKind, &[u8], &[u8]),

@@ -1,4 +1,5 @@
-//! The giving side of a range transfer: another node copies from this core what it gained.
+//! Source side of a range transfer: serves this core's records to a node that has gained their ring
+//! range.
 
 use super::super::link::Peer;
 use super::super::message::{Message, NodeMessage};
@@ -10,10 +11,10 @@ use super::{Effects, Turn};
 use ringlane_types::key::{Key, is_intent};
 use ringlane_types::time::Instant;
 
-/// Records examined for one answer, wanted or not.
+/// Maximum number of records examined for one reply, whether or not they are wanted.
 const SCAN_RECORDS_MAX: usize = 4096;
-/// Records examined between checks whether they suffice for an answer. Few, since all of them may
-/// be wanted, and large.
+/// Number of records examined between checks whether the reply is full. The number is small, since
+/// every record may be wanted and large.
 const LOOK_STEP: usize = 16;
 /// Records sampled to estimate when records were used.
 const SAMPLE: usize = 256;

@@ -1,10 +1,11 @@
-//! Range transfers: ranges that this core gained through a new view are copied in the background.
+//! Range transfers (rebalancing): copies in the background the ring ranges that this core gained in
+//! a new view.
 //!
-//! They are requested from each former holder part by part, core by core, at a bounded rate, the
-//! most recently used records first (`newest`). A holder answers only once it is in the new view
-//! itself and has completed its earlier transfers, so that it sends everything it has acknowledged.
-//! A transfer is complete when every point has been copied from enough holders; the others are not
-//! needed.
+//! The ranges are requested from each former holder part by part and core by core, at a bounded
+//! rate, most recently used records first (`newest`). A holder replies only once it is in the new
+//! view and has completed its own earlier transfers, so that it sends every write it has
+//! acknowledged. A transfer is complete when every point of its ranges has been copied from enough
+//! holders; the remaining holders are not needed.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -107,7 +108,7 @@ impl Pull {
     }
 }
 
-/// A part of what a former holder has: the answer to [`NodeMessage::Pull`].
+/// One part of a former holder's records: the reply to [`NodeMessage::Pull`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Part<'b> {
     pub epoch: u64,
@@ -249,13 +250,14 @@ impl RangeTransfers {
         }
     }
 
-    /// Stops waiting for holders that will never answer: another boot replaces them on the roster,
-    /// or they are dead and no longer on the ring.
+    /// Stops waiting for holders that will never reply: another boot has replaced them on the
+    /// roster, or they are dead and no longer on the ring.
     ///
-    /// If the quorums guarantee that nothing is lost, a dead node that is no longer on the ring is
-    /// waited for until it would be forgotten: it may have been cut off, and have left at the
-    /// moment of its return, with the only copy of writes it acknowledged meanwhile.
-    /// A node that has synced its records, or that an operator has forgotten, is not waited for.
+    /// If the quorums guarantee that no write is lost, the transfer waits for a dead node that is
+    /// no longer on the ring until that node would be forgotten. The node may have been
+    /// partitioned, and have left just as it returned, with the only copy of the writes it
+    /// acknowledged meanwhile. The transfer does not wait for a node that has synced its records,
+    /// or that an operator has forgotten.
     fn record_gone_sources(&mut self, shared: &mut Shared<'_>, now: Instant) {
         shared.timers.set(Timer::LostSources, None);
         // Writes to a range without its last holder would later overwrite that holder's records.
@@ -328,7 +330,7 @@ impl RangeTransfers {
         self.set_timer(shared);
     }
 
-    /// What is missing of `transfer` is requested from those who have it.
+    /// Requests the missing data of `transfer` from the former holders.
     fn add_pulls(&mut self, transfer: &RangeTransfer, me: NodeKey, now: Instant) {
         let epoch = transfer.epoch();
         for (member, source) in transfer.before.roster().members().iter().zip(&transfer.sources) {

@@ -1,18 +1,19 @@
-//! Reading: finds the newest record in a read quorum and stores it here.
+//! Quorum reads: finds the newest record in a read quorum and stores it locally.
 //!
-//! When a write is to be computed from it, replicas also promise its version; see
+//! If a write will be computed from the record, the replicas also promise the write's version; see
 //! [`promises`](crate::promises).
 //!
-//! Replicas learn the version known here and send their record only if it has another one.
-//! Anything newer is merged into the own store at once, so in the end the newest record is simply
-//! the one here, and the request is performed on it. Replicas that answered with an older one are
-//! sent the newest; nobody waits for that.
+//! The request carries the local version, and a replica sends its record only if the version
+//! differs. A newer record is merged into the local store at once, so in the end the local record
+//! is the newest, and the request is executed on it. Replicas that returned an older record are
+//! sent the newest (read repair); the request does not wait for that.
 //!
-//! Where a read quorum need not meet a write quorum, a key that it does not have may still have copies:
-//! with a replica that it did not ask, while this node stands in for a dead one or has just returned. So
-//! before such a read ends without a record, all other replicas are asked too. Refused: to remember which
-//! replicas are complete. That would spare a message for a miss, and be wrong after every write that one
-//! of them did not get.
+//! If read and write quorums need not intersect, a key that the read quorum lacks may still exist
+//! on a replica that was not asked, while this node substitutes for a dead node or has just
+//! returned. All other replicas are therefore asked before such a read ends without a record.
+//!
+//! Rejected alternative: remembering which replicas are complete. That would save a message per
+//! miss, but be wrong after every write that a replica missed.
 
 use std::time::Duration;
 
@@ -101,8 +102,8 @@ impl Coordinator {
         version
     }
 
-    /// Asks as many replicas as are still needed, and up to `more`, and ends the phase when enough have
-    /// answered. Stalled ones come last.
+    /// Asks as many replicas as are still needed, plus up to `more`, and ends the phase when enough
+    /// have replied. Stalled replicas are asked last.
     pub(super) fn read<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -152,7 +153,7 @@ impl Coordinator {
         if read.is_complete() { self.end_read(operation, turn) } else { Step::Wait }
     }
 
-    /// Enough have answered.
+    /// Ends the read phase once enough replicas have replied.
     fn end_read<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -201,8 +202,9 @@ impl Coordinator {
         Step::Execute
     }
 
-    /// Whether a replica that has not answered yet may have a copy of `key`. One that is silent is not
-    /// waited for to the end: it may have none, and a miss costs a cache little.
+    /// Whether a replica that has not replied yet may have a copy of `key`. The read does not wait
+    /// until its deadline for a silent replica: that replica may have no copy, and a miss is cheap
+    /// for a cache.
     pub(super) fn may_be_found(
         &self,
         key: Key<'_>,
@@ -233,7 +235,7 @@ impl Coordinator {
         })
     }
 
-    /// A replica has answered a read, or a former holder the request for its record.
+    /// Handles a replica's reply to a read, or a former holder's reply to a fetch.
     pub(super) fn read_replied<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -308,7 +310,8 @@ impl Coordinator {
         }
     }
 
-    /// Sends the newest record, which is the one here, to replicas that answered with an older one.
+    /// Read repair: sends the local record, which is the newest, to the replicas that returned an
+    /// older record.
     pub(super) fn repair<S: ReplicaStore, O: Effects>(
         &mut self,
         key: Key<'_>,

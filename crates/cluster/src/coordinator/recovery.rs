@@ -1,12 +1,14 @@
-//! Recovery of intents that are in doubt after a conflict, a timeout, a new view or a restart.
+//! Commits or rolls back intents (applied but undecided multi-key writes) that are in doubt after a
+//! conflict, a timeout, a new view or a restart.
 //!
-//! The holder asks the other replicas for their versions of the keys. A replica that reports also
-//! refuses the transaction from then on, so the number of replicas that have applied it is final.
-//! If it has reached the commit quorum, the intent commits. If it cannot have, the holder rolls it back.
-//! While a silent replica could tip the count, the keys stay unreadable on this node.
+//! The intent's holder asks the other replicas for their versions of the keys. A replica that
+//! reports also refuses the transaction from then on, so the number of replicas that have applied
+//! it is final. If that number has reached the commit quorum, the intent commits. If the number
+//! cannot have reached it, the holder rolls the intent back. While a silent replica could tip the
+//! count, the keys stay unreadable on this node.
 //!
-//! A rollback restores the intent's undo data. If a restart has lost that, or newer writes have
-//! replaced the records elsewhere, it copies the keys from another replica.
+//! A rollback restores the intent's undo data. If a restart has lost the undo data, or newer writes
+//! have replaced the records elsewhere, the rollback copies the keys from another replica.
 //!
 //! Rejected alternative: buffering the writes until the decision. The coordinator would execute
 //! every transaction twice, and the next transaction on the tag would wait for a round trip.
@@ -110,7 +112,8 @@ impl Coordinator {
     /// Takes over the intents of a store that has just been loaded.
     pub(super) fn load_intents<S: ReplicaStore, O>(&mut self, turn: &mut Turn<'_, S, O>) {
         let (intents, newest) = Intent::load_all(turn.store, self.settings.pinned, turn.now);
-        // The log may hold versions of a faster clock that arrived after the last provenance.
+        // The write-ahead log may hold versions from a faster clock that arrived after the recovery
+        // metadata was last saved.
         self.clock.pass(newest);
         for intent in intents {
             let point = self.point_of(intent.first_key());

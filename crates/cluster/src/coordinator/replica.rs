@@ -1,4 +1,4 @@
-//! The replica's side: answers what other nodes ask about this core's records.
+//! Replica side of replication: handles other nodes' reads and writes of this core's records.
 
 use super::super::link::Peer;
 use super::super::message::{Message, NodeMessage, OperationId, ReadOutcome, WriteOutcome};
@@ -128,7 +128,7 @@ impl Coordinator {
         }
     }
 
-    /// Performs a message that had to wait until its key was complete here.
+    /// Executes a message that had to wait until its key was complete on this core.
     pub(super) fn resume<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -145,7 +145,7 @@ impl Coordinator {
         }
     }
 
-    /// Performs a message; views agree and the key is complete.
+    /// Executes a message. The views must agree, and the key must be complete.
     fn act<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -213,7 +213,8 @@ impl Coordinator {
         clearance != Clearance::Proceed
     }
 
-    /// Whether this core is in the view that a message is stamped with; if not, it answers so.
+    /// Whether this core is in the view that a message is stamped with. If not, reports the
+    /// mismatch to the sender.
     fn is_in_view<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -320,7 +321,7 @@ impl Coordinator {
         self.outcome_of_merge(merged, (from, key), record, turn.now)
     }
 
-    /// Tells the coordinators if this core has become full, or has room again.
+    /// Notifies the coordinators if this core has become full or has free memory again.
     #[inline]
     pub(super) fn announce_memory<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -398,7 +399,7 @@ impl Coordinator {
         refuse(to, message, read, write, turn);
     }
 
-    /// Replies that this core cannot perform `message` yet.
+    /// Replies that this core cannot execute `message` yet.
     pub(super) fn reply_not_ready<S: ReplicaStore, O: Effects>(
         &self,
         to: Peer,
@@ -431,7 +432,7 @@ pub(super) fn reply_write<S: ReplicaStore, O: Effects>(
     }
 }
 
-/// Answers a read or a write that is not performed.
+/// Replies to a read or write that is not executed.
 fn refuse<S: ReplicaStore, O: Effects>(
     to: Peer,
     message: &[u8],

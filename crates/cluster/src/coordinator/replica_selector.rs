@@ -1,7 +1,10 @@
-//! Which replica a read asks first: one in this node's zone, and among several the less busy of two picked at
-//! random (Mitzenmacher, "The power of two choices in randomized load balancing", 2001).
+//! Selects the replica that a read asks first.
 //!
-//! Refused: always the least busy one. All cores of all nodes would choose it at the same moment.
+//! A replica in this node's zone is preferred. Among several candidates, the less busy of two
+//! random picks wins (Mitzenmacher, "The power of two choices in randomized load balancing", 2001).
+//!
+//! Rejected alternative: always the least busy replica. All cores of all nodes would choose it at
+//! the same moment.
 
 use std::collections::HashSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The nodes that one phase of an operation asks, and what each has answered.
+//! Tracks the replicas that one phase of an operation contacts, and the reply of each.
 
 use arrayvec::ArrayVec;
 
@@ -6,18 +6,19 @@ use super::super::identity::{Boot, NodeKey};
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::time::Instant;
 
-/// What is known of one replica in the current phase; `A` is what it can answer.
+/// The state of one replica in the current phase; `A` is the type of its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State<A> {
     /// Not asked, or to be asked again.
     Unasked,
     /// Asked at this time.
     Asked(Instant),
-    /// To be asked when there is room on its link.
+    /// To be asked when its link has capacity.
     Congested,
-    /// It answered.
+    /// The replica has replied.
     Replied(A),
-    /// It answered with a version of a large collection, which counts when that is here.
+    /// The replica returned a version of a large collection. The reply counts once that version has
+    /// been fetched.
     Arriving(A),
     /// It cannot take part: it is away, or out of memory.
     Failed,
@@ -58,7 +59,7 @@ impl<A: Copy> Replicas<A> {
         members.into_iter().map(|(node, boot)| Replica { node, boot, state: state(node) }).collect()
     }
 
-    /// The nodes, without what they answered.
+    /// Returns the nodes without their states.
     pub(super) fn members(&self) -> impl Iterator<Item = (NodeKey, Boot)> {
         self.list.iter().map(|replica| (replica.node, replica.boot))
     }
@@ -71,7 +72,7 @@ impl<A: Copy> Replicas<A> {
         self.list[at]
     }
 
-    /// Sets the state of one that has not answered.
+    /// Sets the state of a replica that has not replied.
     pub(super) fn set(&mut self, at: usize, state: State<A>) {
         assert!(!matches!(self.list[at].state, State::Replied(_)), "an answer stands");
         self.list[at].state = state;
@@ -90,12 +91,12 @@ impl<A: Copy> Replicas<A> {
         self.list.iter().filter(|replica| is(&replica.state)).count()
     }
 
-    /// How many have answered.
+    /// Returns the number of replicas that have replied.
     pub(super) fn replied(&self) -> usize {
         self.count(|state| matches!(state, State::Replied(_)))
     }
 
-    /// What `node` has answered.
+    /// Returns the reply of `node`.
     pub(super) fn reply_of(&self, node: NodeKey) -> Option<A> {
         let replica = self.list.iter().find(|replica| replica.node == node)?;
         match replica.state {
@@ -104,7 +105,7 @@ impl<A: Copy> Replicas<A> {
         }
     }
 
-    /// How many have been asked and not answered.
+    /// Returns the number of replicas that have been asked and have not replied.
     pub(super) fn asked(&self) -> usize {
         self.count(|state| matches!(state, State::Asked(_)))
     }
@@ -115,13 +116,13 @@ impl<A: Copy> Replicas<A> {
         asked.map(|replica| replica.node)
     }
 
-    /// Whether `node` has been asked and not answered.
+    /// Whether `node` has been asked and has not replied.
     pub(super) fn has_asked(&self, node: NodeKey) -> bool {
         let asked = |replica: &Replica<A>| matches!(replica.state, State::Asked(_));
         self.list.iter().any(|replica| replica.node == node && asked(replica))
     }
 
-    /// Records the answer of `node`, which must have been asked.
+    /// Records the reply of `node`, which must have been asked.
     pub(super) fn on_reply(&mut self, node: NodeKey, state: State<A>) {
         let replica = self.list.iter_mut().find(|replica| replica.node == node);
         let replica = replica.expect("the caller has looked: it was asked");
@@ -130,13 +131,14 @@ impl<A: Copy> Replicas<A> {
         replica.state = state;
     }
 
-    /// All that waited for room on their links are unasked again.
+    /// Resets every replica that was waiting for link capacity to unasked.
     pub(super) fn end_congestions(&mut self) {
         let waited = self.list.iter_mut().filter(|it| matches!(it.state, State::Congested));
         waited.for_each(|replica| replica.state = State::Unasked);
     }
 
-    /// If `node` waited for room on its link, it is unasked again; true if it did.
+    /// Resets `node` to unasked if it was waiting for link capacity. Returns whether it was
+    /// waiting.
     pub(super) fn end_congestion(&mut self, node: NodeKey) -> bool {
         let waited = |replica: &&mut Replica<A>| {
             replica.node == node && matches!(replica.state, State::Congested)

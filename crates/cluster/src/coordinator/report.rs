@@ -1,4 +1,4 @@
-//! What a coordinator shows to operators.
+//! Coordinator statistics for operators: range transfer progress, counters, hints and hot keys.
 
 use super::topology::Topology;
 use super::{Coordinator, CoordinatorCounters};

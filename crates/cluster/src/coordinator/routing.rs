@@ -1,4 +1,4 @@
-//! Who performs a request: this core, or another node to which it is forwarded.
+//! Routes a request: decides whether this core executes it or forwards it to another node.
 
 use super::super::store::ReplicaStore;
 use super::operation::{Ending, Kind, Operation, Origin, Step, Versioning};
@@ -60,8 +60,8 @@ impl Coordinator {
         self.coordinate(operation, &members, turn)
     }
 
-    /// Coordinates an operation that this core may perform: it has everything from the former
-    /// holders.
+    /// Coordinates an operation that this core may execute, because nothing remains to be fetched
+    /// from the former holders.
     pub(super) fn coordinate<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,

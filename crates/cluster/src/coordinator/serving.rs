@@ -1,4 +1,4 @@
-//! Serving: other nodes forward requests for this core to coordinate.
+//! Serves the requests that other nodes forward for this core to coordinate.
 
 use super::super::link::Peer;
 use super::super::message::{Forward, ForwardOutcome, Message, OperationId};
@@ -42,7 +42,8 @@ impl Coordinator {
         }
     }
 
-    /// Starts the operation for another node's request, or makes it wait for room for its answer.
+    /// Starts the operation for another node's request, or makes it wait until the link has
+    /// capacity for the reply.
     fn begin_forwarded<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -75,7 +76,8 @@ impl Coordinator {
         });
     }
 
-    /// Answers another node's request for a key that no other node holds: no operation is needed.
+    /// Serves another node's request for a key whose only replica is this node. No operation is
+    /// needed.
     fn reply_as_sole_replica<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -91,7 +93,8 @@ impl Coordinator {
             true => self.clock.next(turn.now),
             false => Version::NONE,
         };
-        // Without a link for the answer the requester would not learn of it, so nothing is done.
+        // Without a link for the reply, the requester would not learn the outcome, so the request
+        // is not executed.
         if let Some(out) = turn.effects.buffer_for(from) {
             Message::write_reply(asked, version, out, |out| {
                 turn.store.execute(request, version, turn.now, out);
@@ -99,8 +102,8 @@ impl Coordinator {
         }
     }
 
-    /// Tells another node the outcome of the request it forwarded, with the response if there is
-    /// one.
+    /// Sends another node the outcome of the request that it forwarded, with the response if there
+    /// is one.
     pub(super) fn reply_forward<S: ReplicaStore, O: Effects>(
         &self,
         peer: Peer,

@@ -1,4 +1,4 @@
-//! A coordinator's settings and counters.
+//! Settings and counters of the per-core replication coordinator.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,15 +22,16 @@ pub struct CoordinatorSettings {
     pub replication: Replication,
     /// How long traces of a write may turn up.
     pub retention: RetentionTimes,
-    /// Maximum operations in progress; a request beyond that is answered as if no replica could be
-    /// reached.
+    /// Maximum number of operations in progress. A further request fails as if no replica were
+    /// reachable.
     pub operations_max: usize,
-    /// Bytes of requests in progress beyond which a long one is refused: at most this and one value
-    /// are held.
+    /// A long request is refused once the requests in progress hold this many bytes. At most this
+    /// much plus one value is held.
     pub operation_bytes_max: usize,
-    /// Values longer than this leave in pieces, and wait for room where they are read.
+    /// Values longer than this are sent in pieces, and wait for link capacity on the core that
+    /// reads them.
     pub long_bytes: usize,
-    /// Bytes of a transaction's requests, and of its answers.
+    /// Maximum bytes of a transaction's requests, and of its replies.
     pub transaction_bytes_max: usize,
     /// The maximum length of all replies of a transaction.
     pub reply_bytes_max: usize,
@@ -112,21 +113,21 @@ impl Coordinator {
 pub struct CoordinatorCounters {
     /// Requests forwarded to another node.
     pub forwarded: u64,
-    /// Requests for which another node was asked, too, because an answer was late.
+    /// Requests that were also sent to another node because a reply was late.
     pub hedged: u64,
     /// Leases of hot keys that this core has got, renewals included.
     pub leases: u64,
-    /// Reads answered from them.
+    /// Reads served from leases.
     pub leased_reads: u64,
     /// Times that a write had holders drop their leases.
     pub leases_revoked: u64,
-    /// Reads answered without a quorum.
+    /// Reads served without a quorum.
     pub stale_reads: u64,
     /// Requests of other nodes coordinated here.
     pub served: u64,
     /// Requests coordinated for this node's own clients.
     pub coordinated: u64,
-    /// Replicas that were sent a newer record than they answered with.
+    /// Replicas that were sent a newer record than they had returned.
     pub read_repairs: u64,
     /// Writes retried under a newer version.
     pub write_retries: u64,
@@ -134,10 +135,10 @@ pub struct CoordinatorCounters {
     pub quorum_failures: u64,
     /// Requests whose outcome is not known.
     pub uncertain: u64,
-    /// Times that an operation had to wait for room on a link.
+    /// Times that an operation had to wait for link capacity.
     pub congested: u64,
-    /// Requests refused since those in progress held too much, or since no room was found until
-    /// their deadline.
+    /// Requests refused because the requests in progress held too much memory, or because their
+    /// link had no capacity before their deadline.
     pub busy: u64,
     /// Malformed messages.
     pub malformed: u64,
@@ -165,6 +166,6 @@ pub struct CoordinatorCounters {
     pub transactions_rolled_back: u64,
     /// Large collections that were received whole.
     pub collections_copied: u64,
-    /// Bytes of their pieces, and of amendments that had been missed.
+    /// Bytes received in catch-ups: pieces of large collections, and missed deltas.
     pub caught_up_bytes: u64,
 }

@@ -1,7 +1,7 @@
-//! What the background work of a core shares with its operations.
+//! The coordinator state that a core's background tasks share with its operations.
 //!
-//! Range transfers and anti-entropy own their progress; everything else that they need is lent to
-//! them for one call, as [`Shared`].
+//! Range transfers and anti-entropy own their progress. They borrow all other state for one call at
+//! a time, as [`Shared`].
 
 use super::super::identity::NodeKey;
 use super::super::message::Message;
@@ -47,8 +47,9 @@ impl Shared<'_> {
         true
     }
 
-    /// Merges an unrequested record, or follows the `lead` to it if that is a large collection. `None` if it is too
-    /// far ahead of this node's clock: whoever keeps it may send it again.
+    /// Merges an unrequested record, or starts a catch-up from `lead` if the record is a large
+    /// collection. Returns `None` if the version is too far ahead of this node's clock; the sender
+    /// may send the record again.
     pub(super) fn merge<S: ReplicaStore, O: Effects>(
         &mut self,
         key: Key<'_>,

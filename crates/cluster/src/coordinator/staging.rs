@@ -1,8 +1,8 @@
-//! Staged copies: large collections that a replica copies before it can apply a transaction.
+//! Stages the large collections that a replica must copy before it can apply a transaction.
 //!
 //! The result of a RENAME or SUNIONSTORE can be too large for the write message. The replica
-//! imports it beside its present record, and stores it together with the transaction's other keys.
-//! A rollback stages the records that it restores in the same way.
+//! imports the result alongside the key's current record, and stores it together with the
+//! transaction's other keys. A rollback stages the records that it restores in the same way.
 
 use super::catch_up_queue::{CatchUp, CatchUpTarget, CatchUps, StagedCopy, Staging};
 use super::{Coordinator, Effects, Turn};

@@ -1,4 +1,5 @@
-//! Reads without a quorum: for clients that prefer an old value to an error, a replica shows what it has.
+//! Stale reads: when no quorum is reachable, a replica returns its local record to clients that
+//! prefer an old value to an error.
 
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ impl Coordinator {
         accepts_stale(task) && now.since(arrived) >= PATIENCE
     }
 
-    /// Whether such a read gives up on the nodes that it was forwarded to: one that runs would have answered.
+    /// Whether a read that accepts a stale value gives up on the nodes that it was forwarded to,
+    /// because a running node would have replied by now.
     pub(super) fn looks_further(
         &mut self,
         forwarded: &Forwarded,
@@ -38,8 +40,8 @@ impl Coordinator {
         gives_up
     }
 
-    /// Performs a read that has found no quorum on this node's record, if it is a replica and the client accepts
-    /// that. A hit is marked.
+    /// Executes a read that reached no quorum on the local record, if this node is a replica and
+    /// the client accepts stale values. A hit is marked as unconfirmed.
     pub(super) fn read_stale<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &mut Task,

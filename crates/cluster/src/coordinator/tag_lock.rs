@@ -1,14 +1,19 @@
-//! Holds: a transaction that takes several turns has all keys of its tag to itself meanwhile.
+//! Hash tag lock: gives a transaction that runs over several turns exclusive access (a *hold*) to
+//! all keys of its tag.
 //!
-//! Between two slices these keys are half changed, under a version that may yet be undone. Nothing else looks at them:
-//! operations on the tag are *parked*, messages that may concern it are *deferred*, and background work pauses. So to
-//! the rest of the cluster a hold is one turn and some late messages, and no argument about quorums changes. It waits
-//! for no other node, so there is no deadlock. A core has one hold at a time; requests for other tags go on.
+//! Between two slices these keys are partly changed, under a version that may still be undone. No
+//! other work sees them: operations on the tag are *parked*, messages that may concern the tag are
+//! *deferred*, and background work pauses. To the rest of the cluster a hold therefore looks like a
+//! single turn and some late messages, so the quorum arguments are unaffected. A hold never waits
+//! for another node, so there is no deadlock. A core has one hold at a time; requests for other
+//! tags continue.
 //!
-//! A long transaction would be overtaken by short writes whenever it waits for its replicas. So it also *reserves* its
-//! tag until it is answered: other writes that are coordinated here wait for that. This only serves progress.
+//! Short writes would overtake a long transaction whenever it waits for its replicas. The
+//! transaction therefore also *reserves* its tag until its reply is sent, and other writes
+//! coordinated by this core wait until then. The reservation is needed only for progress, not for
+//! safety.
 //!
-//! Refused: holding single keys, since a script may come upon any key of its tag.
+//! Rejected alternative: locking single keys. A script may access any key of its tag.
 
 use std::collections::VecDeque;
 
@@ -91,7 +96,8 @@ impl TagLock {
         }
     }
 
-    /// A link with `node` is gone. Answers must not reach another process of it, whose operations have the same ids.
+    /// Handles the loss of a link with `node`. Replies must not reach a later process of that node,
+    /// whose operations reuse the same ids.
     pub(super) fn forget(&mut self, node: NodeKey) {
         self.deferred.retain(|(from, _)| from.node != node);
         self.deferred_bytes = self.deferred.iter().map(|(_, it)| MESSAGE_BYTES + it.len()).sum();
@@ -142,7 +148,8 @@ impl Coordinator {
         self.timers.set(Timer::Slices, Some(Instant::default()));
     }
 
-    /// Whether a hold could begin now. If only the store objects, those who wait look again in the next turn.
+    /// Whether a hold could begin now. If the store does not admit one, the parked operations retry
+    /// in the next turn.
     pub(super) fn may_hold<S: ReplicaStore, O>(&mut self, turn: &Turn<'_, S, O>) -> bool {
         let is_admitted = turn.store.admits_slices();
         if !is_admitted {
@@ -241,7 +248,8 @@ impl Coordinator {
         }
     }
 
-    /// Keeps a message until no tag is held. Without room it is lost, as on a link that breaks.
+    /// Defers a message until no tag is held. Beyond the memory limit the message is dropped, as on
+    /// a broken link.
     pub(super) fn defer(&mut self, from: Peer, bytes: &[u8]) {
         if self.holding.deferred_bytes < self.settings.operation_bytes_max {
             self.holding.deferred_bytes += MESSAGE_BYTES + bytes.len();
@@ -307,7 +315,7 @@ impl Coordinator {
             for id in std::mem::take(&mut self.holding.parked) {
                 let Some(operation) = self.operations.get_mut(id) else { continue };
                 operation.task.is_parked = false;
-                // It may have slept through the news of room on a link.
+                // While parked, the operation may have missed the notice that a link has capacity.
                 operation.end_congestions();
                 self.with(id, turn, Self::check);
             }

@@ -1,4 +1,4 @@
-//! One core's coordinator, asked and answered message by message.
+//! Tests of one core's coordinator, driven message by message.
 
 use super::congested::SILENT_AFTER;
 use super::*;
@@ -29,16 +29,16 @@ mod views;
 
 const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 
-/// Collects what is said to anybody.
+/// Collects the coordinator's messages to peers and replies to clients.
 #[derive(Default)]
 struct Said {
     messages: Vec<u8>,
     replies: Vec<(ClientRef, String)>,
-    /// Of answers without a quorum: how many replicas were needed, and how many reached.
+    /// For each quorum failure: the number of replicas needed, and the number reached.
     short: Vec<(u8, u8)>,
     /// Reads that came back: how long the value is, and the request.
     put_off: Vec<(u32, Vec<u8>)>,
-    /// Whether no link has room; otherwise `request_buffer` is the number of requests that fit.
+    /// Whether every link is full; otherwise `request_buffer` is the number of requests that fit.
     full: bool,
     request_buffer: Option<u32>,
 }
@@ -248,8 +248,9 @@ fn get() -> Command<'static> {
     Command::Get(Get::default())
 }
 
-/// Whether a core whose ranges grow waits for what somebody has who died, came back as long as
-/// nobody looked, and left the roster; and whether it still does when it would be forgotten.
+/// Returns whether a core that gains ranges waits for the data of a node that died, may have
+/// returned unnoticed, and left the roster; and whether the core still waits once that node would
+/// be forgotten.
 fn waits_for_the_removed(replication: Replication) -> [bool; 2] {
     let mut bench = Bench::with_replication(4, replication);
     let (dead, others) = (bench.others[2], [bench.others[0], bench.others[1]]);

@@ -1,4 +1,4 @@
-//! The deadlines of a coordinator.
+//! The timers that schedule a coordinator's timeouts, retries and background work.
 
 /// Why a core has to be called again. `Hints` is the last.
 #[derive(Clone, Copy, Debug)]

@@ -1,8 +1,9 @@
-//! Tombstones that all replicas are known to have are dropped before their time.
+//! Drops tombstones early when all replicas are known to have them.
 //!
-//! A tombstone must outlast the hints of older writes, which is most of its lifetime. Where every write has reached
-//! all replicas there are none, and it need only outlast messages that are on their way. Tombstones leave a store in
-//! the order in which they came, so that begins once the cluster has been so for a whole lifetime.
+//! A tombstone must outlive the hints of older writes, which accounts for most of its lifetime. If
+//! every write has reached all replicas, there are no such hints, and the tombstone need only
+//! outlive messages in flight. A store drops tombstones in insertion order, so early dropping
+//! begins once the cluster has been fully replicated for a whole tombstone lifetime.
 
 use super::super::hints::Hints;
 use super::super::manager_notice::Replicated;
@@ -21,8 +22,9 @@ impl Coordinator {
         Replicated { since: self.missed_replica_at, until: self.hints.oldest().unwrap_or(now) }
     }
 
-    /// Looks after a write that ends without all of its replicas. For a newer one its own coordinator answers, and a
-    /// value that never expires leaves no tombstone.
+    /// Handles a write that ends without reaching all of its replicas. The miss is harmless if a
+    /// newer write, which its own coordinator tracks, has replaced the record, or if the value
+    /// never expires and so leaves no tombstone.
     pub(super) fn record_missed_replicas<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &Task,

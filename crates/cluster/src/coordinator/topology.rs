@@ -1,4 +1,5 @@
-//! What a core knows of its cluster: the view in effect, the other nodes, and how they are reached.
+//! A core's knowledge of the cluster: the current view (membership and hash ring), the other nodes,
+//! and the links to them.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -47,12 +48,12 @@ pub(super) enum Meeting {
     Known,
     /// It was not linked before.
     New,
-    /// It was restarted: nothing that its former boot was asked will be answered.
+    /// The node has restarted: requests sent to its previous boot will get no reply.
     Restarted,
 }
 
 impl Topology {
-    /// The topology of the node `me` in `boot`, which knows nobody yet.
+    /// Creates the topology of the node `me` in `boot`, with no known peers yet.
     pub(super) fn new(
         me: NodeKey,
         boot: Boot,
@@ -233,7 +234,7 @@ impl Topology {
         self.peers.is_present(node) && self.facts(node).is_some_and(|facts| facts.boot == boot)
     }
 
-    /// Whether the core of `node` that owns `key` owes answers and is silent.
+    /// Whether the core of `node` that owns `key` owes replies and is silent.
     #[inline]
     pub(super) fn is_stalled(&self, node: NodeKey, key: Key<'_>, now: Instant) -> bool {
         let is_stalled = |peer| self.peers.is_stalled(peer, now);

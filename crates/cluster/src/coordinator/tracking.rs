@@ -1,11 +1,13 @@
-//! Client-side caching across nodes: a node whose clients keep values hears of changes of keys that it does not hold.
+//! Client-side caching (CLIENT TRACKING) across nodes: notifies a node with tracking clients of
+//! changes to keys that the node does not hold.
 //!
-//! It asks all cores of the others again and again. Every replica tells of its own change, not only the coordinator:
-//! a client that reads again at once may still find the old value, and is then told again by a replica that it has
-//! read. Where a message may have been lost, all keys are taken to have changed.
+//! The node subscribes periodically to all cores of the other nodes. Every replica reports its own
+//! change, not only the coordinator: a client that rereads at once may still get the old value, and
+//! is then invalidated again by a replica that it read from. If a message may have been lost, all
+//! keys are treated as changed.
 //!
-//! Refused: to tell replicas which keys were read. That would cost a message for each read, and memory that clients
-//! of other nodes choose.
+//! Rejected alternative: reporting to the replicas which keys were read. That would cost a message
+//! per read, and an amount of memory that clients of other nodes control.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,23 +24,25 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// For how long it is believed.
 const REPORTED_FOR: Duration = Duration::from_secs(30);
 
-/// Who wants to hear of changes.
+/// Tracks subscriptions to key changes between this core and other nodes.
 #[derive(Debug, Default)]
 pub(super) struct Trackers {
-    /// Other nodes that have missed nothing, and until when they are told.
+    /// The subscribed nodes that have missed no change, each with the expiry time of its
+    /// subscription.
     others: BTreeMap<NodeKey, Instant>,
     /// When this core asks next.
     ask_at: Instant,
 }
 
 impl Coordinator {
-    /// Whether [`Coordinator::notify_change`] has anybody to tell.
+    /// Whether [`Coordinator::notify_change`] has any node to notify.
     #[inline]
     pub fn has_trackers(&self) -> bool {
         !self.trackers.others.is_empty()
     }
 
-    /// Asks the other nodes to tell of changes, if that is due. To be called often while clients keep values.
+    /// Subscribes to changes on the other nodes, if a renewal is due. Must be called often while
+    /// clients cache values.
     pub fn ask_for_changes(&mut self, now: Instant, effects: &mut impl Effects) {
         let copies = usize::from(self.settings.replication.replicas());
         let has_all = self.view().is_some_and(|view| view.roster().members().len() <= copies);
@@ -68,7 +72,8 @@ impl Coordinator {
         }
         let members = key.map(|key| self.topology.members(self.point_of(key))).unwrap_or_default();
         let topology = &self.topology;
-        // Whoever misses a change is told so when it asks again.
+        // A node that misses a change is dropped, and gets a full invalidation when it subscribes
+        // again.
         self.trackers.others.retain(|&node, until| {
             let to = topology.peer(node, key.unwrap_or(Key::from(b"")));
             *until > now
@@ -89,7 +94,8 @@ impl Coordinator {
         }
     }
 
-    /// Another node tells of a change. Copies go first, or a client would read them again.
+    /// Handles a change reported by another node. Local copies are dropped first, or a client would
+    /// read them again.
     pub(super) fn changed(
         &mut self,
         key: Option<Key<'_>>,

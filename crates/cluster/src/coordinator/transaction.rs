@@ -1,9 +1,11 @@
-//! Transactions: requests on keys of one hash tag, replicated as one guarded write.
+//! Cluster transactions: executes requests on the keys of one hash tag, and replicates the results
+//! as one guarded write.
 //!
-//! One goes through the phases of any guarded write, with messages about all its keys at once: a read quorum
-//! promises one version for all of them, the steps are performed here (`stages`), and each replica applies all the
-//! resulting records or none (`replica`). So transactions and single writes are in the order of their versions.
-//! Either side takes several turns if need be, in which nothing else sees the keys (`tag_lock`).
+//! A transaction goes through the phases of any guarded write (a write computed from the current
+//! records), with messages that cover all its keys. A read quorum promises one version for all
+//! keys, the coordinator executes the steps (`stages`), and each replica applies all the resulting
+//! records or none (`replica`). Transactions and single writes are therefore ordered by version.
+//! Either side may take several turns, during which no other work sees the keys (`tag_lock`).
 //!
 //! Hints, repairs and range transfers carry single keys, so they wait for the `commit`.
 

@@ -1,4 +1,5 @@
-//! What an operation that is a transaction knows of its keys.
+//! Per-key state of a transaction on its coordinator: known versions, replaced records and pending
+//! writes.
 
 use super::super::delta::Draft;
 use super::super::message::{CommitState, Entry, OperationId, TransactionMessage};
@@ -74,7 +75,7 @@ pub(super) struct KeyState {
     pub is_written: bool,
     /// Whether no step names it: a program has asked for it.
     pub is_discovered: bool,
-    /// Whether the last attempt has performed anything on it.
+    /// Whether the last attempt has executed a request on the key.
     pub is_used: bool,
 }
 
@@ -287,8 +288,8 @@ impl Transaction {
         }
     }
 
-    /// Restores what the steps performed under `version` have replaced. All new records go first, since the former
-    /// ones may need their memory.
+    /// Restores the records that the steps executed under `version` have replaced. All new records
+    /// are removed first, since the former records may need their memory.
     pub(super) fn roll_back<S: ReplicaStore, O>(
         &self,
         version: Version,
@@ -298,7 +299,7 @@ impl Transaction {
         self.keys.iter().for_each(|state| state.restore(turn));
     }
 
-    /// It has been answered, and will not be undone.
+    /// Frees the rollback data once the reply has been sent and the transaction will not be undone.
     pub(super) fn release(&mut self) {
         self.keys.iter_mut().for_each(|state| (state.prior, state.draft) = (None, None));
         self.undo_bytes = 0;

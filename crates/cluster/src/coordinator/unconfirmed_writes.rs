@@ -1,9 +1,11 @@
-//! Guarded writes that no other replica has confirmed.
+//! Tracks guarded writes (writes computed from the current record) that no other replica has
+//! confirmed.
 //!
-//! One that is refused everywhere else can be undone, so that the request is computed again, if
-//! nobody has seen it: neither a client, nor another node, nor a write computed from it. So every
-//! way by which a record leaves this core goes through [`UnconfirmedWrites::disclose`], which remembers that;
-//! for decisions of this core, [`Turn::held`] has the version and the length of a record.
+//! A write that all other replicas refuse can be undone, and its request recomputed, only if the
+//! write has not been observed by a client, another node or a write computed from it. Every path by
+//! which a record leaves this core therefore goes through [`UnconfirmedWrites::disclose`], which
+//! records the observation. For this core's own decisions, [`Turn::held`] returns a record's
+//! version and length.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -23,7 +25,7 @@ struct Attempt {
     version: Version,
     /// The first of the chain of unconfirmed writes from which it was computed.
     since: Version,
-    /// Somebody has seen it, or computed from it.
+    /// The write has been observed, or another write has been computed from it.
     exposed: bool,
 }
 
@@ -69,8 +71,8 @@ impl UnconfirmedWrites {
         attempt.is_some_and(|attempt| attempt.version == held && attempt.since <= version)
     }
 
-    /// The record of `key` for somebody else: a client, another node, or a computation. The only
-    /// way to one, so that it cannot be forgotten that it was seen.
+    /// Returns the record of `key` for a client, another node or a computation. This is the only
+    /// way to get a record for them, so that the observation is always recorded.
     pub(super) fn disclose<'s, S: ReplicaStore>(
         &mut self,
         key: Key<'_>,
@@ -81,8 +83,9 @@ impl UnconfirmedWrites {
         store.read(key, now)
     }
 
-    /// The record of `key` for the replicas of the write that made it: their answers decide what
-    /// becomes of it, so this exposes nothing. The caller does where it is another write's.
+    /// Returns the record of `key` for the replicas of the write that created it. Their replies
+    /// decide that write's outcome, so this does not expose the record. The caller must expose a
+    /// record that belongs to another write.
     pub(super) fn replicate<'s, S: ReplicaStore>(
         &self,
         key: Key<'_>,
@@ -92,7 +95,7 @@ impl UnconfirmedWrites {
         store.read(key, now)
     }
 
-    /// Somebody sees the record of `key`.
+    /// Marks the record of `key` as observed.
     pub(super) fn expose(&mut self, key: Key<'_>) {
         if self.is_empty() {
             return;
@@ -103,13 +106,13 @@ impl UnconfirmedWrites {
         }
     }
 
-    /// Somebody sees all records.
+    /// Marks all records as observed.
     pub(super) fn expose_all(&mut self) {
         self.by_hash.values_mut().for_each(|attempt| attempt.exposed = true);
     }
 
-    /// The write `version` of `key` is decided. Returns whether it was an attempt that nobody had
-    /// seen.
+    /// Records that the write `version` of `key` is decided. Returns whether the write was an
+    /// attempt that had not been observed.
     pub(super) fn end(&mut self, key: Key<'_>, version: Version) -> bool {
         let hash = self.hash(key);
         let own = |attempt: &Attempt| attempt.version == version;
@@ -127,7 +130,8 @@ impl UnconfirmedWrites {
 pub(super) struct Held {
     pub version: Version,
     pub value_bytes: usize,
-    /// Whether the next meta get wins its lease: it is stale, and nobody has won yet.
+    /// Whether the next meta get wins the item's lease: the item is stale, and no client has won
+    /// the lease yet.
     pub offers_lease: bool,
     pub is_collection: bool,
     /// Whether it is a large one, of which `value_bytes` says nothing.

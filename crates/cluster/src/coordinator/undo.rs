@@ -1,4 +1,5 @@
-//! Undo data: the records that an intent has replaced.
+//! Undo data: keeps the records that an undecided transaction (an intent) has replaced, for a
+//! rollback.
 //!
 //! A small record is copied. A large collection is kept as a copy-on-write export, which a rollback
 //! imports again in slices. A transaction thus pays only for the blocks that it changes.

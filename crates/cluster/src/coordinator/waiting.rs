@@ -1,4 +1,5 @@
-//! Where clients are listed that wait for the elements of a key: at the node that coordinates its writes.
+//! Blocking commands (such as BLPOP) in a cluster: a blocked client is registered on the node that
+//! coordinates writes to its key.
 
 use super::super::link::Peer;
 use super::super::message::WaitNote;
@@ -16,7 +17,7 @@ impl Coordinator {
         topology.peer(*node, key)
     }
 
-    /// Passes on what another node tells of a client that waits.
+    /// Passes on another node's note about a blocked client.
     pub(super) fn take_wait_note(from: Peer, mut note: WaitNote, effects: &mut impl Effects) {
         if let Some(waiter) = note.sender_mut() {
             (waiter.node, waiter.core) = (Some(from.node), from.core);

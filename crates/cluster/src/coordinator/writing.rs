@@ -1,15 +1,17 @@
-//! Writing: the request is performed here, and its outcome is sent to the other replicas.
+//! Quorum writes: executes a request locally and sends the result to the other replicas.
 //!
-//! A replica that is away gets a hint. If a replica holds something newer than a blind write, the
-//! write is retried under a newer version: the other may have been acknowledged long ago by a node
-//! whose clock is ahead, and an acknowledged write must be newer than all acknowledged before.
+//! An unreachable replica gets a hint. If a replica holds a newer record than a blind write (a
+//! plain set), the write is retried under a newer version. That record may have been acknowledged
+//! long ago by a node whose clock is ahead, and an acknowledged write must be newer than all writes
+//! acknowledged before it.
 //!
-//! A guarded write was computed from the current record, and of two computed from the same record
-//! not both may be acknowledged. Its version is the one that its read quorum promised. A replica
-//! counts if it applied the write, which needs that it held nothing but the base, or if it holds
-//! something newer that was computed from the write. Anything else, older or newer, is a conflict:
-//! if no other core holds the write, it is undone and computed again. A large collection cannot be given back
-//! what it was a round trip ago, so then the outcome is unknown.
+//! A guarded write is computed from the current record, its *base*, and at most one of two writes
+//! with the same base may be acknowledged. The write uses the version that its read quorum
+//! promised. A replica counts towards the quorum if it applied the write, which requires that it
+//! held nothing newer than the base, or if it holds a newer record computed from the write. Any
+//! other record, whether older or newer than the write, is a conflict: if no other core holds the
+//! write, the write is undone and recomputed. A large collection cannot be restored to its state of
+//! a round trip ago, so in that case the outcome is unknown.
 
 use arrayvec::ArrayVec;
 
@@ -45,8 +47,7 @@ impl Coordinator {
         kind == Kind::Change && self.settings.replication.replicas() > 1
     }
 
-    /// Performs the request on the own store; continues with the other `members` if that changed
-    /// anything.
+    /// Executes the request on the local store, and replicates any change to the other `members`.
     pub(super) fn execute_write<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -224,8 +225,9 @@ impl Coordinator {
                         }
                     }
                 }
-                // Something newer that was not computed from ours has arrived here, or ours is no
-                // longer here. Sending the record here would not tell the others of ours.
+                // The local record is a newer write that was not computed from this write, or this
+                // write is gone. Sending the local record would not deliver this write to the other
+                // replicas.
                 None => State::Replied(Ack::Superseded),
             };
             write.replicas.set(at, state);
@@ -287,7 +289,7 @@ impl Coordinator {
         Sent::Yes
     }
 
-    /// Answers when enough replicas hold the write; retries, or gives up, when that is impossible.
+    /// Replies once enough replicas hold the write. Retries or gives up if that is impossible.
     pub(super) fn evaluate_acks<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -338,8 +340,9 @@ impl Coordinator {
                 Step::Wait
             }
             Verdict::Undo => {
-                // No other replica has it. If nobody has seen it either, it is undone, and the next
-                // check reads what the others had; otherwise the outcome is unknown.
+                // No other replica has the write. If it has not been observed either, it is undone,
+                // and the next check reads the other replicas' records. Otherwise the outcome is
+                // unknown.
                 self.counters.write_retries += 1;
                 assert!(!task.replied && write.applied() == 1, "only this node has it");
                 if !self.end_attempt(task, write) {
@@ -389,7 +392,8 @@ impl Coordinator {
             && (version == write.version || write.base.is_some() && computed())
     }
 
-    /// The write is decided. Returns whether it was an attempt that nobody had seen.
+    /// Records that the write is decided. Returns whether the write was an attempt that had not
+    /// been observed.
     pub(super) fn end_attempt(&mut self, task: &Task, write: &Write) -> bool {
         let is_seen = |key: &Key<'_>| !self.attempts.end(*key, write.version);
         write.base.is_some() && task.written_keys().filter(is_seen).count() == 0
@@ -412,7 +416,7 @@ impl Coordinator {
         debug_assert!(turn.held_version(task.key.get()) != write.version, "it is undone");
     }
 
-    /// A replica has answered a write.
+    /// Handles a replica's reply to a write.
     pub(super) fn write_replied<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -445,7 +449,8 @@ impl Coordinator {
                 }
                 // No newer version could be issued, however often it is repeated.
                 WriteOutcome::Superseded(_) | WriteOutcome::Conflict(_) => State::Failed,
-                // Nobody waits for it to catch up.
+                // The requester has its reply, so the write does not wait for the replica to catch
+                // up.
                 WriteOutcome::Behind if task.replied => State::Replied(Ack::Unreached),
                 // Sent again at the next check, when views may agree.
                 WriteOutcome::NotReady | WriteOutcome::OtherView(_) | WriteOutcome::Behind => {
@@ -460,7 +465,7 @@ impl Coordinator {
         });
     }
 
-    /// Looks after a write whose replicas have not all answered.
+    /// Checks a write whose replicas have not all replied.
     pub(super) fn check_write<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -533,7 +538,8 @@ impl Coordinator {
         }
         let (needed, reached) = (write.needed, write.applied() as u8);
         if !task.replied && reached >= needed {
-            // It was made at the last moment, and somebody may still answer from a lease.
+            // The write was made just before the deadline, and a lease holder may still serve the
+            // old value.
             return Step::End(Ending::Uncertain);
         }
         Step::End(Ending::Short { needed, reached })

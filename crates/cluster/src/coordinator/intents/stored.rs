@@ -1,5 +1,7 @@
-//! Intents across restarts. A node with persistence stores each intent as hidden string items of
-//! the same tag, so the write-ahead log, snapshots and warm restarts keep it with its records.
+//! Persists intents (applied but undecided multi-key writes) across restarts.
+//!
+//! A node with persistence stores each intent as hidden string items with the same hash tag, so the
+//! write-ahead log, snapshots and warm restarts keep the intent with its records.
 //!
 //! ```text
 //! key    {tag} | version u64 | part u32 | INTENT_SUFFIX                      numbers big-endian
@@ -29,7 +31,7 @@ const PART_BYTES: usize = 512;
 const SCAN_STEP: usize = 4096;
 
 impl Intent {
-    /// The key of a part. `None` if the tag leaves no room for the rest.
+    /// Returns the key of a part, or `None` if the tag leaves no space for the rest of the key.
     fn part_key(&self, part: u32, pinned: Databases) -> Option<KeyBuf> {
         let (first, version) = (self.first_key(), self.version.0.to_be_bytes());
         let tag = first.tag(pinned);

@@ -1,12 +1,12 @@
-//! The final sync of a stopping core: the remaining replicas receive the records that they lack.
+//! Final sync of a stopping core: sends the remaining replicas the records that they lack.
 //!
 //! ```text
 //! Offer (keys and versions) -> OfferReply -> Merge (each needed record) -> Merged
 //! ```
 //!
-//! One scan suffices, and values travel only where replicas differ. Hints would not suffice: they
-//! are bounded, and a write that this node merely acknowledged has its hint on another node. The
-//! digests of anti-entropy never match under load, and cost a scan for each pair of cores.
+//! One scan suffices, and values are sent only where replicas differ. Hints would not suffice: they
+//! are bounded, and a write that this node merely acknowledged has its hint on another node.
+//! Anti-entropy digests never match under load, and cost a scan for each pair of cores.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

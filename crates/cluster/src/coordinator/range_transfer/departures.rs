@@ -1,4 +1,5 @@
-//! Sources of a range transfer that stop gracefully or are forgotten. See `leaving` for their side.
+//! Updates range transfers when a source node stops gracefully or is forgotten by an operator. See
+//! `leaving` for the stopping node's side.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The large collections of a range transfer: a part only names them, and the next is asked for when they are here.
+//! Large collections in a range transfer: a part carries only their keys and versions, and the next
+//! part is requested once they have been fetched.
 
 use super::super::catch_up_queue::CatchUpTarget;
 use super::{Effects, Peer, Pull, RangeTransfers, ReplicaStore, Shared, Turn};
@@ -8,7 +9,7 @@ use ringlane_types::key::{Key, KeyBuf};
 /// The collections that a pull waits for, each with the version that its part has named.
 pub(super) type Awaited = Vec<(KeyBuf, Version)>;
 
-/// An answer in a catch-up.
+/// A reply received during a catch-up.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::coordinator) struct Arrival<'k> {
     pub key: Key<'k>,

@@ -1,4 +1,5 @@
-//! The other side of recovery: a replica fences the keys of an inquiry and reports on them.
+//! Replica side of transaction recovery: fences the keys of an inquiry against late writes and
+//! reports their versions.
 
 use super::super::{Coordinator, Effects, Turn};
 use crate::link::Peer;

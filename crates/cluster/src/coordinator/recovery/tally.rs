@@ -1,4 +1,5 @@
-//! The rules that decide an intent from the reports of the other replicas.
+//! Decides from the other replicas' reports whether an in-doubt transaction commits or is rolled
+//! back.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What other nodes say of a time that is still far away.
+//! Tests of messages from other nodes whose versions are far in the future.
 
 use super::*;
 use crate::flushed::Flushed;
@@ -67,7 +67,8 @@ fn no_request_of_another_node_sets_the_clock_ahead() {
     assert_eq!(bench.coordinator.next_version(NOW).instant(), NOW);
 }
 
-/// A replica that answers with a version beyond all clocks does not count, and the others decide.
+/// A replica that returns a version far ahead of every clock does not count, and the other replicas
+/// decide.
 #[test]
 fn an_answer_with_an_absurd_version_counts_for_nobody() {
     let absurd = Version(u64::MAX);

@@ -1,4 +1,4 @@
-//! Writes that are computed from the current record, by several clients and nodes at a time.
+//! Tests of concurrent read-modify-write commands from several clients and nodes.
 
 use super::*;
 use crate::record::Live;

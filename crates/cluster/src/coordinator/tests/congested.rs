@@ -1,8 +1,8 @@
-//! Links without room, and peers that are slow.
+//! Tests of congested links and slow peers.
 
 use super::*;
 
-/// A bench whose link with the one other node has room or not.
+/// Returns a two-node bench and the peer whose link the tests congest.
 fn congested(replication: Replication) -> (Bench, Peer) {
     let bench = Bench::with_replication(2, replication);
     let peer = Peer { node: bench.others[0], core: 0 };
@@ -167,7 +167,7 @@ fn a_touch_of_a_long_value_is_refused_where_it_would_hold_too_much() {
         let deadline = Deadline::at(NOW.after(Duration::from_secs(60 + u64::from(connection))));
         let touch = Get { touch: Some(deadline), ..Get::default() };
         let said = bench.ask(connection, 0, &key, Command::Get(touch));
-        // Each holds what it answers and what was there before.
+        // Each operation holds its response and the previous value.
         let refused = said.replies() == ["Busy"];
         assert_eq!(refused, connection > 2, "{connection}: {:?}", said.replies());
     }
@@ -235,7 +235,7 @@ fn a_replica_that_is_slow_is_waited_for_until_the_operation_timeout() {
     }
     assert_eq!(replies, Vec::<String>::new(), "nobody is refused before the time is over");
     assert_eq!(bench.coordinator.breakers(bench.now)[0].1, BreakerState::Open, "it is silent");
-    // It answers after all.
+    // The peer replies after all.
     let under_way: Vec<OperationId> = bench.coordinator.operations.ids(|_| true);
     for id in under_way {
         let operation = bench.coordinator.operations.get(id).expect("it waits").task.round_id();

@@ -1,9 +1,10 @@
-//! Reads of which an answer is late.
+//! Tests of hedged reads, which go to a second replica when a reply is late.
 
 use super::*;
 use crate::hedge_delay::{HEDGE_AFTER_MAX, HEDGE_AFTER_MIN};
 
-/// Three nodes with two copies of each key, one of which answers a read; and a key that is not here.
+/// Returns three nodes with two replicas per key and a read quorum of one, and a key that this node
+/// does not hold.
 fn elsewhere() -> (Bench, String) {
     let bench = Bench::with_replication(3, Replication::new(2, 1, 1).expect("valid"));
     let (ring, me) = (bench.view.ring(), bench.me);
@@ -19,7 +20,7 @@ fn replicas(bench: &Bench, key: &str) -> [NodeKey; 2] {
     [members[0].0, members[1].0]
 }
 
-/// The operations for which somebody is asked.
+/// Returns the operations for which a request was sent to a peer.
 fn asked(said: &Said) -> Vec<OperationId> {
     let operation = |message| match Message::read(message) {
         Ok(Message::Forward(Forward { operation, .. }) | Message::Read { operation, .. }) => {
@@ -31,7 +32,7 @@ fn asked(said: &Said) -> Vec<OperationId> {
     messages.filter(|message| !NodeMessage::is_one(message)).map(operation).collect()
 }
 
-/// Time passes until an answer is late.
+/// Advances the time until a reply is late.
 fn wait(bench: &mut Bench) -> Said {
     bench.now = bench.now.after(HEDGE_AFTER_MIN);
     bench.with(|coordinator, turn| coordinator.tick(turn))

@@ -1,4 +1,4 @@
-//! Reads whose value is longer than their requester can take.
+//! Tests of reads whose value exceeds the requester's reply limit.
 
 use super::*;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -20,7 +20,7 @@ fn forwarded(said: &Said) -> OperationId {
     }
 }
 
-/// Lets the other node answer `operation` by `response`.
+/// Makes the other node reply to `operation` with `response`.
 fn reply(bench: &mut Bench, operation: OperationId, response: &Response<'_>) -> Said {
     let mut bytes = vec![0; codec::encoded_response_bytes(response)];
     codec::encode_response(response, &mut bytes);

@@ -1,8 +1,10 @@
-//! Misses where one replica answers a read: whoever else may have a copy is asked first.
+//! Tests of misses with a read quorum of one: the other replicas are asked before a miss is
+//! returned.
 
 use super::*;
 
-/// Three nodes with a copy each, one of which answers a read; and a key that is not here.
+/// Returns three nodes with three replicas per key and a read quorum of one, and a key that is not
+/// stored on this node.
 fn three() -> (Bench, String) {
     let bench = Bench::with_replication(3, Replication::new(3, 1, 1).expect("valid"));
     let key = bench.own_key();

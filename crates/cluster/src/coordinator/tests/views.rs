@@ -1,4 +1,4 @@
-//! What a new view interrupts.
+//! Tests of writes that a membership change (a new view) interrupts.
 
 use super::*;
 

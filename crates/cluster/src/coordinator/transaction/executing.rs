@@ -1,4 +1,5 @@
-//! The steps of a transaction, request by request. What each replaces is kept, so that all can be undone.
+//! Executes the steps of a transaction request by request, and keeps the replaced records for a
+//! rollback.
 
 use super::work::{ARGUMENT_BYTES_PER_WORK, COPIED_BYTES_PER_WORK, REQUEST_WORK, Refusal, Work};
 use super::{Coordinator, Effects, ReplicaStore, Turn, Version};
@@ -29,14 +30,14 @@ const FRESH_PART: usize = 4;
 /// How far the steps have come.
 #[derive(Debug, Default)]
 pub(super) struct Steps {
-    /// Where in their list the present step begins, and the one that was performed before it.
+    /// The offsets in the step list of the current step and of the previously executed step.
     at: usize,
     previous: Option<usize>,
-    /// The list of the answers so far.
+    /// The encoded list of the replies so far.
     pub replies: Vec<u8>,
-    /// The present step, if it is a program that has begun, and the room that it has.
+    /// The current step, if it is a program that has started, and the program's memory capacity.
     program: Option<(Box<dyn Program>, usize)>,
-    /// The key and the ticket of a long search or removal that has not been answered yet.
+    /// The key and the ticket of a long search or removal that has no response yet.
     later: Option<(KeyBuf, NextPart)>,
     chain: Chain,
     carried_bytes: usize,
@@ -70,7 +71,8 @@ impl Steps {
         Refusal::Limit
     }
 
-    /// Refuses replies that the client has no room for. Not every length can be estimated.
+    /// Refuses replies that exceed the client's reply limit. Not every length can be estimated in
+    /// advance.
     pub(super) fn check_capacity(&self, reply_limit: usize) -> Result<(), Refusal> {
         match self.replies.len() {
             bytes if self.may_exceed_estimate && bytes > reply_limit => {
@@ -83,7 +85,7 @@ impl Steps {
 
 /// What has become of a step in this slice.
 enum Replied {
-    /// Its answer has been appended.
+    /// The step's reply has been appended.
     Yes,
     /// It is a program or a long command that goes on.
     NotYet,
@@ -225,8 +227,8 @@ impl Coordinator {
         }
     }
 
-    /// Performs a request and puts its response into the empty `response`. False if it is a long search or removal,
-    /// which the store has only begun.
+    /// Executes a request and writes its response to the empty `response`. Returns false for a long
+    /// search or removal, which the store has only started.
     fn begin_request<S: ReplicaStore, O: Effects>(
         &mut self,
         steps: &mut Steps,
@@ -265,8 +267,9 @@ impl Coordinator {
         Ok(steps.later.is_none())
     }
 
-    /// Performs one request of a transaction and appends its response. What it replaces is kept, and what it does
-    /// to a collection is noted. A key that no step names is added, if it has the same tag.
+    /// Executes one request of a transaction and appends its response. Keeps the replaced record,
+    /// and records any change to a collection. A key that no step names is added to the transaction
+    /// if it has the same tag.
     fn execute_in_transaction<S: ReplicaStore, O: Effects>(
         &mut self,
         is_trial: &mut bool,
@@ -359,7 +362,7 @@ impl Coordinator {
         if is_overtaken || turn.store.is_busy(key) { Err(Refusal::Overtaken) } else { Ok(at) }
     }
 
-    /// Performs a link of a chain and appends its answer.
+    /// Executes one link of a chain and appends its reply.
     fn execute_chain_link<S: ReplicaStore, O: Effects>(
         &mut self,
         Steps { chain, carried_bytes, is_trial, .. }: &mut Steps,
@@ -400,7 +403,7 @@ fn refusal_for_loss<S: ReplicaStore, O>(
     if has_expired { Refusal::Overtaken } else { Refusal::NoMemory }
 }
 
-/// The ticket that an encoded response has in the place of an answer.
+/// Returns the ticket that an encoded response carries instead of a result.
 fn ticket_in(response: &[u8]) -> Option<NextPart> {
     let Ok(Response::Data(data)) = codec::decode_response(response) else { return None };
     data.part()?.1

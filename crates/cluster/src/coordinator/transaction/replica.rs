@@ -1,6 +1,8 @@
-//! A replica's side of transactions: it promises for all keys or none, and applies all records or none.
+//! Replica side of transactions: promises a version for all keys or none, and applies all records
+//! or none.
 //!
-//! A message that is too much for one turn is gone through in slices, while its tag is held (`tag_lock`).
+//! A message that is too much work for one turn is processed in slices, while its tag is locked
+//! (`tag_lock`).
 
 use super::super::commit::Clearance;
 use super::super::replica::{reply_read, reply_write};
@@ -31,7 +33,7 @@ pub(in crate::coordinator) struct ReplicaWork {
 #[derive(Debug)]
 struct Pass {
     from: Peer,
-    /// Who waits for the reply, unless its link is gone.
+    /// The remote operation that waits for the reply; `None` if its link is gone.
     operation: Option<OperationId>,
     version: Version,
     /// Where the next entry begins.
@@ -45,7 +47,8 @@ enum Stage {
     Promising { records: Vec<u8>, is_complete: bool },
     /// Looks whether a key forbids a write, or cannot be made of what is here.
     Judging { is_promised: bool, state: CommitState, is_behind: bool },
-    /// Stores the records. Of the next one, if it is an amendment, this many bytes of commands have been repeated.
+    /// Stores the records. If the next record is a delta, `repeated` bytes of its commands have
+    /// been replayed.
     Applying { outcome: WriteOutcome, repeated: usize },
 }
 
@@ -189,7 +192,8 @@ impl Coordinator {
         self.hold_as_replica(work);
     }
 
-    /// Goes through the next entry, or a part of it. True if the message has been answered.
+    /// Processes the next entry, or a part of it. Returns true if the reply to the message has been
+    /// sent.
     fn take_entry<S: ReplicaStore, O: Effects>(
         &mut self,
         pass: &mut Pass,
@@ -242,7 +246,8 @@ impl Coordinator {
         false
     }
 
-    /// All entries have been gone through. True if that answers the message.
+    /// Ends a stage after its last entry. Returns true if that completes the message, including its
+    /// reply.
     fn end_stage<S: ReplicaStore, O: Effects>(
         &mut self,
         pass: &mut Pass,
@@ -281,8 +286,8 @@ impl Coordinator {
         true
     }
 
-    /// Adds the record of a key to `records` if it is newer than the reader knows, or its version
-    /// if it is older. False if there is no room for it.
+    /// Adds a key's record to `records` if it is newer than the reader's, or only its version if it
+    /// is older. Returns false if the record does not fit.
     fn add_newer<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -353,7 +358,8 @@ impl Coordinator {
         is_behind
     }
 
-    /// Stores a record; of an amendment the commands behind those that are `repeated`, or some. `None` if more follow.
+    /// Stores a record. For a delta, replays some or all of the commands after the first `repeated`
+    /// bytes. Returns `None` if more commands remain.
     fn apply_part<S: ReplicaStore, O: Effects>(
         &mut self,
         (from, key): (Peer, Key<'_>),

@@ -1,8 +1,9 @@
-//! A transaction on the coordinator's own store, from stage to stage: all of it, or nothing. It can pause anywhere.
+//! Runs a transaction atomically on the coordinator's local store, as a sequence of stages that can
+//! pause at any point.
 //!
 //! ```text
-//! Preparing -> Performing -> Collecting -> Committing -> sent to the replicas
-//!     '------------'-------------'-------> Removing -> Restoring -> refused, or begun again
+//! Preparing -> Executing -> Collecting -> Committing -> sent to the replicas
+//!     '------------'------------'-------> Removing -> Restoring -> refused, or restarted
 //! ```
 
 use super::executing::Steps;

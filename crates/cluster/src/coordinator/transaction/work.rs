@@ -1,8 +1,9 @@
-//! What a transaction does in one turn, and why it may end there. Work is counted and not timed.
+//! A transaction's work budget for one turn (event-loop iteration), and the reasons why a
+//! transaction can be refused. Work is counted, not timed.
 
 use super::{ReplicaStore, Transaction, Turn, Version};
 
-/// What it counts as to look at a key, and to perform a request or store a record.
+/// The work units charged for examining a key, and for executing a request or storing a record.
 pub(super) const LOOK_WORK: usize = 1;
 pub(super) const REQUEST_WORK: usize = 4;
 /// Bytes that count as one: of the arguments of a command on a collection, and of what is merely copied.

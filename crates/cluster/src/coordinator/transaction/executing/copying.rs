@@ -1,4 +1,5 @@
-//! The step that copies a value, for COPY, RENAME and MOVE. A large collection goes a piece at a time.
+//! The transaction step that copies a value for COPY, RENAME and MOVE. A large collection is copied
+//! in pieces.
 
 use super::{
     Coordinator, Effects, Refusal, ReplicaStore, Replied, Steps, Turn, Work, refusal_for_loss,
@@ -67,7 +68,7 @@ impl Coordinator {
         Ok(Replied::Yes)
     }
 
-    /// Goes on with the program that copies, and answers for it like a store.
+    /// Continues the copying program, and converts its result into the response of a store command.
     fn copy_pieces<S: ReplicaStore, O: Effects>(
         &mut self,
         steps: &mut Steps,

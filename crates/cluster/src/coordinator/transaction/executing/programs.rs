@@ -1,4 +1,5 @@
-//! [Programs](ringlane_types::program) as steps of a transaction. Replicas get what their requests have done.
+//! Runs [programs](ringlane_types::program) (scripts and commands on several collections) as steps
+//! of a transaction. Replicas receive the effects of a program's requests.
 
 use super::{Coordinator, Effects, Refusal, ReplicaStore, Replied, Steps, Turn, Work};
 use ringlane_types::call::Arguments;
@@ -8,7 +9,8 @@ use ringlane_types::key::{Database, KEY_BYTES_MAX, Key};
 use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep};
 use ringlane_types::request::{Request, Response};
 
-/// Room of a program, in times of the longest transaction. A core has one at work.
+/// A program's memory capacity, as a multiple of the maximum transaction size. A core runs one
+/// program at a time.
 const CAPACITY_TIMES: usize = 4;
 const NO_SCRIPTS: &[u8] =
     b"-ERR the node of the keys runs no scripts: start all with --scripts on\r\n";
@@ -38,8 +40,8 @@ impl Coordinator {
         steps.may_exceed_estimate = true;
     }
 
-    /// Goes on with the program of the present step, which began in `database`, until it has appended its answer or
-    /// the slice is over.
+    /// Continues the current step's program, which started in `database`, until it has appended its
+    /// reply or the slice is over.
     pub(super) fn run_program<S: ReplicaStore, O: Effects>(
         &mut self,
         steps: &mut Steps,
