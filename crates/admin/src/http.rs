@@ -1,7 +1,7 @@
-//! The part of HTTP/1.1 needed to serve a few pages: parsing request heads and encoding responses.
+//! Minimal HTTP/1.1 for the admin port: parses request headers and encodes responses.
 //!
-//! Bytes in, bytes out; the server performs the I/O. After a request with a body the
-//! connection closes, since most pages do not read it.
+//! The module works on bytes; the server does the I/O. The connection closes after a request with a
+//! body, since most endpoints do not read the body.
 
 use std::fmt::Write;
 
@@ -17,8 +17,9 @@ pub const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 /// Media type of JSON.
 pub const JSON: &str = "application/json";
 
-/// What browsers are told with every response. Names of keys and clients are chosen by strangers, so nothing runs
-/// but the console's own files, no text becomes markup, and no other site embeds or frames a page.
+/// Security headers sent with every response. Untrusted clients choose key and client names, so
+/// only the console's own files may run, no text becomes markup, and no other site may embed or
+/// frame a page.
 const BROWSER_RULES: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; \
     style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
     frame-ancestors 'none'; require-trusted-types-for 'script'\r\n\
@@ -96,7 +97,7 @@ pub struct HttpRequest<'b> {
     pub method: Method,
     /// The path, with a query if there is one.
     pub target: &'b [u8],
-    /// The field that says who the client is.
+    /// The `Authorization` header, which identifies the client.
     pub authorization: Option<&'b [u8]>,
     /// The field `Host`.
     pub host: Option<&'b [u8]>,
@@ -108,7 +109,7 @@ pub struct HttpRequest<'b> {
     /// Whether it has the field `Ringlane-Console`. A browser lets a page of another origin send that only after
     /// the server has agreed, which this one never does.
     pub is_from_console: bool,
-    /// Whether a body follows, which nobody reads.
+    /// Whether a body follows. The body is never read.
     pub has_body: bool,
     /// Whether the client may send another request on the connection.
     pub keep_alive: bool,
@@ -147,7 +148,7 @@ impl<'b> HttpRequest<'b> {
 /// Parses the request at the start of `input`; `None` while its head is incomplete.
 ///
 /// # Errors
-/// The status that answers an invalid head. The connection cannot be used any longer.
+/// The status to return for an invalid head. The connection cannot be used any longer.
 pub fn parse(input: &[u8]) -> Result<Option<HttpRequest<'_>>, HttpStatus> {
     let head = Head::parse(input).map_err(|refusal| match refusal.status.starts_with("431") {
         true => HttpStatus::HeadTooLarge,

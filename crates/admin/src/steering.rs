@@ -1,8 +1,10 @@
-//! What operators ask of a node on its admin port, and the proof that they may.
+//! Cluster administration requests on the admin port (drain, forget, promote, reweight, key
+//! rotation) and their authentication.
 //!
-//! `POST /cluster/forget/n3?force`: a command, the node it is about, and options. Where the cluster has a key, the
-//! request carries a tag made with it, over the time and everything asked, so that nobody can change it, use it
-//! again or use it with another node. Refused: to send the key, which anyone on the way could read.
+//! A request such as `POST /cluster/forget/n3?force` names a command, the target node and options.
+//! If the cluster has a key, the request carries a MAC under that key over the time and the whole
+//! request, so it cannot be altered, replayed or used with another node. Rejected alternative:
+//! sending the key itself, which an eavesdropper could read.
 
 use std::fmt::Write;
 use std::time::Duration;

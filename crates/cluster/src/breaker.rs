@@ -1,13 +1,13 @@
-//! The circuit breaker of one peer: decides whether requests to it are worth sending.
+//! Per-peer circuit breaker: decides whether requests to a peer are worth sending.
 //!
 //! ```text
-//! closed --half of a window's requests failed--> open --30 s--> half-open --trial answered--> closed
+//! closed --half of a window's requests failed--> open --30 s--> half-open --trial succeeded--> closed
 //!                                                 ^----------------trial failed-----|
 //! ```
 //!
-//! A peer that is slow or half dead costs every request to it a timeout. The breaker turns that
-//! into an immediate refusal, which the coordinator handles like a dead replica: it asks another
-//! one, or stores a hint. In the half-open state one request is sent as a trial; the others wait
+//! Every request to a slow or half-dead peer costs a timeout. The breaker turns that timeout into
+//! an immediate refusal, which the coordinator handles like a dead replica: it tries another
+//! replica or stores a hint. In the half-open state one request is sent as a trial; the others wait
 //! for its outcome.
 
 use std::time::Duration;
@@ -103,7 +103,7 @@ impl Breaker {
         }
     }
 
-    /// A request was answered. Returns whether that closes the breaker.
+    /// Records a reply to a request. Returns whether the reply closes the breaker.
     #[inline]
     pub fn succeeded(&mut self, now: Instant) -> bool {
         match &mut self.state {
@@ -111,13 +111,13 @@ impl Breaker {
                 self.count(0, now);
                 false
             }
-            // An answer to a request from before the breaker opened is old, but the peer did
-            // answer; the trial that this saves would only confirm it.
+            // The request may predate the opening of the breaker, but the peer did reply; a trial
+            // would only confirm that.
             State::Open { .. } | State::HalfOpen { .. } => self.reset(now),
         }
     }
 
-    /// A request got no answer. Returns whether that newly opens the breaker.
+    /// Records a request that got no reply. Returns whether this failure opens the breaker.
     pub fn failed(&mut self, now: Instant) -> bool {
         match &mut self.state {
             State::Closed { .. } => {
@@ -166,7 +166,7 @@ impl Breaker {
         *requests += 1;
         *failures += failure;
         debug_assert!(*failures <= *requests, "a failure is one of the requests");
-        // An answer shows that the peer is there, whatever was before it.
+        // A reply proves that the peer is reachable, regardless of earlier failures.
         let judged = failure > 0 && *requests >= self.settings.requests_min;
         if judged && *failures * 100 >= *requests * self.settings.failures_percent {
             self.open(now);

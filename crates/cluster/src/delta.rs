@@ -1,9 +1,11 @@
-//! Amendments: what a write has done to a large collection, for replicas that hold the version before it.
+//! Deltas: the commands that a write applied to a large collection, sent to replicas that hold the
+//! previous version.
 //!
-//! One travels as the value of a [record](Form::Amended), whose version, deadline and marks are those after the write.
+//! A delta travels as the value of a [record](Form::Amended), whose version, expiry time and marks
+//! are those after the write.
 //!
 //! ```text
-//! amendment  base u64 | is fresh u8 | function u16 | length u32 | arguments | function u16 | ...
+//! delta  base u64 | is fresh u8 | command u16 | length u32 | arguments | command u16 | ...
 //! ```
 
 use super::record::{Content, Form, Live, Record};
@@ -31,7 +33,7 @@ pub struct SentDelta<'b> {
 }
 
 impl<'b> SentDelta<'b> {
-    /// The amendment that `record` is, if it is one.
+    /// Returns the delta in `record`, if the record holds one.
     pub fn of(record: &Record<'b>) -> Option<Self> {
         let Content::Live(Live { form: Form::Amended, value: Value::Whole(bytes), .. }) =
             record.content
@@ -57,9 +59,10 @@ impl<'b> SentDelta<'b> {
         })
     }
 
-    /// The calls of `record` behind their first `from` bytes, until they have `bytes`, as an amendment that is made in
-    /// `part`; and where the rest begins, if there is one. All parts but the first amend the version that they make.
-    /// Any other record is its own only part.
+    /// Builds in `part` a delta of the calls in `record` from byte offset `from`, until they reach
+    /// `bytes` bytes. Also returns the offset of the remaining calls, if any. Every part but the
+    /// first has the record's own version as its base. A record that is not a delta is returned
+    /// whole.
     pub(crate) fn part_of<'p>(
         record: &Record<'p>,
         from: usize,
@@ -94,7 +97,7 @@ impl<'b> SentDelta<'b> {
     }
 }
 
-/// An amendment while the requests of its write are performed.
+/// A delta under construction while the requests of its write execute.
 #[derive(Debug)]
 pub(crate) struct Draft {
     bytes: Vec<u8>,
@@ -111,8 +114,8 @@ impl Draft {
         Self { bytes, is_spoilt: false }
     }
 
-    /// Adds an operation that `store` has just performed with this encoded response, on a key that
-    /// `had_collection` or not.
+    /// Adds an operation that `store` has just executed, with its encoded response.
+    /// `had_collection` is whether the key held a collection before.
     pub(crate) fn add(
         &mut self,
         (operation, response): (&Operation<'_>, &[u8]),

@@ -1,7 +1,8 @@
-//! The latest amendments of a core's large collections, for replicas that have missed some.
+//! Log of the latest deltas of a core's large collections, for replicas that have missed some.
 //!
-//! Those of one key form a chain, each made on the version of the one before. All together have a bound, beyond which
-//! the oldest go: a replica that is further behind copies its collection.
+//! The deltas of one key form a chain, each based on the version that the previous delta produced.
+//! The log has a size limit, beyond which the oldest deltas are dropped; a replica that lags
+//! further copies the whole collection.
 
 use std::collections::VecDeque;
 
@@ -11,12 +12,12 @@ use super::record::{Record, RecordBuf};
 use super::version::Version;
 use ringlane_types::key::{Key, KeyBuf};
 
-/// What an amendment takes besides its bytes and its key.
+/// Memory overhead of a delta, besides its bytes and its key.
 const OVERHEAD_BYTES: usize = 160;
 /// Most that go for one that comes, so that a lower bound is reached without a long turn.
 const DROPPED_MAX: usize = 1024;
 
-/// The amendments of one core.
+/// The deltas of one core.
 #[derive(Debug)]
 pub(crate) struct DeltaLog {
     chains: KeyMap<VecDeque<RecordBuf>>,
@@ -35,7 +36,8 @@ impl DeltaLog {
         Self { chains: KeyMap::new(hasher), order: VecDeque::new(), bytes: 0 }
     }
 
-    /// Adds `record` if it is an amendment, and drops others while there are more than `bytes_max`.
+    /// Adds `record` if it is a delta, and drops the oldest deltas while the log exceeds
+    /// `bytes_max`.
     pub(crate) fn add(&mut self, key: Key<'_>, record: &Record<'_>, bytes_max: usize) {
         let Some(SentDelta { base, .. }) = SentDelta::of(record) else { return };
         for _ in 0..DROPPED_MAX {
@@ -70,7 +72,7 @@ impl DeltaLog {
         }
     }
 
-    /// The amendment that made `version` of a key.
+    /// Returns the delta that produced `version` of a key.
     pub(crate) fn get(&self, key: Key<'_>, version: Version) -> Option<Record<'_>> {
         let chain = self.chains.get(key)?;
         Some(chain[chain.binary_search_by_key(&version, RecordBuf::version).ok()?].get())
@@ -82,7 +84,8 @@ impl DeltaLog {
         is_between && self.between(key, earlier, held).is_some()
     }
 
-    /// The amendments that make the latest version of a key, `held`, of version `from`, if all are here.
+    /// Returns the deltas that lead from version `from` of a key to its latest version, `held`, if
+    /// the log has them all.
     pub(crate) fn between(
         &self,
         key: Key<'_>,

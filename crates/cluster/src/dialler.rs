@@ -1,10 +1,10 @@
-//! Which links this node dials, and when it retries.
+//! Decides which links to other nodes this node dials, and when it retries.
 //!
-//! The control executors link first: that link reports how many cores the other node has, and
-//! thereby which links between cores there are. A failed dial is repeated after a pause that
-//! doubles up to [`BACKOFF_MAX`], shortened at random so that nodes that lost the same peer do not
-//! return in step. A link that was lost soon after it was established counts as failed, otherwise
-//! two nodes that disagree would dial without pause.
+//! The control executors connect first: their link reports how many cores the other node has, and
+//! therefore which core-to-core links are needed. A failed dial is retried with exponential backoff
+//! up to [`BACKOFF_MAX`], with jitter so that nodes that lost the same peer do not reconnect in
+//! step. A link that is lost soon after it was established counts as a failed dial; otherwise two
+//! nodes that disagree would dial without pause.
 //!
 //! Only the node with the smaller key dials; the other side waits.
 
@@ -44,7 +44,7 @@ pub struct Dial {
     pub link: LinkId,
     /// Where the other node listens.
     pub address: SocketAddr,
-    /// Tells this link from earlier ones between the same two. Never 0.
+    /// Distinguishes this link from earlier links between the same endpoints. Never 0.
     pub serial: u64,
 }
 

@@ -1,27 +1,27 @@
-//! The send queue of a link to one peer, its order, and the peer's flow control.
+//! Send queue of a link to one peer: message ordering and credit-based flow control.
 //!
-//! A link carries requests and answers, short and long, and none of them may block the others for
-//! its whole length. The short messages of a turn are sent together as one frame. A message longer
-//! than [`LONG_BYTES`] is queued separately and sent in pieces, each a frame of its own; between
-//! two sends, short messages go first.
+//! A link carries requests and replies, short and long, and no message may block the others for its
+//! whole length. The short messages of a turn are sent together as one frame. A message longer than
+//! [`LONG_BYTES`] is queued separately and sent in pieces, each in its own frame; between two
+//! sends, short messages go first.
 //!
 //! ```text
-//! frame body   messages, each behind its length
+//! frame body   messages, each prefixed with its length
 //!            | mark u32 | bytes of the whole message u32 | a piece of it
 //!            | mark u32 | pieces' bytes allowed so far u64
 //! mark         ffffff00, 01, 02: a piece, by class; 03, 04, 05: credit for those
 //! ```
 //!
-//! Pieces are sent on credit, for each [`Class`] separately, so that none can hold up the others:
-//! [`UNASKED_BYTES`] may come at any time, and of a message that was admitted up to
-//! [`WINDOW_BYTES`] more than were taken. Which messages are admitted, of all links of a core, is
-//! up to [`Arrivals`]: what arrives in part is bounded, and so is what other nodes hand on to be
-//! coordinated. The rest waits where it comes from. The refused alternative, to stop reading a
-//! connection, would also stop the answers that make room again.
+//! Pieces are sent on credit, separately for each [`Class`], so that no class can hold up the
+//! others. A sender may send [`UNASKED_BYTES`] at any time and, of an admitted message, up to
+//! [`WINDOW_BYTES`] more than the receiver has consumed. [`Arrivals`] admits messages across all
+//! links of a core: it bounds both partly received messages and the requests that other nodes
+//! forward for coordination. All other messages wait at their sender. Rejected alternative: to stop
+//! reading a connection, which would also block the replies that free memory.
 //!
-//! The queue on the sender's side is bounded, too: before queueing a request, the caller checks
-//! whether it fits ([`Sending::is_full`]) and otherwise keeps it. Answers are never refused here,
-//! since the requester waits for them; before a long one is built, the same is checked.
+//! The sender's queue is bounded too: before queueing a request, the caller checks whether it fits
+//! ([`Sending::is_full`]) and otherwise holds it back. Replies are never refused here, since the
+//! requester waits for them; the same check is made before a long reply is built.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -69,9 +69,9 @@ const _: () = {
 /// A kind of messages with credit of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Performed on arrival: replicas' writes and reads, and messages without an answer.
+    /// Executed on arrival: replica writes and reads, and messages that get no reply.
     Request,
-    /// Answers.
+    /// Replies.
     Reply,
     /// Clients' requests that the receiver is to coordinate, for which it needs memory of its own.
     Forward,
@@ -197,8 +197,8 @@ struct LongMessage {
 }
 
 impl Sending {
-    /// An empty queue. It takes at most about `queue_bytes_max` bytes of requests, and of long
-    /// answers; messages longer than `message_bytes_max` are dropped.
+    /// Creates an empty queue that holds at most about `queue_bytes_max` bytes of requests, and as
+    /// many of long replies. Messages longer than `message_bytes_max` are dropped.
     pub fn new(sealer: Sealer, queue_bytes_max: usize, message_bytes_max: usize) -> Self {
         let long = || Long { messages: VecDeque::new(), bytes: 0, sent: 0, allowed: UNASKED_BYTES };
         Self {
@@ -266,7 +266,7 @@ impl Sending {
         long.allowed = long.allowed.max(up_to);
     }
 
-    /// Tells the peer with the next send that it may send up to `up_to` bytes of `class`.
+    /// Grants the peer, with the next send, credit for up to `up_to` bytes of `class`.
     pub fn grant_credit(&mut self, class: Class, up_to: u64) {
         self.owed[class as usize] = Some(up_to);
     }

@@ -1,8 +1,8 @@
-//! Up to which version each database is flushed.
+//! Tracks the version up to which each database is flushed (FLUSHDB, FLUSHALL, `flush_all`).
 //!
-//! A flush covers one database or all of them, and removes what is older than its version. So what
-//! a node knows of all flushes is one version for each database, and of two nodes' knowledge the
-//! newer version of each holds, in whatever order they hear of the flushes.
+//! A flush covers one database or all of them, and removes the records older than its version. One
+//! version per database therefore summarises all flushes. Two nodes merge their state by taking the
+//! newer version for each database, so the order in which they learn of flushes does not matter.
 
 use super::version::Version;
 use ringlane_types::key::{Database, Databases};

@@ -1,16 +1,17 @@
-//! Frames between nodes: encrypted, authenticated, and never accepted twice.
+//! Framing of the links between nodes, with encryption, authentication and replay protection.
 //!
-//! A frame carries one core's messages of a turn for a peer, usually many. With a cluster key each
-//! frame is encrypted and ends in a tag over all of it, and its sequence number is accepted once: a frame
-//! recorded and replayed by an eavesdropper is refused, in the same session by the number, in
-//! another one by the tag, since every session has its own keys (see `handshake`).
+//! A frame carries the messages, usually many, that one core sends to a peer in one turn. With a
+//! cluster key each frame is encrypted and ends in an authentication tag over the whole frame, and
+//! its sequence number is accepted only once. A replayed frame is rejected by its sequence number
+//! in the same session, and by its tag in another session, since every session has its own keys
+//! (see `handshake`).
 //!
 //! ```text
 //! | body length u32 | sequence u64 | body | tag, 16 bytes, only with a key |     little-endian
 //! ```
 //!
-//! The cipher is AES-256-GCM, with the sequence number as its nonce and the head as associated data.
-//! Frames may overtake each other within a window, so several connections can share a session.
+//! The cipher is AES-256-GCM, with the sequence number as nonce and the header as associated data.
+//! Frames may be reordered within a window, so several connections can share a session.
 
 use aes_gcm::{AeadInOut, Aes256Gcm, KeyInit};
 
@@ -201,7 +202,7 @@ impl Default for ReplayWindow {
 }
 
 impl ReplayWindow {
-    /// Whether `sequence` is new, and not too old to tell. Zero never is.
+    /// Whether `sequence` is new and not older than the replay window. Zero is never accepted.
     pub fn accept(&mut self, sequence: u64) -> bool {
         if sequence == 0 || sequence.saturating_add(REPLAY_WINDOW) <= self.greatest {
             return false;

@@ -1,11 +1,12 @@
-//! The handshake on a new connection: exchanges facts and proves that both sides hold the cluster's
-//! key.
+//! Handshake on a new connection between nodes: exchanges node parameters (*facts*) and proves that
+//! both sides hold the cluster key.
 //!
-//! The dialler states its identity and the requested core, the other side answers with its own
-//! facts, and each adds its message of a Noise handshake under the cluster's key (see `noise`), which
-//! yields two session keys, one per direction (see `frame`). So nothing recorded in one session is
-//! valid in another, and whoever gets the cluster's key later cannot read it. Without a key the same
-//! facts are exchanged and nothing is proved or encrypted.
+//! The dialler states its identity and the requested core, and the acceptor replies with its own
+//! facts. Each side adds its message of a Noise handshake under the cluster key (see `noise`),
+//! which yields two session keys, one per direction (see `frame`). Traffic recorded in one session
+//! is therefore invalid in another, and cannot be decrypted by an attacker that obtains the cluster
+//! key later. Without a key the same facts are exchanged, but nothing is authenticated or
+//! encrypted.
 //!
 //! ```text
 //! dialler                                    acceptor
@@ -21,19 +22,19 @@
 //!          from version 18: | affiliation u8 | cluster id u64
 //! ```
 //!
-//! Without a key no side proves its identity. But gossip gives each member a cookie, at the address
-//! at which it was seen to answer, and the dialler presents it as its *pass*: so the acceptor can
-//! refuse a caller that is not a member, or that claims to be one whose datagrams it does not
-//! receive.
+//! Without a key neither side proves its identity. However, gossip sends each member a cookie at
+//! the address from which it has replied, and the dialler presents that cookie as its *pass*. The
+//! acceptor can thus refuse a caller that is not a member, or that claims to be a member whose
+//! datagrams it does not receive.
 //!
-//! A hello may be a recording, hence the proof. Facts are authenticated but not hidden, so that every
-//! refusal can state its reason, which appears in both logs. Refused: TLS, which would need an
-//! authority where nodes share a secret.
+//! The proof is needed because a hello may be a replay. Facts are authenticated but not encrypted,
+//! so that every refusal can state its reason, which both nodes log. Rejected alternative: TLS,
+//! which would need a certificate authority although the nodes already share a secret.
 //!
 //! The dialler proposes the highest version that both nodes speak, and the acceptor replies in it.
 //! Gossip carries each node's highest version, because version 17 refuses any other hello.
 //!
-//! Two nodes dial each other once: the one with the smaller key dials.
+//! Only one of two nodes dials: the node with the smaller key.
 
 use std::sync::Arc;
 
@@ -188,7 +189,7 @@ pub struct LinkSession {
     pub opener: Opener,
 }
 
-/// Who asks for a link, as it says.
+/// The identity that a dialling node claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// The node.
@@ -223,7 +224,7 @@ enum State {
     Dialled { peer: Peer, core: u16, exchange: Option<Exchange> },
     /// Accepted; the hello is due.
     Accepted(Zeroizing<Ephemeral>),
-    /// The hello was answered; the proof is due.
+    /// The welcome has been sent; the proof is expected next.
     Welcomed { other: PeerHello, keys: Option<SessionKeys> },
     /// Nothing is due.
     Over,
@@ -239,8 +240,8 @@ enum Kind {
 }
 
 impl Handshake {
-    /// Begins the handshake of `party`'s core `core` with `peer`, which was dialled and by gossip
-    /// told this node `pass`. The first message is appended to `out`.
+    /// Begins the handshake of `party`'s core `core` with the dialled `peer`, which gave this node
+    /// `pass` by gossip. The first message is appended to `out`.
     pub fn dial(
         party: Arc<Party>,
         core: u16,
@@ -257,7 +258,7 @@ impl Handshake {
         Self { party, state: State::Dialled { peer, core, exchange } }
     }
 
-    /// The other side of a handshake that somebody begins.
+    /// Begins the acceptor's side of a handshake.
     pub fn accept(party: Arc<Party>, ephemeral: Ephemeral) -> Self {
         Self { party, state: State::Accepted(ephemeral.into()) }
     }
@@ -428,7 +429,7 @@ impl Handshake {
         Ok((other, [&body[..body.len() - noise.len()], noise]))
     }
 
-    /// Refuses who does not belong here.
+    /// Refuses a peer that is not eligible for this cluster.
     fn check_eligible(&self, other: &PeerHello) -> Result<(), HandshakeError> {
         let listed = &self.party.listed;
         let reason = match self.party.terms.refuse(&other.terms) {

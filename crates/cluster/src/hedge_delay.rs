@@ -1,8 +1,9 @@
-//! How late an answer has to be before a read is sent to another replica as well.
+//! Adaptive delay for hedged reads: how long to wait for a reply before also sending the read to
+//! another replica.
 //!
-//! The delay of a node follows its own answers: it is the shortest of a few within which 49 of 50
-//! come. Answers in time cost nothing here, since the circuit breaker counts them anyway. Refused: a
-//! histogram of latencies, which every answer would have to update.
+//! A node's delay follows its own latency: it is the shortest of a few fixed delays within which 49
+//! of 50 replies arrive. Timely replies cost nothing here, since the circuit breaker counts them
+//! anyway. Rejected alternative: a latency histogram, which every reply would have to update.
 
 use std::time::Duration;
 
@@ -12,16 +13,16 @@ use ringlane_types::time::Instant;
 pub(crate) const HEDGE_AFTER_MIN: Duration = Duration::from_millis(5);
 /// The longest delay.
 pub(crate) const HEDGE_AFTER_MAX: Duration = Duration::from_millis(40);
-/// One answer in this many may be late.
+/// One reply in this many may be late.
 const LATE_PART: u32 = 50;
-/// Fewer late answers say nothing.
+/// Fewer late replies than this are not significant.
 const LATE_MIN: u32 = 10;
 
 /// The delay of one node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HedgeDelay {
     delay: Duration,
-    /// Answers that came later than that, or not yet, in the current window.
+    /// Replies in the current window that arrived after the delay, or are still overdue.
     late: u32,
     /// When that window began.
     window: Instant,
@@ -43,7 +44,7 @@ impl HedgeDelay {
         self.delay
     }
 
-    /// One more answer of the current window is late, in which `replies` have come so far.
+    /// Records a late reply in the current window, in which `replies` replies have arrived so far.
     pub(crate) fn record_late(&mut self, replies: u32) {
         self.late += 1;
         if self.late >= LATE_MIN && self.late > replies / LATE_PART {

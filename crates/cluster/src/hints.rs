@@ -1,12 +1,12 @@
-//! Hints: writes stored for unreachable replicas, and their handoff.
+//! Hinted handoff: stores writes for unreachable replicas and delivers them later.
 //!
 //! A hint never counts towards a quorum; it only saves a returning replica the wait for
-//! anti-entropy. So it may be lost: with its node, by age, or at the limit in bytes, when the
-//! oldest hint for the same replica is dropped. Every loss is counted. A newer write to a key
+//! anti-entropy. A hint may therefore be lost: with its node, by age, or at the memory limit, where
+//! the oldest hint for the same replica is dropped. Every loss is counted. A newer write to a key
 //! replaces the older hint, so a hot key costs one hint however long its replica is absent.
 //!
-//! Hints are delivered in the order in which they were created, a window at a time, and dropped
-//! when the replica confirms them. Unconfirmed ones are sent again.
+//! Hints are delivered in creation order, a window at a time, and dropped when the replica
+//! acknowledges them. Unacknowledged hints are sent again.
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::RandomState;
@@ -49,7 +49,7 @@ pub struct HintCounters {
     pub handed_over: u64,
     /// Replaced by a newer write to the same key.
     pub replaced: u64,
-    /// Dropped for lack of room.
+    /// Hints dropped at the memory limit.
     pub dropped_for_capacity: u64,
     /// Dropped for age, or because their replica is permanently gone.
     pub dropped_for_age: u64,

@@ -1,15 +1,15 @@
-//! Hot keys: detected by a sketch, and answered briefly from a cached copy.
+//! Detects hot keys with a sketch and serves their reads from a short-lived cached copy.
 //!
 //! A single very popular key makes its node the bottleneck of the cluster, however many nodes there
-//! are. So each core counts the keys it requests from other nodes, and caches the answers of the
-//! hottest for at most a second. A copy may be stale by that much; in strict clusters keys are
-//! counted but not cached.
+//! are. Each core therefore counts the keys that it requests from other nodes, and caches the
+//! responses for the hottest keys for at most a second. A copy may be stale by that much; in strict
+//! clusters keys are counted but not cached.
 //!
-//! Counting is the space-saving sketch (Metwally, Agrawal, El Abbadi, 2005): a fixed number of keys
-//! have counters, and a new key takes over the smallest one with its count. A key whose share of
-//! requests is several times the reciprocal of that number is soon among them. A count taken over
-//! from other keys does not make it hot. Counts are per window; a key is hot while its count of
-//! this window or the previous one reached the threshold.
+//! Counting uses the space-saving sketch (Metwally, Agrawal, El Abbadi, 2005): a fixed number of
+//! keys have counters, and a new key takes over the smallest counter with its count. A key whose
+//! share of requests is several times the reciprocal of that number soon has a counter. A count
+//! inherited from other keys does not make a key hot. Counts are per window; a key is hot while its
+//! count in the current or the previous window has reached the threshold.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(crate) const COUNTED_MAX: usize = 64;
 /// One in this many requests for uncounted keys takes a slot, so that very many keys do not
 /// constantly displace each other. A frequently requested key gets its slot soon.
 const NEWCOMER_EVERY: u32 = 7;
-/// Overhead of a copy in bytes, besides its key and answer.
+/// Overhead of a copy in bytes, besides its key and reply.
 const OVERHEAD_BYTES: usize = 96;
 
 /// Settings of hot key detection and caching.
@@ -63,7 +63,7 @@ pub struct HotKey {
     pub key: KeyBuf,
     /// Requests in this window or the previous one, whichever is more.
     pub requests: u32,
-    /// Requests answered from a copy since it became hot.
+    /// Requests served from a copy since the key became hot.
     pub copied: u64,
 }
 
@@ -146,7 +146,7 @@ impl HotKeys {
         index.is_some_and(|index| self.sketch.counter(index).requests() >= self.settings.threshold)
     }
 
-    /// The cached answer to a plain read of `key`, while it is valid.
+    /// Returns the cached reply to a plain read of `key`, while it is valid.
     pub fn copy(&mut self, key: Key<'_>, now: Instant) -> Option<&[u8]> {
         let copy = self.copies.get(key).filter(|copy| copy.until > now)?;
         let left = copy.until.since(now);
@@ -157,7 +157,7 @@ impl HotKeys {
         Some(&copy.reply)
     }
 
-    /// Caches the answer to a plain read of a hot key, if there is room.
+    /// Caches the reply to a plain read of a hot key, if it fits.
     pub fn keep(&mut self, key: Key<'_>, reply: &[u8], now: Instant) {
         self.forget(key);
         let hot = self.is_hot(key);
@@ -186,7 +186,7 @@ impl HotKeys {
         }
     }
 
-    /// A write to the key has been answered.
+    /// Records that a write to the key has been acknowledged.
     pub fn record_written(&mut self, key: Key<'_>, now: Instant) {
         self.forget(key);
         if let Some(index) = self.sketch.find(key) {
@@ -194,8 +194,8 @@ impl HotKeys {
         }
     }
 
-    /// Whether the answer to a read that was sent at `sent` may be older than such a write: short answers
-    /// overtake long ones.
+    /// Whether the reply to a read sent at `sent` may be older than an acknowledged write. Short
+    /// replies overtake long ones.
     pub fn may_be_outdated(&self, key: Key<'_>, sent: Instant) -> bool {
         self.sketch.find(key).is_none_or(|index| self.sketch.counter(index).written >= sent)
     }

@@ -1,8 +1,8 @@
 //! A node's identity, and its encoding in gossip.
 //!
-//! A node's id never changes. Each start of its process is a new *boot*: the memory of the previous
-//! boot is lost, so it counts as another replica. Within a boot a node that was declared dead by
-//! mistake returns under the next *renewal*; its memory is still there.
+//! A node's id never changes. Each start of its process is a new *boot* (incarnation): the memory
+//! of the previous boot is lost, so the new boot counts as another replica. Within a boot, a node
+//! that was wrongly declared dead returns under the next *renewal*, with its memory intact.
 
 use core::net::SocketAddr;
 use std::fmt;
@@ -120,7 +120,7 @@ pub struct IdentityCodec;
 /// Why gossip could not be encoded or decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GossipCodecError {
-    /// No room left in the datagram. Expected: foca fills datagrams until this happens.
+    /// The datagram is full. This is expected: foca fills datagrams until it happens.
     Full,
     /// The bytes are not a message.
     Malformed,
@@ -210,7 +210,7 @@ impl foca::Codec<Identity> for IdentityCodec {
     }
 }
 
-/// All bytes or, if there is no room, none.
+/// Writes all of `bytes`, or nothing if they do not fit.
 fn put_whole(bytes: &[u8], mut buf: impl bytes::BufMut) -> Result<(), GossipCodecError> {
     if buf.remaining_mut() < bytes.len() {
         return Err(GossipCodecError::Full);

@@ -1,7 +1,7 @@
-//! A map by key and database that is asked with a borrowed key.
+//! A hash map indexed by database and key that supports lookups with a borrowed key.
 //!
-//! One table for each database in use: a key alone cannot be looked up by its database too without
-//! joining both in new memory first.
+//! Each database in use has its own table. A single table would need an allocation to join database
+//! and key before each lookup.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;

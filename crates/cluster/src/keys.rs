@@ -1,6 +1,7 @@
-//! The cluster's key, what is derived from it, and the two keys that a node knows while it is replaced.
+//! The cluster key, the keys derived from it, and the two keys that a node holds during key
+//! rotation.
 //!
-//! Keys are derived, and short messages authenticated, by BLAKE3's keyed hash.
+//! BLAKE3's keyed hash derives keys and authenticates short messages.
 
 use std::fmt;
 

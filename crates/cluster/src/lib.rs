@@ -1,7 +1,7 @@
-//! Agreement between nodes: membership, replication, and quorums.
+//! Cluster logic: membership, replication and quorums.
 //!
 //! Everything here is a state machine over events, bytes and a given time. Sockets, clocks and
-//! randomness live outside; a simulated cluster runs the same code as a real one.
+//! randomness live outside, so a simulated cluster runs the same code as a real one.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 

@@ -1,8 +1,8 @@
-//! Links: how the cores of one node reach the cores of another.
+//! Types for links, the connections between the cores of two nodes.
 //!
 //! Each core of a node has one connection with each core of every other node, so a message about a
-//! key goes directly to the core that owns it there. The transport notifies the core when a link opens
-//! and closes; what is in flight when it closes may be lost.
+//! key goes directly to the core that owns the key there. The transport notifies the core when a
+//! link opens or closes; messages in flight when it closes may be lost.
 
 use core::net::IpAddr;
 
@@ -47,7 +47,8 @@ impl PeerFacts {
     }
 }
 
-/// Where a node accepts clients. Nodes tell each other, so that each can describe all to a client.
+/// Where a node accepts clients. Nodes exchange their endpoints, so that each node can describe the
+/// whole cluster to a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientEndpoint {
     /// Its address; `None` for any of its addresses, and without TCP.
@@ -65,7 +66,8 @@ pub struct ClientEndpoint {
 pub enum PeerBuffer<'r> {
     /// Here.
     Open(&'r mut Vec<u8>),
-    /// Nowhere yet: too much is queued for that peer. The caller is notified when there is room.
+    /// No buffer yet: too much is queued for that peer. The caller is notified when space is
+    /// available.
     Full,
     /// Nowhere: there is no link.
     Unlinked,

@@ -1,12 +1,12 @@
-//! One node's view of its cluster: liveness, membership, data movement.
+//! The cluster manager: one node's state machine for liveness, membership and rebalancing.
 //!
 //! Gossip ([`Membership`]) determines liveness, the members' decisions ([`RosterConsensus`])
-//! determine the roster, and each node reports how far it has copied the ranges assigned to it. The
-//! governor combines the three: it founds the cluster or requests to join, has dead nodes removed
-//! after a while, delays decisions until the last one has been rebalanced, and notifies the cores
-//! of its node of what is in effect.
+//! determine the roster (the agreed membership), and each node reports how far it has copied the
+//! ranges assigned to it. The manager combines the three: it bootstraps the cluster or requests to
+//! join, has dead nodes removed after a while, delays a decision until the previous one has been
+//! rebalanced, and notifies its node's cores of the state in effect.
 //!
-//! There is one governor per node. It runs beside the cores and handles a few messages per second.
+//! Each node has one manager, which runs beside the cores and handles a few messages per second.
 
 use core::net::SocketAddr;
 use std::collections::BTreeMap;
@@ -76,7 +76,7 @@ use rejoin::Returning;
 use replicated::Reports;
 pub use report::Departure;
 
-/// Interval at which the governor re-evaluates its goals and reports its status to the others.
+/// Interval at which the manager re-evaluates its goals and reports its status to the other nodes.
 const ROUND_PERIOD: Duration = Duration::from_secs(1);
 /// Longest delay of a decision for nodes that are still copying.
 const HOLD_MAX: Duration = Duration::from_secs(600);
@@ -92,12 +92,13 @@ const _: () = {
     assert!(ROUND_PERIOD.as_millis() < HOLD_MAX.as_millis());
 };
 
-/// Settings of a governor.
+/// Settings of a cluster manager.
 #[derive(Clone, Debug)]
 pub struct ManagerSettings {
     /// Failure detection.
     pub membership: MembershipSettings,
-    /// Further nodes to join, by host name and port. [`ManagerEvent::Resolved`] tells where they are.
+    /// Further nodes to join, by host name and port. [`ManagerEvent::Resolved`] reports their
+    /// addresses.
     pub join_names: Vec<String>,
     /// Parameters of the ring.
     pub ring: RingParameters,
@@ -118,7 +119,7 @@ pub struct ManagerSettings {
     pub core_count: usize,
 }
 
-/// One node's governor.
+/// One node's cluster manager.
 pub struct ClusterManager {
     settings: ManagerSettings,
     seed: Xoshiro256PlusPlus,
@@ -169,7 +170,7 @@ struct Known {
 }
 
 impl ClusterManager {
-    /// The governor of the node `identity`. `seed` decides every random choice.
+    /// Creates the manager of the node `identity`. `seed` determines every random choice.
     pub fn new(identity: Identity, settings: ManagerSettings, seed: u64) -> Self {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let membership = Membership::new(identity.clone(), &settings.membership, random.random());
@@ -397,7 +398,7 @@ impl ClusterManager {
         self.consensus.roster().is_some_and(|roster| roster.has(key, boot))
     }
 
-    /// Requests this node's own membership, or its end, from members who can decide.
+    /// Asks the voting members to add this node to the roster, or to remove it if it is leaving.
     fn request_own_membership(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Identity { key, boot, .. } = *self.identity();
         let change = if self.leaving {

@@ -1,4 +1,4 @@
-//! Notices of the governor to every core of its node.
+//! Notices from the cluster manager to every core of its node.
 
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ pub enum ManagerNotice {
     Restarted {
         /// The new boot.
         boot: Boot,
-        /// The provenance of the data that the cores keep; `None` if they drop it.
+        /// The recovery metadata of the data that the cores keep; `None` if they drop the data.
         kept: Option<Arc<RecoveryMetadata>>,
     },
 }

@@ -1,7 +1,8 @@
-//! A store in plain maps: what the rules mean, with no thought for memory or speed. The simulated
-//! world and the cluster's tests run on it; the real one is the shard.
+//! A reference replica store in plain maps, which implements the rules with no regard for memory or
+//! speed.
 //!
-//! The module is compiled only for tests and with the feature `map-store`.
+//! The simulation and the cluster's tests run on this store; the real store is the shard. The
+//! module is compiled only for tests and with the feature `map-store`.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Who is alive: SWIM gossip, driven by events and a given time.
+//! Failure detection by SWIM gossip, driven by events and a given time.
 //!
 //! The crate foca implements SWIM. This module adds the timers, wraps every datagram so that only
-//! nodes of the same cluster are heard, finds the first members through the addresses of `--join`,
-//! and finds them again after a partition in which all nodes declared each other dead.
+//! nodes of the same cluster are accepted, discovers the first members through the addresses of
+//! `--join`, and rediscovers them after a partition in which all nodes declared each other dead.
 //!
 //! ```text
 //! | magic u32 | kind u8 | cluster u64 | parameters u64 | sender u64 | boot u64 | sequence u64 |
@@ -11,24 +11,24 @@
 //! kind      body                          what makes it trustworthy    what it may do
 //! gossip    foca's, from the sender's     the cookie that we gave      everything in SWIM, see
 //!           identity on                   that identity's address      `update_filter`
-//! probe     nonce, identity, padding      nothing                      an answer no longer than it
-//! join ack  nonce, identity, perhaps a    the nonce of a probe of      its identity has answered;
+//! probe     nonce, identity, padding      nothing                      a reply no longer than it
+//! join ack  nonce, identity, perhaps a    the nonce of a probe of      its identity has replied;
 //!           later boot of the prober      ours at that address         a later boot ends this one
 //! refused   nonce, reason; if the id is   the nonce; the id in use     a line in the log; see
 //!           in use address and boot       with a key also the tag      `on_id_in_use`
-//! cookie    the sender's address          the cookie that we gave      what we send there shows the
-//!                                         that address                 new one
+//! cookie    the sender's address          the cookie that we gave      what we send there carries
+//!                                         that address                 the new cookie
 //! ```
 //!
-//! With a key all but a refusal must also carry its tag. A cluster without one cannot authenticate
-//! a sender, but it can verify its address: see `contacts`.
+//! With a key, every datagram except a refusal must also carry a valid tag. A cluster without a key
+//! cannot authenticate a sender, but it can verify the sender's address: see `contacts`.
 //!
-//! With a cluster key a datagram must carry its tag and a sequence number that this sender has not
-//! used before; the number contains the time, so that a recording is useless even after our own
-//! restart. A refusal states its reason, which both sides log.
+//! With a cluster key, a datagram must also carry a sequence number that its sender has not used
+//! before. The number contains the time, so that a replay fails even after this node restarts. A
+//! refusal states its reason, which both sides log.
 //!
 //! This module decides only liveness. The roster decides which nodes hold data: a node that is
-//! unresponsive for a while stays on the roster, else every brief outage would move its keys.
+//! unresponsive for a while stays on the roster, or every brief outage would move its keys.
 
 use core::net::SocketAddr;
 use std::collections::HashMap;
@@ -98,7 +98,7 @@ const _: () = {
     );
 };
 
-/// This node's view of who is alive.
+/// This node's view of which nodes are alive.
 pub struct Membership {
     foca: Foca<Identity, IdentityCodec, Xoshiro256PlusPlus, NoCustomBroadcast>,
     swim: foca::Config,
@@ -310,8 +310,8 @@ impl Membership {
         })
     }
 
-    /// Whether this node considers everybody dead, including `node`: most likely it was itself cut
-    /// off.
+    /// Whether this node considers all others dead, including `node`. Most likely this node was
+    /// itself cut off.
     fn was_cut_off_from(&self, node: NodeKey, boot: Boot) -> bool {
         self.foca.num_members() == 0
             && self.foca.iter_membership_state().any(|member| {
@@ -320,8 +320,9 @@ impl Membership {
             })
     }
 
-    /// Returns after being cut off from all: as a renewed member that has forgotten whom it
-    /// considered dead, so that nobody hears of that and nobody else need renew itself.
+    /// Rejoins after being cut off from all nodes, as a renewed member that has forgotten which
+    /// nodes it considered dead. Those verdicts then never spread, and no other node needs to renew
+    /// itself.
     fn rejoin(&mut self, effects: &mut Vec<MembershipEffect>) {
         let identity = self.identity();
         let former = identity.life();
@@ -337,8 +338,8 @@ impl Membership {
         self.listed.as_ref().is_none_or(|listed| listed.iter().any(|id| **id == *identity.id))
     }
 
-    /// Looks for members: all of `--join` that are not known to be alive, and, if nobody is alive,
-    /// a few former members.
+    /// Probes for members: all `--join` addresses that are not known to be alive and, if no member
+    /// is alive, a few former members.
     fn send_join_probes(&mut self, now: Instant, effects: &mut Vec<MembershipEffect>) {
         let alone = self.foca.num_members() == 0;
         let recheck = std::mem::take(&mut self.declared_dead);

@@ -1,14 +1,14 @@
-//! Messages between nodes about keys and data.
+//! Wire format of the messages between nodes about keys and data.
 //!
 //! A frame's body is a sequence of length-prefixed messages, so the value of a record is simply the
 //! rest of its message and is read without a copy. Decoders accept any bytes and return
 //! [`CodecError`] instead of guessing. Requests carry the digest of the roster under which their
-//! sender located the key (`stamp`): a replica with a different roster reports that instead of
-//! acting, and both update their rosters before the operation is retried.
+//! sender located the key (`stamp`): a replica with a different roster reports the mismatch instead
+//! of acting, and both nodes update their rosters before the operation is retried.
 //!
 //! ```text
 //! body     length u32 | message | length u32 | message | ...
-//! message  tag u8 | fields in the order of their declaration | key behind its length | the rest
+//! message  tag u8 | fields in the order of their declaration | length-prefixed key | the rest
 //! record   version u64 | bits u8 | deadline u64? | flags u32? | marks u8? | token u64? | form u8? | value: the rest
 //! ```
 
@@ -44,7 +44,8 @@ pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
 pub use transaction::{CommitState, Entry, TransactionMessage};
 pub use wait::{WaitNote, Waiter};
 
-/// An operation in its coordinator's table, to route the answer. Never reused for another.
+/// Identifies an operation in its coordinator's table, to route the reply. Never reused for another
+/// operation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct OperationId(pub u64);
 
@@ -90,7 +91,7 @@ pub enum Message<'b> {
         /// What to apply.
         record: Record<'b>,
     },
-    /// Answer to [`Message::Write`].
+    /// Reply to [`Message::Write`].
     WriteReply {
         /// The writer's operation.
         operation: OperationId,
@@ -105,13 +106,13 @@ pub enum Message<'b> {
         stamp: u64,
         /// What the reader knows already; an equal version is not sent.
         known: Version,
-        /// The version under which the reader will write what it computes from the answer, and for
-        /// which it wants a promise; [`Version::NONE`] if it only reads.
+        /// The version for which the reader wants a promise, and under which it will write the
+        /// value computed from the reply; [`Version::NONE`] if it only reads.
         promise: Version,
         /// The key.
         key: Key<'b>,
     },
-    /// Answer to [`Message::Read`] and [`Message::Fetch`].
+    /// Reply to [`Message::Read`] and [`Message::Fetch`].
     ReadReply {
         /// The reader's operation.
         operation: OperationId,
@@ -129,21 +130,21 @@ pub enum Message<'b> {
     },
     /// Store this record if it is newer: a repair, a hint, or part of a range transfer.
     Merge {
-        /// Returned in the answer; 0 for no answer.
+        /// Returned in the reply; 0 requests no reply.
         ticket: u64,
         /// The key.
         key: Key<'b>,
         /// The record.
         record: Record<'b>,
     },
-    /// Answer to [`Message::Merge`]: the replica holds this or something newer.
+    /// Reply to [`Message::Merge`]: the replica holds this record or a newer one.
     Merged {
         /// The ticket.
         ticket: u64,
     },
     /// Coordinate this request, and do not forward it.
     Forward(Forward<'b>),
-    /// Answer to [`Message::Forward`].
+    /// Reply to [`Message::Forward`].
     ForwardReply {
         /// The sender's operation.
         operation: OperationId,
@@ -196,8 +197,8 @@ impl<'b> Message<'b> {
         behind_length(out, |out| self.write_fields(out));
     }
 
-    /// Appends the answer to a forwarded request; `respond` appends its encoded response, directly
-    /// from where the value is.
+    /// Appends the reply to a forwarded request; `respond` appends the encoded response, directly
+    /// from where the value is stored.
     #[inline]
     pub fn write_reply(
         operation: OperationId,
@@ -281,8 +282,8 @@ impl<'b> Message<'b> {
         }
     }
 
-    /// The key whose record the receiver of the message `bytes` will access. Answers have none, and
-    /// are not examined.
+    /// Returns the key whose record the receiver of the message `bytes` will access. Replies have
+    /// no key and are not examined.
     #[inline]
     pub fn key_of(bytes: &'b [u8]) -> Option<Key<'b>> {
         match *bytes.first()? {
@@ -309,7 +310,7 @@ impl<'b> Message<'b> {
         bytes.first() == Some(&tag::FORWARD)
     }
 
-    /// Whether the message `bytes` answers one of the receiver's.
+    /// Whether the message `bytes` is a reply to one of the receiver's messages.
     #[inline]
     pub fn is_reply(bytes: &[u8]) -> bool {
         let replies = [tag::WRITE_REPLY, tag::READ_REPLY, tag::MERGED, tag::FORWARD_REPLY];
@@ -317,7 +318,7 @@ impl<'b> Message<'b> {
         bytes.first().is_some_and(|tag| replies.contains(tag) || others.contains(tag))
     }
 
-    /// The operation whose record the receiver will access, if `bytes` is an answer to
+    /// Returns the operation whose record the receiver will access, if `bytes` is a reply to
     /// [`Message::Read`] or [`Message::Fetch`].
     #[inline]
     pub(crate) fn replied_read(bytes: &[u8]) -> Option<OperationId> {

@@ -1,4 +1,5 @@
-//! What a node holds and serves. Members exchange it, so that any node can show the cluster's totals.
+//! Usage statistics of a node, which members exchange so that any node can report the cluster's
+//! totals.
 
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -18,7 +19,7 @@ pub struct NodeUsage {
 }
 
 impl NodeUsage {
-    /// Each figure with its name.
+    /// Returns each statistic with its name.
     pub fn stats(&self) -> [(&'static str, u64); 5] {
         [
             ("items", self.items),

@@ -1,8 +1,8 @@
 //! Decides which other nodes are worth sending requests to.
 //!
 //! Three sources are combined: gossip (alive or dead), the link (connected or not) and the circuit
-//! breaker (answering or not). Any of them can be the first to know. The result only selects which
-//! nodes to ask and which to store hints for; it never counts towards a quorum.
+//! breaker (replying or not). Any of them can be the first to detect a failure. The result only
+//! selects which nodes to ask and which to store hints for; it never counts towards a quorum.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -105,13 +105,13 @@ impl Peers {
         self.signs.get(&peer).is_some_and(|signs| signs.moved > since)
     }
 
-    /// How long an answer of `node` may take before another node is asked, too.
+    /// How long a reply from `node` may take before the request is hedged to another node.
     pub(crate) fn hedge_after(&mut self, node: NodeKey) -> Duration {
         let Some(peer) = self.peers.get_mut(&node) else { return Duration::ZERO };
         peer.hedge_delay.in_window(peer.breaker.window().0)
     }
 
-    /// An answer of `peer`, which was asked at `since`, is late.
+    /// Records that the reply from `peer` to a request sent at `since` is late.
     pub(crate) fn record_late(&mut self, peer: PeerCore, since: Instant, now: Instant) {
         if let Some(node) = self.peers.get_mut(&peer.node) {
             node.hedge_delay.record_late(node.breaker.window().1);
@@ -133,7 +133,7 @@ impl Peers {
         now < self.stalled_until
     }
 
-    /// Whether `peer` owes answers, and nothing has come from it since it was late.
+    /// Whether `peer` owes replies and has sent nothing since it became late.
     pub(crate) fn is_stalled(&self, peer: PeerCore, now: Instant) -> bool {
         self.is_stalled_for(peer, Duration::ZERO, now)
     }
@@ -190,7 +190,7 @@ impl Peers {
         }
     }
 
-    /// A request admitted by [`Peers::admits`] was not sent after all, for lack of room.
+    /// Records that a request admitted by [`Peers::admits`] was not sent, for lack of space.
     pub(crate) fn not_sent(&mut self, node: NodeKey, now: Instant) {
         let peer = self.peers.get_mut(&node);
         peer.expect("only a known node admits requests").breaker.not_sent(now);
@@ -237,7 +237,7 @@ impl Peers {
         }
     }
 
-    /// A request to `node` was answered.
+    /// Records that `node` replied to a request.
     #[inline]
     pub fn succeeded(&mut self, node: NodeKey, now: Instant) {
         if let Some(peer) = self.peers.get_mut(&node)
@@ -247,7 +247,7 @@ impl Peers {
         }
     }
 
-    /// A request to `node` got no answer, or its link was lost.
+    /// Records that a request to `node` got no reply, or that its link was lost.
     pub fn failed(&mut self, node: NodeKey, now: Instant) {
         if let Some(peer) = self.peers.get_mut(&node)
             && peer.breaker.failed(now)

@@ -1,16 +1,17 @@
-//! Promises of a replica to nodes that are about to write a computed value.
+//! Per-key Paxos promises, which a replica gives to nodes that are about to do a read-modify-write.
 //!
 //! A node that computes a write from the current value first asks a read quorum, and announces the
-//! version that the write will have. A replica that answers promises to refuse writes of other
-//! nodes to the key under an older version. So of two nodes that compute from the same record at
-//! most one is acknowledged, even if the other was paused in between or its clock is ahead: its
-//! version shows when it began, and a write in the meantime was either refused by one of the quorum
-//! or has a newer version. This is the first phase of Paxos, with versions as ballots, as in
+//! version that the write will have. A replica that replies promises to refuse other nodes' writes
+//! to the key under an older version. Of two nodes that compute from the same record, at most one
+//! is therefore acknowledged, even if the other was paused in between or its clock is ahead: its
+//! version shows when it began, and a write in the meantime was either refused by a member of the
+//! quorum or has a newer version. This is the first phase of Paxos, with versions as ballots, as in
 //! CASPaxos (Rystsov, 2018), run per key.
 //!
-//! The latest promises are kept with the hash of their key. Older ones are merged per slot of keys, so that
-//! their memory is constant and they need not be revoked. A write that is older than those may be refused for
-//! another key's promise, but only once: the refusal carries the version, and the writer retries with a newer one.
+//! The latest promises are kept with the hash of their key. Older promises are merged per slot of
+//! keys, so that their memory is constant and they need not be revoked. A write that is older than
+//! the merged promises may be refused because of another key's promise, but only once: the refusal
+//! carries the version, and the writer retries with a newer one.
 
 use super::version::Version;
 

@@ -1,14 +1,15 @@
-//! Quorums: how many replicas must answer, and what follows from that.
+//! Replication factor, read and write quorums, and the guarantees that follow from them.
 
 use ringlane_types::request::Consistency;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
-/// How many replicas store a key and how many must participate in an operation. Valid: no quorum is
-/// zero or above the number of replicas.
+/// How many replicas store a key and how many must participate in an operation. Always valid: no
+/// quorum is zero or above the number of replicas.
 ///
-/// What a cluster promises, and how it copies ranges, follows from the quorums that all its nodes were started with.
-/// Its roster can raise them, which is as if every client asked for more: no promise can break by that, or when it is
-/// taken back. Refused: going below, since a smaller read quorum would miss what was written before.
+/// A cluster's guarantees, and how it copies ranges, follow from the quorums that all its nodes
+/// were started with. The roster can raise the quorums, which is as if every client asked for more:
+/// neither raising them nor reverting that breaks a guarantee. Rejected alternative: going below
+/// the startup quorums, since a smaller read quorum would miss earlier writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replication {
     replicas: u8,
@@ -49,9 +50,9 @@ impl Default for Replication {
 }
 
 impl Replication {
-    /// `replicas` replicas, of which `write_quorum` must acknowledge a write and `read_quorum` must
-    /// answer a read. `None` if a quorum is zero or above the number of replicas, or that is not 1
-    /// to 8.
+    /// Creates a setting with `replicas` replicas, of which `write_quorum` must acknowledge a write
+    /// and `read_quorum` must reply to a read. Returns `None` if a quorum is zero or above the
+    /// number of replicas, or if that number is not 1 to 8.
     pub const fn new(replicas: u8, write_quorum: u8, read_quorum: u8) -> Option<Self> {
         if replicas >= 1
             && replicas as usize <= ringlane_ring::REPLICAS_MAX
@@ -96,7 +97,7 @@ impl Replication {
         self.writes
     }
 
-    /// Replicas that must answer a read.
+    /// Replicas that must reply to a read.
     #[expect(clippy::misnamed_getters, reason = "what is in effect, not what the flags said")]
     pub const fn read_quorum(self) -> u8 {
         self.reads
@@ -125,7 +126,7 @@ impl Replication {
         self.write_quorum as usize
     }
 
-    /// Whether the replicas that answered a read, `read` of them, may be none of those that have
+    /// Whether the `read` replicas that replied to a read may include none of the replicas that
     /// acknowledged a write.
     pub(crate) const fn may_miss_writes(self, read: u8) -> bool {
         read + self.write_quorum <= self.replicas
@@ -161,8 +162,9 @@ impl Replication {
         needed
     }
 
-    /// Whether the copies of a dead node can be made again from those of the others while it may
-    /// still return. Where it could answer a quorum of its own, only its end makes that safe.
+    /// Whether a dead node's data can be re-replicated from the other replicas while the node may
+    /// still return. If the node could form a quorum by itself, that is safe only once it is gone
+    /// for good.
     pub(crate) const fn replaces_dead(self) -> bool {
         let others = (self.replicas - 1) as usize;
         self.replicas > 1 && (!self.is_strict() || self.copies_needed(others + 1) <= others)
@@ -173,7 +175,7 @@ impl Replication {
         self.needed(consistency, self.writes)
     }
 
-    /// Answers that a read with this consistency needs.
+    /// Replies that a read with this consistency needs.
     pub const fn reads_for(self, consistency: Consistency) -> u8 {
         self.needed(consistency, self.reads)
     }

@@ -1,11 +1,13 @@
-//! Where a node's data comes from: what is saved with it, so that a later process can tell whether it may use it.
+//! Recovery metadata: saved with a node's data, so that a later process can decide whether the data
+//! is safe to use.
 //!
-//! Old values are harmless, since newer ones beat them. What is dangerous is a value that has been deleted and whose
-//! tombstone nobody has any more. So two times decide: up to when the data has taken part in all deletions, and from
-//! when on its tombstones are complete. Data may meet other data if it was current when the other's tombstones begin.
+//! Old values are harmless, since newer values override them. The danger is a deleted value whose
+//! tombstone no node has any more. Two times therefore decide: the time up to which the data has
+//! received all deletions, and the time since which its tombstones are complete. Data may be merged
+//! with other data if it was still current when the other data's tombstones begin.
 //!
-//! Refused: the age by the wall clock. It says nothing of tombstones that were dropped early, and would empty a
-//! cluster that has been switched off for a night.
+//! Rejected alternative: the data's wall-clock age. The age says nothing about tombstones that were
+//! dropped early, and would empty a cluster that was switched off for a night.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +18,7 @@ use super::version::{CLOCKS_DIFFER_MAX, Version};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
-/// Data may hold versions that were issued this long after its provenance was last written.
+/// Data may hold versions that were issued this long after its recovery metadata was last written.
 const UNRECORDED_MAX: Duration = Duration::from_secs(2);
 
 /// What is saved with the data of a core or a node.
@@ -48,7 +50,8 @@ pub struct TombstoneGap {
 }
 
 impl RecoveryMetadata {
-    /// Some of the data is lost, so it does not stand for its node when a cluster is founded anew.
+    /// Marks the data as incomplete, so that it does not count as its node's data in a full
+    /// restart.
     pub fn mark_partial(&mut self) {
         self.node = Arc::default();
     }

@@ -1,11 +1,12 @@
-//! The roster: which nodes are members, and so have points on the ring, in one epoch.
+//! The roster: the agreed list of the cluster's members in one epoch, which determines their points
+//! on the ring.
 //!
-//! Liveness changes by the second and every node sees it differently; the placement of keys must
-//! neither flicker nor differ. So an unresponsive node stays a member, and membership changes only
-//! by decisions that the members take one after the other (see
-//! [`roster_consensus`](super::roster_consensus)): each creates a new roster, numbered by its epoch
-//! and chained to its parent by a digest. A node that was absent follows the chain; one whose
-//! roster is not in the chain belongs to another history.
+//! Liveness changes by the second and every node sees it differently, but key placement must be
+//! stable and the same everywhere. An unresponsive node therefore stays a member, and membership
+//! changes only by decisions that the members take one after the other (see
+//! [`roster_consensus`](super::roster_consensus)). Each decision creates a new roster, numbered by
+//! its epoch and chained to its parent by a digest. A node that was absent follows the chain; a
+//! node whose roster is not in the chain belongs to another history.
 
 use core::net::SocketAddr;
 use std::fmt;
@@ -114,7 +115,7 @@ pub enum RosterChange {
 /// The members in one epoch. An immutable value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Roster {
-    /// Number of decisions since the cluster was founded.
+    /// Number of decisions since the cluster was bootstrapped.
     pub epoch: u64,
     /// Digest of the previous roster; a random number for the first.
     pub parent: u64,
@@ -155,7 +156,8 @@ impl Roster {
         self.link_version
     }
 
-    /// The first roster of a cluster of this `lineage` that `founder` founds anew, together with `others`.
+    /// Creates the first roster after a full restart of the cluster of this `lineage`, which
+    /// `founder` bootstraps together with `others`.
     pub(crate) fn refounded(
         founder: RosterMember,
         others: Vec<RosterMember>,
@@ -312,11 +314,11 @@ impl Roster {
         Ring::new(self.epoch, parameters, self.members.iter().map(node))
     }
 
-    /// Which of two histories of one cluster wins when they meet: the longer, then the larger.
-    /// The nodes of the other one rejoin.
+    /// Decides which of two histories of one cluster wins when they meet: the longer history, then
+    /// the larger roster. The nodes of the losing history rejoin.
     ///
-    /// Of two foundings with old data that name the same node, the smaller wins: the larger has not reached that node,
-    /// and so has never been able to answer.
+    /// Of two bootstraps from old data that name the same node, the smaller roster wins: the larger
+    /// has not reached that node, and so has never been able to serve requests.
     ///
     /// Before both rules, the history with the later boots wins: a majority that restarts counts
     /// epochs from 1 again, while a minority that is cut off keeps its old roster.
@@ -516,7 +518,7 @@ impl RosterChange {
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         match reader.u8()? {
             1 => match RosterMember::read(reader)? {
-                // Nobody wants to be replaced: others ask for that.
+                // A node never requests its own replacement; other members do.
                 member if member.is_replaced() => Err(CodecError::Unknown),
                 member => Ok(RosterChange::Add(member)),
             },

@@ -1,20 +1,21 @@
-//! Consensus of the members on the next roster: one decision after the other, each by a majority.
+//! Paxos consensus on membership: the members decide each successive roster by majority.
 //!
-//! With gossip alone two nodes could compute two rings of the same age, with disjoint quorums. So
-//! the successor of a roster is decided once, among the members of that roster, by single-decree
-//! Paxos: a proposer gets promises from a majority, proposes the value accepted under the highest
-//! ballot among them or else the requested one, and a majority that accepts decides. A member's
-//! votes are held only in memory. That is sound because a restart is a new boot, which has no vote
-//! until it is on the roster: a member that forgets its promises is no longer a member.
+//! With gossip alone, two nodes could compute two rings of the same age, with disjoint quorums. The
+//! successor of a roster is therefore decided once, among the members of that roster, by
+//! single-decree Paxos: a proposer gets promises from a majority and proposes the value accepted
+//! under the highest ballot among them, or else the requested value; acceptance by a majority
+//! decides. A member's votes are held only in memory. That is sound because a restart is a new
+//! boot, which has no vote until it is on the roster: a member that forgets its promises is no
+//! longer a member.
 //!
 //! A cluster that permanently lost the majority of its members could never decide again. Then, and
 //! only then, the remaining members decide among themselves, without the members they consider gone
-//! ([`Instance::without`]). The governor allows that to a minority only if the cluster is neither
-//! strict nor persistent, or if the operator insists. When two histories meet,
-//! the one that [supersedes](Roster::supersedes) the other wins and the other's nodes rejoin.
+//! ([`Instance::without`]). The cluster manager allows a minority to do so only if the cluster is
+//! neither strict nor persistent, or if the operator forces it. When two histories meet, the
+//! history that [supersedes](Roster::supersedes) the other wins, and the other's nodes rejoin.
 //!
-//! Refused: a leader with a log (there are only a few decisions per day), and merging rings (two
-//! incomparable rings can serve disjoint quorums before they merge).
+//! Rejected alternatives: a leader with a log (there are only a few decisions per day), and merging
+//! rings (two incomparable rings can serve disjoint quorums before they merge).
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -86,7 +87,7 @@ impl Vote {
 struct Proposal {
     instance: Instance,
     ballot: Ballot,
-    /// Who may vote.
+    /// The nodes that may vote.
     voters: Vec<NodeKey>,
     /// The majority of them.
     needed: usize,
@@ -100,7 +101,7 @@ struct Proposal {
 }
 
 impl Proposal {
-    /// Whether `node` has a vote, so that its answer counts.
+    /// Whether `node` has a vote, so that its reply counts.
     fn is_asked(&self, node: NodeKey) -> bool {
         self.voters.contains(&node)
     }
@@ -159,8 +160,8 @@ impl RosterConsensus {
         }
     }
 
-    /// Drops the requests to replace or remove other members: they rest on who was alive, and on the roster,
-    /// when they were made.
+    /// Drops the requests to replace or remove other members, because they depend on the liveness
+    /// and the roster at the time when they were made.
     pub(crate) fn withdraw_judgements(&mut self) {
         self.requests.retain(|request| match request.change {
             RosterChange::Replace { .. } | RosterChange::Upgrade { .. } => false,
@@ -422,7 +423,7 @@ impl RosterConsensus {
         now: Instant,
         effects: &mut Vec<ConsensusEffect>,
     ) {
-        // What could not have been accepted is no answer.
+        // A reply with a roster that could not have been accepted does not count.
         let possible = accepted.as_ref().is_none_or(|(_, roster)| self.follows(roster));
         let Some(proposal) = self
             .proposal

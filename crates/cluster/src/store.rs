@@ -1,8 +1,8 @@
-//! What the cluster requires of a core's store.
+//! The storage interface that replication requires of a core's shard.
 //!
 //! The store keeps the newest [`Record`] of each key, including deletions and expired values until
-//! the cluster has it forget them. Everything that decides which record is newest is behind this trait,
-//! in one place, so that no way into the store (a client's write, a repair, a hint, a range
+//! the cluster has it drop them. All logic that decides which record is newest is behind this
+//! trait, in one place, so that no path into the store (a client's write, a repair, a hint, a range
 //! transfer) can bypass it.
 
 use super::record::Record;
@@ -90,11 +90,12 @@ pub trait ReplicaStore {
         now: Instant,
     );
 
-    /// Performs a client's request, whose hash is this node's, on the key's record and appends the
-    /// response as encoded by the codec. If the request changes the record, it gets `version`,
-    /// which is newer than the current one, unless the same set made that, and than every flush, beside any token that the client
-    /// asks for; a deletion leaves a tombstone, even one caused by a refused store or a deadline in the
-    /// past.
+    /// Executes a client's request, whose hash is this node's, on the key's record and appends the
+    /// response as encoded by the codec. If the request changes the record, the record gets
+    /// `version`, besides any CAS token that the client asks for. `version` is newer than every
+    /// flush, and newer than the current version unless the same `set` wrote that version. A
+    /// deletion leaves a tombstone, even if a refused store or an expiry time in the past caused
+    /// it.
     fn execute(
         &mut self,
         request: &Request<'_>,
@@ -162,9 +163,9 @@ pub trait ReplicaStore {
     /// Removes everything, as after a restart.
     fn clear(&mut self);
 
-    /// [Adds](crate::delta::SentDelta::add_call) to an amendment what `call` has done to its collection. It was
-    /// the last request, and answered with data. False if that cannot be repeated. This and the methods below are for
-    /// stores that have large collections.
+    /// [Adds](crate::delta::SentDelta::add_call) to a delta the effect of `call` on its collection.
+    /// `call` was the last request, and returned data. Returns false if the effect cannot be
+    /// replayed. This method and those below are for stores that have large collections.
     fn add_effect(&mut self, _call: &Call<'_>, _delta: &mut Vec<u8>) -> bool {
         false
     }
@@ -193,7 +194,7 @@ pub trait ReplicaStore {
     /// Notes where that transaction is. There is one at a time.
     fn record_slice(&mut self, _slice: SliceMark) {}
 
-    /// Repeats a further part of an amendment on the record that its first parts have made.
+    /// Replays a further part of a delta on the record that the earlier parts produced.
     fn amend_further(&mut self, _key: Key<'_>, _part: &Record<'_>, _now: Instant) -> Merged {
         Merged::Behind
     }

@@ -1,8 +1,8 @@
-//! A table of deadlines: one for each reason for which a state machine has to be called again.
+//! A table of deadlines, one for each reason for which a state machine has to be called again.
 //!
-//! Whoever changes what a deadline depends on sets it, so the next one is the least of a few
-//! numbers, and nothing has to be searched for it in every turn. A deadline that has passed stays
-//! until it is set or stopped: its work is due.
+//! Code that changes the input of a deadline also sets that deadline, so the next deadline is the
+//! minimum of a few numbers and needs no search in each turn. A deadline that has passed stays due
+//! until it is set again or stopped.
 
 use core::marker::PhantomData;
 

@@ -1,7 +1,7 @@
-//! A node's time as a function of its uptime, and the adjustments that change that function.
+//! A node's time as a function of its uptime, and the clock adjustments that change that function.
 //!
-//! The time advances with the monotonic clock. As in NTP, a *step* changes it at once, and a *slew*
-//! changes its rate until an offset is absorbed.
+//! The time advances with the monotonic clock. As in NTP, a *step* changes the time at once, and a
+//! *slew* changes its rate until an offset is absorbed.
 
 use std::time::Duration;
 

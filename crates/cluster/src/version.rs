@@ -1,21 +1,22 @@
-//! Versions: the order of writes to a key between replicas, and the CAS token clients see.
+//! Versions, which order the writes to a key across replicas and serve as CAS tokens for clients.
 //!
 //! A version is a hybrid logical timestamp in one 64-bit number. Its upper bits follow the wall
-//! clock, so "newest wins" means what people expect; its counter makes versions of one node unique
-//! and increasing whatever the clock does; observing a version advances the clock, so a write that
-//! knows of another is newer even if its node's clock is behind.
+//! clock, so "newest wins" means what people expect. Its counter keeps one node's versions unique
+//! and increasing whatever the clock does. Observing a version advances the clock, so a write that
+//! knows of another write is newer even if its node's clock lags.
 //!
 //! ```text
 //! | Unix milliseconds, 44 bits (until the year 2527) | counter, 10 bits | tie-break, 10 bits |
 //! ```
 //!
-//! The tie-break is the slot of the node in the roster, which is unique. Two nodes can issue an
-//! equal version only if one held the other's slot before it in the same millisecond; records of
-//! equal version are ordered by their content (see [`Record`](super::record::Record)), so replicas
-//! agree even then.
+//! The tie-break is the node's slot in the roster, which is unique. Two nodes can issue an equal
+//! version only if one took over the other's slot within the same millisecond; records of equal
+//! version are ordered by their content (see [`Record`](super::record::Record)), so replicas agree
+//! even then.
 //!
-//! Refused: vector clocks, which detect conflicts that a cache has no one to resolve, and plain
-//! wall-clock timestamps, with which a node with a slow clock silently loses its writes.
+//! Rejected alternatives: vector clocks, which detect conflicts that a cache cannot ask anyone to
+//! resolve, and plain wall-clock timestamps, with which a node with a slow clock silently loses its
+//! writes.
 
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ const _: () = {
 pub struct Version(pub u64);
 
 impl Version {
-    /// Older than every write: the answer of a replica without a record.
+    /// Older than every write: the version that a replica without a record reports.
     pub const NONE: Version = Version(0);
 
     /// The first version of a moment.

@@ -1,15 +1,17 @@
-//! A roster with its ring, and the ranges that this node is still copying.
+//! The view: a roster (the agreed membership) with its ring, and the ranges that this node is still
+//! copying.
 //!
-//! When a roster assigns a node ranges that others held before, it is a replica of them at once,
-//! but an incomplete one. Its answers would break the guarantee that every read quorum meets every
-//! acknowledged write. So until a [`RangeTransfer`] of the range is done, each key is first
-//! requested from its holders under the previous roster: from enough of them that every write
-//! acknowledged there is seen, and that no quorum of the old set can act independently of the new
-//! one (a holder that answers has left the old roster for good). Then the node counts as a full
-//! replica for that key.
+//! When a roster assigns a node ranges that other nodes held before, the node becomes a replica of
+//! them at once, but an incomplete one. Its replies would break the guarantee that every read
+//! quorum sees every acknowledged write. Until the [`RangeTransfer`] of a range is done, each key
+//! is therefore first requested from its holders under the previous roster. Enough holders are
+//! asked that every write acknowledged there is seen, and that no quorum of the old set can act
+//! independently of the new set (a holder that replies has left the old roster for good). The node
+//! then counts as a full replica for that key.
 //!
-//! Nodes that come with data of an earlier process may hold keys of any range. Where nobody else need have these, at a
-//! founding and without strict quorums, the transfer is an *exchange*: every member copies all its ranges from them.
+//! Nodes that join with the data of an earlier process may hold keys of any range. At a full
+//! restart, and in a cluster without strict quorums, they may hold the only copies. The transfer is
+//! then an *exchange*: every member copies all its ranges from those nodes.
 
 use std::sync::Arc;
 
@@ -87,7 +89,7 @@ pub enum Source {
     Missing,
     /// Everything has arrived.
     Copied,
-    /// It will never answer: permanently dead.
+    /// The holder is permanently dead and will never reply.
     Gone,
 }
 
@@ -171,7 +173,7 @@ impl RangeTransfer {
         assert!(self.sources.len() == self.before.roster().members().len(), "one for each member");
         let ring = self.before.ring();
         let nodes: ArrayVec<_, REPLICAS_MAX> = match self.is_exchange {
-            // Whoever has replaced or stood in for a replica comes soon after it.
+            // A node that has replaced or stood in for a replica closely follows it on the ring.
             true => ring.walk(point).take(self.sources.len().min(REPLICAS_MAX)).collect(),
             false => ring.replicas(point).iter().copied().collect(),
         };

@@ -1,4 +1,4 @@
-//! What all clients at one address may use of a node together.
+//! Per-address limits on the resources that all clients at one IP address may use together.
 
 /// Limits for each IPv4 address and each /64 of IPv6. `None` is no limit of its own; clients of the unix
 /// socket have none.
@@ -15,7 +15,7 @@ pub struct AddressLimits {
 }
 
 impl AddressLimits {
-    /// Whether any is set. If not, nobody asks for a client's address.
+    /// Whether any limit is set. If none is, client addresses are not looked up.
     pub fn apply(&self) -> bool {
         *self != Self::default()
     }

@@ -1,4 +1,4 @@
-//! What one client may send at once, and how much may wait for it.
+//! Validates the per-client limits: request size, pipeline depth and buffer sizes.
 
 use super::size::Size;
 use super::{ConfigError, Queues, require};

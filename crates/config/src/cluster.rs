@@ -1,6 +1,6 @@
 //! The configuration of a cluster member.
 //!
-//! It uses the types of `cluster` itself (replication, ring hash, key), which are valid by
+//! It uses the `cluster` crate's own types (replication, ring hash, key), which are valid by
 //! construction, so that nothing is translated or checked twice. Settings that all nodes must share
 //! go into [`ClusterConfig::terms`]; a node with different terms is refused.
 
@@ -33,7 +33,7 @@ pub const POINTS_PER_WEIGHT_MAX: u32 = 4096;
 /// Shortest and longest probe period.
 pub const PROBE_PERIOD_RANGE: (Duration, Duration) =
     (Duration::from_millis(50), Duration::from_secs(60));
-/// Shortest and longest wait for answers from other nodes.
+/// Minimum and maximum timeout for replies from other nodes.
 pub const OPERATION_TIMEOUT_RANGE: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_secs(60));
 /// Longest wait of a leaving node for others to copy its items.
@@ -103,7 +103,7 @@ pub struct ClusterConfig {
     pub join: Vec<NodeAddress>,
     /// Static list of permitted members, including this node. Others are refused.
     pub members: Option<Vec<ListedMember>>,
-    /// The secret shared by all nodes; `None` trusts anyone who can reach the port.
+    /// The secret shared by all nodes; `None` trusts any host that can reach the port.
     pub key: Option<AuthKey>,
     /// The file that held it at startup, from which a new one is read.
     pub key_file: Option<PathBuf>,
@@ -117,7 +117,8 @@ pub struct ClusterConfig {
     pub replication: Replication,
     /// Whether reads that name no consistency take a stale value when they find no quorum.
     pub stale_reads: bool,
-    /// Whether a transaction on keys of several hash tags is performed tag by tag; otherwise it is refused.
+    /// Whether a transaction on keys of several hash tags is executed tag by tag; otherwise it is
+    /// refused.
     pub split_transactions: bool,
     /// The node's pinned databases. The same on all nodes.
     pub pinned_databases: Databases,
@@ -132,14 +133,14 @@ pub struct ClusterConfig {
     pub replace_after: Duration,
     /// A dead member is forgotten after this, and its ranges are reassigned.
     pub forget_after: Duration,
-    /// An operation fails if its replicas have not answered after this.
+    /// An operation fails if its replicas have not replied within this time.
     pub operation_timeout: Duration,
     /// Bytes of hints stored for other nodes, all cores together; beyond, the oldest are dropped.
     pub hint_bytes_max: u64,
     /// A hint older than this is dropped.
     pub hint_age_max: Duration,
-    /// Bytes queued or in flight to one core of another node, for short requests, long ones and
-    /// long answers each; beyond, they wait until there is room.
+    /// Limit on the bytes queued or in flight to one core of another node, separately for short
+    /// requests, long requests and long replies. Further messages wait for space.
     pub link_queue_bytes_max: u64,
     /// Bytes of long messages queued on all links of the node together, besides one per link, and
     /// as many partly received, besides what may arrive unasked; beyond, they wait at their sender.
@@ -177,7 +178,8 @@ pub struct HotKeyConfig {
     pub cache_age_max: Duration,
     /// Duration of a read lease, which takes the place of a copy in a strict cluster; zero disables them.
     pub lease: Duration,
-    /// Nodes besides its replicas to which clients are told to send the reads of a key that stays hot.
+    /// Number of nodes, besides its replicas, to which clients are directed for reads of a key that
+    /// stays hot.
     pub replicas: u32,
 }
 
@@ -274,12 +276,14 @@ impl ClusterConfig {
         self.tombstone_bytes_max.unwrap_or(memory_bytes / TOMBSTONE_SHARE) / core_count as u64
     }
 
-    /// Bytes of a transaction on one hash tag: the longest item, and room for others that any link takes with it.
+    /// Maximum bytes of a transaction on one hash tag: the largest item, plus as much space for
+    /// other items as any link can carry with it.
     pub fn transaction_bytes_max(&self, item_bytes_max: u32) -> usize {
         (u64::from(item_bytes_max) + (self.link_queue_bytes_max / 4).min(MIB / 4)) as usize
     }
 
-    /// Bytes of what replicas are sent of one: as much more as leaves room in a link's queue for others.
+    /// Maximum bytes sent to replicas for one transaction: the largest item plus half of a link's
+    /// queue, which leaves space for other messages.
     pub fn effect_bytes_max(&self, item_bytes_max: u32) -> usize {
         let bytes = u64::from(item_bytes_max) + self.link_queue_bytes_max / 2;
         bytes.min(ringlane_cluster::frame::BODY_BYTES_MAX as u64 - MIB / 2) as usize

@@ -1,4 +1,4 @@
-//! The configuration in words, for `ringlane check` and the admin port's `/config`.
+//! Renders the configuration as text, for `ringlane check` and the admin port's `/config`.
 
 use std::fmt::Write;
 

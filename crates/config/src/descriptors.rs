@@ -1,4 +1,4 @@
-//! How many file descriptors a configuration needs.
+//! Computes how many file descriptors a configuration needs.
 
 use crate::Config;
 

@@ -1,4 +1,4 @@
-//! Where the log of writes is kept, and when it is synced.
+//! Settings of the write-ahead log: its location and its fsync policy.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ const REWRITE_BYTES_MIN: u64 = 1 << 20;
 /// When the log is synced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fsync {
-    /// Before an answer tells of a change.
+    /// Before any reply that reveals a change is sent.
     Always,
     /// Once a second.
     #[default]

@@ -1,10 +1,11 @@
-//! All settings and limits, as valid values that are checked once and passed down.
+//! All settings and limits, as values that are validated once and passed down.
 //!
-//! A [`Config`] is the complete configuration of one node: command line, configuration file and
-//! host facts are merged before it exists (the server's command line does that), so no code that
-//! uses it queries the host again or has defaults of its own. It is plain data; [`Config::check`]
-//! states the relations between its fields. Refused: a struct with private fields and a builder,
-//! since tests want `Config { port, ..Config::tiny() }` and all fields are read everywhere.
+//! A [`Config`] is the complete configuration of one node. The server's command line merges flags,
+//! the configuration file and host properties before it builds the `Config`, so no code that uses
+//! it queries the host again or has defaults of its own. A `Config` is plain data;
+//! [`Config::check`] states the relations between its fields. Rejected alternative: a struct with
+//! private fields and a builder, since tests want `Config { port, ..Config::tiny() }` and all
+//! fields are read everywhere.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
@@ -82,9 +83,10 @@ pub const CONNECTIONS_MAX: u32 = 10_000;
 pub const TRACKING_MEMORY_BYTES: u64 = 64 * MIB;
 /// Default memory for connection buffers in bytes.
 pub const CONNECTION_MEMORY_BYTES: u64 = 64 * MIB;
-/// Minimum of it per core in bytes: one answer of the default item size limit.
+/// Minimum connection memory per core in bytes: one reply at the default item size limit.
 pub const CORE_CONNECTION_MEMORY_BYTES_MIN: u64 = MIB;
-/// What each core has of it by default at least: room for several values of the default maximum size.
+/// Minimum default connection memory per core: space for several values of the default maximum
+/// size.
 pub const CORE_CONNECTION_MEMORY_BYTES: u64 = 4 * MIB;
 /// Maximum number of cores of one node.
 pub const CORES_MAX: usize = 256;
@@ -111,8 +113,8 @@ pub struct Config {
     pub redis_port: Option<u16>,
     /// An additional port that serves items over HTTP.
     pub http_port: Option<u16>,
-    /// Whether that port shows Redis' cluster mode: clients are told which node answers for which slots. In
-    /// a cluster the ring hash must be `slots`.
+    /// Whether the Redis port emulates Redis Cluster, reporting to clients which node serves which
+    /// slots. In a cluster the ring hash must be `slots`.
     pub redis_cluster: bool,
     /// First of one extra TCP port per core that reaches only that core: core `i` has this + `i`.
     pub shard_ports: Option<u16>,
@@ -131,14 +133,16 @@ pub struct Config {
     pub memory_bytes_max: Option<u64>,
     /// A `maxmemory` of less than any node needs, while a client has set one: all that may take memory is refused.
     pub starved_bytes: Option<u64>,
-    /// The zone that CONFIG SET has given to a standalone node, which only tells it; empty for none.
+    /// The zone that CONFIG SET has given to a standalone node, which only reports it; empty for
+    /// none.
     pub told_zone: String,
     /// Most items, all cores together. `None` for as many as fit.
     pub items_max: Option<u32>,
     /// Allocate all of that memory at startup and lock it into RAM.
     pub lock_memory: bool,
-    /// Size limit of a value in Redis' protocol; in the others of key, value and about 50 bytes, as
-    /// memcached counts. A store of a larger one is answered as too large.
+    /// Size limit of a value in the Redis protocol. In the other protocols the limit covers key,
+    /// value and about 50 bytes, as memcached counts. Storing a larger item fails with a too-large
+    /// error.
     pub item_bytes_max: u32,
     /// Which item is evicted when memory is full.
     pub eviction: Eviction,
@@ -161,16 +165,17 @@ pub struct Config {
     pub redis_connections_max: Option<u32>,
     /// What the clients at one address may use.
     pub per_address: AddressLimits,
-    /// Memory in bytes for connection buffers: unsent answers, values in transit from other cores,
-    /// values being received for them, buffered input. Each core has an equal share. When it is
-    /// used up, long answers wait, long values are refused, and connections that hold some but make
-    /// no progress for a second are closed.
+    /// Memory in bytes for connection buffers: unsent replies, values in transit from other cores,
+    /// values being received for other cores, and buffered input. Each core has an equal share.
+    /// When the memory is used up, long replies wait, long values are refused, and connections that
+    /// hold some of it but make no progress for a second are closed.
     pub connection_memory_bytes: u64,
-    /// Memory in bytes for keys whose values clients keep. With more, they are told to forget some.
+    /// Memory in bytes for the keys tracked for client-side caching. Beyond this, clients are sent
+    /// invalidations for some keys.
     pub tracking_memory_bytes: u64,
     /// A connection that has sent nothing for this long is closed. `None` disables it.
     pub idle_timeout: Option<Duration>,
-    /// Users who may log in. `None` lets everybody do everything.
+    /// The users that may log in. `None` allows every client to do everything.
     pub auth_file: Option<AuthFile>,
     /// The system user that the `ringlane` program becomes if root starts it.
     pub user: Option<String>,
@@ -179,8 +184,8 @@ pub struct Config {
     /// Longest busy-poll of a core after its last work before it sleeps; zero sleeps at once. An
     /// upper bound: a core polls only while requests arrive often enough for it to pay off.
     pub busy_poll: Duration,
-    /// Longest wait of a core with many connections and time to spare for further requests, to answer them
-    /// together; zero answers each at once.
+    /// How long a core with many connections and spare time may wait for further requests, to serve
+    /// them as one batch; zero serves each request at once.
     pub gather: Duration,
     /// Address that serves statistics and health over HTTP.
     pub admin: Option<SocketAddr>,
@@ -199,13 +204,13 @@ pub struct Config {
     /// Requests are counted per key prefix, which ends at this byte, from startup. `None` counts
     /// them by `:` once a client enables it.
     pub prefix_delimiter: Option<u8>,
-    /// What subscribers are told of changed keys.
+    /// The notifications that subscribers receive about changed keys.
     pub notifications: Notifications,
     /// File that holds the process id while the node runs.
     pub pid_file: Option<PathBuf>,
     /// Snapshots; `None` for a node that keeps nothing on disk.
     pub snapshots: Option<SnapshotConfig>,
-    /// The log of writes; `None` for a node without one.
+    /// The write-ahead log; `None` for a node without one.
     pub journal: Option<JournalConfig>,
     /// Memory that outlives the process.
     pub warm: Option<WarmConfig>,
@@ -267,13 +272,13 @@ pub struct Queues {
     pub receive_buffers: u16,
     /// Bytes of one receive buffer. Longer bodies are received straight into their item.
     pub receive_buffer_bytes: u32,
-    /// Unsent answer bytes of one connection; beyond, nothing more is read from it.
+    /// Limit on one connection's unsent reply bytes; beyond it, the connection is not read.
     pub output_bytes_max: u32,
-    /// Bytes of one connection's answers that wait for earlier ones or are in transit from other
-    /// cores; beyond, no more of its input is parsed. The answer to its oldest request comes on
-    /// top.
+    /// Limit on the bytes of one connection's replies that wait for earlier replies or are in
+    /// transit from other cores; beyond it, no more input is parsed. The reply to the connection's
+    /// oldest request is allowed in addition.
     pub pipeline_bytes_max: u32,
-    /// Requests of one connection that other cores have not answered yet; beyond, no more of its
+    /// Limit on one connection's requests that await a reply from other cores; beyond it, no more
     /// input is parsed.
     pub pipeline_depth_max: u32,
     /// Longest line in bytes; a longer one closes the connection.

@@ -1,4 +1,4 @@
-//! Where clients connect, and what each kind of listener offers.
+//! Client listeners: their addresses, and what each kind of listener offers.
 
 use std::net::SocketAddr;
 
@@ -52,7 +52,7 @@ pub enum ListenerReach {
 pub struct ListenAddress {
     /// The address.
     pub address: SocketAddr,
-    /// Which core serves those who connect to it.
+    /// Which core serves the clients that connect to this listener.
     pub reach: ListenerReach,
     /// What it offers them.
     pub kind: ListenerKind,
@@ -136,7 +136,7 @@ impl Config {
 }
 
 impl Config {
-    /// The ports for clients that reach the whole node, but for that of HTTP.
+    /// The client ports that reach the whole node, except the HTTP port.
     fn other_ports(&self) -> impl Iterator<Item = u16> {
         [Some(self.port), self.redis_port, self.tls_port()].into_iter().flatten()
     }

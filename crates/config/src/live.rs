@@ -1,4 +1,4 @@
-//! Changes to the settings of a running node, from any source.
+//! Applies changes to the settings of a running node, from any source.
 //!
 //! A change is a list of names and values, both as in the configuration file. It is applied to a
 //! copy of the [`Config`], which must pass the same checks as at startup, so a change is atomic.

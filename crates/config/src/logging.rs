@@ -1,4 +1,4 @@
-//! What the log says, and in which form.
+//! Level and format of the server log.
 
 /// The form of the log's lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The limits of memory and items: each core's part, and what they must have in common.
+//! Memory and item limits: computes each core's share and checks that the limits are consistent.
 
 use super::size::Size;
 use super::{

@@ -1,4 +1,4 @@
-//! Where a node of a cluster is found: an address, or a host name that may come to exist later.
+//! The address of a cluster node: an IP address, or a host name that may not resolve until later.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,15 +1,15 @@
-//! What subscribers are told, and how much of it may wait for them.
+//! Settings of key-change notifications, and the memory limits of pub/sub.
 
 use super::Config;
 use ringlane_pubsub::PubSubLimits;
 use ringlane_types::key_event::KeyspaceEvents;
 
-/// Messages of the node about changed keys, for those who keep values or wait for something.
+/// The node's notifications about changed keys, for clients that cache values or wait for a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notifications {
     /// Redis' keyspace notifications.
     pub keyspace_events: KeyspaceEvents,
-    /// A channel that tells of each change in JSON.
+    /// A channel on which each change is published as JSON.
     pub change_channel: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Whether the thread of a core is bound to its CPU.
+//! The setting for CPU pinning: whether each core's thread is bound to its CPU.
 
 /// The values of `--pin`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

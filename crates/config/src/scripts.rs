@@ -1,4 +1,4 @@
-//! Whether scripts run, and what they may take.
+//! Settings of Lua scripts and functions: whether they are enabled, and their resource limits.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub struct ScriptConfig {
     pub instructions_max: u64,
     /// A script that runs longer is ended.
     pub time_limit: Duration,
-    /// After this long, clients that would wait for it are told BUSY.
+    /// After a script has run this long, clients that would wait for it get a BUSY error.
     pub busy_after: Duration,
 }
 

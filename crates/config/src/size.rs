@@ -1,8 +1,8 @@
-//! Sizes as people write them: `64MiB`, `512Mi`, `1.5g`, or a plain number in the setting's own unit
-//! (memcached's `-m` counts MiB, its `-I` bytes).
+//! Parses human-readable sizes: `64MiB`, `512Mi`, `1.5g`, or a plain number in the setting's own
+//! unit (memcached's `-m` counts MiB, its `-I` bytes).
 //!
-//! Every suffix is a power of 1024, including `kB` and `MB`, as memory sizes are and memcached
-//! parses them.
+//! Every suffix is a power of 1024, including `kB` and `MB`, as is usual for memory sizes and as
+//! memcached parses them.
 
 use std::fmt;
 

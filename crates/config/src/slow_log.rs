@@ -1,4 +1,4 @@
-//! Which calls the slow log keeps, and how many.
+//! Settings of the slow log (SLOWLOG): which commands it records, and how many it keeps.
 
 use super::{ConfigError, require};
 use ringlane_protocol::resp::SLOW_LOG_ENTRIES_MAX;

@@ -1,4 +1,5 @@
-//! Where snapshots are kept, when they are taken, and what a start demands of them.
+//! Settings of snapshots: their directory, their schedule, and the conditions for loading one at
+//! startup.
 
 use std::fmt;
 use std::path::PathBuf;

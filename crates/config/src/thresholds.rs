@@ -1,4 +1,5 @@
-//! Up to which size collections stay packed: Redis' settings, by their names.
+//! The size thresholds up to which collections stay in their packed encoding, under Redis' setting
+//! names.
 
 use ringlane_shard::Thresholds;
 

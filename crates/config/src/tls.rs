@@ -1,4 +1,4 @@
-//! Which ports are encrypted, with which certificates, and what clients must present.
+//! TLS settings: which ports are encrypted, their certificates, and client authentication.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,8 @@
-//! Parses the kinds of values that can also be given while the node runs, as flags and file do.
+//! Parsers for the kinds of values that can be set at run time, with the same syntax as in flags
+//! and the configuration file.
 //!
-//! An error is the rest of a sentence that begins with setting and value; [`complaint`] puts it together.
+//! An error is the rest of a sentence that begins with the setting and the value; [`complaint`]
+//! assembles the sentence.
 
 use std::str::FromStr;
 use std::time::Duration;

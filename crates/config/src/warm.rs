@@ -1,9 +1,9 @@
-//! Where the memory of a node is kept that outlives its process.
+//! Warm restart settings: where a node keeps the persistent memory that outlives its process.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Who holds the memory between two processes.
+/// Where the persistent memory is held between two processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemoryPlace {
     /// A file in this directory, on tmpfs or hugetlbfs.
@@ -17,7 +17,7 @@ pub enum MemoryPlace {
 pub struct WarmConfig {
     /// Where it is.
     pub place: MemoryPlace,
-    /// One that nobody has used for longer is dropped.
+    /// Persistent memory that has been unused for longer than this is discarded.
     pub age_max: Duration,
 }
 

@@ -1,11 +1,11 @@
-//! MD5 of several keys at once.
+//! Computes the MD5 of several keys at once with SIMD.
 //!
-//! Each of MD5's 64 steps waits for the one before it, so one key leaves a core idle for most of
-//! its time, and no implementation can do much about that. Eight keys side by side, each in a lane
-//! of vector registers, take hardly longer than one. Only what the ring needs is kept, the first
-//! word of the digest.
+//! Each of MD5's 64 steps depends on the previous step, so hashing one key leaves the CPU mostly
+//! idle, whatever the implementation. Eight keys side by side, each in one lane of the vector
+//! registers, take hardly longer than one. Only the first word of the digest is kept, since the
+//! ring needs no more.
 //!
-//! SSE2 and NEON are part of their architectures: no detection at run time is needed.
+//! SSE2 and NEON are baseline features of their architectures, so no run-time detection is needed.
 
 use wide::u32x8;
 

@@ -1,10 +1,10 @@
-//! The consistent hash ring: which nodes store a key.
+//! The consistent hash ring, which determines the nodes that store a key.
 //!
-//! Every node owns points on a ring of 32 bits, 150 per unit of weight. A key has a position on the
-//! same ring, and its owner is the node of the first point at or after it; the next distinct nodes
-//! clockwise hold its further replicas. A joining node's points split the ranges of all others, so
-//! about 1/N of the keys move to it and none between the others. Zones and promotions refine this
-//! (`preference`).
+//! Every node owns points on a 32-bit ring, 150 per unit of weight. A key has a position on the
+//! same ring, and its owner is the node of the first point at or after that position; the next
+//! distinct nodes clockwise hold its further replicas. A joining node's points split the ranges of
+//! all others, so about 1/N of the keys move to it and none between the others. Zones and
+//! promotions refine this (`preference`).
 //!
 //! The placement can be computed in any language (`docs/ring-vectors.txt` has test vectors):
 //!
@@ -17,9 +17,9 @@
 //! slots instead       for keys: Redis' slot, CRC-16/XMODEM(tag) mod 16384, times 2^18
 //! ```
 //!
-//! With `slots` all keys of a slot have one point, so no slot is divided between nodes, and clients
-//! of Redis' cluster protocol can be told who owns each. Refused: further bits of a hash below the
-//! slot, which nothing would look at.
+//! With `slots`, all keys of a slot have one point, so no slot is divided between nodes, and Redis
+//! Cluster clients can be sent the owner of each slot. Rejected alternative: further hash bits
+//! below the slot, which nothing would use.
 //!
 //! A [`Ring`] is an immutable value with an epoch: a request keeps the ring it started with.
 //!
@@ -28,7 +28,7 @@
 //! ```
 //!
 //! Each row holds a point and the preference list that starts there, so a lookup reads one word of
-//! the jump table and one or two adjacent rows. Refused: a binary search (eleven
+//! the jump table and one or two adjacent rows. Rejected alternatives: a binary search (eleven
 //! dependent reads for 10 nodes) and lists computed per request (a walk of unbounded length).
 //!
 //! This crate is internal to Ringlane and has no stable API.
@@ -284,8 +284,9 @@ impl Ring {
         // Nodes are sorted by id, so the index breaks ties as documented.
         points.sort_unstable();
         if parameters.hash == RingHash::Slots {
-            // Whoever owns a part of a slot's range owns all of it, in comparisons and shares, too. The
-            // order of several points in a slot stays, or nodes that sort first would own more.
+            // A node that owns part of a slot's range owns all of it, also in anti-entropy and ring
+            // shares. Points within a slot keep their order, or nodes that sort first would own
+            // more.
             points.iter_mut().for_each(|(point, _)| *point = slots::end_of_slot(Point(*point)).0);
         }
 

@@ -1,8 +1,8 @@
-//! Which nodes keep the keys of a point, and in which order.
+//! Preference lists: which nodes replicate the keys of a ring point, and in which order.
 //!
-//! The next distinct nodes clockwise do, but a zone gets a second replica only when every zone has one, a third
-//! only when every zone that is large enough has two, and so on. A node without a zone is a zone of its own.
-//! Among those chosen, a promoted node comes first.
+//! The replicas are the next distinct nodes clockwise, but a zone gets a second replica only when
+//! every zone has one, a third only when every zone that is large enough has two, and so on. A node
+//! without a zone is a zone of its own. Among the chosen nodes, a promoted node comes first.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

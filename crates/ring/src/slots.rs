@@ -1,7 +1,7 @@
-//! The hash slots of Redis' cluster protocol.
+//! The hash slots of the Redis Cluster protocol.
 //!
-//! Cluster-aware clients of Redis do not know nodes' points: they number 16,384 slots, and a node
-//! tells them who owns which. For them a ring can place keys by slot.
+//! Cluster-aware Redis clients know nothing of ring points: they use 16,384 slots, and ask a node
+//! for the owner of each slot. For these clients a ring can place keys by slot.
 
 use crc::{CRC_16_XMODEM, Crc, Table};
 use ringlane_types::key::hash_tag;

@@ -1,4 +1,5 @@
-//! One reading of the TLS files: which certificate a client is shown, and which clients are let in.
+//! The TLS configuration built from one load of the files: the certificates presented to clients,
+//! and client verification.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What an X.509 certificate says (RFC 5280): when it expires, and whom it names. Nothing is verified here.
+//! Reads the expiry time and the names from an X.509 certificate (RFC 5280), without verifying it.
 
 use std::fmt;
 use std::time::SystemTime;

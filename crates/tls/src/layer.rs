@@ -1,9 +1,9 @@
-//! A layer between a socket and the protocol, such as TLS.
+//! The interface of a transport layer, such as TLS, between a socket and the protocol.
 //!
-//! It is a state machine over bytes: what it receives it may answer by itself, for as many round trips as its
-//! handshake has, and it may have something to say at any time. Its expensive steps are budgeted: a turn takes
-//! a few, so that many handshakes at once hold up nobody who is connected; the others wait in order, and
-//! meanwhile nothing more is received from them.
+//! A layer is a state machine over bytes. It may reply to received bytes by itself, for as many
+//! round trips as its handshake needs, and may produce output at any time. Expensive steps are
+//! budgeted: a turn runs only a few, so that a burst of handshakes does not delay established
+//! connections. The other handshakes wait in order, and their connections are not read meanwhile.
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
@@ -20,17 +20,20 @@ pub trait Layer: Debug {
     /// without any.
     fn receive(&mut self, bytes: &[u8], input: &mut Vec<u8>, steps: &mut Steps) -> ReceiveOutcome;
 
-    /// Appends to `wire` what it has to say by itself, and behind it `replies`, as one write. There are answers
-    /// only once it has passed on input. If it appends nothing for them it is broken, and the connection closes.
+    /// Appends to `wire` the layer's own output followed by `replies`, as one write. Replies exist
+    /// only once the layer has passed on input. If the layer appends nothing for them, it is
+    /// broken, and the connection closes.
     fn send(&mut self, replies: &[&[u8]], wire: &mut Vec<u8>);
 
     /// Whether it has something to say by itself.
     fn has_output(&self) -> bool;
 
-    /// All answers are sent, and the connection closes: it may have a last word.
+    /// Called when all replies are sent and the connection closes. The layer may produce final
+    /// output.
     fn end(&mut self);
 
-    /// Whether its handshake has yet to succeed. So long its client is a stranger, with a few seconds to stay.
+    /// Whether the handshake has yet to succeed. Until then the client is unauthenticated, and may
+    /// stay connected for only a few seconds.
     fn is_handshaking(&self) -> bool;
 
     /// How the handshake has ended, once.

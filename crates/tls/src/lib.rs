@@ -1,9 +1,11 @@
-//! TLS for clients and the admin port, by rustls: the node's current certificates, and their reloading.
+//! TLS for clients and the admin port, using rustls: holds the node's current certificates and
+//! reloads them.
 //!
-//! A connection keeps the certificates that it was accepted with. New files replace them only as a whole,
-//! after they have been checked, on a thread of their own: a file system can take long to answer. That thread
-//! looks at the files every second. Refused: inotify, which misses the exchange of a symbolic link further up the
-//! path, as Kubernetes and certbot do it.
+//! A connection keeps the certificates that it was accepted with. New files replace the
+//! certificates only as a whole, after validation. Reloading runs on its own thread, because a file
+//! system can be slow to respond, and that thread polls the files every second. Rejected
+//! alternative: inotify, which misses the swap of a symbolic link further up the path, as done by
+//! Kubernetes and certbot.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 

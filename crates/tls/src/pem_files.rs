@@ -1,5 +1,6 @@
-//! Certificates, keys and revocation lists from PEM files. Each error is a sentence that names the flag, the
-//! file and the fix.
+//! Loads certificates, keys and revocation lists from PEM files.
+//!
+//! Each error is a sentence that names the flag, the file and the fix.
 
 use std::path::Path;
 
@@ -76,7 +77,7 @@ fn tidy(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
     Ok(Zeroizing::new(lines.join(&b'\n')))
 }
 
-/// All sections of one type in a file that anybody may read; at least one.
+/// Returns all sections of one type, at least one, from a file that may be world-readable.
 fn sections<T: PemObject>(flag: &str, path: &Path, what: &str) -> Result<Vec<T>, String> {
     let pem = secret_file::read_public(path, FILE_BYTES_MAX).and_then(|bytes| tidy(&bytes));
     let pem = pem.map_err(|why| complaint(flag, path, &why))?;

@@ -1,8 +1,9 @@
-//! The server's side of one TLS connection, as a [`Layer`].
+//! The server side of one TLS connection, as a [`Layer`].
 //!
-//! rustls is shown one record at a time, so that work can be postponed between any two. Its unbuffered
-//! interface leaves the buffers to us: they are counted, and an idle connection has next to none. Refused: the
-//! buffered interface, which keeps 4 KiB for each connection and up to 64 KiB that nobody can count.
+//! rustls is given one record at a time, so that work can be postponed between any two records. Its
+//! unbuffered interface leaves the buffers to this module, so their memory is accounted for and an
+//! idle connection holds almost none. Rejected alternative: the buffered interface, which keeps 4
+//! KiB for each connection and up to 64 KiB that cannot be accounted for.
 
 use std::fmt;
 use std::sync::Arc;
@@ -108,7 +109,7 @@ impl TlsSession {
             }
         };
         self.received.drain(..used);
-        // A long record that is still arriving keeps its room.
+        // The buffer keeps its capacity while a long record is still arriving.
         if self.received.len() <= RECEIVED_BYTES_KEPT {
             self.received.shrink_to(RECEIVED_BYTES_KEPT);
         } else {

@@ -1,11 +1,13 @@
-//! Session tickets under a secret from a file: valid after a restart, and at every node that has the file.
+//! TLS session tickets encrypted under a secret from a file, so that they stay valid after a
+//! restart and on every node that has the file.
 //!
 //! ```text
 //! | issued, Unix seconds u64 | salt, 24 random bytes | session, encrypted | tag |
 //! ```
 //!
-//! Each ticket has a key of its own, derived from the secret and its first two fields by HKDF (RFC 5869), so that
-//! no nonce is used twice under one key, however many nodes issue tickets and for however long.
+//! Each ticket has its own key, derived from the secret and the ticket's first two fields by HKDF
+//! (RFC 5869), so that no nonce is used twice under one key, however many nodes issue tickets and
+//! for however long.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};

@@ -1,9 +1,11 @@
-//! The receiving side: assembles pieces into messages and decides which messages are admitted.
+//! Receiving side of link flow control: reassembles long messages from pieces and decides which are
+//! admitted.
 //!
-//! A message that has begun to arrive counts with its whole length against the limit of all links
-//! of a core. If it does not fit, it gets no credit beyond what may be sent without admission, and
-//! the messages admitted before it continue; when one of them is complete, waiting ones are
-//! admitted in the order in which they began. One is always admitted, however long.
+//! A message that has begun to arrive counts with its whole length against a limit shared by all
+//! links of a core. A message that does not fit gets no credit beyond what may be sent without
+//! admission, while the messages admitted before it continue. When one of those completes, waiting
+//! messages are admitted in the order in which they began. One message is always admitted, however
+//! long it is.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -213,7 +215,7 @@ impl<L: Copy + PartialEq> Arrivals<L> {
     pub fn next_admitted(&mut self) -> Option<(L, Class)> {
         let mut behind = false;
         let found = self.waiting.iter().position(|(_, class, total)| {
-            // Others may overtake requests to coordinate, since these free room for them.
+            // Other classes may overtake forwarded requests, because they free memory for them.
             let may = !behind && self.has_capacity(*class, *total);
             behind |= !may && *class != Class::Forward;
             may

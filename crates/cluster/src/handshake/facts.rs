@@ -1,4 +1,4 @@
-//! The facts exchanged in a handshake.
+//! Encoding of the node parameters (*facts*) that the two sides of a link handshake exchange.
 
 use core::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! The key exchange of a handshake: the pattern NNpsk0 of the Noise Protocol Framework (revision 34).
+//! Key exchange of the link handshake: the NNpsk0 pattern of the Noise Protocol Framework (revision
+//! 34).
 //!
-//! Frames are not Noise's transport messages, which are limited to 64 KiB and counted implicitly. Their
-//! keys are derived from the two that Noise splits off.
+//! Frames are not Noise transport messages, which are limited to 64 KiB and numbered implicitly.
+//! The frame keys are derived from the two keys of Noise's split.
 
 use snow::params::{CipherChoice, DHChoice, HashChoice};
 use snow::resolvers::{CryptoResolver, DefaultResolver};
@@ -26,7 +27,7 @@ pub(super) enum Side {
     Acceptor,
 }
 
-/// One side's part in an exchange of two messages, each of which vouches for facts sent in the clear.
+/// One side of a two-message exchange. Each message authenticates facts that are sent in the clear.
 pub(super) struct Exchange(Box<HandshakeState>);
 
 /// What an exchange has established.

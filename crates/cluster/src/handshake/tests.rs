@@ -237,7 +237,7 @@ fn every_changed_bit_is_found_out() {
                     bytes[bit / 8] ^= 1 << (bit % 8);
                 }
             });
-            // Who sent the last message believes in the link until its first frame is refused.
+            // The sender of the last message trusts the link until its first frame is refused.
             assert!(met.sessions[1 - from].is_none(), "{from} {at} {bit}: {met:?}");
         }
     }

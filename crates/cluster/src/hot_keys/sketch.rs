@@ -1,8 +1,8 @@
-//! The counted keys, in the slots of a small table.
+//! The space-saving sketch behind hot-key detection: a small table with one slot per counted key.
 //!
-//! Nearly every request is for a key without a slot, so the tags that reveal this are contiguous
-//! and compared as a whole; so are the counts, of which the smallest is searched. A key that takes
-//! over a slot reuses the memory of the key before it: nothing is allocated.
+//! Nearly every request is for a key without a slot, so the tags that reveal a miss are contiguous
+//! and compared all at once. The counts are contiguous too, for the search for the minimum. A key
+//! that takes over a slot reuses the previous key's memory, so nothing is allocated.
 
 use super::COUNTED_MAX;
 use ringlane_types::key::{Key, KeyBuf};
@@ -26,9 +26,9 @@ pub(super) struct Sketch {
 pub(super) struct Counter {
     /// The key.
     pub key: KeyBuf,
-    /// Requests answered from a copy.
+    /// Requests served from a copy.
     pub copied: u64,
-    /// When a write through this core was last answered.
+    /// When a write through this core was last acknowledged.
     pub written: Instant,
     /// Requests in this window, including possible ones of previous keys.
     now: u32,

@@ -1,7 +1,7 @@
-//! What an operator may want of the members, and when it costs items.
+//! Cluster administration in the manager: operator requests and their data-loss checks.
 //!
-//! A governor refuses what could lose acknowledged writes or leave too few nodes for requests. The operator
-//! may know better, and force it.
+//! The manager refuses a request that could lose acknowledged writes or leave too few nodes to
+//! serve clients. The operator can force such a request.
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub enum SteeringRefusal {
         /// All.
         members: usize,
     },
-    /// Nobody would be left to take over the items.
+    /// No node would be left to take over the items.
     IsLast,
     /// Requests would fail.
     TooFewLeft {
@@ -160,7 +160,7 @@ impl ClusterManager {
         }
     }
 
-    /// Requests other quorums, once: who has asked sees whether they come.
+    /// Requests new quorums, without retrying: the requester checks whether they take effect.
     pub(super) fn set_quorums(
         &mut self,
         write: u8,

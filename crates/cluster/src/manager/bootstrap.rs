@@ -1,7 +1,7 @@
-//! When a node founds a cluster, and what it waits for until then.
+//! Cluster bootstrap: decides when a node creates a cluster, and what it waits for until then.
 //!
-//! `docs/cluster.md` states what this promises: of nodes that were told of each other one founds the
-//! cluster, and none does while another may know of one.
+//! `docs/cluster.md` states the guarantee: of the nodes that are configured to join each other, one
+//! bootstraps the cluster, and none does so while another may know of an existing cluster.
 
 use core::fmt;
 use core::net::SocketAddr;
@@ -52,17 +52,17 @@ enum Obstacle {
     Joining(Arc<str>),
     /// A node that is away belonged to a cluster, or may have.
     Away(Arc<str>),
-    /// Nodes that this one was told of have not been met.
+    /// Some of the configured nodes to join have not been reached.
     Missing(Vec<String>),
     /// One of them has refused this node, as the sentence says.
     Refused(String),
     /// Fewer nodes than a write quorum have met.
     TooFew { needed: usize, met: usize, missing: Vec<String> },
-    /// These nodes have data of the cluster that is to be founded anew.
+    /// These absent nodes have data of the cluster that is recovering from a full restart.
     Unreturned(Vec<String>),
     /// A live node has data that is far ahead of this node's clock, and would have to drop it.
     ClockBehind(Arc<str>),
-    /// Of the nodes that have met, the one with the lowest address founds the cluster.
+    /// Of the nodes that have met, the node with the lowest address bootstraps the cluster.
     NotFirst(Arc<str>),
 }
 
@@ -108,7 +108,8 @@ impl Bootstrap {
 }
 
 impl ClusterManager {
-    /// Founds the cluster if it is this node's turn, and says from time to time why it is not.
+    /// Bootstraps the cluster if this node is the one to do so; otherwise logs the obstacle
+    /// periodically.
     pub(super) fn found_cluster(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         if self.consensus.roster().is_some() {
             self.bootstrap = None;
@@ -191,7 +192,8 @@ impl ClusterManager {
         Some(obstacle.map_or("joining a cluster".into(), Obstacle::to_string))
     }
 
-    /// What keeps all nodes that have met from founding a cluster, as far as this one can tell.
+    /// Returns the obstacle, as far as this node knows, that keeps all nodes that have met from
+    /// bootstrapping a cluster.
     fn obstacle(&self, now: Instant, started: Instant) -> Option<Obstacle> {
         // A node that went away without reporting, or knowing of a cluster, may be on the other
         // side of a partition with all the data; it is waited for until it is forgotten.
@@ -261,10 +263,10 @@ impl ClusterManager {
         self.known.values().filter(|known| known.alive)
     }
 
-    /// Number of nodes without a cluster needed to found one, unless this node has none to join.
-    /// Acknowledged writes are on a write quorum; if that many nodes have lost them at once, or never
-    /// had them, the guarantee no longer applies. Fewer may have been restarted and cut off, and would
-    /// answer with misses.
+    /// Number of nodes without a cluster that a bootstrap needs, unless this node has no nodes to
+    /// join. Acknowledged writes are on a write quorum; if that many nodes have lost them at once,
+    /// or never had them, the guarantee no longer applies. Fewer nodes may have been restarted and
+    /// cut off, and would reply with misses.
     fn founders_needed(&self) -> usize {
         let replication = self.settings.replication;
         if self.names_nobody() || !replication.is_strict() {

@@ -1,15 +1,17 @@
-//! Cluster time: the one time by which all members expire keys, whatever their system clocks show.
+//! Cluster time: the common clock by which all members expire keys, whatever their system clocks
+//! read.
 //!
-//! Each member sends its time and its system clock with every status. Three rules follow:
+//! Each member sends its cluster time and its system clock with every status. Three rules apply:
 //!
-//! 1. A node that is behind a member steps forward, as in Lamport's algorithm for physical clocks.
-//!    A delayed message does no harm, and members differ by about the network's latency.
+//! 1. A node that lags a member steps forward, as in Lamport's algorithm for physical clocks. A
+//!    delayed message does no harm, and members differ by about the network's latency.
 //! 2. A new node that is ahead slows down, and joins only when the members have caught up.
 //!    Otherwise rule 1 would make them skip time, and locks would expire early.
-//! 3. Members slew in the direction in which a majority of their system clocks lies. One wrong
-//!    clock therefore has no effect, and corrected clocks are followed.
+//! 3. Members slew towards the majority of their system clocks. One wrong clock therefore has no
+//!    effect, and corrected clocks are followed.
 //!
-//! Rejected: relative TTLs on links. Replicas would store different deadlines for one version.
+//! Rejected alternative: relative TTLs on links. Replicas would store different expiry times for
+//! one version.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +42,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A step cannot be undone, so a majority of the system clocks must be far ahead for this long.
 const STEP_DELAY: Duration = Duration::from_secs(60);
 
-/// What a governor knows of clocks. Durations are uptimes, which no adjustment changes.
+/// The manager's clock state. Durations are measured in uptime, which no adjustment changes.
 #[derive(Debug, Default)]
 pub(super) struct ClockSync {
     own: Option<ClockReading>,
@@ -54,7 +56,8 @@ pub(super) struct ClockSync {
 }
 
 impl ClusterManager {
-    /// Provides the clocks for the next event. A governor that gets none never adjusts the time.
+    /// Provides the clock readings for the next event. A manager that gets none never adjusts the
+    /// time.
     pub fn set_clocks(&mut self, reading: ClockReading) {
         self.clock_sync.own = Some(reading);
     }

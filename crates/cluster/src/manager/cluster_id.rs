@@ -1,4 +1,4 @@
-//! This node's cluster id, and what happens when it meets another cluster's roster.
+//! Determines this node's cluster id and handles a roster that belongs to another cluster.
 
 use std::sync::Arc;
 

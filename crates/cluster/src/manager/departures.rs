@@ -1,4 +1,5 @@
-//! Graceful stops and forgotten nodes: neither may block the range transfers of the other members.
+//! Handles graceful stops and forgotten nodes, so that neither blocks the range transfers of the
+//! other members.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ const LEAVE_LINK_VERSION: u16 = 18;
 /// A stop waits while the transfers of this many epochs are unfinished. Cores remember more views.
 const UNSETTLED_EPOCHS_MAX: u64 = 8;
 
-/// What a governor knows about departures. Each table has at most one entry per node or core.
+/// The manager's state of departures. Each table has at most one entry per node or core.
 #[derive(Debug, Default)]
 pub(super) struct Departures {
     /// Other nodes that are stopping, or have stopped.
@@ -64,7 +65,7 @@ impl ClusterManager {
             && roster.link_version() >= LEAVE_LINK_VERSION
     }
 
-    /// Tells the cores and the other nodes about departures. Called every round.
+    /// Notifies the cores and the other nodes of departures. Called every round.
     pub(super) fn announce_departures(&mut self, effects: &mut Vec<ManagerEffect>) {
         let Some(roster) = self.roster().cloned() else { return };
         if self.syncs_on_leave(&roster) {
@@ -93,7 +94,7 @@ impl ClusterManager {
         }
     }
 
-    /// Handles another governor's announcement.
+    /// Handles another manager's announcement.
     pub(super) fn leave_message(
         &mut self,
         from: NodeKey,

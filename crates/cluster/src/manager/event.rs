@@ -1,4 +1,4 @@
-//! Input events and effects of a governor.
+//! Input events and output effects of the cluster manager.
 
 use core::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use ringlane_types::key::KeyBuf;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
-/// An event for the governor.
+/// An event for the cluster manager.
 #[derive(Clone, Copy, Debug)]
 pub enum ManagerEvent<'b> {
     /// Start. Comes first, once.
@@ -30,7 +30,7 @@ pub enum ManagerEvent<'b> {
         /// Its bytes.
         bytes: &'b [u8],
     },
-    /// The body of a frame from another node's governor.
+    /// The body of a frame from another node's manager.
     Message {
         /// Its sender.
         from: NodeKey,
@@ -44,12 +44,12 @@ pub enum ManagerEvent<'b> {
         /// All addresses found; none if the look-up failed.
         addresses: &'b [SocketAddr],
     },
-    /// The link with another node's governor was lost.
+    /// The link with another node's manager was lost.
     LinkLost {
         /// The node.
         node: NodeKey,
     },
-    /// The host of a node has reported that nobody listens at its address for connections.
+    /// A node's host has refused a connection: no process listens at the node's address.
     ConnectionRefused {
         /// The node.
         node: NodeKey,
@@ -65,9 +65,7 @@ pub enum ManagerEvent<'b> {
     },
     /// A client of this node flushes everything up to this on all nodes.
     Flush(Flushed),
-    /// An operator wants these write and read quorums; see [`ClusterManager::check_quorums`].
-    ///
-    /// [`ClusterManager::check_quorums`]: super::Governor::check_quorums
+    /// An operator requests these write and read quorums; see `ClusterManager::check_quorums`.
     SetQuorums(u8, u8),
     /// This node's weight has changed.
     SetWeight(u32),
@@ -89,9 +87,8 @@ pub enum ManagerEvent<'b> {
     },
     /// A core reports, every second, in which time the writes that it coordinated have reached all replicas.
     Replicated(usize, Replicated),
-    /// An operator wants this dead node off the roster now; see [`ClusterManager::forgettable`].
-    ///
-    /// [`ClusterManager::forgettable`]: super::Governor::forgettable
+    /// An operator requests the immediate removal of this dead node from the roster; see
+    /// `ClusterManager::forgettable`.
     Forget(NodeKey),
     /// Leave the roster. [`ManagerEffect::HandedOver`] follows when others have copied this node's
     /// data.
@@ -117,14 +114,14 @@ pub enum ManagerEffect {
         /// Its bytes.
         bytes: Vec<u8>,
     },
-    /// Send the body of a frame to another node's governor; it may be lost.
+    /// Send the body of a frame to another node's manager; it may be lost.
     Send {
         /// Whom to.
         to: NodeKey,
         /// The messages.
         bytes: Vec<u8>,
     },
-    /// Try to connect to a node; if its host reports that nobody listens there,
+    /// Try to connect to a node; if its host reports that no process listens there,
     /// [`ManagerEvent::ConnectionRefused`] must follow. Other outcomes need not be reported.
     ProbeListener {
         /// The node.
@@ -145,7 +142,7 @@ pub enum ManagerEffect {
     },
     /// Step or slew this node's time.
     AdjustClock(ClockAdjustment),
-    /// Tell all cores of this node.
+    /// Notify all cores of this node.
     Notice(ManagerNotice),
     /// This node was replaced by another process, or by a later boot: it must end.
     Superseded {
@@ -155,8 +152,8 @@ pub enum ManagerEffect {
     /// This node has left the roster and others have copied what it held, or there is no other
     /// member.
     HandedOver,
-    /// The cores are about to drop their data for this reason. Its files must be preserved before
-    /// any later effect is performed.
+    /// The cores are about to drop their data for this reason. The data files must be preserved
+    /// before any later effect is executed.
     DataRejected(String),
     /// Worth a line in the log.
     Log(LogLine),

@@ -1,8 +1,9 @@
-//! What a member can vouch for: up to when its data is current, and from when on the cluster has all tombstones.
+//! Freshness watermarks: the time up to which a member's data is current, and the time since which
+//! the cluster has all tombstones (the *horizon*).
 //!
-//! The first goes to the cores of a node that keeps its data, which save it as their [`RecoveryMetadata`]. The second also
-//! goes to the other nodes, before each status, so that any member can tell a node that returns whether its data is
-//! too old.
+//! On a node that persists its data, the first watermark goes to the cores, which save it as their
+//! [`RecoveryMetadata`]. The horizon also goes to the other nodes, before each status, so that a
+//! returning node can learn from any member whether its data is too old.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Hints have this long to bring them.
 const CATCH_UP: Duration = Duration::from_secs(30);
 
-/// What a governor knows of its node's data and of the cluster's tombstones.
+/// The manager's freshness state for its node's data and the cluster's tombstones.
 #[derive(Debug, Default)]
 pub(super) struct Freshness {
     /// Of this node's data; `None` while it has none.
@@ -37,7 +38,7 @@ pub(super) struct Freshness {
 }
 
 impl ClusterManager {
-    /// Renews the horizon and the provenance. Called every round.
+    /// Updates the horizon and the recovery metadata. Called every round.
     pub(super) fn vouch(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Some(roster) = self.roster().filter(|_| self.is_in_roster()).cloned() else { return };
         // What this process has loaded or copied began a new life here.

@@ -1,9 +1,11 @@
-//! A cluster that has been stopped as a whole is founded anew, with the data that its nodes bring.
+//! Full restart: bootstraps a cluster that was stopped as a whole from the data that its nodes have
+//! persisted.
 //!
-//! The newest data names the former members, and a majority of them must return with data.
-//! A strict cluster also waits for so many of them that every acknowledged write
-//! is among their data. All whose data is fit are on the first roster together, and copy their ranges from each other
-//! before they answer for a key, so it does not matter which of them held it last. Others join as any node that returns.
+//! The newest data names the former members, and a majority of them must return with data. A strict
+//! cluster also waits for enough members that their data includes every acknowledged write. All
+//! nodes with usable data are on the first roster together, and copy their ranges from each other
+//! before they serve a key, so it does not matter which node held the key last. The other nodes
+//! join like any returning node.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -87,8 +89,9 @@ impl ClusterManager {
         Heritage::of(own.into_iter().chain(others).collect())
     }
 
-    /// A living node that has not said lately that it has no cluster. It may have founded one while it was cut off, and
-    /// a second founding would cost one of the two its data.
+    /// Returns a live node that has not recently reported having no cluster. That node may have
+    /// bootstrapped a cluster while it was cut off, and a second bootstrap would cost one of the
+    /// two clusters its data.
     pub(super) fn unheard_beside_data(&self, now: Instant) -> Option<Arc<str>> {
         let is_unheard = |known: &&Known| {
             let heard = self.rebalancing.status(known.identity.key).and_then(|status| status.heard);

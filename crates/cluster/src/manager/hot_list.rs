@@ -1,6 +1,7 @@
-//! One list of the keys that clients ask for most, through any node.
+//! Cluster-wide list of the most requested keys, summed over all nodes.
 //!
-//! Every node tells all others of its hottest keys, now and then, and each adds up what it has heard.
+//! Every node periodically reports its hottest keys to all other nodes, and each node adds up the
+//! reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +22,7 @@ const LIFETIME: Duration = Duration::from_secs(25);
 /// Keys with their requests per minute.
 pub type KeyRates = Vec<(KeyBuf, u32)>;
 
-/// Who has counted.
+/// The core or node that made a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reporter {
     Core(usize),

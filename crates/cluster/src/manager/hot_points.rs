@@ -1,7 +1,9 @@
-//! Keys that are read so often, anywhere in the cluster, that clients should ask further nodes for them.
+//! Tracks keys that are read so often, anywhere in the cluster, that clients should spread their
+//! reads over further nodes.
 //!
-//! Each core reports its own, each node passes those on with its status, and all tell clients of the sum. Keys are
-//! named by their points: clients need no more, and learn no key of others.
+//! Each core reports its own hot keys, each node passes them on with its status, and all nodes
+//! announce the union to clients. Keys are identified by their points on the ring: clients need no
+//! more, and do not learn other clients' keys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use std::time::Duration;
 use ringlane_ring::Point;
 use ringlane_types::time::Instant;
 
-/// Most points that a node reports, and that it tells clients of.
+/// Maximum number of points that a node reports, and that it announces to clients.
 pub const HOT_POINTS_MAX: usize = 16;
 /// A point stays hot for this long after it was last reported.
 const LIFETIME: Duration = Duration::from_secs(5);
@@ -19,7 +21,7 @@ const LIFETIME: Duration = Duration::from_secs(5);
 pub(super) struct HotPoints(BTreeMap<u32, Instant>);
 
 impl HotPoints {
-    /// Notes points that are hot now, as far as there is room.
+    /// Records points that are currently hot, up to the limit.
     pub(super) fn record(&mut self, points: impl IntoIterator<Item = u32>, now: Instant) {
         self.0.retain(|_, until| *until > now);
         for point in points.into_iter().take(HOT_POINTS_MAX) {

@@ -1,9 +1,12 @@
-//! Without quorums, old data is served before all nodes are back. One that comes later may have lost the tombstones of
-//! keys in it, and then no comparison would remove them.
+//! Prevents deleted keys from reappearing when a node rejoins a non-strict cluster late.
 //!
-//! So each node says what the data lacked that it has started with. A node whose own data is older than that, and which
-//! had not compared it before the other one ended, flushes the cluster up to the versions of that data: by now any
-//! member may have copies of it. A strict cluster needs none of this, since its founders know of every deletion.
+//! Without strict quorums, old data is served before all nodes are back. A late joiner may have
+//! lost the tombstones of keys in that data, and then anti-entropy would never remove those keys.
+//!
+//! Each node therefore reports which tombstones were missing from the data that it started with. If
+//! another node's data predates that gap, and was not reconciled before the reporting node stopped,
+//! that other node flushes the cluster up to the versions of its data, since any member may have
+//! copies by then. A strict cluster needs none of this, since its founders know of every deletion.
 
 use super::log_lines::log;
 use super::{ClusterManager, ManagerEffect};
@@ -30,7 +33,8 @@ impl Brought {
         self.compared_until = Some(now);
     }
 
-    /// The version up to which it may hold keys whose tombstones were in `gap`. Each time is answered for once.
+    /// Returns the version up to which the data may hold keys whose tombstones were in `gap`. Each
+    /// period is handled only once.
     fn take_doubt(&mut self, gap: TombstoneGap) -> Option<Version> {
         let is_doubted =
             self.compared_until? >= gap.ended && self.recovery_metadata.current_until < gap.horizon;

@@ -1,9 +1,10 @@
-//! Nodes whose link was lost although gossip considers them alive.
+//! Probes nodes whose link was lost although gossip considers them alive, to detect a dead process
+//! quickly.
 //!
 //! When a process ends, its host closes its links at once and refuses new connections. That
-//! distinguishes its death from a hung process and from a partition, both of which are silent, long
-//! before gossip does. So this node tries to connect to a node whose link was lost a few times: the
-//! host may close the listener a moment after the links.
+//! distinguishes a dead process from a hung process and from a partition, which are both silent,
+//! long before gossip does. After a link is lost, this node tries to connect a few times, because
+//! the host may close the listener a moment after the links.
 
 use core::net::SocketAddr;
 use std::collections::BTreeMap;

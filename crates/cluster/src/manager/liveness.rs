@@ -1,4 +1,4 @@
-//! What gossip says of other nodes, and what follows from it for links and cores.
+//! Applies gossip's liveness reports about other nodes to this node's links and cores.
 
 use super::log_lines::{log, log_datagram};
 use super::{ClusterManager, KNOWN_MAX, Known, ManagerEffect};

@@ -1,4 +1,5 @@
-//! Lines for the log, and messages to other governors.
+//! Helpers of the cluster manager that emit log lines and send consensus messages to other
+//! managers.
 
 use core::net::{IpAddr, SocketAddr};
 

@@ -1,8 +1,9 @@
-//! Which members a cluster may do without.
+//! Tracks whether this node reaches a majority, and which absent members the cluster may do
+//! without.
 //!
-//! A strict or persistent cluster acts only with a majority of its members. Time never makes up
-//! for a missing majority, because a silent node may be serving on the other side of a partition.
-//! Only the operator can declare such nodes lost.
+//! A strict or persistent cluster acts only with a majority of its members. No timeout overrides a
+//! missing majority, because a silent node may be serving on the other side of a partition. Only
+//! the operator can declare such nodes lost.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use ringlane_types::time::Instant;
 /// Awaited members have this long after their return to have their data accepted.
 const READMISSION_TIME: Duration = Duration::from_secs(60);
 
-/// What a governor knows about the presence of a majority.
+/// The manager's state about the presence of a majority.
 #[derive(Debug, Default)]
 pub(super) struct Majority {
     /// The nodes that the operator has declared lost, until they reappear.
@@ -35,7 +36,7 @@ pub(super) struct Majority {
 }
 
 impl ClusterManager {
-    /// Notes whether this node reaches a majority of the members, and tells the cores.
+    /// Records whether this node reaches a majority of the members, and notifies the cores.
     pub(super) fn record_majority(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let members = self.roster().map_or(&[][..], |roster| roster.members());
         let alive = members.iter().filter(|member| self.is_present(member)).count();

@@ -1,5 +1,6 @@
-//! Nodes to join that are given by name: a name may stand for several addresses, for none yet, and for
-//! others later.
+//! Tracks the `--join` nodes that are given by host name.
+//!
+//! A name may resolve to several addresses or to none yet, and its addresses may change.
 
 use core::net::SocketAddr;
 use std::collections::BTreeMap;

@@ -1,12 +1,14 @@
-//! Members that have missed deletions which nobody can tell them any more.
+//! Removes dead members that have missed deletions whose tombstones no longer exist.
 //!
-//! Tombstones have a budget. If those that came after a member's death are lost, its return could restore deleted
-//! keys. So it is forgotten early, where an operator could have that done without force. A node that finds itself
-//! forgotten drops what it holds as soon as the members are known to have everything, and then copies its ranges anew.
+//! Tombstones have a memory budget. If tombstones from after a member's death are lost, its return
+//! could restore deleted keys. The member is therefore forgotten early, provided that an operator
+//! could forget it without force. A node that learns that it was forgotten drops its data as soon
+//! as the members are known to have everything, and then copies its ranges again.
 //!
-//! Gossip may be wrong for seconds, so such a member is not gone as one is that has been dead for long: its removal
-//! needs the votes of a majority, and waits until the others have copied what the last decision gave them. One that
-//! is replaced does not wait, since no range moves for it.
+//! Gossip may be wrong for seconds, so such a member is not treated like a long-dead member: its
+//! removal needs the votes of a majority, and waits until the others have copied the ranges from
+//! the last decision. The removal of an already replaced member does not wait, since it moves no
+//! range.
 
 use std::time::Duration;
 
@@ -64,7 +66,8 @@ impl ClusterManager {
         Some(RosterChange::Remove { key, boot })
     }
 
-    /// Whether a node that is cut off can neither answer by itself nor have the only copy of a write.
+    /// Whether a node that is cut off can neither serve requests by itself nor hold the only copy
+    /// of a write.
     fn needs_no_single_node(&self) -> bool {
         self.settings.replication.is_strict() && self.settings.replication.replaces_dead()
     }

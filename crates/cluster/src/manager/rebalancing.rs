@@ -1,4 +1,5 @@
-//! How far the members have copied the ranges that the roster assigns to them.
+//! Tracks rebalancing progress: how far the members have copied the ranges that the roster assigns
+//! to them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -96,8 +97,8 @@ impl ClusterManager {
         }
     }
 
-    /// Has the cores sweep once more when nobody is waited for any more, and tells them when all have had the time for
-    /// it. Called every round.
+    /// Once no member is awaited, has the cores sweep again for records of ranges that they no
+    /// longer own, and notifies them when all members have had time to do so. Called every round.
     pub(super) fn announce_sweep(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Some(roster) = self.roster() else { return };
         let (epoch, sweep) = (roster.epoch, self.rebalancing.sweep);
@@ -198,7 +199,7 @@ impl Rebalancing {
         self.others.get(&node).is_some_and(|status| status.settled >= epoch)
     }
 
-    /// Whether the cores have been told that `epoch` is complete.
+    /// Whether the cores have been notified that `epoch` is complete.
     pub(super) fn has_announced(&self, epoch: u64) -> bool {
         self.announced >= epoch
     }

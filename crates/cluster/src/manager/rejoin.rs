@@ -1,11 +1,14 @@
-//! A node that starts with data of an earlier process: whether it may keep it.
+//! Decides whether a node that starts with the data of an earlier process may keep that data when
+//! it rejoins.
 //!
-//! It asks to join only when a member has told it the cluster's lineage and horizon, and drops the data first if it is
-//! older than the horizon. Its entry on the roster says how old it is, and it copies its ranges like
-//! any new boot: newer values and tombstones then beat what it has brought, before it answers for a key. Tombstones do
-//! not expire meanwhile. If they are lost all the same, the others send it nothing more, and it starts again without data.
+//! The node asks to join only after a member has sent it the cluster's lineage (cluster id) and
+//! horizon (the time since which no tombstone was lost), and first drops its data if that is older
+//! than the horizon. Its roster entry states the age of the data, and it copies its ranges like any
+//! new boot, so newer values and tombstones override the old data before the node serves a key.
+//! Tombstones do not expire meanwhile. If they are lost anyway, the other nodes stop sending to the
+//! node, and it restarts without data.
 //!
-//! Where there is no cluster to join, see `full_restart`.
+//! If there is no cluster to join, see `full_restart`.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +25,7 @@ use crate::roster::{MemberData, Roster, RosterMember};
 use crate::roster_consensus::ConsensusMessage;
 use ringlane_types::time::Instant;
 
-/// What a governor knows of old data.
+/// The manager's state about data from earlier processes.
 #[derive(Debug, Default)]
 pub(super) struct Returning {
     own: OldData,
@@ -44,7 +47,7 @@ enum OldData {
     Alone,
     /// It waits for the horizon, or for a roster that names this node as a founder.
     Unjudged,
-    /// It is kept, and has to be told of all deletions since then.
+    /// The data is kept, and must receive all deletions since this time.
     Comparing(Instant),
 }
 
@@ -83,7 +86,8 @@ impl Returning {
 }
 
 impl ClusterManager {
-    /// The cores have loaded data of this provenance. Comes before [`super::ManagerEvent::Start`].
+    /// Records that the cores have loaded data with this recovery metadata. Must be called before
+    /// [`super::ManagerEvent::Start`].
     pub fn restore(&mut self, recovery_metadata: RecoveryMetadata) {
         assert!(self.bootstrap.is_none() && self.view.is_none(), "data is loaded before the start");
         self.returning.own = OldData::Alone;
@@ -101,7 +105,8 @@ impl ClusterManager {
         }
     }
 
-    /// What this node tells the others of its data, as long as it has no cluster.
+    /// Returns the message that describes this node's data to the other nodes, as long as this node
+    /// has no cluster.
     pub(super) fn recollection(&self) -> Option<NodeMessage<'static>> {
         let recovery_metadata = self.freshness.recovery_metadata.as_ref()?;
         let brought =

@@ -1,12 +1,13 @@
-//! Members that have been dead for a while: others make their copies again and hold their keys.
+//! Replaces members that have been dead for a while: other nodes take over their keys and
+//! re-replicate them.
 //!
-//! Such a member stays on the roster, where it has a vote and is waited for, but without weight
-//! ([`RosterChange::Replace`]). When it returns it requests its weight, as any node requests its
-//! membership. Refused: to remove it. The rest could then take decisions without a node that is
-//! merely cut off, and so could that node without them.
+//! A replaced member stays on the roster, where it has a vote and is waited for, but has no weight
+//! ([`RosterChange::Replace`]). When it returns, it requests its weight as any node requests its
+//! membership. Rejected alternative: removing the member. The rest could then take decisions
+//! without a node that is merely cut off, and that node could do so without them.
 //!
-//! Only time in which a node reaches a majority counts. To one that is cut off all others look dead,
-//! and it would have them replaced at the moment when it returns.
+//! Only the time during which this node reaches a majority counts. A node that is cut off sees all
+//! others as dead, and would otherwise have them replaced as soon as it returns.
 
 use super::ClusterManager;
 use crate::roster::{RosterChange, RosterMember};

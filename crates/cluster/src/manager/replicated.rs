@@ -1,9 +1,11 @@
-//! Since when every write has reached all of its replicas.
+//! Tracks the period in which every write has reached all of its replicas, so that tombstones can
+//! be dropped early.
 //!
-//! Each core knows that of the writes which it coordinates, each node tells the others, and all tell their cores
-//! what holds for the whole cluster. Tombstones of such a period protect against nothing, and may go.
-//! Refused: an acknowledgement for each tombstone, which would double the messages of a deletion and say
-//! nothing of older writes that still wait in a hint.
+//! Each core knows this period for the writes that it coordinates, each node reports it to the
+//! others, and each node notifies its cores of the period that holds for the whole cluster.
+//! Tombstones from that period protect against nothing. Rejected alternative: an acknowledgement
+//! for each tombstone, which would double the messages of a deletion and say nothing about older
+//! writes that still wait in a hint.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,10 +17,10 @@ use crate::message::NodeMessage;
 use crate::roster::RosterMember;
 use ringlane_types::time::Instant;
 
-/// How often a node tells the others, and its cores.
+/// How often a node reports to the other nodes and to its cores.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
-/// What a governor has been told.
+/// The reports that the manager has received.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     cores: BTreeMap<usize, Replicated>,
@@ -42,7 +44,8 @@ impl ClusterManager {
         }
     }
 
-    /// Tells the others what this node knows, and its cores what all know. Called every round.
+    /// Sends this node's period to the other nodes, and the cluster-wide period to its cores.
+    /// Called every round.
     pub(super) fn report_replicated(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Some(roster) = self.roster().cloned() else { return };
         let me = self.identity().key;

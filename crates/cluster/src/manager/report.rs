@@ -1,4 +1,4 @@
-//! What a governor shows to operators.
+//! The cluster manager's status reports for operators: members, departures, usage and hot keys.
 
 use super::rebalancing::Status;
 use super::{ClusterManager, KeyRates, ManagerEffect, MemberStatus};

@@ -1,4 +1,5 @@
-//! A new boot within the same process, for a node that must give up its membership.
+//! Starts a new boot (incarnation) within the same process, for a node that must give up its
+//! membership.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! A few governors on a perfect network, where every message arrives in the next step.
+//! Tests of a few cluster managers on a perfect network, where every message arrives in the next
+//! step.
 
 use super::super::membership::ClusterFingerprint;
 use super::*;
@@ -17,7 +18,7 @@ const REPORTED_AFTER: Duration = Duration::from_secs(4);
 struct World {
     now: Instant,
     nodes: Vec<Node>,
-    /// Gossip arrives, messages between governors do not.
+    /// Gossip arrives, but messages between managers do not.
     unlinked: bool,
     /// What a new view brings never arrives.
     unsettled: bool,
@@ -341,7 +342,7 @@ fn a_dead_node_is_replaced_until_it_returns_if_that_is_safe_and_others_can() {
         assert_eq!(placed_without_one_and_after(3, replication), (2, 3), "{replication:?}");
     }
     assert_eq!(placed_without_one_and_after(4, quorums(3, 2, 2)), (3, 4));
-    // Three of three are needed, one replica answers reads alone, and there are no other copies.
+    // In order: all three nodes are needed; one replica serves reads alone; no other copies exist.
     for replication in [quorums(3, 2, 2), quorums(2, 2, 1), quorums(1, 1, 1)] {
         assert_eq!(placed_without_one_and_after(3, replication), (3, 3), "{replication:?}");
     }
@@ -542,6 +543,6 @@ fn a_node_that_joins_another_history_misses_nobody_of_its_own() {
     assert_eq!(manager.gone.len(), 1, "nobody can decide to remove it");
     manager.restart_empty("another history wins", world.now, &mut Vec::new());
     assert!(manager.gone.is_empty() && manager.roster().is_none());
-    // Whoever is missed must be a member, which is asserted.
+    // Every node that counts as gone must be a member; the manager asserts this.
     world.run(5);
 }

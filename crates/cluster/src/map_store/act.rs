@@ -1,4 +1,4 @@
-//! One client's request on one record, as plainly as the rules can be written.
+//! Reference implementation of one client request on one record, written as plainly as possible.
 
 use crate::record::{Content, Form, Live, Record, RecordBuf};
 use crate::version::Version;
@@ -12,8 +12,8 @@ use ringlane_types::request::{
 };
 use ringlane_types::time::{Deadline, Instant};
 
-/// Performs `request` on the record that is there and appends the response. Returns the new record
-/// if there is one; its version is `version` then.
+/// Executes `request` on the current record and appends the response. Returns the new record, if
+/// any, which has `version`.
 pub(super) fn execute(
     request: &Request<'_>,
     there: Option<&Record<'_>>,

@@ -1,7 +1,7 @@
-//! Keeps clusters apart: decides by a datagram's trailer whether its sender is heard.
+//! Keeps clusters apart: decides by a datagram's trailer whether to accept its sender.
 //!
 //! A node without a cluster id follows one cluster at a time, so that it cannot bridge two. It
-//! picks a cluster that it was told to join, and not one that merely probes its address.
+//! picks a cluster that it is configured to join, and not a cluster that merely probes its address.
 
 use core::net::SocketAddr;
 use std::time::Duration;

@@ -1,15 +1,16 @@
-//! Tracks which senders have proved that they receive at their address, and what that permits.
+//! Address verification for gossip: tracks which senders have proved that they receive at their
+//! address, and what that permits.
 //!
-//! The source of a datagram can be forged, so it justifies neither trust, nor a long answer, nor a
+//! The source of a datagram can be forged, so it justifies neither trust, nor a long reply, nor a
 //! connection. Two proofs do, and a sender that does not receive at an address can provide neither:
 //!
-//! - A *nonce* goes out with each join probe and comes back in its answer. An answer counts once, for a
-//!   short while, and only for the address that was probed.
-//! - A *cookie* accompanies everything that this node sends to an address, and is required in gossip
-//!   that claims to come from there. It is computed from a secret and the address, so no state is
-//!   kept for outsiders.
+//! - A *nonce* goes out with each join probe and comes back in the reply. A reply counts once, for
+//!   a short while, and only for the address that was probed.
+//! - A *cookie* accompanies everything that this node sends to an address, and is required in
+//!   gossip that claims to come from there. It is computed from a secret and the address, so no
+//!   state is kept for outsiders.
 //!
-//! Third parties are never sent more than join probes, a bounded number per second and address.
+//! Third parties are sent only join probes, a bounded number per second and address.
 
 use core::net::SocketAddr;
 use std::collections::BTreeMap;
@@ -21,12 +22,12 @@ use super::trailer::Trailer;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::Writer;
 
-/// Maximum addresses remembered, answered or not. Beyond, those that never answered are dropped,
-/// then those not heard of for longest.
+/// Maximum number of addresses remembered, verified or not. Beyond this, addresses that never
+/// replied are dropped first, then the longest silent.
 const CONTACTS_MAX: usize = 4096;
-/// Probes that wait for their answer; with more, the oldest are forgotten.
+/// Maximum number of probes that await a reply; beyond this, the oldest are forgotten.
 const JOIN_PROBES_MAX: usize = 4096;
-/// A probe that is not answered within this is forgotten.
+/// A probe that gets no reply within this time is forgotten.
 const JOIN_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An address is not probed more often than this.
 const JOIN_PROBE_INTERVAL_MIN: Duration = Duration::from_millis(150);
@@ -35,7 +36,7 @@ const UNVERIFIED_PROBES_PER_SECOND: u64 = 64;
 
 const _: () = assert!(JOIN_PROBE_INTERVAL_MIN.as_millis() < JOIN_PROBE_TIMEOUT.as_millis());
 
-/// What makes cookies and nonces that nobody can guess.
+/// The secret that makes cookies and nonces unguessable.
 #[derive(Debug)]
 pub(super) struct Secret {
     key: AuthKey,
@@ -43,7 +44,7 @@ pub(super) struct Secret {
 }
 
 impl Secret {
-    /// The secret of one boot, from bits that nobody else knows.
+    /// Creates the secret of one boot from bits that only this node knows.
     pub(super) fn new(bits: [u64; 4]) -> Self {
         let bytes: Vec<u8> = bits.iter().flat_map(|word| word.to_le_bytes()).collect();
         Self { key: AuthKey::from_file_contents(&bytes).child(&[b"cookies"]), nonces: 0 }
@@ -67,7 +68,7 @@ impl Secret {
     }
 }
 
-/// A join probe that waits for its answer.
+/// A join probe that awaits its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct JoinProbe {
     /// Where to.
@@ -81,7 +82,7 @@ pub(super) struct JoinProbe {
 struct Contact {
     /// What it wants to see.
     cookie: Option<u64>,
-    /// Who has answered there: in which boot, and in which renewal of it.
+    /// The node that has replied at this address, with its boot and renewal.
     who: Option<(NodeKey, Boot, u32)>,
     /// What that node last stated about itself.
     trailer: Trailer,
@@ -126,7 +127,7 @@ impl Contacts {
         self.by_address.get_mut(&address)?.held.take()
     }
 
-    /// Whether this renewal of this boot has answered at its address.
+    /// Whether this renewal of this boot has replied at its address.
     pub(super) fn has_replied(&self, identity: &Identity) -> bool {
         let contact = self.by_address.get(&identity.gossip);
         contact.and_then(|contact| contact.who).is_some_and(|(key, boot, renewal)| {
@@ -134,7 +135,7 @@ impl Contacts {
         })
     }
 
-    /// Whoever is at the address of `identity` has proved so, is called that, and wants to see
+    /// Records that the node `identity` has proved that it receives at its address, and expects
     /// `cookie`.
     pub(super) fn proved(&mut self, identity: &Identity, cookie: u64, now: Instant) {
         let contact = self.contact(identity.gossip, now);
@@ -143,8 +144,8 @@ impl Contacts {
         contact.heard_at = now;
     }
 
-    /// Whoever is at `address` has proved so and wants to see `cookie`. Only where something was
-    /// sent to.
+    /// Records that the verified receiver at `address` expects `cookie`. Applies only to addresses
+    /// that this node has sent to.
     pub(super) fn renewed(&mut self, address: SocketAddr, cookie: u64) {
         if let Some(contact) = self.by_address.get_mut(&address) {
             contact.cookie = Some(cookie);
@@ -188,7 +189,7 @@ impl Contacts {
         Some(nonce)
     }
 
-    /// The probe that an answer with `nonce` is for. It counts once.
+    /// Returns the probe that a reply with `nonce` belongs to. Each probe is returned only once.
     pub(super) fn replied(&mut self, nonce: u64, now: Instant) -> Option<JoinProbe> {
         self.probes.remove(&nonce).filter(|probe| now.since(probe.at) < JOIN_PROBE_TIMEOUT)
     }

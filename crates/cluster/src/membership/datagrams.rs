@@ -1,7 +1,7 @@
-//! The datagrams that this node sends, and to whom it may send them.
+//! Builds this node's gossip datagrams and limits where they may be sent.
 //!
-//! A sender that has not been verified gets no more bytes than it sent, and gossip goes only where
-//! its receiver has shown that it wants it; see `contacts`.
+//! An unverified sender gets no more bytes than it sent, and gossip goes only to receivers that
+//! have proved that they want it; see `contacts`.
 
 use core::net::SocketAddr;
 
@@ -41,7 +41,7 @@ impl Datagrams {
         self.reply(Kind::Refused, to, 0, &body, asked_with, now, effects);
     }
 
-    /// Answers an unverified sender, with no more bytes than it sent.
+    /// Replies to an unverified sender, with no more bytes than it sent.
     #[allow(clippy::too_many_arguments)]
     pub(super) fn reply(
         &mut self,

@@ -1,7 +1,7 @@
-//! The envelope of gossip datagrams: whose they are, and whether they may be believed.
+//! The envelope of gossip datagrams, which identifies the sender and authenticates the content.
 //!
-//! With a key the body is encrypted and the head authenticated by AES-256-GCM-SIV (RFC 8452). All nodes share
-//! that key and make their nonces of clocks and ids; this cipher survives one that is used twice.
+//! With a key, AES-256-GCM-SIV (RFC 8452) encrypts the body and authenticates the header. All nodes
+//! share that key and build their nonces from clocks and ids; this cipher tolerates nonce reuse.
 
 use core::net::SocketAddr;
 use std::borrow::Cow;
@@ -36,9 +36,10 @@ const COUNTER_BITS: u32 = 20;
 pub(super) enum Kind {
     /// foca's own.
     Gossip = 0,
-    /// Who are you? With a nonce and the asker's identity, and as long as the longest answer.
+    /// Asks for the receiver's identity. Carries a nonce and the requester's identity, and is
+    /// padded to the length of the longest reply.
     JoinProbe = 1,
-    /// The nonce of a probe and the identity of who was probed.
+    /// The nonce of a probe and the identity of the probed node.
     JoinAck = 2,
     /// The nonce of a probe and the reason why it was refused.
     Refused = 3,
@@ -76,7 +77,7 @@ pub(super) struct Head {
 pub(super) enum Opened {
     /// Nothing of ours.
     Noise,
-    /// Not to be believed. `report`: its sender asked to be let in and deserves an answer.
+    /// Not trusted. `report` is set if the sender asked to join and should get a reply.
     Refused { reason: GossipRefusal, report: bool },
     /// Its sender claims to refuse us; the nonce shows whether it was asked.
     RefusedUs {
@@ -85,11 +86,11 @@ pub(super) enum Opened {
         nonce: u64,
         other: Option<IdHolder>,
     },
-    /// Of the right cluster. What it proves beyond that tell its nonce, or the cookie it shows.
+    /// From the right cluster. Any further trust depends on the datagram's nonce or cookie.
     Accepted { kind: Kind, head: Head, body: Vec<u8> },
 }
 
-/// The process that runs under our id, as somebody says.
+/// The process that runs under this node's id, according to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct IdHolder {
     pub address: SocketAddr,
@@ -212,7 +213,7 @@ impl Envelope {
         let Some(body) = bytes.get(HEAD_BYTES..end) else {
             return Opened::Noise;
         };
-        // Only a join probe is answered: an answer to every forged datagram would multiply traffic.
+        // Only a join probe gets a reply: replying to every forged datagram would amplify traffic.
         let refused = |reason| Opened::Refused { reason, report: kind == Kind::JoinProbe };
         let authentic = match tagged {
             true => self.decrypt(kind, &nonce(sender, sequence), bytes).map(Cow::Owned),
@@ -225,8 +226,8 @@ impl Envelope {
             return refused(reason);
         }
         let Some(body) = authentic else { return refused(GossipRefusal::Key) };
-        // Our own, by another of our addresses; or of another process that runs under our id, and
-        // is to be told so.
+        // Either our own datagram, received at another of our addresses, or one from another
+        // process that runs under our id and must be notified of the conflict.
         if sender == self.sender && (boot == self.boot || kind != Kind::JoinProbe) {
             return Opened::Noise;
         }

@@ -1,4 +1,4 @@
-//! What goes into the membership, and what comes out of it.
+//! Settings, input events and output effects of the gossip state machine.
 
 use core::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroUsize};
@@ -77,9 +77,9 @@ pub enum MembershipEvent<'b> {
     },
     /// Other nodes are at these addresses, which replace those of `join`.
     Join(&'b [SocketAddr]),
-    /// Nobody listens any more where this boot of a member accepted connections, so its process is
-    /// gone. Since somebody in between could have forged that, the member is suspected from now on,
-    /// and dead a probe period later unless it refutes.
+    /// No process listens any more where this boot of a member accepted connections, so its process
+    /// is gone. A host on the path could have forged the refusal, so the member is only suspected
+    /// at first, and declared dead a probe period later unless it refutes.
     ListenerGone {
         /// The member.
         node: NodeKey,
@@ -108,23 +108,23 @@ pub enum MembershipEffect {
     Rejoined,
     /// A node was refused. Worth a line in the log.
     Refused {
-        /// Who.
+        /// The address of the refused node.
         from: SocketAddr,
         /// Why.
         reason: GossipRefusal,
     },
     /// A node refused us. Worth a line in the log; with a wrong key it may be forged.
     RefusedBy {
-        /// Who.
+        /// The address of the refusing node.
         from: SocketAddr,
         /// Why.
         reason: GossipRefusal,
         /// The terms of that node.
         terms: ClusterFingerprint,
     },
-    /// This node was replaced: another process, which answered itself, runs under its id, or the
-    /// cluster knows a later boot of it, since this one was started with a clock set back or was
-    /// away while another one was present. This membership has ended.
+    /// This node was replaced, and its membership has ended. Either another process runs under its
+    /// id and has replied directly, or the cluster knows a later boot of this node, because this
+    /// boot started with its clock set back or was away while another boot was present.
     Superseded {
         /// Where the other one is, or was.
         by: SocketAddr,
@@ -134,7 +134,7 @@ pub enum MembershipEffect {
 /// A member's liveness as seen from here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// Answers.
+    /// Replies to probes.
     Alive,
     /// Missed a probe and may still refute.
     Suspect,

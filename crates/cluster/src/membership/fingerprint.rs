@@ -1,4 +1,5 @@
-//! Who belongs to a cluster, and why a node is not listened to.
+//! The cluster fingerprint, which all members must share, and the reasons for refusing a node's
+//! gossip.
 
 use xxhash_rust::xxh3::xxh3_64;
 

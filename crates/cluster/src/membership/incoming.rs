@@ -1,4 +1,4 @@
-//! What arrives, what its sender has proved by it, and what follows.
+//! Handles incoming gossip datagrams, according to what each proves about its sender.
 
 use core::net::SocketAddr;
 
@@ -13,7 +13,7 @@ use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 impl Membership {
-    /// A datagram has arrived. It may be anything, from anybody.
+    /// Handles a received datagram. Neither its content nor its sender is trusted.
     pub(super) fn datagram(
         &mut self,
         from: SocketAddr,
@@ -161,7 +161,7 @@ impl Membership {
             self.verify_own_id(now);
         }
         let mut filtered = gossip.write();
-        // Version 17 also fills the trailer's room. Updates are sent repeatedly, so one can go.
+        // Version 17 also fills the trailer's space. Updates are resent, so one can be dropped.
         if filtered.len() > GOSSIP_BYTES_MAX {
             gossip.updates.pop();
             filtered = gossip.write();
@@ -173,8 +173,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Answers a join probe with our identity, and with a later boot of its id if one is known
-    /// here.
+    /// Replies to a join probe with this node's identity, and with a later boot of the prober's id
+    /// if one is known here.
     fn on_join_probe(
         &mut self,
         from: SocketAddr,
@@ -244,7 +244,7 @@ impl Membership {
             return Ok(());
         }
         if host.gossip != probe.to {
-            // It claims another address, at which it has not answered yet.
+            // The node claims another address, at which it has not replied yet.
             self.send_join_probe(host.gossip, false, true, now, effects);
             return Ok(());
         }

@@ -1,13 +1,13 @@
-//! Ends suspicions that SWIM leaves pending, and shortens those with evidence.
+//! Ends suspicions that SWIM leaves pending, and shortens suspicions that are backed by evidence.
 //!
-//! In foca only the member whose probe failed has a timer that declares the suspect dead, and it
-//! forgets that timer when it is itself declared dead and renews its identity, which happens around
-//! a partition. The others have heard of the suspicion and would keep it forever, and the suspect,
-//! which is not informed, never refutes it. So each member ends a suspicion that has lasted long
-//! enough: the suspect counts as dead, hears of it if it is alive, and returns with a renewed
-//! identity.
+//! In foca, only the member whose probe failed has a timer that declares the suspect dead. That
+//! member forgets the timer when it is itself declared dead and renews its identity, which happens
+//! around a partition. The other members have learned of the suspicion and would keep it forever,
+//! and the suspect, which is not informed, never refutes it. Each member therefore ends a suspicion
+//! that has lasted long enough: the suspect counts as dead, is notified if it is alive, and returns
+//! with a renewed identity.
 //!
-//! A member whose process is observed to be gone is suspected *on evidence*: it has less time to
+//! A member whose process is observed to be gone is suspected *on evidence*, and has less time to
 //! refute.
 
 use std::collections::HashMap;

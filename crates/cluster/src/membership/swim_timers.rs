@@ -1,4 +1,4 @@
-//! The timers that foca asks for.
+//! Queue of the timers that foca, the SWIM implementation, schedules.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

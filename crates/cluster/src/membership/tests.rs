@@ -483,7 +483,7 @@ fn equal_seeds_and_events_give_equal_effects() {
     assert!(run() == run());
 }
 
-/// Tells node `number` that nobody listens any more where `suspect` took connections.
+/// Notifies node `number` that no process listens any more where `suspect` accepted connections.
 fn refused(world: &mut World, number: u8, suspect: u8) {
     let identity = Identity::new(&format!("n{suspect}"), Boot(0), address(1), address(1));
     let node = world.nodes.get_mut(&address(number)).unwrap();

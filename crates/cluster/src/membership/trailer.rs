@@ -1,4 +1,5 @@
-//! The end of a datagram's body, from link version 18 on.
+//! The trailer of a gossip datagram's body, which carries the link version and cluster id from link
+//! version 18 on.
 //!
 //! ```text
 //! | 0 u16 | highest link version u16 | affiliation u8 | cluster id u64 | marker u64 |

@@ -1,4 +1,6 @@
-//! Messages by which a replica catches up with a large collection. Each answer is asked for.
+//! Messages by which a replica catches up with a large collection.
+//!
+//! The replica requests each reply separately.
 
 use super::{Messages, behind_length, read_record, write_record};
 use crate::record::Record;
@@ -15,7 +17,7 @@ pub(super) const PIECE: u8 = 30;
 pub enum CollectionMessage<'b> {
     /// Send what you have of this key beyond a version.
     Want {
-        /// Returned in the answer. All pieces of one copy are asked for under the same.
+        /// Returned in the reply. All pieces of one copy are requested with the same ticket.
         ticket: u64,
         /// The next piece; 0 while there has been none.
         piece: u32,
@@ -24,16 +26,16 @@ pub enum CollectionMessage<'b> {
         /// The key.
         key: Key<'b>,
     },
-    /// An answer: these records, one after the other. They are amendments, or one that is complete, or none.
+    /// A reply with consecutive records: deltas, one complete record, or none.
     Records {
         /// That of the question.
         ticket: u64,
-        /// Whether to ask anew.
+        /// Whether the requester should ask again.
         has_more: bool,
         /// A list for [`CollectionMessage::records`].
         records: &'b [u8],
     },
-    /// An answer: a piece of the collection as it was at one version.
+    /// A reply with a piece of the collection as it was at one version.
     Piece {
         /// That of the question.
         ticket: u64,

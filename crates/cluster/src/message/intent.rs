@@ -1,4 +1,6 @@
-//! Messages that decide an intent. Link version 18 introduced them.
+//! Messages that decide the outcome of an intent, a multi-key write that has not committed yet.
+//!
+//! They require link version 18.
 
 use super::{Entry, behind_length};
 use crate::identity::{Boot, NodeKey};

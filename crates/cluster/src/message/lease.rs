@@ -1,4 +1,6 @@
-//! Messages about read leases. Each may be lost: a lease then does not begin, or runs out.
+//! Messages that grant and revoke read leases.
+//!
+//! Any of them may be lost: the lease then does not begin, or expires.
 
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ const RELEASED: u8 = 19;
 pub enum LeaseMessage<'b> {
     /// Send your record, and acknowledge no write of it for a while unless I have dropped it.
     Lease {
-        /// Returned in the answer.
+        /// Returned in the reply.
         ticket: u64,
         /// The key.
         key: Key<'b>,
@@ -29,7 +31,7 @@ pub enum LeaseMessage<'b> {
         /// The version of the sender's copy.
         known: Version,
     },
-    /// Answer to [`LeaseMessage::Lease`]. A refusal has none.
+    /// Reply to [`LeaseMessage::Lease`]. A refused request gets no reply.
     Granted {
         /// The ticket.
         ticket: u64,
@@ -40,12 +42,12 @@ pub enum LeaseMessage<'b> {
     },
     /// Drop your copy.
     Revoke {
-        /// Returned in the answer.
+        /// Returned in the reply.
         ticket: u64,
         /// The key.
         key: Key<'b>,
     },
-    /// Answer to [`LeaseMessage::Revoke`].
+    /// Reply to [`LeaseMessage::Revoke`].
     Released {
         /// The ticket.
         ticket: u64,

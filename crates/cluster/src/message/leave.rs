@@ -6,9 +6,9 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 /// A step of a graceful stop, or the result of `cluster forget`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaveMessage<'b> {
-    /// Between governors: this boot of the sender is stopping.
+    /// Between cluster managers: this boot of the sender is stopping.
     Stopping(Boot),
-    /// Between governors: an operator has removed a dead node.
+    /// Between cluster managers: an operator has removed a dead node.
     Forgotten(ForgottenNode),
     /// Asks which of the sender's records the receiver lacks.
     Offer {

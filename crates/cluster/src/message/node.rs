@@ -1,4 +1,4 @@
-//! Messages between whole nodes: consensus, status, and data movement.
+//! Node-level messages: consensus, status and data movement.
 
 use super::super::flushed::Flushed;
 use super::super::recovery_metadata::{RecoveryMetadata, TombstoneGap};
@@ -12,7 +12,7 @@ use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
-/// Tags from here on belong to [`NodeMessage`], so that a receiver can tell the kinds apart.
+/// Tags from this value on belong to [`NodeMessage`], so that a receiver can distinguish the kinds.
 const NODE_TAGS: u8 = 64;
 
 /// Messages between nodes as a whole: on core 0, and rare.
@@ -42,7 +42,7 @@ pub enum NodeMessage<'b> {
         /// Approximate number of bytes.
         bytes_max: u32,
     },
-    /// Answer to [`NodeMessage::Pull`].
+    /// Reply to [`NodeMessage::Pull`].
     Pulled {
         /// The epoch.
         epoch: u64,
@@ -59,7 +59,7 @@ pub enum NodeMessage<'b> {
     Leave(LeaveMessage<'b>),
     /// Compare: digests of what both of us should hold, by segment of the circle.
     Compare {
-        /// Chosen by the sender, to tell rounds apart.
+        /// Chosen by the sender to distinguish rounds.
         round: u64,
         /// Digest of the sender's roster.
         stamp: u64,
@@ -146,9 +146,10 @@ pub enum NodeMessage<'b> {
         /// What the data lacked that the sender has started with.
         gap: TombstoneGap,
     },
-    /// Clients of the sender keep values: tell it for a while of changes of keys that it does not hold.
+    /// The sender's clients cache values: notify the sender, for a while, of changes to keys that
+    /// it does not hold.
     Track,
-    /// Answer to [`NodeMessage::Track`], for each change.
+    /// Reply to [`NodeMessage::Track`], sent for each change.
     Changed {
         /// The key; `None` if any may have changed.
         key: Option<Key<'b>>,

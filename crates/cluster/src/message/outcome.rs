@@ -1,4 +1,4 @@
-//! What becomes of a write, a read or a forwarded request, and how that is sent.
+//! Outcomes of a replica write, a replica read and a forwarded request, and their encoding.
 
 use super::{read_record, write_record};
 use crate::record::Record;
@@ -59,7 +59,7 @@ pub enum ForwardOutcome {
         /// How many there were.
         reached: u8,
     },
-    /// It may have been performed or not.
+    /// The request may or may not have been executed.
     Unknown,
     /// Ask again: another view, or too much to do. A blind write may have been tried under the
     /// version of the reply.

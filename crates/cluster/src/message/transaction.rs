@@ -1,4 +1,6 @@
-//! Messages about all keys of a transaction at once. Answers without records are those for single keys.
+//! Messages that cover all keys of a transaction at once.
+//!
+//! Replies without records reuse the single-key messages.
 
 use super::{OperationId, behind_length, read_record, write_record};
 use crate::record::Record;
@@ -38,11 +40,11 @@ pub enum TransactionMessage<'b> {
         /// The keys, with what the reader knows.
         entries: &'b [u8],
     },
-    /// Answer to [`TransactionMessage::Read`]: it is promised.
+    /// Reply to [`TransactionMessage::Read`]: the version is promised.
     Records {
         /// The reader's operation.
         operation: OperationId,
-        /// Whether there was room for all newer records.
+        /// Whether all newer records fitted into the reply.
         is_complete: bool,
         /// Those records. Since link version 18 an entry without a record names a key of which the
         /// replica has only an older version.

@@ -1,6 +1,8 @@
-//! What the core of a client that waits for elements, and the core that lists it, tell each other.
+//! Messages for blocking commands (BLPOP, XREADGROUP), between a blocked client's core and the core
+//! that lists the client as a waiter.
 //!
-//! All of it is advice. Elements are taken by ordinary requests, so a note that is lost or doubled costs time only.
+//! All messages are advisory. Ordinary requests take the elements, so a lost or duplicated message
+//! costs only time.
 
 use crate::identity::NodeKey;
 use ringlane_types::ValueType;
@@ -44,7 +46,7 @@ impl WaitNote {
         }
     }
 
-    /// Node and core of the client are left out: the link tells them.
+    /// Omits the client's node and core, which the receiver knows from the link.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let (waiter, key, tag) = match self {
             Self::Ready(id) => {

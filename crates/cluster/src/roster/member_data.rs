@@ -1,4 +1,5 @@
-//! What a roster says of a member's data, so that all members agree on who has come with old data.
+//! The state of a member's data as recorded in the roster, so that all members agree on which nodes
+//! joined with old data.
 
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
@@ -15,7 +16,7 @@ pub enum MemberData {
 }
 
 impl MemberData {
-    /// That of the nodes which found a cluster anew: no data is newer than theirs together.
+    /// The state of the founders in a full restart: no data is newer than their combined data.
     pub(crate) const BOOTSTRAP: Self = Self::Restored(Instant::from_millis(u64::MAX));
 
     pub(super) fn write(self, out: &mut impl Writer) {

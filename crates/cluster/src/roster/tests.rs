@@ -78,7 +78,7 @@ fn a_replaced_member_keeps_its_seat_and_takes_its_keys_back() {
     let ring = without.ring(RingParameters::default()).unwrap();
     assert_eq!((ring.shares()[1], ring.point_count()), (0, 300));
     assert_eq!(without.with(&[replacement("b")]), None);
-    // Somebody has to hold the keys.
+    // Some node has to hold the keys.
     let alone = without.with(&[replacement("a"), replacement("c")]).unwrap();
     assert_eq!(alone.member(NodeKey::of("c")).unwrap().weight, 1);
     assert_eq!(alone.with(&[removal("c", 1)]), None);

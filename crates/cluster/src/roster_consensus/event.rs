@@ -1,4 +1,4 @@
-//! Inputs and effects of the consensus.
+//! Input events and output effects of the roster consensus.
 
 use std::sync::Arc;
 

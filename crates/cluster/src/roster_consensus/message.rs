@@ -1,4 +1,4 @@
-//! Messages between members while they decide on the next roster.
+//! Paxos messages by which the members decide on the next roster.
 
 use std::sync::Arc;
 

@@ -183,7 +183,7 @@ fn a_minority_decides_nothing() {
     world.run(10_000);
     assert_eq!(world.member_ids("a").len(), 5);
     assert_eq!(world.member_ids("c"), sorted(&["a", "b", "c", "d", "e", "f"]));
-    // Healed, who was away learns by asking.
+    // After the partition heals, a node that was away catches up by asking.
     world.cut = |_, _| false;
     let digest = world.roster("a").digest();
     world.handle(
@@ -328,8 +328,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     // Members that never run stay a minority, or the cluster would rightly stand still.
-    /// Whatever the network does, no roster is followed by two, and with the network mended
-    /// everybody who asks ends with the same one, in which every request is granted.
+    /// Whatever the network does, no roster has two successors. Once the network heals, every node
+    /// that asks ends with the same roster, in which every request is granted.
     #[test]
     fn one_decision_follows_each_roster(
         seed: u64,

@@ -1,4 +1,4 @@
-//! When a range transfer can do without one of its sources.
+//! Decides when a range transfer can complete without one of its source nodes.
 
 use super::{Holders, RangeTransfer, Source, View};
 use crate::identity::{Boot, NodeKey};

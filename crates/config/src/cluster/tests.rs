@@ -96,7 +96,7 @@ fn a_static_list_names_this_node_and_nobody_twice() {
     };
     let valid = list("a", vec![a.clone(), b.clone()]);
     assert_eq!(valid.check(), Ok(()));
-    // Including itself: the first node of all founds the cluster.
+    // The list includes the node itself: the first of all nodes bootstraps the cluster.
     let addresses = [a.address.ip(), b.address.ip()].map(|found| found.expect("no name"));
     assert_eq!(valid.membership().join, addresses);
     let named = list("a", vec![a.clone(), member("c", "c.ringlane:7000")]);

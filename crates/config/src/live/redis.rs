@@ -1,6 +1,7 @@
-//! `CONFIG GET` and `CONFIG SET`.
+//! Implements `CONFIG GET` and `CONFIG SET` on top of the settings table.
 //!
-//! The settings table has Redis' names and units. A live setting also goes by its own name.
+//! The settings table has Redis' names and units. A setting that can change at run time is also
+//! accepted under its own name.
 
 use ringlane_types::call::Arguments;
 

@@ -1,4 +1,5 @@
-//! Settings that have no field of their own in `Config`, because they only count together.
+//! Settings that have no field of their own in `Config`, because they take effect only in
+//! combination.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;

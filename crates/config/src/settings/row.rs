@@ -1,4 +1,4 @@
-//! The notation of the table's rows.
+//! The notation in which the rows of the settings table are declared.
 
 use super::redis::{Parameter, Set};
 use super::value::{AnySyntax, Syntax};

@@ -1,5 +1,5 @@
-//! The syntaxes of values. Each is shared by all settings of its kind, and by flags, the
-//! configuration file and changes to a running node.
+//! The syntaxes of setting values, each shared by all settings of its kind and by flags, the
+//! configuration file and run-time changes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,5 +1,6 @@
-//! The rows, in the order in which `ringlane check` prints their lines. `row.rs` explains the
-//! notation, and `syntax.rs` lists the kinds of values.
+//! The rows of the settings table, in the order in which `ringlane check` prints them.
+//!
+//! `row.rs` explains the notation, and `syntax.rs` lists the kinds of values.
 
 use super::Setting;
 

@@ -1,4 +1,4 @@
-//! Parsed values with their types erased, so that one loop can handle all settings.
+//! Type-erased setting values, so that one loop can handle all settings.
 
 use std::any::Any;
 use std::fmt::Debug;

@@ -6,7 +6,7 @@ use rustls::{ALL_VERSIONS, ClientConnection};
 use super::*;
 use ringlane_config::tls::{CertificateFiles, TlsConfig};
 
-/// Both ends of a connection, and what each has been told.
+/// Both ends of a connection, and the plaintext that each has received.
 struct Pair {
     client: ClientConnection,
     server: TlsSession,

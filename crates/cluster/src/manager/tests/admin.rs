@@ -1,4 +1,4 @@
-//! What operators may do, and what is refused.
+//! Tests of which cluster administration requests are accepted and which are refused.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Which clusters merge, and which members decide.
+//! Tests of cluster identity: which clusters merge, and which members decide.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Clusters of nodes with different link versions.
+//! Tests of clusters whose nodes have different link versions.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Datagrams of outsiders, and of members that lie.
+//! Tests with gossip datagrams from outsiders and from lying members.
 
 use super::super::update_filter::Gossip;
 use super::*;
@@ -139,7 +139,7 @@ fn nobody_is_sent_more_than_was_asked_with_in_his_name() {
                     if kind == 0 {
                         out.put_u16(1);
                         listener.write(out);
-                        // An announcement, which is answered with all members.
+                        // An announcement, whose reply lists all members.
                         out.extend([6, 0]);
                     }
                     out.resize(out.len() + padding, 0);

@@ -1,4 +1,4 @@
-//! The parsers that are too long for a line of `syntax.rs`.
+//! Parsers of setting values that are too long for one line in `syntax.rs`.
 //!
 //! An error is the rest of a sentence that begins with the setting and the value.
 
