@@ -1,4 +1,4 @@
-//! What can be wrong with the segments that a start finds.
+//! Faults that startup can find in the segments of the write-ahead log.
 
 use std::fmt;
 

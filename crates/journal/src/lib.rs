@@ -1,20 +1,23 @@
-//! The append-only log of writes. The code calls it the *journal*, since a log is where messages go.
+//! The write-ahead log, which the code calls the *journal* to distinguish it from the message log.
 //!
 //! ```text
 //! shard -> records -> JournalQueue -> JournalWriter -> segments -> JournalRecovery -> JournalReplay -> shards
 //!          of a turn  a lane per core batches          on a JournalDisk
 //! ```
 //!
-//! Each core writes the records of its own shard into a lane of its own, and the writer merges the lanes. So one sync
-//! serves all cores, and a crash cuts all of them at the same point. A position at which no transaction is half
-//! logged is *whole*; replay ends at the last whole position that has reached the disk.
+//! Each core writes its shard's records into its own lane, and the writer merges the lanes. One
+//! sync therefore serves all cores, and a crash cuts off all cores at the same point. A position at
+//! which no transaction is partly logged is *whole*; replay ends at the last whole position that
+//! has reached the disk.
 //!
-//! Each snapshot begins a segment. Replay starts with the segment of the snapshot that was loaded, which may hold
-//! some of its changes already: records either say all of an item, or name the version that they apply to.
+//! Each snapshot starts a new segment. Replay starts with the segment of the loaded snapshot, which
+//! may already contain some of that segment's changes. This is safe because a record either holds a
+//! complete item or names the version that it applies to.
 //!
-//! Refused: a file for each core, which takes a sync each (`benches/journal.py --files`), and after a crash a search
-//! for points in all of them that tear no transaction; a log of commands, whose effect depends on the time, on chance
-//! and on what was evicted.
+//! Rejected alternatives: a file per core needs a sync per file (`benches/journal.py --files`), and
+//! after a crash a search through all files for cut points that tear no transaction. A command log
+//! is not deterministic: a command's effect depends on the time, on random choices and on
+//! evictions.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 

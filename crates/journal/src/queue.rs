@@ -1,11 +1,13 @@
-//! The records of all cores on their way to the writer, without a lock.
+//! Lock-free queue that carries the journal records of all cores to the journal writer.
 //!
-//! A position counts the bytes that this process has handed over. A core draws the position of a turn from one counter,
-//! and copies the turn into a ring that only the writer shares with it; the writer merges the rings by position. A core
-//! does so before anything of that turn leaves it, so whatever follows from a change, on any core, comes behind it.
+//! A position counts the bytes that this process has queued. A core takes the position of a turn's
+//! records from a shared counter and copies the records into a ring buffer that it shares only with
+//! the writer. The writer merges the rings by position. A core queues its records before any output
+//! of that turn leaves the core, so every consequence of a change, on any core, is logged after
+//! that change.
 //!
-//! A core whose ring has no room begins another one, so it never waits here. Whoever has the queue bounds it, by
-//! letting no more requests in.
+//! A core whose ring is full starts a new ring, so appending never blocks. The queue's owner must
+//! bound the queue by admitting no more requests.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -33,7 +35,7 @@ pub struct JournalTurn<'b> {
     pub layout: Option<&'b JournalLayout>,
     /// Transactions that have logged their first record, less those of them that have ended.
     pub opened: i32,
-    /// Whether answers may tell of its changes.
+    /// Whether replies may reflect the turn's changes.
     pub is_promised: bool,
 }
 
@@ -114,12 +116,13 @@ impl JournalQueue {
         self.handed.load(Acquire)
     }
 
-    /// The position up to which answers may tell of changes.
+    /// The position up to which replies may reflect changes.
     pub fn promised(&self) -> u64 {
         self.promised.load(Acquire)
     }
 
-    /// A ring with room for `bytes`. One that was made for a long turn is not used again.
+    /// Returns a ring with space for `bytes`. An oversized ring, allocated for a long turn, is not
+    /// reused.
     fn capacity<'r>(
         &self,
         ring: &'r mut Option<Producer<u8>>,

@@ -1,18 +1,18 @@
-//! Records: what has become of a key, a flush, and what a core says about its turn. Numbers are little-endian.
+//! Encoding of journal records: the new state of a key, a flush, or a core's metadata for a turn.
 //!
 //! ```text
-//! turn       core u16 | next version u64                                 the records up to the next one are its
+//! turn       core u16 | next version u64                                 owns the records up to the next turn
 //! layout     shown [u8; 16] | flush due [u64; 16]
 //! mark       length u32 | bytes
 //! flush      databases u16 | version u64, or 0
 //! clear
 //! gone       KEY | version of a tombstone u64, or 0                      KEY: database u8 | length u16 | bytes
 //! item       KEY | type u8 | marks u8 | version u64 | [flags u32] [deadline u64] [token u64] | length u32 | content
-//! amendment  KEY | [before u64] | after u64 | deadline u64 | marks u8 | function u16, or 0 | length u32 | arguments
+//! delta      KEY | [before u64] | after u64 | deadline u64 | marks u8 | command u16, or 0 | length u32 | arguments
 //! ```
 //!
-//! Each begins with a byte for its kind, whose upper bits announce the optional fields. The content of
-//! an item is as in a snapshot.
+//! Numbers are little-endian. Each record starts with a kind byte, whose upper bits flag the
+//! optional fields. An item's content is encoded as in a snapshot.
 
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand};

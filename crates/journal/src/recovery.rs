@@ -1,8 +1,10 @@
-//! What a start finds in the segments, before it replays any: where to begin, and how far each is whole.
+//! Checks the journal's segments at startup to find where replay begins and how far each segment is
+//! whole.
 //!
-//! A tail that was never synced may be torn, and ends the segment. Any other hole has lost changes, so that older
-//! items might be outdated: all that precedes it is dropped, the snapshot too. What follows it is still true, for a
-//! record that needs an earlier one names the version that it needs.
+//! A tail that was never synced may be torn, and ends the segment. Any other gap means lost
+//! changes, so older items might be stale: everything before the gap is dropped, including the
+//! snapshot. The records after the gap are still valid, because a record that depends on an earlier
+//! record names the version that it needs.
 
 use std::io;
 
@@ -126,7 +128,7 @@ impl JournalRecovery {
     }
 }
 
-/// The openings of all segments, but for a last one that a crash has left without its own.
+/// Reads the headers of all segments, except a last segment that a crash left without a header.
 fn openings(disk: &impl JournalDisk) -> io::Result<Openings> {
     let mut openings = Vec::new();
     for number in disk.segments()? {

@@ -1,9 +1,13 @@
-//! Replay: turns the records of former cores into changes that any number of cores can make.
+//! Journal replay: converts the records of earlier processes into changes that any number of cores
+//! can apply.
 //!
-//! Two things belong to the process that wrote them. Its cores flushed one after the other, each its own keys, and
-//! which those were is not known any more. So the first flush stands for all, and what a core has logged before its
-//! own is left out. And its records have the numbers that databases had there, before any SWAPDB: they are
-//! translated into those under which the snapshot was loaded.
+//! Two things are specific to the process that wrote the records:
+//!
+//! - Its cores flushed one after another, each core its own keys, and the mapping of keys to cores
+//!   is lost. The earliest record of a flush is therefore applied to all keys, and the changes that
+//!   another core logged before its own flush are skipped.
+//! - Its records carry that process's database numbers from before any SWAPDB. Replay translates
+//!   them to the numbers under which the snapshot was loaded.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +19,8 @@ use crate::segment::Batches;
 use crate::{JournalDisk, JournalLayout, JournalRecord, JournalRecords, JournalRecovery};
 
 const DATABASES: usize = Database::COUNT_MAX;
-/// No core gives so many; it leaves room for those to come.
+/// Cap on the recovered next version. No core issues this many, and the cap leaves space for future
+/// versions.
 const VERSION_MAX: u64 = u64::MAX / 2;
 
 /// What is known after a replay, besides the items.
@@ -36,7 +41,7 @@ struct Replaying {
     outcome: JournalReplay,
     /// By the database of records: that of the changes.
     translation: [Database; DATABASES],
-    /// A process has begun, and has yet to tell its layout.
+    /// A new process has started, and its layout record has not been read yet.
     awaits_layout: bool,
     /// Of one whose beginning was replayed: whether each core has left a mark.
     marked: Option<Vec<bool>>,
@@ -48,9 +53,10 @@ struct Replaying {
 }
 
 impl JournalRecovery {
-    /// Shows each change of a key, for the core that has it now, and each flush, for all cores, in order. `base`
-    /// has layout and marks at the end of the snapshot, whose items were loaded into the databases that clients know.
-    /// `goes_on` is told the bytes of each batch; an interruption is an error.
+    /// Visits, in log order, each key change (for the key's current core) and each flush (for all
+    /// cores). `base` holds the layout and marks at the end of the snapshot, whose items were
+    /// loaded under the database numbers that clients see. `goes_on` receives the size of each
+    /// batch; if it returns false, replay fails as interrupted.
     pub fn replay(
         &self,
         disk: &impl JournalDisk,

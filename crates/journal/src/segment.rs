@@ -1,13 +1,16 @@
-//! A segment: an opening, and batches of whole records.
+//! File format of a journal segment: a header (the *opening*), followed by batches of complete
+//! records.
 //!
 //! ```text
 //! "RLJOURNL" | format u32 | number u64 | salt u64 | snapshot u64 | created u64 | previous bytes u64 | is start u8 | XXH3
 //! for each batch: "RLJB" | is whole u32 | length u64 | synced u64 | XXH3 of the records | XXH3 of these | records
 //! ```
 //!
-//! The checksum of a batch's head is seeded with the salt and the offset, so a batch is valid in its own place only:
-//! neither blocks of a former file nor a value that looks like a batch are taken for one. `synced` is how much of
-//! the file was on the disk when the batch was made. It tells damage from the torn tail that a crash leaves.
+//! The checksum of a batch header is seeded with the salt and the file offset, so a batch is valid
+//! only at its own position. Neither stale blocks of an older file nor a value that looks like a
+//! batch can be mistaken for a batch. `synced` is the length of the file that was on disk when the
+//! batch was built. Recovery uses it to distinguish corruption from the torn tail that a crash
+//! leaves.
 
 use std::io::{self, Read, Seek, SeekFrom};
 

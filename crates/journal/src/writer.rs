@@ -1,7 +1,9 @@
-//! The writer: makes batches of the turns of all cores, and knows how far they are safe.
+//! The journal writer: batches the records of all cores and tracks the position up to which they
+//! are durable.
 //!
-//! It keeps what it has written until that is synced. A kernel that fails to write a page drops it and reports the
-//! next sync as a success, so after any error the same bytes are written to the same place again.
+//! The writer keeps written bytes in memory until they are synced. A kernel that fails to write a
+//! page drops the page and reports the next sync as successful, so after any error the same bytes
+//! are rewritten at the same offset.
 
 use std::io;
 use std::ops::Range;
@@ -96,7 +98,8 @@ impl<D: JournalDisk> JournalWriter<D> {
     /// will grow.
     pub fn add(&mut self, intake: &mut JournalIntake, end: u64) -> u64 {
         let (before, mut position) = (self.kept.len(), intake.position());
-        // Where the records behind the last whole position begin, with room for the head of their batch.
+        // Start of the records after the last whole position, including the space for their batch
+        // header.
         let mut rest = before;
         self.kept.resize(before + HEAD_BYTES, 0);
         intake.take(end, |ticket, parts| {

@@ -1,10 +1,10 @@
-//! Allocation: chunks for items, victims for chunks.
+//! Allocates slab chunks for items, evicting other items when necessary.
 //!
-//! A chunk comes from, in this order: a page of its class with room; a free page beyond the
-//! reserve; a victim of its own class; the reserve; and if the class has no page, a larger chunk of
-//! a class that has one, or the cheapest page of another class, emptied at once. Only the last step
-//! is not small, and the reserve (refilled in the background by `pages`) keeps it rare.
-//! Policies that must keep some keys use `compaction` instead.
+//! The sources of a chunk are, in order: a page of its class with a free chunk; a free page beyond
+//! the reserve; an evicted item of the same class; the reserve; and, if the class has no page, a
+//! larger chunk of a class that has a page, or the cheapest page of another class, emptied at once.
+//! Only the last step is expensive, and the reserve (refilled in the background by `pages`) keeps
+//! it rare. Eviction policies that must keep some keys use `compaction` instead.
 
 use super::eviction::{ChunkState, EvictionView, frequency};
 use super::item::{self, HAS_TTL, Head, NO_CHAIN, Shape};
@@ -294,7 +294,8 @@ impl Shard {
         head.hash(self.slab.memory(), &self.hash_secret)
     }
 
-    /// Ensures that the index has room for an item under `hash`. False without memory.
+    /// Ensures that the index has capacity for an item under `hash`. Returns false if out of
+    /// memory.
     #[inline]
     pub(super) fn make_index_space(&mut self, hash: KeyHash, now: Instant) -> bool {
         self.index.has_capacity() && self.index.len() < self.items_max
@@ -370,8 +371,9 @@ impl Shard {
         }
     }
 
-    /// Grows the index ahead of its load, until the chain of `hash` has room. A snapshot has its keys in the order of
-    /// their hashes, so under the same secret its first ones all meet in a few chains.
+    /// Grows the index ahead of its load until the chain of `hash` has a free entry. A snapshot
+    /// stores keys in hash order, so under the same hash secret its first keys all fall into a few
+    /// chains.
     #[cold]
     pub(super) fn widen_index(&mut self, hash: KeyHash) {
         for _ in self.index.bucket_count() as usize..self.slab.limit_bytes() / BYTES_PER_WIDE_BUCKET

@@ -1,4 +1,4 @@
-//! Increment and decrement of decimal numbers.
+//! Increments and decrements decimal values: memcached's `incr`, `decr` and `ma`.
 
 use super::Shard;
 use super::item::{self, BINARY_KEY, FETCHED, Head, STALE, WON};

@@ -1,4 +1,5 @@
-//! Tests of guarantees about memory and time: bytes per item, prompt expiry, bounded steps.
+//! Tests of the shard's memory and time guarantees: bytes per item, prompt expiry and bounded work
+//! per step.
 
 use super::*;
 use crate::Eviction;

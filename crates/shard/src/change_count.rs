@@ -1,8 +1,10 @@
-//! How many changes clients have made: what `save 900 1` waits for, and Redis shows as changes since the last save.
+//! Counts client writes, for save points such as `save 900 1` and for Redis' count of changes since
+//! the last save.
 //!
-//! Most changes take a CAS token and most deletions are counted anyway, so the count follows from numbers that are
-//! there, and only rare changes add to one of its own. A write that changes nothing does not count, nor do
-//! expiration and eviction. A command on a collection counts once, however many elements it names.
+//! Most changes consume a CAS token and most deletions are counted anyway, so the count is derived
+//! from existing counters, and only rare changes increment a dedicated counter. Writes that change
+//! nothing, expiry and eviction do not count. A command on a collection counts once, however many
+//! elements it names.
 
 use super::Shard;
 

@@ -1,14 +1,14 @@
-//! The change feed: which records the last calls changed, and why.
+//! The change feed: reports which keys recent calls to the shard have changed, and why.
 //!
-//! For those who must follow a shard: a log, notifications, caches of clients. While nobody does,
-//! the feed costs nothing: requests enter it on the path that they take when work is due, and only
-//! removals test whether there is one. While somebody does, the shard notes the *keys* that a call
-//! may change. [`Shard::take_changes`] then shows each with the record it has by now, borrowed from
-//! the shard's memory, so that no value is copied unless the listener does so. A flush is one change,
-//! however much it removes.
+//! The feed is for consumers that must follow a shard, such as a log, keyspace notifications or
+//! client-side caching. Without a consumer the feed costs nothing: requests reach it on the slow
+//! path that they take when work is due, and only removals check whether a feed exists. With a
+//! consumer, the shard records the *keys* that a call may change. [`Shard::take_changes`] then
+//! visits each key with its current record, borrowed from the shard's memory, so no value is copied
+//! unless the consumer copies it. A flush is one change, however many keys it removes.
 //!
-//! Refused: a callback at each change, which would run in the middle of an operation, and a copy of
-//! each operation, which says nothing of evictions and must be computed again by every listener.
+//! Rejected alternatives: a callback per change would run in the middle of an operation. A copy of
+//! each operation would omit evictions, and every consumer would have to recompute its effect.
 
 use std::mem;
 
@@ -46,7 +46,7 @@ pub enum ShardChange<'s> {
         record: Option<StoredRecord<'s>>,
         /// Why it changed.
         cause: Cause,
-        /// What clients may be told of it; `None` of changes that only the server knows.
+        /// The change as reported to clients; `None` for changes that are internal to the server.
         change: Option<KeyChange>,
         /// The client that has changed it, see [`Shard::set_change_origin`]; 0 if that is not known.
         author: u64,
@@ -62,7 +62,7 @@ pub enum ShardChange<'s> {
     Unknown,
 }
 
-/// Keys that are noted until somebody takes them, in bytes: more than a turn changes.
+/// Limit on the key bytes buffered until the consumer takes them: more than one turn changes.
 const RECORDED_BYTES_MAX: usize = 4 << 20;
 
 /// What has changed since it was last asked for.
@@ -73,7 +73,7 @@ pub(super) struct Feed {
     keys: Vec<u8>,
     /// The last one, if it is still to be seen what has become of its record.
     unsettled: Option<Unsettled>,
-    /// There was no room for all.
+    /// The buffer overflowed, so some changes are missing.
     is_incomplete: bool,
 }
 
@@ -133,7 +133,7 @@ impl Terms {
 }
 
 impl Becomes {
-    /// Whether a record has changed, and what clients may be told of it.
+    /// Returns whether the record changed, and the change to report to clients.
     fn outcome(self) -> (bool, Option<KeyChange>) {
         let (event, before, after, terms) = match self {
             Becomes::Gone(event) => return (true, event.map(KeyChange::only)),
@@ -163,7 +163,7 @@ impl Becomes {
 }
 
 impl Feed {
-    /// Notes a key. False if there is no room.
+    /// Records a key. Returns false if the buffer is full.
     fn record(&mut self, key: &[u8], hash: KeyHash, cause: Cause, becomes: Becomes) -> bool {
         if self.keys.len() + key.len() > RECORDED_BYTES_MAX {
             self.is_incomplete = true;
@@ -176,7 +176,7 @@ impl Feed {
 }
 
 impl Shard {
-    /// Starts to note changes, for somebody who takes them after each call or turn, or stops.
+    /// Starts or stops recording changes. The caller must take the changes after each call or turn.
     pub fn track_changes(&mut self, follow: bool) {
         if follow != self.is_followed() {
             self.feed = follow.then(Box::default);
@@ -221,8 +221,8 @@ impl Shard {
         self.feed.as_ref().map_or(0, |feed| feed.recorded.len())
     }
 
-    /// Notes which client has asked for what was noted behind the first `from` changes. Evictions and
-    /// expired items are nobody's.
+    /// Attributes the changes recorded after the first `from` to `client`. Evictions and
+    /// expirations are attributed to no client.
     pub fn set_change_origin(&mut self, from: usize, client: u64) {
         for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded[from..]) {
             if let Recorded::Key { cause: Cause::Client, author, .. } = recorded {
@@ -231,7 +231,7 @@ impl Shard {
         }
     }
 
-    /// Whether somebody follows the changes.
+    /// Whether the change feed is enabled.
     #[inline]
     pub fn is_followed(&self) -> bool {
         self.feed.is_some()
@@ -396,7 +396,7 @@ mod tests {
         Some((record.version, item.value.to_vec(), item.flags, item.deadline))
     }
 
-    /// All that a shard holds, and all that its feed has told.
+    /// A shard, paired with the contents that its change feed has reported.
     struct Pair {
         shard: Shard,
         reported: HashMap<KeyBuf, Known>,

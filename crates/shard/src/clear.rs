@@ -1,10 +1,12 @@
-//! Clears the whole shard at once: the fallback of a flush when no epoch is left.
+//! Clears the whole shard at once, as the fallback for a flush that finds no free epoch (see
+//! `flush`).
 //!
-//! Pages are freed whole, without visiting their items: a node with millions of items has a few
-//! thousand pages. Only pages that hold something staged or pinned are processed chunk by chunk.
-//! What remains is in neither the index nor the wheel. Refused: sweeping the rest of past epochs
-//! first, which blocked a core for seconds, and a wider epoch, which would cost each item bytes and
-//! only take longer to exhaust.
+//! Pages are freed whole, without visiting their items: a node with millions of items has only a
+//! few thousand pages. Only pages that hold staged or pinned chunks are processed chunk by chunk.
+//! The remaining chunks are in neither the index nor the TTL wheel.
+//!
+//! Rejected alternatives: first sweeping the remaining items of past epochs blocks a core for
+//! seconds. A wider epoch would add bytes to each item and only take longer to exhaust.
 
 use super::item::{self, HAS_TTL, Head, Kind};
 use super::slab::CLASS_INDEX;
@@ -12,12 +14,12 @@ use super::{Shard, piece_at};
 use ringlane_types::request::ItemRef;
 
 impl Shard {
-    /// Removes all items, including pinned ones, whose memory stays until they are unpinned. Staged
-    /// items stay. Costs a step per page, per chained value, and per chunk of pages with staged or
-    /// pinned chunks.
+    /// Removes all items, including pinned items, whose memory stays allocated until they are
+    /// unpinned. Staged items stay. Costs one step per page, per chained value, and per chunk of
+    /// the pages that hold staged or pinned chunks.
     ///
     /// # Panics
-    /// If an operation is in progress, or the last answer may still be in use.
+    /// If an operation is in progress, or the last response may still be in use.
     pub(super) fn clear(&mut self) {
         assert!(
             self.guard == ItemRef(0) && self.deferred_free.is_none(),

@@ -1,9 +1,10 @@
-//! Lists, sets, hashes and sorted sets in the shard.
+//! Stores lists, sets, hashes, sorted sets and streams in the shard.
 //!
-//! What commands do to them is in `ringlane_collections`. A small one is the value of its item. A large one
-//! lies in chunks of its own, which count as the pieces of the item's value: they are evicted, expire and move
-//! with it. Items of a type other than string bear a mark that no lookup of a string passes in haste, see
-//! [`Head::is_typed`].
+//! The commands themselves are in `ringlane_collections`. A small (*packed*) collection is the
+//! value of its item. A large collection is stored in blocks, each in its own chunk. These chunks
+//! count as pieces of the item's value, so they are evicted, expire and move with the item. Items
+//! of any type other than string carry a mark that keeps them off the fast path of string lookups;
+//! see [`Head::is_typed`].
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -45,16 +46,18 @@ use reply_cursor::Readings;
 
 /// Blocks of a collection that are freed at once with it; more are freed in slices.
 const FREED_AT_ONCE: usize = 32;
-/// Blocks from which on an item stays where it is while others move: each would have to be told.
+/// An item with more blocks than this stays in place while other items move, because every block
+/// would have to be updated.
 const MOVED_BLOCKS_MAX: usize = 256;
-/// Bytes of an answer that count like an item that is moved.
+/// Reply bytes that count as the same work as moving one item.
 const REPLY_BYTES_PER_WORK: usize = 128;
 /// The same of blocks that are read.
 const READ_BYTES_PER_WORK: usize = 2 << 10;
-/// What an answer may have beyond the longest item, so that any block of short elements fits.
+/// Bytes by which a reply may exceed the largest item, so that any block of short elements fits.
 const REPLY_EXCESS_BYTES: usize = 64 << 10;
 
-/// Room that a long command asks for at first. If its answer needs more, it is made again.
+/// Reply space that a long command requests at first. If the reply needs more, the command is
+/// executed again.
 const FIRST_REPLY_BYTES: u32 = 32 << 10;
 
 /// What the shard keeps for collections.
@@ -77,7 +80,7 @@ pub(super) struct Collections {
     filled: Vec<KeyBuf>,
     /// A command is at work: blocks cannot be taken from it.
     pub(super) is_working: bool,
-    /// The command of which the next request performs a part.
+    /// The continuation of which the next request executes a slice.
     lent: Option<Continuation>,
     /// Whether other long ones come back undone.
     puts_off_long: bool,
@@ -307,7 +310,7 @@ impl Shard {
         }
     }
 
-    /// Notes whether somebody waits for elements of a key.
+    /// Records whether any client is blocked waiting for elements of a key.
     pub fn await_elements(&mut self, hash: KeyHash, is_awaited: bool) {
         let awaited = &mut self.collections.awaited;
         if is_awaited {
@@ -317,12 +320,13 @@ impl Shard {
         }
     }
 
-    /// Notes that nobody waits for any key.
+    /// Records that no client is blocked on any key.
     pub fn await_no_elements(&mut self) {
         self.collections.awaited.clear();
     }
 
-    /// Takes a key for which somebody waits and that has got elements since. It has to be awaited anew.
+    /// Takes a key that has blocked clients and has since received elements. The caller must
+    /// register the key again to keep waiting.
     #[inline]
     pub fn take_filled(&mut self) -> Option<KeyBuf> {
         self.collections.filled.pop()
@@ -552,7 +556,7 @@ impl Shard {
     pub(super) fn free_collection(&mut self, item: ItemRef, collection: Box<Collection>) {
         let is_large = collection.block_count() > FREED_AT_ONCE;
         if is_large {
-            // Its blocks belong to nobody who could be evicted.
+            // Its blocks must not belong to an item that could be evicted.
             item::write_piece(self.slab.memory_mut(), item, ItemRef(0));
         }
         self.collections.removed.push((item, collection));

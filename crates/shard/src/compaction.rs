@@ -1,8 +1,9 @@
-//! Finds memory under the policies that must keep keys: `none`, `ttl` and `volatile-*`.
+//! Frees memory by compaction under the eviction policies that must keep keys: `none`, `ttl` and
+//! `volatile-*`.
 //!
-//! These policies cannot evict whatever occupies a page. A page is freed by *compaction* instead:
-//! `plan` picks a sparse page, and the drain of `pages` moves its chunks to other pages. That
-//! normally happens in slices, which keep a reserve of free pages. A write that finds the reserve
+//! These policies cannot evict every item on a page, so a page is freed by *compaction* instead:
+//! `plan` picks a sparse page, and the drain in `pages` moves its chunks to other pages. Compaction
+//! normally runs in slices and maintains a reserve of free pages. A write that finds the reserve
 //! empty compacts one page itself.
 
 use std::time::Duration;
@@ -156,7 +157,8 @@ impl Shard {
             self.drain_some(now, &mut budget);
             return true;
         }
-        // The write has been promised room in the index, which merging must not use up.
+        // The write has been guaranteed an index entry, so merging buckets must not use up that
+        // capacity.
         self.index.has_overflow_for_chain() && self.trim_index(budget.min(256))
             || self.overdraw()
             || self.is_last_resort() && self.refit_some(budget, now)

@@ -1,4 +1,4 @@
-//! Append and prepend.
+//! Appends or prepends bytes to a stored string: memcached's `append` and `prepend`.
 
 use super::item::{self, BINARY_KEY, EXTENDED, Head, SHORT_VALUE_MAX};
 use super::store::{Content, Put};
@@ -128,7 +128,8 @@ impl Shard {
         Some(item)
     }
 
-    /// Joins within the chunk, if it has room and is not being read, or by extending a chain.
+    /// Concatenates within the item's chunk, if the result fits and the item is not being read, or
+    /// by extending a chain.
     fn join_in_place(
         &mut self,
         old: &Head,
@@ -172,7 +173,7 @@ impl Shard {
         true
     }
 
-    /// Whether an item's chunk has room for the joined value, and it is not being read.
+    /// Whether the concatenated value fits in the item's chunk, and the item is not being read.
     fn fits_in_chunk(&self, old: &Head, shape: &Shape, joined: &Shape) -> bool {
         let with_ttl = joined.with_ttl();
         with_ttl.chunk_bytes() <= self.slab.chunk_bytes_max()

@@ -1,10 +1,11 @@
-//! Append and prepend to chained values, without copying the existing value.
+//! Appends or prepends to a chained value (a long value stored in several chunks) without copying
+//! the existing bytes.
 //!
 //! The item stays in place and its chain grows at one end. A short addition is merged with the
-//! piece at that end, so that two neighbours together are always longer than the longest piece and
-//! a chain has at most twice as many pieces as it needs; a long one gets its own pieces, and a
-//! staged value simply contributes its pieces. An item that is being sent must not change: then the
-//! value is copied.
+//! piece at that end, so two neighbours together are always longer than the longest piece, and a
+//! chain has at most twice as many pieces as it needs. A long addition gets its own pieces, and a
+//! staged value contributes its existing pieces. An item that is being sent must not change, so its
+//! value is copied instead.
 
 use super::item::{self, Head};
 use super::value::SpanList;

@@ -8,7 +8,7 @@ pub enum Eviction {
     Adaptive,
     /// The least recently used of its slab class.
     Lru,
-    /// Nothing is evicted; writes that need memory are answered with out-of-memory errors.
+    /// Nothing is evicted; writes that need memory fail with out-of-memory errors.
     None,
     /// The one stored longest ago, used or not.
     Fifo,

@@ -1,4 +1,4 @@
-//! Plain counters of one shard. They add up across cores, and nothing here is shared.
+//! Event counters of one shard, which are summed across cores and never shared.
 
 use ringlane_types::counters;
 
@@ -66,7 +66,8 @@ counters! {
         slabs_moved,
         /// Items evicted because their index chain was full.
         chain_evictions,
-        /// Tombstones that were dropped before their time, or their keys, for lack of room.
+        /// Tombstones that were dropped before their time, or whose keys were dropped, for lack of
+        /// space.
         tombstones_dropped,
     }
 }

@@ -1,11 +1,13 @@
-//! A deadline in four bytes.
+//! Encodes an item's expiry time (its *deadline*) in four bytes.
 //!
-//! Up to 24.8 days ahead it is exact: milliseconds modulo 2^31. Beyond that it is whole seconds
-//! modulo 2^31 with the top bit set, rounded down, which reaches 68 years ahead; later deadlines
-//! are clamped to that. A code is decoded relative to a *base* that no stored deadline precedes:
-//! the TTL wheel's own time, which never passes an item it still holds. That makes the wrapping
-//! sound however late the wheel is. Refused: eight bytes for every item, and milliseconds since
-//! process start, which would rule out long absolute deadlines.
+//! Up to 24.8 days ahead the code is exact: milliseconds modulo 2^31. Beyond that it is whole
+//! seconds modulo 2^31 with the top bit set, rounded down, which reaches 68 years ahead; later
+//! deadlines are clamped to that. A code is decoded relative to a *base* that no stored deadline
+//! precedes: the TTL wheel's own time, which never passes an item that the wheel still holds. The
+//! wrap-around is therefore safe however far the wheel lags.
+//!
+//! Rejected alternatives: eight bytes for every item; and milliseconds since process start, which
+//! would rule out distant absolute deadlines.
 
 use ringlane_types::time::{Deadline, Instant};
 

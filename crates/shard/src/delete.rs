@@ -1,4 +1,5 @@
-//! Delete, and meta delete's invalidation and emptying.
+//! Deletes items, including the variants of memcached's meta delete (`md`) that invalidate or empty
+//! an item.
 
 use super::item::{self, BINARY_KEY, Head, STALE, WON};
 use super::store::{Content, Put};
@@ -62,7 +63,8 @@ impl Shard {
             Some(deadline) => item = self.set_deadline(request.hash, head, deadline, now).item,
             None => {}
         }
-        // The versions of a collection only rise: the log tells by them which commands a snapshot has seen.
+        // A collection's version must only increase: journal replay uses it to recognise the
+        // commands that a snapshot already contains.
         let is_string = self.type_of(&Head::read(self.slab.memory(), item)) == ValueType::String;
         let version = self.cas_or_next(delete.cas.filter(|_| is_string));
         let memory = self.slab.memory_mut();

@@ -1,7 +1,7 @@
-//! What is known of evicted items, kept for a turn while somebody watches.
+//! Buffers the metadata of evicted items for one turn, while a watcher is tracking evictions.
 //!
-//! Refused: the change feed, which looks at the record of every write twice and knows nothing of an item that
-//! is gone.
+//! Rejected alternative: the change feed, which looks up the record of every write twice and has no
+//! data on a removed item.
 
 use std::mem;
 
@@ -10,7 +10,8 @@ use super::{Shard, stats};
 use ringlane_types::key::{Database, Key};
 use ringlane_types::time::{Deadline, Instant};
 
-/// Items, and bytes of their keys, that are kept until somebody takes them. Further ones are only counted.
+/// Limits on the items, and the bytes of their keys, that are buffered until the watcher takes
+/// them. Further items are only counted.
 const ITEMS_MAX: usize = 4096;
 const KEY_BYTES_MAX: usize = 256 << 10;
 
@@ -47,15 +48,15 @@ pub(super) struct Evicted {
 }
 
 impl Shard {
-    /// Starts to note evicted items, for somebody who takes them after each turn, or stops.
+    /// Starts or stops recording evicted items. The caller must take them after each turn.
     pub fn track_evictions(&mut self, follow: bool) {
         if follow != self.evicted.is_some() {
             self.evicted = follow.then(Box::default);
         }
     }
 
-    /// Shows the items that were evicted since the last time, and forgets them. Returns the number of those
-    /// for which there was no room.
+    /// Visits and discards the items evicted since the last call. Returns the number of items that
+    /// did not fit in the buffer.
     pub fn take_evicted(&mut self, mut visit: impl FnMut(Key<'_>, &EvictedItem)) -> u64 {
         let Some(evicted) = &mut self.evicted else { return 0 };
         let mut keys = &evicted.keys[..];

@@ -1,22 +1,26 @@
-//! flush_all: everything that is stored becomes a miss at once.
+//! Flushes (`flush_all`, FLUSHALL, FLUSHDB): invalidates all stored items at once and reclaims
+//! their memory lazily.
 //!
-//! Each item carries the *epoch* in which it was stored, four bits beside its value's length, and a
-//! flush starts a new epoch and condemns all others for the databases that it covers. What it does
-//! not cover lives on: an operation that finds such an item moves it to the current epoch. The
-//! memory of dead items is reclaimed by reads that find them, by eviction, and by a background sweep
-//! over all pages, which also moves survivors. An epoch's number is reused once none of its items is
-//! left. If flushes come faster than the sweep, no number is free: then all pages are freed at once
-//! (see `clear`), or if something survives, the sweep is finished first, at the cost of one pass over
-//! the memory. Refused: comparing CAS tokens with the counter at the flush (clients may choose
-//! tokens) and comparing times (items stored in the same millisecond right after a flush must
-//! survive it).
+//! Each item carries the *epoch* in which it was stored, in four bits beside its value length. A
+//! flush starts a new epoch and marks all other epochs as dead for the flushed databases. Items of
+//! other databases survive: an operation that finds such an item moves it to the current epoch. The
+//! memory of dead items is reclaimed by reads that find them, by eviction, and by a background
+//! sweep over all pages, which also moves survivors to the current epoch. An epoch number is reused
+//! once none of its items is left. If flushes outpace the sweep, no number is free. Then all pages
+//! are freed at once (see `clear`) or, if some items survive, the sweep is finished first, at the
+//! cost of one pass over the memory.
 //!
-//! A shard of a replicated cluster (see `record`) is flushed up to a version instead, since the
-//! flush and the writes around it reach the nodes in different orders. That also starts a new
-//! epoch, but items of past ones are only suspect: an operation that finds one removes it if its
-//! version is flushed, and otherwise moves it to the current epoch. While no epoch is left, items
-//! of the current one are checked by version too. Each database has its version; items of those
-//! that a flush does not cover are looked at in vain and move on.
+//! Rejected alternatives: comparing CAS tokens with the counter at the flush (clients may choose
+//! tokens), and comparing times (items stored right after a flush, in the same millisecond, must
+//! survive).
+//!
+//! A replicated shard (see `record`) is flushed up to a version instead, since the flush and the
+//! writes around it reach the nodes in different orders. Such a flush also starts a new epoch, but
+//! items of past epochs are only *suspect*: an operation that finds a suspect item removes it if
+//! its version is flushed, and otherwise moves it to the current epoch. While no epoch is free,
+//! items of the current epoch are checked by version too. Each database has its own flushed
+//! version; items of databases that the flush does not cover are checked needlessly and move to the
+//! current epoch.
 
 use super::Shard;
 use super::item::{self, Head, Kind};
@@ -112,14 +116,14 @@ impl Flush {
         head.epoch() == self.epoch && head.version >= self.floor
     }
 
-    /// What cannot be told from the items.
+    /// Returns the flush state that cannot be derived from the items.
     pub(super) fn roots(&self) -> impl Iterator<Item = u64> {
         let gone = self.condemned.into_iter().zip(self.suspect);
         let gone = gone.map(|(condemned, suspect)| u64::from(condemned) << 16 | u64::from(suspect));
         [self.epoch.into(), self.floor].into_iter().chain(gone).chain(self.upto)
     }
 
-    /// Takes the words of [`Flush::roots`]. The sweep begins anew.
+    /// Restores the state from the words of [`Flush::roots`]. The sweep restarts.
     pub(super) fn take_roots(&mut self, mut words: impl Iterator<Item = u64>) -> Option<()> {
         self.epoch = words.next().filter(|epoch| *epoch < EPOCHS as u64)? as u8;
         (self.floor, self.sweeps) = (words.next()?, true);

@@ -1,7 +1,8 @@
-//! Functions: operations on one key that only have a name; see [`ringlane_types::call`].
+//! Executes key commands: commands on one key, such as INCRBY or EXPIRE, that the shard dispatches
+//! by name (see [`ringlane_types::call`]).
 //!
-//! What they compute is in `ringlane_functions`; this applies it to the items. Only what cannot be
-//! computed from a copy has an arm here.
+//! The computation is in `ringlane_functions`; this module applies the results to the items. Only
+//! commands that cannot be computed from a copy of the value have their own match arm here.
 
 use super::item::{self, BINARY_KEY, FETCHED, HAS_TTL, Head, STALE, WON};
 use super::store::{Content, Put};
@@ -15,7 +16,7 @@ use ringlane_types::key_event::KeyEvent;
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 
-/// Capacity that the buffers for answers and values may retain between calls.
+/// Capacity that the reply and value buffers may retain between calls.
 pub(super) const SCRATCH_BYTES_KEPT: usize = 64 << 10;
 
 /// Bytes read, and bytes of a new value, that count like an item that is moved. The memory of a new value
@@ -243,8 +244,8 @@ impl Shard {
         true
     }
 
-    /// Returns an item and removes it. Its memory is freed by the next request, so that the answer can
-    /// be sent from it.
+    /// Returns an item and removes it. The next request frees its memory, so that the reply can be
+    /// sent directly from the item.
     fn get_del(
         &mut self,
         request: &Request<'_>,
@@ -262,7 +263,7 @@ impl Shard {
         Response::Hit(self.hit(&head, now))
     }
 
-    /// The answer to a call for a string whose key has something else.
+    /// Returns the response to a string command whose key holds another type.
     #[cold]
     fn refuse_type(&mut self, call: &Call<'_>) -> Response<'_> {
         let Some(fault) = ringlane_functions::fault_of_bounds(call) else {

@@ -1,4 +1,4 @@
-//! Reads: get, touch, gat, and meta gets with leases.
+//! Read operations: `get`, `touch`, `gat`, and meta gets with leases.
 
 use super::eviction::frequency;
 use super::item::{self, FETCHED, HAS_TTL, Head, LARGE, NO_CHAIN, STALE, WON};
@@ -44,7 +44,8 @@ impl Shard {
         Response::Hit(self.hit_in(class, request.key.len(), &head, now))
     }
 
-    /// The answer to a read whose value exceeds the allowance. Nothing is changed or counted.
+    /// Returns the response to a read whose value exceeds the reply limit. Nothing is changed or
+    /// counted.
     #[cold]
     pub(super) fn reply_too_large(&self, head: &Head) -> Response<'_> {
         let value_bytes = head.value_bytes(self.slab.memory()) as u32;
@@ -86,7 +87,7 @@ impl Shard {
         self.reply_hit(request, get, head, now)
     }
 
-    /// The answer to a hit that is counted and used.
+    /// Returns the response to a hit, and counts the hit and the item's use.
     fn reply_hit(
         &mut self,
         request: &Request<'_>,
@@ -285,9 +286,9 @@ impl Shard {
         Some(head)
     }
 
-    /// Sets a deadline in the future on a live item. The item may move to a larger chunk to make
-    /// room for its TTL block; returns the resulting item. Without such a chunk the deadline is
-    /// unchanged: if eviction is disabled, every item already has the block.
+    /// Sets a future deadline on a live item and returns the resulting item, which may have moved
+    /// to a larger chunk to fit a TTL block. If no such chunk is available, the deadline is
+    /// unchanged; with eviction disabled, every item already has the block.
     pub(super) fn set_deadline(
         &mut self,
         hash: KeyHash,
@@ -322,7 +323,7 @@ impl Shard {
         Head::read(self.slab.memory(), item)
     }
 
-    /// Makes room for a TTL block in an item without one, in place or in a larger chunk.
+    /// Adds a TTL block to an item that has none, in place or by moving the item to a larger chunk.
     fn add_ttl_block(
         &mut self,
         hash: KeyHash,
@@ -376,7 +377,7 @@ fn is_special(get: &Get) -> bool {
     get.touch.is_some() || (get.lease | get.omits_value) || get.refresh_below_seconds.is_some()
 }
 
-/// Takes the value out of the answer to `get`, in place, if it omits that.
+/// Removes the value from the response, in place, if `get` asks to omit the value.
 #[inline(always)]
 fn leave_out_value(get: &Get, response: &mut Response<'_>) {
     if get.omits_value

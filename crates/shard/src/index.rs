@@ -1,4 +1,4 @@
-//! Key hash to item: linear hashing over 64-byte buckets in pages of the slab.
+//! The hash index that maps key hashes to items: linear hashing over 64-byte buckets in slab pages.
 //!
 //! ```text
 //!  0                     20                              60          64
@@ -7,22 +7,24 @@
 //!  +---------------------+-------------------------------+-----------+
 //! ```
 //!
-//! One bucket is one cache line: a lookup costs one line for the bucket and one for the item.
-//! `overflow` is the line number of a further bucket, 0 for none. The table grows by one bucket at
-//! a time (bucket `s` is split into `s` and `s + 2^level`), so no insertion pays for a full rehash,
-//! and targets 8 items per bucket: about 10 bytes per item, including overflow.
+//! One bucket is one cache line, so a lookup costs one line for the bucket and one for the item.
+//! `overflow` is the line number of the next bucket in the chain, or 0 for none. The table grows by
+//! one bucket at a time (bucket `s` is split into `s` and `s + 2^level`), so no insertion pays for
+//! a full rehash. The target load is 8 items per bucket: about 10 bytes per item, including
+//! overflow.
 //!
-//! A chain, a bucket with its overflow, has at most [`CHAIN_BUCKETS_MAX`] lines, so that a lookup
-//! is bounded whatever the keys are. Under the secret hash (see `hash`) chains stay far below that:
-//! at twice the load, which a bucket has just before it is split, one in 10^20 holds that many
-//! items. An item for a full chain replaces another one in it, chosen by the shard; until then
-//! [`Index::has_capacity`] is false.
+//! A *chain*, a bucket with its overflow buckets, has at most [`CHAIN_BUCKETS_MAX`] lines, so a
+//! lookup is bounded for any set of keys. Under the secret hash (see `hash`) chains stay far below
+//! that limit: at twice the target load, which a bucket reaches just before it is split, one chain
+//! in 10^20 holds that many items. An item for a full chain replaces another item of the chain,
+//! chosen by the shard; until then [`Index::has_capacity`] is false.
 //!
-//! Buckets are in pages of the slab, so index and items share one memory limit and one resident
-//! set, and a page assigned to the index stays there until memory is short (`shrinking`).
-//! Refused: doubling (a pause, or two tables to
-//! probe for long), and cuckoo or Robin Hood placement (they move items of other buckets, and need
-//! spare room that costs more than the overflow lines).
+//! Buckets are stored in slab pages, so index and items share one memory limit and one resident
+//! set. The index keeps its pages until memory is short (`shrinking`).
+//!
+//! Rejected alternatives: doubling (a pause, or a long period with two tables to probe), and cuckoo
+//! or Robin Hood hashing (they move items of other buckets, and need spare capacity that costs more
+//! than the overflow lines).
 
 use super::item::{read_u32, write_u32};
 use ringlane_types::hash::KeyHash;
@@ -238,7 +240,7 @@ impl Index {
         }
     }
 
-    /// Whether an insertion is certain to find room for any hash.
+    /// Whether an insertion is certain to succeed for any hash.
     #[inline]
     pub(super) fn has_capacity(&self) -> bool {
         self.has_overflow() && self.longest_chains == 0
@@ -306,7 +308,7 @@ impl Index {
         self.overflow_fresh = 0;
     }
 
-    /// Adds `item` under `hash`. There must be room, and the key must not be in the index.
+    /// Adds `item` under `hash`. The index must have capacity, and must not contain the key.
     pub(super) fn insert(&mut self, memory: &mut [u8], hash: KeyHash, item: ItemRef) {
         let bucket = self.bucket(hash);
         self.insert_into(memory, bucket, hash.tag(), item);

@@ -1,4 +1,6 @@
-//! Invariants between any two calls. Slow: for tests, the model and the simulation.
+//! Checks the invariants that hold between any two calls to a shard.
+//!
+//! The check is slow, and is meant for tests, the model and the simulation.
 
 use super::item::{self, HAS_TTL, Head, Kind};
 use super::slab::CLASS_INDEX;

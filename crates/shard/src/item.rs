@@ -1,4 +1,4 @@
-//! The layout of one item in its chunk, and views of its key and value.
+//! The memory layout of an item in its slab chunk, and views of its key and value.
 //!
 //! ```text
 //!  0        8          12      13      14             16
@@ -17,24 +17,23 @@
 //!  | key ...               | value ...                    value elsewhere when `chain` names a record
 //! ```
 //!
-//! A small item without TTL and flags pays 16 bytes, one with a TTL 28: fields that most items do
-//! not need are extensions, and their presence is four mark bits, so that the key's offset is one
+//! A small item without TTL and flags has 16 bytes of overhead, and 28 with a TTL. Fields that most
+//! items do not need are extensions. Four mark bits flag their presence, so the key's offset is one
 //! table lookup. The TTL block comes first so that the wheel finds its links at a fixed offset.
-//! Refused: a fixed header (40 bytes for every item) and variable-length integers (a branch per
-//! byte on the hit path).
+//! Rejected alternatives: a fixed header (40 bytes for every item) and variable-length integers (a
+//! branch per byte on the hit path).
 //!
-//! Strings of the first database with keys up to 250 bytes have no EXTENDED block; everything else
-//! has one. No lookup compares databases: the tags of a key differ between them (see
-//! [`KeyHash`]), so an item whose tag and key match is the right one.
-//! The type is a [`ValueType`]; the spare byte is reserved for a change mark. Items of a type other than
-//! string also bear the mark for binary keys, so that a lookup sees by two marks which ones need a second
-//! look.
+//! Strings in the first database with keys of up to 250 bytes have no EXTENDED block; all other
+//! items do. No lookup compares databases: a key's tag differs between databases (see [`KeyHash`]),
+//! so an item whose tag and key match is the right item. The type is a [`ValueType`]; the spare
+//! byte is reserved for a change mark. Items of any type other than string also carry the
+//! binary-key mark, so a lookup can recognise from two marks which items need a type check.
 //!
 //! `accessed` counts units of 8 ms and wraps after 397 days; an eviction policy that counts uses
-//! owns its lowest bits (see `eviction`). The header's key length determines the kind of chunk: 1 to
-//! 250 an item, [`KEY_LONG`] an item whose key length is in its EXTENDED block, [`KEY_FREE`] a free
-//! chunk, [`KEY_STAGED`] a staged item, [`KEY_PIECE`] a piece of a chained value. All numbers are
-//! little-endian and need no alignment.
+//! owns its lowest bits (see `eviction`). The header's key length determines the kind of chunk: 1
+//! to 250 an item, [`KEY_LONG`] an item whose key length is in its EXTENDED block, [`KEY_FREE`] a
+//! free chunk, [`KEY_STAGED`] a staged item, [`KEY_PIECE`] a piece of a chained value. All numbers
+//! are little-endian and need no alignment.
 
 use ringlane_types::ValueType;
 use ringlane_types::hash::{HashSecret, KeyHash};
@@ -297,7 +296,7 @@ impl Head {
         )
     }
 
-    /// The hash of the key, computed anew.
+    /// Recomputes the hash of the key.
     #[inline(always)]
     pub(super) fn hash(&self, memory: &[u8], secret: &HashSecret) -> KeyHash {
         if self.has(EXTENDED) {

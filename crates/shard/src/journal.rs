@@ -1,14 +1,16 @@
-//! A shard's changes as the records of the journal.
+//! Records a shard's changes for the journal (the write-ahead log).
 //!
-//! It is fed where the change feed is: a request that may change its key is noted before it runs, and so costs
-//! nothing while there is no journal. What it has made of the key is recorded when the next request comes, or the
-//! turn ends, while the item is still in the cache of the CPU. A string is recorded whole. Of a collection only the
-//! command is, with the versions before and after it.
+//! The journal uses the same hooks as the change feed, and so costs nothing while it is disabled. A
+//! request that may change its key is registered before it runs. The key's resulting state is
+//! recorded when the next request arrives or the turn ends, while the item is still in the CPU
+//! cache. A string is recorded whole. For a collection only the command is recorded, with the
+//! versions before and after it.
 //!
-//! Evictions are recorded too: to delete an evicted key changes nothing, and it must not come back for that.
+//! Evictions are recorded too: deleting an evicted key changes nothing, so replay would otherwise
+//! bring the deleted key back.
 //!
-//! Refused: reading the change feed itself, which shows a key as it is at the end of the turn, and so cannot tell
-//! what a command has done to a collection.
+//! Rejected alternative: reading the change feed itself. The feed reports a key's state at the end
+//! of the turn, which does not reveal what a command did to a collection.
 
 use super::item::{self, Head};
 use super::removal::RemovalReason;
@@ -77,7 +79,7 @@ impl Shard {
         (self.has_work, self.is_watched) = (true, true);
     }
 
-    /// Has writes be answered with [`Response::Unlogged`], or performed again.
+    /// Sets whether writes are rejected with [`Response::Unlogged`] instead of being executed.
     pub fn refuse_writes(&mut self, refuses: bool) {
         self.journal.iter_mut().for_each(|journal| journal.refuses = refuses);
     }
@@ -119,13 +121,13 @@ impl Shard {
         self.journal.is_some()
     }
 
-    /// Whether a request must not be performed, since it could not be recorded.
+    /// Whether a request must be rejected because it could not be logged.
     #[inline]
     pub(super) fn is_unlogged(&self, request: &Request<'_>) -> bool {
         self.journal.as_ref().is_some_and(|journal| journal.refuses) && is_write(&request.operation)
     }
 
-    /// The answer to a request that [`Shard::prepare`] has stopped.
+    /// Returns the response to a request that [`Shard::prepare`] has stopped.
     #[cold]
     #[inline(never)]
     pub(super) fn turn_away(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
@@ -140,7 +142,7 @@ impl Shard {
         Response::Unlogged
     }
 
-    /// Notes a request that is about to be performed.
+    /// Registers a request that is about to be executed.
     #[inline]
     pub(super) fn journal_request(&mut self, request: &Request<'_>, now: Instant) {
         if self.journal.is_none() || !request.operation.may_change() {
@@ -241,7 +243,7 @@ impl Shard {
             return None;
         }
         Some(match call.function {
-            // What it has drawn by chance is in its answer.
+            // The reply contains the members that SPOP picked at random.
             KeyCommand::SPop => Call::new(KeyCommand::SRem, strings_in(reply)),
             _ if !timed.is_empty() => Call::new(KeyCommand::HAt, Arguments(timed)),
             function => Call::new(function, call.arguments),
@@ -362,7 +364,7 @@ impl Shard {
     }
 }
 
-/// The strings of an answer that is one string, or a set of them.
+/// Returns the strings of a reply that is a single string or a set of strings.
 fn strings_in(reply: &[u8]) -> Arguments<'_> {
     if reply.starts_with(b"$") {
         return Arguments(reply);

@@ -1,14 +1,15 @@
-//! One core's items: index, slab memory, eviction, TTL wheel, and the operations on them.
+//! One core's key-value store: the index, slab memory, eviction, the TTL wheel, and the operations
+//! on items.
 //!
-//! A [`Shard`] is a state machine without I/O: it takes requests and the time, and returns answers.
-//! Its memory is one block divided into pages (`slab`); items are found through the `index`, which
-//! is stored in the same pages, so one limit covers both. Nothing here waits or locks; all work per
-//! call is small, and long work (expiring, emptying pages, reclaiming flushed items) is done in
-//! steps by [`Shard::maintain`].
+//! A [`Shard`] is a state machine without I/O: it takes requests and the time, and returns
+//! responses. Its memory is one block divided into pages (`slab`). Items are found through the
+//! `index`, which is stored in the same pages, so one limit covers both. Nothing in this crate
+//! waits or locks. Each call does little work, and [`Shard::maintain`] does long work (expiring
+//! items, emptying pages, reclaiming flushed items) in steps.
 //!
-//! The operations are one file each: `get`, `store`, `delete`, `arithmetic`, `flush`, and `function` for
-//! those that only have a name.
-//! They share `allocate` (where chunks come from) and `staging` (chunks that must stay).
+//! Each operation has its own file: `get`, `store`, `delete`, `arithmetic`, `flush`, and `function`
+//! for key commands, which are dispatched by name. The operations share `allocate` (chunk
+//! allocation) and `staging` (chunks that must not move).
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
@@ -187,11 +188,11 @@ pub struct Shard {
     collections: Collections,
     undo: Box<undo::Undo>,
     staged_bytes: u64,
-    /// An item removed by the last request, whose answer may still refer to it.
+    /// An item removed by the last request, whose response may still refer to it.
     deferred_free: Option<ItemRef>,
-    /// What has changed, while somebody follows it.
+    /// The change feed, while it is enabled.
     feed: Option<Box<changes::Feed>>,
-    /// Items that were evicted, while somebody watches.
+    /// Evicted items, while evictions are tracked.
     evicted: Option<Box<evicted::Evicted>>,
     /// The snapshot that is being taken.
     saving: Option<Box<snapshot::Saving>>,
@@ -367,7 +368,7 @@ impl Shard {
             && matches!(request.operation, Operation::Store(_) | Operation::Delete(_))
     }
 
-    /// Frees the item that the last answer may have referred to.
+    /// Frees the item that the last response may have referred to.
     fn run_deferred_free(&mut self) {
         if let Some(item) = self.deferred_free.take() {
             let head = Head::read(self.slab.memory(), item);
@@ -460,8 +461,9 @@ impl Shard {
         if reason == RemovalReason::Flushed { Absent::Flushed } else { Absent::Expired }
     }
 
-    /// Removes an item that the answer still refers to: it leaves the index and the wheel, and the
-    /// next request frees its memory. With replication a tombstone of the given version remains.
+    /// Removes an item that the response still refers to: the item leaves the index and the wheel,
+    /// and the next request frees its memory. With replication a tombstone of the given version
+    /// remains.
     #[cold]
     fn send_to_limbo(&mut self, hash: KeyHash, head: &Head, now: Instant) {
         self.bury(head, self.next_cas, now, now);
@@ -539,7 +541,7 @@ impl Shard {
         }
     }
 
-    /// The answer that shows an item unchanged by the request.
+    /// Builds the hit for an item that the request has not changed.
     fn hit(&self, head: &Head, now: Instant) -> Hit<'_> {
         let key_bytes = head.key_bytes(self.slab.memory());
         self.hit_in(self.slab.class_of(head.item), key_bytes, head, now)

@@ -1,7 +1,8 @@
-//! The records of a snapshot as a shard's items, before anybody sees them.
+//! Loads snapshot records into a shard, before clients can see the items.
 //!
-//! Parts are added by the operations that clients use, so all limits hold as they do for them. If a part finds no
-//! room, the whole item goes: the parts that follow then find nothing to be added to.
+//! The parts of an item are added with the same operations that clients use, so the same limits
+//! apply. If a part does not fit, the whole item is removed, and its later parts find no item to be
+//! added to.
 
 use super::Shard;
 use super::counters::Counters;
@@ -18,7 +19,8 @@ use ringlane_types::time::{Deadline, Instant};
 
 /// Longest idle time that an item is given: half of what its access time can hold.
 const IDLE_SECONDS_MAX: u32 = 180 * 86_400;
-/// CAS tokens that a process has room for in each millisecond before it.
+/// CAS tokens reserved per millisecond of wall-clock time: after loading, new tokens start at or
+/// above the time multiplied by this number.
 const VERSIONS_PER_MILLISECOND: u64 = 1 << 20;
 
 /// Records whose places in the index are fetched together.
@@ -36,8 +38,9 @@ pub enum LoadOutcome {
 }
 
 impl Shard {
-    /// Loads a batch of sound records, but for those that clients have made obsolete, and shows what has become of
-    /// each. Who follows the shard's changes hears nothing of them, and only evictions are counted.
+    /// Loads a batch of valid records, except records that clients have made obsolete, and passes
+    /// each outcome to `visit`. The change feed reports none of the records, and only evictions are
+    /// counted.
     pub fn load_records(&mut self, batch: &[u8], now: Instant, mut visit: impl FnMut(LoadOutcome)) {
         self.run_deferred_free();
         self.resolve_changes();
@@ -138,7 +141,8 @@ impl Shard {
         self.set_change_count(changes);
     }
 
-    /// Stores or adds the content of a record, and gives the item what it had. `None` without room.
+    /// Stores or appends the content of a record, and restores the item's metadata. Returns `None`
+    /// if the content does not fit.
     fn load_content(
         &mut self,
         request: &Request<'_>,
@@ -189,7 +193,7 @@ impl Shard {
         self.put(request, None, &Put { database, flags, deadline, marks: 0, version, content }, now)
     }
 
-    /// Performs an operation that adds to a value. `None` if it is refused.
+    /// Executes an operation that adds to a value. Returns `None` if the operation is rejected.
     fn add_part(
         &mut self,
         request: &Request<'_>,

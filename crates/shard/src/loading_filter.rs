@@ -1,11 +1,13 @@
-//! A shard that serves while it loads: what it has loaded is a miss until all is there, and what clients write wins.
+//! Lets a shard serve clients while it loads a snapshot: loaded keys read as misses until loading
+//! ends, and client writes take precedence.
 //!
-//! Until the last byte of a snapshot is read, an item may be half there, a later record may delete it, or its file
-//! may turn out to be damaged. So only keys that clients have written are visible. The first request that may
-//! change a key, even one that then fails, drops what was loaded of it and bars its later records; a flush does so
-//! for its databases.
+//! Until the last byte of a snapshot is read, an item may be incomplete, a later record may delete
+//! it, or its file may turn out to be corrupt. Only keys that clients have written are therefore
+//! visible. The first request that may change a key, even if it then fails, drops the key's loaded
+//! data and blocks the key's later records. A flush does the same for its databases.
 //!
-//! Requests get here by the way that they take when work is due, so this costs nothing at other times.
+//! Requests reach the filter on the slow path that they take when work is due, so the filter costs
+//! nothing at other times.
 
 use std::collections::HashSet;
 
@@ -16,7 +18,8 @@ use ringlane_types::key::Databases;
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 
-/// Keys from which on [`Shard::hides_too_many`]. The table has room for the requests that are under way by then.
+/// The number of written keys at which [`Shard::hides_too_many`] becomes true. The table has spare
+/// capacity for the requests that are in flight by then.
 const WRITTEN_MAX: usize = 800_000;
 
 /// What clients have done since the loading began.
@@ -75,7 +78,8 @@ impl Shard {
         false
     }
 
-    /// What a read is answered whose key has no item, as the empty key never has.
+    /// Returns the read's response for a missing key, by executing it on the empty key, which never
+    /// has an item.
     #[cold]
     #[inline(never)]
     pub(super) fn miss_concealed(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {

@@ -1,10 +1,13 @@
-//! Keys that WATCH has found missing, and how often each has been removed since.
+//! Counts removals of keys that were missing at WATCH, to detect a key that is created and then
+//! removed again.
 //!
-//! An item shows by its token that it has changed; a key that came and went again shows nothing. So such keys are
-//! listed by their secret hashes, and removals look into the list while there is one. Nobody tells when a watch
-//! ends, so entries are forgotten by age and number. A watch whose entry is forgotten only compares what is there.
+//! A changed item has a new CAS token, but a key that was created and removed leaves no trace.
+//! Missing watched keys are therefore listed by their secret hashes, and removals check the list
+//! while it exists. The shard is not notified when a watch ends, so entries are dropped by age and
+//! by count. A watch whose entry was dropped compares only the key's current state.
 //!
-//! Refused: counters that keys share. Under eviction they would spoil transactions whose keys nobody has touched.
+//! Rejected alternative: counters shared between keys. Under eviction they would abort transactions
+//! whose keys no client has touched.
 
 use std::collections::HashMap;
 use std::mem;
@@ -68,7 +71,7 @@ impl Shard {
         }
     }
 
-    /// Forgets the keys that nobody has watched for long.
+    /// Drops the keys that have not been watched for a long time.
     #[inline]
     pub(super) fn age_absences(&mut self, now: Instant) {
         if let Some(missing_keys) = self.missing_keys.as_mut().filter(|it| it.young_until <= now) {
@@ -78,7 +81,7 @@ impl Shard {
         }
     }
 
-    /// Notes whether anybody has to hear of removals.
+    /// Recomputes whether any consumer must be notified of removals.
     pub(super) fn record_watchers(&mut self) {
         self.is_watched = self.feed.is_some()
             || self.saving.is_some()

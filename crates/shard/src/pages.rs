@@ -1,17 +1,17 @@
-//! Background work: expiring items, emptying pages for classes that need one, reclaiming flushed
-//! items.
+//! The shard's background work: expiring items, emptying pages for slab classes that need a page,
+//! and reclaiming flushed items.
 //!
 //! Pages change owners in steps. One page at a time is *drained*: it hands out no more chunks, its
-//! old items are evicted, the others move to other chunks of the class (whose own oldest items are
-//! evicted for them), and the empty page goes to its new owner. So a class that loses a page loses
-//! its least recently used items, wherever they are.
+//! old items are evicted, its other items move to other chunks of the class (displacing the class's
+//! oldest items), and the empty page goes to its new owner. A class that loses a page therefore
+//! loses its least recently used items, wherever they are stored.
 //!
-//! A page is drained if the reserve is low, if the index needs one, if the memory limit was
-//! lowered, if an operator requests it, or to balance: a class that evicts items much younger than
-//! another class's oldest takes a page from it. Balancing makes recency hold across classes, or
-//! whatever else the policy compares: without it memory would stay with the sizes that came first.
-//! Evicting stores pay for it in proportion to their size, so that a page is ready about when a
-//! page's worth was stored.
+//! A page is drained if the reserve is low, if the index needs a page, if the memory limit was
+//! lowered, if an operator requests it, or for balancing: a class that evicts items much younger
+//! than another class's oldest items takes a page from that class. Balancing applies recency, or
+//! whatever else the policy compares, across classes. Without it, memory would stay with the item
+//! sizes that came first. Stores that evict contribute drain work in proportion to their size, so a
+//! page is ready at about the time when a page's worth of data has been stored.
 //!
 //! Under policies that must keep some keys, `compaction` plans the drains, which evict nothing.
 

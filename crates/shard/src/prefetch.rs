@@ -1,8 +1,8 @@
-//! Prefetches cache lines before they are needed.
+//! Prefetches index buckets and items into the CPU cache before they are needed.
 //!
-//! A turn knows all its keys before it looks up the first one, so index buckets and items can be
-//! loaded while other requests are parsed. A prefetch of any address is harmless: the instruction
-//! never faults and changes no state visible to a program.
+//! A turn knows all its keys before the first lookup, so buckets and items can be loaded while
+//! other requests are parsed. Prefetching any address is harmless: the instruction never faults and
+//! changes no program-visible state.
 #![allow(unsafe_code)]
 
 use arrayvec::ArrayVec;

@@ -1,9 +1,10 @@
-//! Settings that change while a shard holds items: its memory, the number of its items, its eviction policy.
+//! Changes a shard's memory limit, item limit and eviction policy at run time.
 //!
-//! Each applies at once to what is stored next. What it means for the items that are there is left to
-//! [`Shard::maintain`]. A lower memory limit is reached in two steps, so that the policy and not an item's place
-//! decides what stays: first pages are drained as usual until few enough are in use, then those beyond the limit move
-//! into the holes before it. The owner gives the freed ones back to the kernel ([`Shard::take_surplus`]).
+//! Each change applies at once to new writes; [`Shard::maintain`] applies it to existing items. A
+//! lower memory limit is reached in two steps, so that the eviction policy, not an item's address,
+//! decides which items stay. First, pages are drained as usual until few enough are in use. Then
+//! the pages beyond the limit move into the free pages below it. The shard's owner returns the
+//! freed pages to the kernel ([`Shard::take_surplus`]).
 
 use std::time::Duration;
 
@@ -55,8 +56,8 @@ impl Shard {
         self.size_reserve();
     }
 
-    /// Changes the memory limit; a lower one applies at once to new pages and gradually to pages in
-    /// use. False if the limit is below 1 MiB or above what the shard has room for.
+    /// Changes the memory limit. A lower limit applies at once to new pages and gradually to pages
+    /// in use. Returns false if the limit is below 1 MiB or above the shard's capacity.
     pub fn set_memory_limit(&mut self, bytes: u64) -> bool {
         let pages = bytes.min(MEMORY_BYTES_MAX) / self.slab.page_bytes() as u64;
         if bytes < MEMORY_BYTES_MIN || pages > self.slab.capacity_pages().into() {

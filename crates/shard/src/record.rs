@@ -1,8 +1,9 @@
-//! Records: a shard's replica of a key, including deletions.
+//! The shard's replication interface: reads and writes *records*, the versioned state of a key on
+//! one replica, including deletions.
 //!
-//! Client operations go through `execute`; this module serves replication. In a shard with records
-//! the caller chooses all versions: each change comes with its own, larger than that of the item it
-//! changes, and clients see it as the CAS token, unless they have chosen one (`tokens`).
+//! Client operations go through `execute` instead. In a replicated shard the caller chooses all
+//! versions: each change has its own version, higher than that of the item that it changes. Clients
+//! see the version as the CAS token, unless they have chosen a token themselves (`tokens`).
 
 use super::index::bucket_among;
 use super::item::{BINARY_KEY, Head, STALE, WON};

@@ -1,6 +1,6 @@
-//! A block of bytes that is either on the heap or a part of a mapped file.
+//! A block of bytes that is either on the heap or part of a memory-mapped file.
 //!
-//! Both kinds are one pointer and one length, so that an access to an item does not ask which it is.
+//! Both kinds are one pointer and one length, so an item access does not branch on the kind.
 
 #![allow(unsafe_code)]
 

@@ -1,8 +1,10 @@
-//! Moves a live chunk: an item, a piece of a long string or a block of a collection.
+//! Moves a live chunk (an item, a piece of a long string or a block of a collection) to another
+//! address.
 //!
-//! Every reference follows the chunk: the index entry, the TTL links, the chain and the labels that
-//! a warm restart reads. Snapshots and scans walk the index, so they do not notice. Callers must
-//! not move chunks of pinned, staged or guarded items, which `EvictionView::chunk_state` excludes.
+//! Every reference to the chunk is updated: the index entry, the TTL links, the chain, and the
+//! labels that a warm restart reads. Snapshots and scans walk the index, so a move does not affect
+//! them. Callers must not move chunks of pinned, staged or guarded items, which
+//! `EvictionView::chunk_state` excludes.
 
 use super::item::{self, HAS_TTL, Head};
 use super::{PIECE_HEADER_BYTES, Shard, piece_at};

@@ -1,4 +1,4 @@
-//! Removal: an item leaves the index, the TTL wheel, the accounting and at last its memory.
+//! Removes an item from the index, the TTL wheel and the accounting, and finally frees its memory.
 
 use super::Shard;
 use super::item::{self, HAS_TTL, Head, NO_CHAIN};
@@ -8,7 +8,7 @@ use super::item::{self, HAS_TTL, Head, NO_CHAIN};
 pub(super) enum RemovalReason {
     /// Deleted, replaced or moved: counted by the caller.
     Removed,
-    /// Evicted for room.
+    /// Evicted to free space.
     Evicted,
     /// Its deadline passed.
     Expired,

@@ -1,11 +1,13 @@
-//! The changes of the journal, made to the items of a snapshot before the shard serves anybody.
+//! Applies replayed journal changes to the items loaded from a snapshot, before the shard serves
+//! clients.
 //!
-//! The snapshot was taken while the first of them were made, so it may hold any of these already. An item or a
-//! deletion replaces whatever there is, and the last one stays. An amendment applies to one version of a collection;
-//! a newer one contains it.
+//! The snapshot was taken while the earliest changes were being made, so it may already contain any
+//! of those changes. An item or deletion record replaces the key's current state, and the last
+//! record wins. A delta applies to one version of a collection; a newer version already includes
+//! the delta.
 //!
-//! A collection whose deadline has passed by now may be given a later one by a record that is still to come. So it is
-//! kept without any until the end: it is *overdue*.
+//! A later record may extend the deadline of a collection that has already expired. Such a
+//! collection is *overdue*: it is kept without a deadline until replay ends.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -31,8 +33,8 @@ impl Shard {
         self.overdue = Some(Box::default());
     }
 
-    /// Makes a batch of the changes that a replay has shown. Returns how many of them have found no room. Who follows
-    /// the shard's changes hears nothing of them.
+    /// Applies a batch of replayed changes, and returns the number of changes that did not fit. The
+    /// change feed reports none of them.
     pub fn replay_changes(&mut self, batch: &[u8], now: Instant) -> u64 {
         self.resolve_changes();
         let (feed, mut left_out) = (self.feed.take(), 0);

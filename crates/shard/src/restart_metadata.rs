@@ -1,12 +1,14 @@
-//! The ledger: the little that a shard writes beside its items, so that the next process can find them.
+//! Restart metadata: the small amount of state that a shard writes beside its items, so that the
+//! next process can find them on a warm restart.
 //!
 //! ```text
-//! words, 4 KiB | provenance, 32 KiB | a word for each page | summary | tombstones, in two halves | tokens
+//! words, 4 KiB | recovery metadata, 32 KiB | a word for each page | summary | tombstones, in two halves | tokens
 //! ```
 //!
-//! One word says whether the shard is *settled*: between two changes. Then the ledger, the index and the headers of
-//! items and pieces agree, and everything else follows from them. A process that is killed has made its stores in
-//! the order of its instructions, so only the compiler has to be kept from moving any across that word.
+//! One word records whether the shard is *settled*, that is, between two changes. In that state the
+//! restart metadata, the index and the headers of items and pieces are consistent, and all other
+//! state can be derived from them. A killed process has made its memory writes in instruction
+//! order, so only the compiler must be kept from reordering writes across that word.
 
 use std::sync::atomic::{Ordering, compiler_fence};
 
@@ -15,7 +17,7 @@ use ringlane_types::key::Database;
 
 const WORD_BYTES: usize = size_of::<u64>();
 const RECOVERY_METADATA_AT: usize = 4 << 10;
-/// Longest provenance: that of a cluster of some 1,600 nodes.
+/// Maximum size of the recovery metadata: enough for a cluster of about 1,600 nodes.
 pub(super) const RECOVERY_METADATA_BYTES_MAX: usize = 32 << 10;
 const PAGES_AT: usize = RECOVERY_METADATA_AT + RECOVERY_METADATA_BYTES_MAX;
 /// Words of a summary at most, for each page and besides.
@@ -30,7 +32,7 @@ pub(super) enum Word {
     Settled,
     /// The time of the last turn.
     Seen,
-    /// The size of a page as a power of two, the pages that there is room for, and those that were ever used.
+    /// The page size as a power of two, the capacity in pages, and the number of pages ever used.
     PageShift,
     PageCount,
     Touched,
@@ -80,7 +82,7 @@ pub(super) enum PageRole {
     },
 }
 
-/// The ledger of one shard.
+/// The restart metadata of one shard.
 pub(super) struct RestartMetadata {
     bytes: Region,
     pub(super) is_changing: bool,
@@ -88,7 +90,8 @@ pub(super) struct RestartMetadata {
     pub(super) is_held: bool,
     /// The index has other pages, or the state of flushes or the policy is another.
     pub(super) is_rearranged: bool,
-    /// The walk over a memory that was taken over has ended, and nobody has been told.
+    /// The background check of the memory that was taken over has finished, and this has not been
+    /// reported yet.
     pub(super) is_verified: bool,
 }
 
@@ -216,14 +219,14 @@ impl RestartMetadata {
         self.set(Word::SummaryWords, summary.len() as u64);
     }
 
-    /// One of the two halves of the room for tombstones.
+    /// One half of the tombstone area.
     pub(super) fn tombstones(&mut self, half: usize) -> &mut [u8] {
         let (start, end) = self.tombstone_bounds();
         let bytes = (end - start) / 2;
         &mut self.bytes[start + half * bytes..][..bytes]
     }
 
-    /// The room for the CAS tokens of clients.
+    /// The area for client-chosen CAS tokens.
     pub(super) fn tokens(&mut self) -> &mut [u8] {
         let (_, start) = self.tombstone_bounds();
         &mut self.bytes[start..]

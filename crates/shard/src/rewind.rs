@@ -1,9 +1,9 @@
-//! A shard whose time is set back.
+//! Sets a shard's time back.
 //!
-//! Deadlines are coded relative to the TTL wheel's time, so the wheel must go back before an
-//! earlier deadline is stored. That takes one pass over the items with a TTL, which cannot be cut
-//! into slices. Access times stay: an item last used in the repeated period looks old to eviction
-//! until it is used again.
+//! Deadlines are encoded relative to the TTL wheel's time, so the wheel must be rewound before an
+//! earlier deadline is stored. Rewinding takes one pass over the items with a TTL, and cannot be
+//! split into slices. Access times are unchanged: an item last used in the repeated period looks
+//! old to eviction until it is used again.
 
 use super::Shard;
 use ringlane_types::time::Instant;

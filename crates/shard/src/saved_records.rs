@@ -1,8 +1,10 @@
-//! What a shard with records adds to a snapshot: tombstones, and the CAS tokens that clients have chosen.
+//! Saves and loads the extra snapshot data of a replicated shard: tombstones and client-chosen CAS
+//! tokens.
 //!
-//! Neither needs a kind of its own in the files. A tombstone is an empty value that has expired, and a token is an empty
-//! further part with another version. A standalone node that loads them drops the first and takes the second as the CAS
-//! token, which is what they mean to it.
+//! Neither needs its own record kind. A tombstone is saved as an empty, expired value, and a token
+//! as an empty additional part with a different version. A standalone node that loads these records
+//! drops the tombstone and takes the token as the item's CAS token, which is their correct meaning
+//! on such a node.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! What takes the memory: totals by type, which are always exact, and a walk that shows the size of each item.
+//! Memory usage statistics: exact totals per value type, and a scan that reports the size of each
+//! item.
 //!
-//! Only lists, sets, hashes and sorted sets are counted as they come and go. Strings are the rest, so that
-//! storing one pays for nothing but the look at its mark.
+//! Only collections are counted as they are added and removed. The total for strings is the
+//! remainder, so storing a string costs only a check of its type mark.
 
 use super::Shard;
 use super::item::Head;

@@ -1,13 +1,13 @@
-//! The memory of one shard: pages, chunks, and their owners.
+//! The slab allocator of one shard: pages, chunks and their owners.
 //!
 //! One contiguous allocation, zeroed by the operating system and therefore resident only where
-//! touched, is divided into pages. A page belongs to one slab class, to the index, or is free. A
-//! class divides its pages into equal chunks. Each page has its own list of free chunks and hands
-//! out unused ones in order, so that a fresh page is touched chunk by chunk and a page can be taken
-//! from its class without searching any list. Pages with room are linked per class.
+//! touched, is divided into pages. A page belongs to one slab class or to the index, or is free. A
+//! class divides its pages into equal chunks. Each page has its own free list and hands out
+//! never-used chunks in order, so a fresh page is touched chunk by chunk, and a page can be taken
+//! from its class without searching any list. Each class links its pages that have free chunks.
 //!
-//! Refused: one free list per class (taking a page away would have to walk it) and one allocation
-//! per page (positions would need a table lookup per access).
+//! Rejected alternatives: one free list per class (taking a page away would have to walk the list)
+//! and one allocation per page (positions would need a table lookup per access).
 
 use super::classes::ClassTable;
 use super::item::{self, item_at, offset};
@@ -42,7 +42,7 @@ pub(super) struct Page {
     position: u32,
     /// Staged and pinned chunks: while there are any, the page stays in its class.
     pub(super) held: u32,
-    /// In its class's list of pages with room.
+    /// Whether the page is in its class's list of pages with free chunks.
     open: bool,
     /// Being emptied: hands out no chunks.
     pub(super) draining: bool,
@@ -266,7 +266,8 @@ impl Slab {
         self.base + ((page as usize) << self.page_shift)
     }
 
-    /// Allocates a chunk of `class` from a page with room. Its header is not written.
+    /// Allocates a chunk of `class` from a page that has a free chunk. The chunk's header is not
+    /// written.
     #[inline]
     pub(super) fn allocate(&mut self, class: u8) -> Option<ItemRef> {
         let owner = &mut self.classes[class as usize];

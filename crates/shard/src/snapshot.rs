@@ -1,14 +1,17 @@
-//! A shard's items as the records of a snapshot, in slices between which it goes on serving.
+//! Saves a shard's items as snapshot records, in slices between which the shard continues to serve
+//! requests.
 //!
-//! The walk goes through the hashes in the order of their reversed bits. A bucket is one stretch of that order, and
-//! a split divides the stretch, so each key is passed exactly once however the index grows, and a comparison tells
-//! whether a key has been passed. An item is saved as it is at that moment. If it goes later, for whatever reason, a
-//! deletion follows it; a flush makes void what was written before it.
+//! The scan visits hashes in bit-reversed order. A bucket is one range of that order, and a split
+//! divides the range. Each key is therefore visited exactly once however the index grows, and one
+//! comparison determines whether the scan has passed a key. An item is saved in its state at the
+//! time of the visit. If the item is removed later, for any reason, a deletion record follows. A
+//! flush invalidates the records written before it.
 //!
-//! A long string is pinned and written in parts. So is a large collection, as it was at its first part: see `frozen`.
+//! A long string is pinned and written in parts. A large collection is also written in parts, in
+//! its state at the first part: see `frozen`.
 //!
-//! Refused: copying items before they change, which needs memory in proportion to the writes; following all changes,
-//! which a snapshot with a limited rate might never catch up with.
+//! Rejected alternatives: copying items before they change needs memory in proportion to the
+//! writes. Following all changes might never finish in a rate-limited snapshot.
 
 use std::mem;
 
@@ -84,7 +87,7 @@ pub enum CollectionState {
 pub struct RemovalsLost;
 
 impl Saving {
-    /// Notes that all items are gone, and the index begins anew.
+    /// Records that all items were removed and the index was reset.
     pub(super) fn record_clear(&mut self) {
         self.position = END;
         self.frozen().into_iter().for_each(|frozen| frozen.chain = None);
@@ -144,7 +147,7 @@ impl Shard {
         left_out.unwrap_or_default().max(self.tombstone_horizon())
     }
 
-    /// Ends the snapshot, if there is one, and tells what has been written.
+    /// Ends the snapshot, if one is running, and returns a summary of what was written.
     pub fn end_save(&mut self) -> Option<CoreSummary> {
         let Saving { part, mut summary, .. } = *self.saving.take()?;
         self.record_watchers();

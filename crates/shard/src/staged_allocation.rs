@@ -1,11 +1,12 @@
-//! Allocates memory for long values in slices.
+//! Allocates memory for long values in slices, so that other requests are served in between.
 //!
 //! A value of many pages displaces hundreds of thousands of small items, and even a single page may
-//! hold tens of thousands. Such a value is staged in slices, so that other requests are served in
-//! between: each slice evicts and empties up to its budget, and allocates the resulting chunks. The
-//! item's own chunk comes first; pieces are added to its chain, held from the beginning, until the
-//! value fits. Refused: freeing everything before allocating any of it, since others would take the
-//! freed memory meanwhile.
+//! hold tens of thousands. Such a value is therefore staged in slices: each slice evicts items and
+//! empties pages up to its budget, and allocates the resulting chunks. The item's own chunk comes
+//! first. Pieces are then added to its chain, each held from the start, until the value fits.
+//!
+//! Rejected alternative: freeing all the memory before allocating any of it, because other requests
+//! would take the freed memory meanwhile.
 
 use super::item::{self, NO_CHAIN, Shape};
 use super::{Chain, PIECE_HEADER_BYTES, Shard, StageRefusal};
@@ -285,7 +286,7 @@ mod tests {
         assert!(shard.counters().evictions > 0, "the memory is full");
     }
 
-    /// Makes room in slices while others store; returns how many slices that took.
+    /// Stages a value in slices, interleaved with other stores. Also returns the number of slices.
     fn stage(shard: &mut Shard, value_bytes: u32) -> (Staged, u32) {
         let mut staging = Staging::new(4, 0, Deadline::NEVER, value_bytes);
         for slices in 1.. {
@@ -337,7 +338,8 @@ mod tests {
             assert!(matches!(shard.make_space(&mut staging, BUDGET, LATER), Ok(None)));
         }
         shard.check_invariants();
-        // A flush while room is being made takes neither what is there nor what is announced.
+        // A flush during staging frees neither the completely staged value nor the partly allocated
+        // value.
         for _ in 0..20 {
             set(&mut shard, 1);
             shard.flush(Databases::ALL);

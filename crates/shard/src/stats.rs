@@ -1,4 +1,4 @@
-//! Statistics of a shard: gauges, figures per slab class, and a walk over all items.
+//! Statistics of a shard: gauges, statistics per slab class, and a scan over all items.
 
 use super::Shard;
 use super::eviction::ChunkState;
@@ -51,7 +51,7 @@ counters! {
 }
 
 counters! {
-    /// Figures of one slab class. All but the sizes add up across cores.
+    /// Statistics of one slab class. All fields except the sizes add up across cores.
     pub struct ClassStats {
         /// Class number, from 1.
         class,
@@ -192,7 +192,7 @@ impl Shard {
         self.wheel.by_database()
     }
 
-    /// Figures of all slab classes, including those without pages.
+    /// Returns the statistics of all slab classes, including classes without pages.
     pub fn class_stats(&self, now: Instant) -> Vec<ClassStats> {
         (0..self.slab.classes.len() as u8).map(|class| self.stats_of(class, now)).collect()
     }

@@ -1,4 +1,4 @@
-//! Writes: set, add, replace, append, prepend, cas.
+//! Write operations: `set`, `add`, `replace`, `append`, `prepend` and `cas`.
 
 use super::item::{self, BINARY_KEY, EXTENDED, HAS_TTL, Head, NO_CHAIN, STALE, Shape, WON};
 use super::removal::RemovalReason;
@@ -115,7 +115,8 @@ impl Shard {
         self.store_over(request, store, content, found, now)
     }
 
-    /// Stores a value that fits, with room in the index, where `found` is alive.
+    /// Stores a value. The value must fit, the index must have capacity, and `found`, if present,
+    /// must be a live item.
     #[inline(always)]
     fn store_over(
         &mut self,
@@ -154,7 +155,7 @@ impl Shard {
                 let value_bytes = content.len() as u32;
                 let placed = self.put_over(request, found, &put, store.refusal_removes, now);
                 if let Some(head) = placed {
-                    // The most common outcome: answered here, without moving the response.
+                    // The most common outcome returns here, which avoids moving the response.
                     self.count_set(head.item);
                     self.drain_inline(now);
                     self.counters.cmd_set += 1;
@@ -184,7 +185,7 @@ impl Shard {
         }
     }
 
-    /// Answers a store whose value could not be staged.
+    /// Returns the response to a store whose value could not be staged.
     pub fn refuse_stage(
         &mut self,
         request: &Request<'_>,
@@ -202,7 +203,8 @@ impl Shard {
         }
     }
 
-    /// Answers a store that was too large, or found no memory although it `fits`.
+    /// Returns the response to a store that was too large or, if the value `fits`, ran out of
+    /// memory.
     #[cold]
     fn refuse(
         &mut self,
@@ -405,8 +407,8 @@ impl Shard {
         true
     }
 
-    /// Stores a new item, which replaces `old` in the index if there is one. The index must have
-    /// room. `None` without memory; then nothing has changed.
+    /// Stores a new item, which replaces `old`, if present, in the index. The index must have
+    /// capacity. Returns `None` if out of memory; then nothing has changed.
     pub(super) fn put(
         &mut self,
         request: &Request<'_>,

@@ -1,4 +1,6 @@
-//! Rules of the operations, one test each. Whole sequences are compared with the model elsewhere.
+//! Unit tests of the shard's operations, one test per rule.
+//!
+//! Whole sequences of operations are compared with the model elsewhere.
 
 use super::*;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -271,7 +273,7 @@ fn with_eviction_a_set_always_succeeds() {
 
 #[test]
 fn a_long_value_that_nobody_reads_makes_room_for_short_ones() {
-    // What nobody reads displaces nothing with `s3fifo`.
+    // Under `s3fifo`, items that are never read displace nothing.
     let displaces = |eviction: Eviction| eviction.evicts_any_key() && eviction != Eviction::S3Fifo;
     for (name, eviction) in Eviction::NAMES.into_iter().filter(|it| displaces(it.1)) {
         let config = ShardConfig { memory_bytes: 16 << 20, item_bytes_max: 8 << 20, eviction };

@@ -1,8 +1,10 @@
-//! CAS tokens that clients choose (meta flag `E`), in a shard with records.
+//! Stores client-chosen CAS tokens (memcached's meta flag `E`) in a replicated shard.
 //!
-//! There an item's version orders the writes of its key, so no client may choose it. The client's token is kept
-//! beside it, and exchanged for it on the way in and out. Few items have one: they are in a table, by hash and
-//! version, which nothing else has to keep up to date. An entry without such an item means nothing, and is swept.
+//! In a replicated shard an item's version orders the writes to its key, so no client may choose
+//! the version. The client's token is stored separately and translated to and from the version in
+//! requests and responses. Few items have a token, so the tokens are in a table keyed by hash and
+//! version, which no other code has to keep up to date. An entry without a matching item has no
+//! effect, and is swept.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +23,8 @@ pub(super) type Owner = (u64, u64);
 /// The tokens of one shard's items.
 #[derive(Default)]
 pub(super) struct Tokens {
-    /// Each with its slot in the ledger, if memory lasts and there was one.
+    /// Each token with its slot in the restart metadata, if the memory is persistent and a slot was
+    /// free.
     by_owner: BTreeMap<Owner, (u64, Option<u32>)>,
     free_slots: Vec<u32>,
     /// How many have no slot.
@@ -121,7 +124,8 @@ impl Shard {
         response
     }
 
-    /// Gives the item of `version` a token or none, before it is stored. False if there is no room for one.
+    /// Sets or clears the token of the item with `version`, before the item is stored. Returns
+    /// false if there is no space for the token.
     pub(super) fn set_token(
         &mut self,
         (key, hash): (&[u8], KeyHash),

@@ -1,12 +1,13 @@
-//! Tombstones: the remains of deleted and expired items that may have replicas elsewhere.
+//! Tombstones: markers for deleted and expired items that may still have replicas on other nodes.
 //!
-//! If a deleted key simply disappeared, the next replica that missed the deletion would restore the
-//! old value. So a shard with records remembers the deletion's version, until nothing older can
-//! arrive any more. An item that expires also leaves a tombstone, with its own version.
+//! If a deleted key simply disappeared, a replica that missed the deletion would restore the old
+//! value. A replicated shard therefore remembers the deletion's version until no older write can
+//! arrive. An expired item also leaves a tombstone, with the item's version.
 //!
-//! Tombstones have memory of their own (`table`), so that no number of deletions evicts an item, and
-//! no lookup of a client meets one. When it is full the oldest go; [`Shard::tombstone_horizon`]
-//! tells the cluster which replicas can no longer be told all that they have missed.
+//! Tombstones have their own memory (`table`), so deletions never evict an item, and client lookups
+//! never encounter a tombstone. When the table is full, the oldest tombstones are dropped. The
+//! cluster uses [`Shard::tombstone_horizon`] to determine which replicas can no longer be sent
+//! every deletion that they missed.
 
 use super::item::{self, Head};
 use super::removal::RemovalReason;
@@ -116,8 +117,9 @@ impl Shard {
         }
     }
 
-    /// When the newest tombstone was written that has found no room while records were loaded. These do not count for
-    /// [`Shard::tombstone_horizon`] any more, which would take them for new.
+    /// Returns the write time of the newest tombstone that did not fit while records were loaded.
+    /// Those tombstones then stop counting for [`Shard::tombstone_horizon`], which would treat them
+    /// as new.
     pub fn take_unloaded_tombstones(&mut self) -> Instant {
         let written = |kept: &mut Tombstones| (kept.policy.written)(kept.table.take_keyless());
         self.tombstones.as_deref_mut().map_or(Instant::default(), written)

@@ -1,20 +1,21 @@
 //! Hierarchical timing wheel: finds expired items without sampling or scanning.
 //!
-//! Five levels of 256 slots. A tick is 256 ms; a slot of level 0 is one tick, a slot of each
-//! further level 256 slots of the one below. An item waits at the level of the highest base-256
-//! digit in which its tick differs from the wheel's, in the slot of that digit; when the wheel
-//! arrives there, the slot's items move down (*cascade*). Slots are lists linked through the
-//! items' TTL blocks.
+//! The wheel has five levels of 256 slots. A tick is 256 ms. A slot of level 0 spans one tick, and
+//! a slot of each higher level spans 256 slots of the level below. An item is placed at the level
+//! of the highest base-256 digit in which its tick differs from the wheel's tick, in the slot of
+//! that digit. When the wheel reaches that slot, the slot's items move down (*cascade*). Slots are
+//! lists linked through the items' TTL blocks.
 //!
-//! The wheel's tick advances only when its work is done, so work can stop after any item and no
-//! linked item's deadline ever precedes the wheel's time, the base of the deadline codes. If a
-//! deadline moves later, its item stays in place: when the slot is due, the item is moved to its
-//! proper slot. That makes refreshing a TTL free.
+//! The wheel's tick advances only when the tick's work is done. Work can therefore stop after any
+//! item, and no linked item's deadline ever precedes the wheel's time, which is the base of the
+//! deadline codes. If a deadline is extended, the item stays in its slot and moves to the correct
+//! slot when the old slot is due. That makes refreshing a TTL free.
 //!
-//! Links are item positions. Small numbers are not items, because the first page of every shard
-//! belongs to the index: link `slot + 1` names the head of a list. Refused: a heap or a tree
-//! (logarithmic, and pointers to maintain) and lists without backward links (deleting an item would
-//! have to leave a placeholder).
+//! Links are item positions. Small numbers are never items, because the first page of every shard
+//! belongs to the index, so link `slot + 1` names the head of a list.
+//!
+//! Rejected alternatives: a heap or a tree (logarithmic, with pointers to maintain), and singly
+//! linked lists (deleting an item would have to leave a placeholder).
 
 use std::iter::successors;
 

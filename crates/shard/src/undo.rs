@@ -283,7 +283,8 @@ impl Shard {
         }
     }
 
-    /// Links an item again as it was. False if it has expired, or the index has no room.
+    /// Relinks an item in its earlier state. Returns false if the item has expired or the index is
+    /// full.
     fn restore_item(&mut self, request: &Request<'_>, old: &OldItem, now: Instant) -> bool {
         let head = &old.head;
         assert!(self.pins.is_dead(head.item), "its key was dropped");

@@ -1,4 +1,4 @@
-//! Writing and copying values, whole or chained.
+//! Writes and copies item values, whether stored in one chunk or in a chain of pieces.
 
 use super::item::{self, Head};
 use super::{Chain, Shard, piece_at};

@@ -1,17 +1,21 @@
-//! A shard in memory that outlives its process.
+//! Warm restart: keeps a shard in persistent memory that outlives its process.
 //!
-//! Items and index lie in a region that the owner has mapped from a file, and refer to each other by position, so they
-//! need no fixing. The rest of a shard is on the heap. What is rare of it is written to the `restart_metadata` when it changes.
-//! What every store changes (free lists, counts, the heads of the TTL wheel) is written once, at a graceful stop
-//! (`summary`); after a crash it is computed from the items (`recovery`). Pins and staged values belong to connections
-//! and end with them, and the eviction policy learns anew. Either way a walk in the background checks the result
-//! (`verifying`). A shard with another layout gets the items as records (`recovered_items`).
+//! Items and index are in a region that the shard's owner has mapped from a file. They refer to
+//! each other by position, so they need no pointer fix-up. The rest of the shard is on the heap.
+//! State that rarely changes is written to the `restart_metadata` when it changes. State that every
+//! store changes (free lists, counts, the heads of the TTL wheel) is written once, at a graceful
+//! stop (`summary`); after a crash it is recomputed from the items (`recovery`). Pins and staged
+//! values belong to connections and end with them, and the eviction policy relearns its state. In
+//! both cases a background scan checks the result (`verifying`). A shard with a different layout
+//! receives the items as snapshot records (`recovered_items`).
 //!
-//! A *change* is whatever touches the index, a value or the order of pieces: a store, an eviction, a step of a
-//! flush. Reads are none. A shard that was caught within one is dropped.
+//! A *change* is any step that modifies the index, a value or the order of pieces: a store, an
+//! eviction, a step of a flush. Reads are not changes. A shard whose process died in the middle of
+//! a change is discarded.
 //!
-//! Refused: keeping all of a shard's state in the region, which would tie every structure to a file format and cost a
-//! store a write for each count; one change for a whole turn, within which a busy core would nearly always be.
+//! Rejected alternatives: keeping all of a shard's state in the region would tie every structure to
+//! a file format, and cost each store a write per count. Treating a whole turn as one change would
+//! leave a busy core in the middle of a change nearly all the time.
 
 use crate::index::Index;
 use crate::item;
@@ -208,8 +212,8 @@ impl Shard {
             .is_none_or(|restart_metadata| restart_metadata.is_changing)
     }
 
-    /// Performs a store or a deletion as a change; other operations begin and end theirs themselves, and get here only
-    /// to be turned away.
+    /// Executes a store or a deletion as one change. Other operations begin and end their own
+    /// changes, and reach this function only to be turned away.
     #[cold]
     #[inline(never)]
     pub(super) fn execute_apart(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {

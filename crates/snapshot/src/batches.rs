@@ -1,4 +1,4 @@
-//! The file of one core: batches of whole records, and an end marker.
+//! Format of one core's snapshot file: batches of complete records, followed by an end marker.
 //!
 //! ```text
 //! "RLSNAP-C" | format u32 | id of the snapshot u64 | core u32
@@ -6,9 +6,10 @@
 //! a batch of no bytes
 //! ```
 //!
-//! A batch whose two lengths differ is a block of LZ4. The checksum of each head is seeded with that of the head
-//! before it, so batches can be neither left out nor exchanged, and the last one, which the manifest repeats, stands
-//! for the whole file. A length is believed only after its checksum.
+//! A batch whose two lengths differ is an LZ4 block. The checksum of each batch header is seeded
+//! with the checksum of the previous header, so batches cannot be omitted or swapped. The last
+//! checksum, which the manifest repeats, covers the whole file. A length is trusted only after its
+//! checksum has been verified.
 
 use std::io::{self, Read, Write};
 

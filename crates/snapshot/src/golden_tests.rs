@@ -1,5 +1,7 @@
-//! The bytes of the format. If one of these fails, files on people's disks are no longer read as they were written:
-//! raise [`FORMAT_VERSION`], and only then change the bytes here.
+//! Golden tests for the exact bytes of the snapshot format.
+//!
+//! A failure means that existing snapshot files would be misread. Raise [`FORMAT_VERSION`] first,
+//! and only then change the bytes here.
 
 use ringlane_types::ValueType;
 use ringlane_types::key::{Database, Key};

@@ -1,11 +1,14 @@
-//! The files of a snapshot, as bytes: one of records for each core, and a manifest that vouches for them.
+//! The snapshot file format: one record file per core, and a manifest that lists those files with
+//! their checksums.
 //!
-//! Records say what clients can see of an item and nothing of where it lay, so a node with other cores, memory or
-//! policy can load them. Every byte is covered by a checksum, and whatever is cut, changed, exchanged or of a newer
-//! format is refused with a [`SnapshotFault`]. Numbers are little-endian.
+//! Records hold an item's client-visible state and nothing about its memory location, so a node
+//! with a different core count, memory limit or eviction policy can load them. Every byte is
+//! covered by a checksum. A file that is truncated, modified, swapped or of a newer format is
+//! rejected with a [`SnapshotFault`]. Numbers are little-endian.
 //!
-//! Refused: an image of the shards' memory, which only the same binary with the same settings could read; Redis'
-//! RDB, which has no place for client flags, marks and CAS tokens, and one checksum at its very end.
+//! Rejected alternatives: an image of the shards' memory, which only the same binary with the same
+//! settings could read; and Redis' RDB, which has no fields for client flags, marks and CAS tokens,
+//! and only one checksum, at its very end.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 

@@ -1,4 +1,5 @@
-//! The manifest: what a snapshot consists of, and what became known only at its end.
+//! The snapshot manifest: lists a snapshot's files and the metadata that is known only when the
+//! snapshot ends.
 //!
 //! ```text
 //! "RLSNAP-M" | format u32 | length of the file u32 | the fields of SnapshotManifest, in order | XXH3 of all before

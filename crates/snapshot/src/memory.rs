@@ -1,11 +1,13 @@
-//! The header of a file of memory that outlives its process, and what the next process may do with that file.
+//! The header of the persistent memory file used for warm restarts, and the rules for how the next
+//! process may use that file.
 //!
 //! ```text
-//! header | ledger of core 0 | its items | ledger of core 1 | its items | ...      each at a multiple of 2 MiB
+//! header | restart metadata of core 0 | its items | restart metadata of core 1 | its items | ...
 //! ```
 //!
-//! There is a header only while the file holds all that its node has: it is written when the node begins to serve,
-//! and stays while the next process takes the items over where they are.
+//! Each part starts at a multiple of 2 MiB. The header exists only while the file holds all of the
+//! node's data: it is written when the node begins to serve, and stays while the next process takes
+//! over the items in place.
 
 use std::fmt;
 use std::time::Duration;
@@ -33,7 +35,7 @@ pub struct MemoryTerms {
     pub cores: u32,
     /// The limit of each core at the start.
     pub memory_bytes: u64,
-    /// The lengths of the items and of the ledger of each core.
+    /// The lengths of each core's item region and restart metadata.
     pub region_bytes: [u64; 2],
     /// The size limit of one item.
     pub item_bytes_max: u32,
@@ -85,7 +87,7 @@ pub struct MemoryCircumstances<'a> {
 pub enum MemoryUse {
     /// They stay where they are.
     InPlace,
-    /// They are stored anew in another memory.
+    /// The items are reinserted into new memory.
     Reinserted,
 }
 
@@ -104,7 +106,7 @@ pub enum MemoryRefusal {
     Overtaken,
     /// It was last used this long ago.
     TooOld(Duration),
-    /// It would have to be stored anew, which a node of a cluster does not do.
+    /// The items would have to be reinserted, which a cluster node does not do.
     OtherTerms,
     /// The log is to be replayed instead.
     NotLevelWithLog,

@@ -1,7 +1,8 @@
-//! Which records of several snapshots make up one that has each key once.
+//! Selects the records of several snapshots that form a merged snapshot with each key once.
 //!
-//! All records are read twice, the oldest snapshot first: once to find where the item that counts begins for each key,
-//! and once to pass its records on. So the keys are held in memory, but no value.
+//! All records are read twice, oldest snapshot first. The first pass finds the first record of each
+//! key's winning item, and the second pass emits that item's records. Keys are therefore held in
+//! memory, but values are not.
 
 use std::collections::HashMap;
 

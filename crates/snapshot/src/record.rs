@@ -1,13 +1,14 @@
-//! Records: an item, a part of a large one, or the news that a key is gone.
+//! Encoding of snapshot records: an item, a part of a large item, or the deletion of a key.
 //!
 //! ```text
 //! kind u8 | database u8 | key length u16 | key                        a deletion ends here
 //! type u8 | marks u8 | flags u32 | version u64 | deadline u64 | idle seconds u32 | length u32 | content
 //! ```
 //!
-//! The content of a string is its bytes. That of a collection is strings, each behind its length as u32: the
-//! elements of a list or set, field and value of a hash, score (a little-endian double) and member of a sorted set.
-//! Later records of a key count over earlier ones.
+//! The content of a string is its bytes. The content of a collection is a sequence of strings, each
+//! prefixed with its length as u32: the elements of a list or set, the fields and values of a hash,
+//! or the scores (little-endian doubles) and members of a sorted set. Later records of a key
+//! override earlier records.
 
 use ringlane_types::ValueType;
 use ringlane_types::key::{Database, Key};
@@ -49,7 +50,7 @@ pub struct SavedItem {
     pub version: u64,
     /// When it expires, by the wall clock.
     pub deadline: Deadline,
-    /// For how long nobody had used it.
+    /// Seconds since the item was last used.
     pub idle_seconds: u32,
 }
 

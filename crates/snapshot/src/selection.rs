@@ -1,8 +1,11 @@
-//! Which records of a snapshot a node takes: none that a flush has made void, and of more than fits those that
-//! were used last.
+//! Selects the snapshot records that a node loads: skips flushed records and, if the snapshot
+//! exceeds the memory, keeps the most recently used items.
 //!
-//! The manifest says how many bytes were idle for how long, so the line is drawn before the first record is read.
-//! Refused: leaving the choice to eviction, which would keep what happens to come last, or with `--eviction none` first.
+//! The manifest holds a histogram of bytes by idle time, so the cutoff is known before the first
+//! record is read.
+//!
+//! Rejected alternative: leaving the choice to eviction, which would keep the items that happen to
+//! be loaded last or, with `--eviction none`, first.
 
 use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
@@ -21,7 +24,8 @@ pub enum LoadVerdict {
     Take(Database),
     /// It was flushed.
     Void,
-    /// There is no room for it in this database, or the node has none of that number.
+    /// The record, for this database, does not fit in memory, or the node has no database with this
+    /// number.
     NoSpace(Database),
 }
 

@@ -1,16 +1,21 @@
-//! Searches and removals that take many turns, in a shard with records.
+//! Runs long searches and removals (such as LPOS, LREM and ZREMRANGEBYSCORE) over many turns in a
+//! replicated shard.
 //!
-//! Nothing is locked in a cluster, and a replica cannot make its coordinator wait for seconds. So such a command takes
-//! place at once in all but its elements: the record gets its version, the journal the command, and replicas can be
-//! sent it. The work goes into the *backlog* of its collection, and is done a slice in each turn. What replicas are
-//! told to repeat meanwhile lines up behind it.
+//! A cluster locks nothing, and a replica cannot make its coordinator wait for seconds. Such a
+//! command therefore takes effect at once, except on the elements: the record gets its version, the
+//! command is logged in the journal, and the command can be sent to replicas. The work on the
+//! elements goes into the collection's *backlog*, which advances by one slice per turn. Commands
+//! that a replica receives for replay meanwhile queue up in the same backlog.
 //!
-//! Whoever needs the elements [finishes](Shard::finish_backlog) the backlog first, so nobody ever sees a part of it.
-//! That is a long turn, which callers avoid by waiting while the key [is busy](Shard::is_busy).
+//! Any operation that needs the elements first [finishes](Shard::finish_backlog) the backlog, so a
+//! partly applied command is never visible. That makes for a long turn, which callers avoid by
+//! waiting while the key [is busy](Shard::is_busy).
 //!
-//! The client is given a ticket, as for the next part of a long answer, and asks with it until the answer is there.
+//! The requester receives a ticket, as for the next part of a long reply, and polls with the ticket
+//! until the reply is ready.
 //!
-//! Refused: several short writes in place of one, of which a failure would leave some.
+//! Rejected alternative: splitting the command into several short writes, because a failure would
+//! leave only some of them applied.
 
 use std::collections::VecDeque;
 
@@ -33,9 +38,10 @@ const SLICE_WORK: u32 = 2;
 const BEGUN_MAX: usize = 8;
 /// What the commands of all backlogs may take. Beyond it clients are refused, and a replica copies the collection.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
-/// The same of answers that nobody has asked for yet. Beyond it the oldest are lost.
+/// Limit on the bytes of replies that have not been fetched yet. Beyond it the oldest replies are
+/// dropped.
 const REPLY_BYTES_MAX: usize = 4 << 20;
-/// What a command or an answer counts besides its bytes.
+/// Overhead charged per command or reply, in addition to its bytes.
 const OVERHEAD_BYTES: usize = 256;
 
 const TOO_MANY: &[u8] = b"-OOM too many long commands are at work: try again\r\n";
@@ -44,7 +50,7 @@ const TOO_MANY: &[u8] = b"-OOM too many long commands are at work: try again\r\n
 #[derive(Default)]
 pub(crate) struct Backlogs {
     all: VecDeque<Backlog>,
-    /// Answers by their tickets, the oldest first, and what they count.
+    /// Finished replies with their tickets, oldest first. `reply_bytes` is their charged size.
     replies: VecDeque<(u64, Vec<u8>)>,
     reply_bytes: usize,
 }
@@ -66,7 +72,7 @@ struct Queued {
     arguments: Vec<u8>,
     /// The version that the elements have before it, unless it follows another command of the same write.
     base: Option<u64>,
-    /// By which its answer is asked for, if it is.
+    /// The ticket with which the reply is fetched, if a reply is expected.
     ticket: Option<u64>,
 }
 
@@ -110,7 +116,8 @@ impl Backlogs {
 }
 
 impl Continuation {
-    /// Prepares for a command on a large collection with replicas, which has a limited allowance.
+    /// Prepares for a command that has a finite reply limit and targets a large replicated
+    /// collection.
     pub(super) fn suit_record(&mut self, call: &Call<'_>) {
         let is_put_off = call.function.may_have_parts() && !call.reply_limit.has_time();
         if is_put_off || call.function.may_be_queued() {
@@ -168,7 +175,8 @@ impl Shard {
         }
     }
 
-    /// Has a command take place in all but its elements. False if the key has no large collection of its type.
+    /// Applies a command except for its work on the elements, which is queued. Returns false if the
+    /// key holds no large collection of the command's type.
     fn enqueue(&mut self, request: &Request<'_>, call: &Call<'_>, ticket: Option<u64>) -> bool {
         let Some((_, head)) = self.find_any(request.key, request.hash) else { return false };
         let is_fit = self.type_of(&head) == call.function.value_type();
@@ -203,8 +211,9 @@ impl Shard {
         Response::Data(EncodedResp(&self.scratch.reply))
     }
 
-    /// The answer to the command with this ticket, as far as there is one; a miss if it is lost.
-    /// Who has no time is a transaction, which others wait for: a slice is done for it at once.
+    /// Returns the reply for `ticket` if it is ready, the ticket again if not, or a miss if the
+    /// reply was lost. A requester that cannot wait is a transaction, which blocks other requests,
+    /// so one slice runs for it at once.
     pub(super) fn reply_to_queued(
         &mut self,
         ticket: u64,

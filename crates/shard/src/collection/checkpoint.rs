@@ -1,7 +1,7 @@
-//! A large collection as it was before a transaction of a cluster, which may have to be undone; and what else the
-//! shard must know of one that takes several turns.
+//! Checkpoints of large collections for rolling back a cluster transaction, and the shard's state
+//! for a transaction that spans several turns.
 //!
-//! The item is pinned, and `block_undo` keeps its elements.
+//! A checkpoint pins the item, and `block_undo` preserves its elements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +56,8 @@ impl Shard {
         self.collections.replication.checkpoints.is_paused
     }
 
-    /// Says whether transactions may begin: not while somebody waits for a position of the log at which none is open.
+    /// Sets whether transactions may begin. They must not while a caller waits for a journal
+    /// position at which no transaction is open.
     pub fn admit_transactions(&mut self, admits: bool) {
         self.collections.replication.checkpoints.is_held_back = !admits;
     }
@@ -119,7 +120,7 @@ impl Shard {
         let request = naming((&key, hash));
         self.record_replica(&key, hash, now);
         self.journal_later();
-        // Who waits for elements may have found none between two slices.
+        // A blocked client may have found no elements between two slices.
         self.record_filled(&request);
         let bytes = self.restore_blocks(&head);
         self.next_cas = head.version;
@@ -133,7 +134,7 @@ impl Shard {
             .expect("a large one has room for a deadline");
     }
 
-    /// Makes a pinned item that was removed that of its key again. False if the index has no room.
+    /// Links a removed but still pinned item to its key again. Returns false if the index is full.
     pub(crate) fn revive(&mut self, request: &Request<'_>, item: ItemRef, now: Instant) -> bool {
         self.drop_record(request.key, request.hash);
         // The item was counted before, so the limit on items does not apply.

@@ -1,4 +1,5 @@
-//! The memory of a large collection: chunks of the shard, which are pieces of its item.
+//! Provides the blocks of a large collection from slab chunks, which count as pieces of the
+//! collection's item.
 
 use crate::prefetch::{LINE_BYTES, prefetch};
 use crate::{PIECE_HEADER_BYTES, Shard, item};
@@ -15,7 +16,8 @@ pub(super) struct Chunks<'s> {
 }
 
 impl Chunks<'_> {
-    /// Tells those who need it as it was of a block that is about to change or go, or `is_new`.
+    /// Notifies snapshots, exports and reply cursors, which need the old contents, that a block is
+    /// about to change or be freed, or that it `is_new`.
     #[inline]
     fn announce(&mut self, block: BlockId, is_new: bool) {
         let collections = &self.shard.collections;

@@ -1,8 +1,9 @@
-//! A command on a collection that takes several turns.
+//! Continuations: the saved state of a long collection command that runs in slices over several
+//! turns.
 //!
-//! Between two slices the collection is an item like any other. The caller keeps other requests away from it, but
-//! it may expire or be evicted. Nobody has seen the slices so far, so the command then begins anew, as if it had
-//! come a moment later.
+//! Between two slices the collection is an ordinary item. The caller keeps other requests away from
+//! it, but it may expire or be evicted. No client has seen the earlier slices, so the command then
+//! restarts as if it had arrived a moment later.
 
 use std::mem;
 
@@ -13,7 +14,8 @@ use ringlane_types::call::Call;
 use ringlane_types::request::Request;
 use ringlane_types::time::Instant;
 
-/// What is kept of a command between its slices. The default is one that is performed at once, however long it is.
+/// The state of a command between its slices. The default value executes the command in one step,
+/// however long it takes.
 #[derive(Debug, Default)]
 pub struct Continuation {
     pub(super) pace: Pace,
@@ -22,15 +24,15 @@ pub struct Continuation {
     pub(super) has_changed: bool,
     /// The version that the collection had before that, if there was one.
     pub(super) before: Option<u64>,
-    /// When it takes place: at its first slice.
+    /// The command's logical time: the time of its first slice.
     pub(super) time: Instant,
     /// Whether what it does may depend on that.
     pub(super) is_timed: bool,
-    /// Whether a long answer may be sent in parts.
+    /// Whether a long reply may be sent in parts.
     pub(super) sends_parts: bool,
     /// Whether the last one has left an item.
     has_item: bool,
-    /// Whether it has begun anew before.
+    /// Whether the command has already restarted.
     is_repeated: bool,
     reply: Vec<u8>,
 }
@@ -41,12 +43,14 @@ impl Continuation {
         Self { pace: Pace::Sliced, ..Self::default() }
     }
 
-    /// The same of one whose answer may come back as the first of several [parts](ringlane_types::data::EncodedResp::part).
+    /// Like `sliced`, for a command whose reply may be returned as the first of several
+    /// [parts](ringlane_types::data::EncodedResp::part).
     pub fn in_parts() -> Self {
         Self { sends_parts: true, ..Self::sliced() }
     }
 
-    /// Puts what has been answered so far into `reply`. A first slice takes place at `time`.
+    /// Puts the reply built so far into `reply`. If this is the first slice, `time` becomes the
+    /// command's time.
     pub(super) fn begin_slice(&mut self, has_item: bool, time: Instant, reply: &mut Vec<u8>) {
         if self.progress.is_paused() {
             if has_item == self.has_item {
@@ -73,13 +77,14 @@ impl Continuation {
 }
 
 impl Shard {
-    /// From now on, long commands on collections come back undone if they have an allowance, marked with
-    /// [`NEEDS_SLICES`](ringlane_types::request::NEEDS_SLICES). A shard with records has rules of its own: see `backlog`.
+    /// Makes long collection commands that have a reply limit return unexecuted, marked with
+    /// [`NEEDS_SLICES`](ringlane_types::request::NEEDS_SLICES). A replicated shard has its own
+    /// rules: see `backlog`.
     pub fn put_off_long_calls(&mut self) {
         self.collections.puts_off_long = !self.has_tombstones();
     }
 
-    /// Decides whether a command with an allowance comes back undone if it is long.
+    /// Decides whether a command with a reply limit returns unexecuted if it is long.
     #[inline]
     pub(super) fn choose_pace(&self, call: &Call<'_>, on: &Collection, long: &mut Continuation) {
         if self.collections.puts_off_long {
@@ -124,7 +129,8 @@ impl Shard {
         assert!(self.collections.lent.replace(call).is_none(), "the last one was taken back");
     }
 
-    /// The command that was lent, if it is not finished. Then the answer to its request means nothing.
+    /// Takes back the lent command if it is unfinished. In that case the response to its request is
+    /// meaningless.
     pub fn take_unfinished_call(&mut self) -> Option<Continuation> {
         self.collections.lent.take()
     }

@@ -1,4 +1,4 @@
-//! A whole collection on its way to another key, in one request.
+//! Copies a whole collection to another key, reading or storing it in a single request.
 
 use super::Chunks;
 use crate::Shard;
@@ -17,8 +17,8 @@ const SHORT_COPY_BYTES_MAX: usize = 64 << 10;
 const TOO_LARGE: &[u8] = limit_errors::LONG_COPY;
 
 impl Shard {
-    /// Answers with a copy of a collection and its deadline; with nothing if there is none. With an argument, a long
-    /// one is answered with its bytes alone.
+    /// Replies with a copy of a collection and its deadline, or with null if the key holds no
+    /// collection. If the call has an argument, a long collection yields only its size in bytes.
     pub(crate) fn copy_out(
         &mut self,
         request: &Request<'_>,

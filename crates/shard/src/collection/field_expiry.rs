@@ -1,9 +1,12 @@
-//! Fields of hashes that expire: which hash is swept when.
+//! Schedules the background sweeps that remove expired hash fields (HEXPIRE).
 //!
-//! Commands hide such fields by themselves, so a sweep only gives memory back, tells of them, and removes a hash that
-//! has no others. The hashes that are due first stand in an agenda of bounded size. If more have deadlines, a walk
-//! over all items finds the next ones when their time has come. Refused: the TTL wheel, in which an item stands once,
-//! for its own deadline.
+//! Commands hide expired fields themselves, so a sweep only frees memory, reports the expirations,
+//! and removes a hash that has no fields left. The hashes that are due first are kept in a schedule
+//! of bounded size. If more hashes have expiring fields, a scan over all items finds the next
+//! hashes when they are due.
+//!
+//! Rejected alternative: the TTL wheel, which holds each item only once, for the item's own expiry
+//! time.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -19,7 +22,7 @@ use ringlane_types::request::{ItemRef, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::{PackedForm, ValueType};
 
-/// Hashes in the agenda, which then takes about 2 MiB.
+/// Maximum number of hashes in the schedule, which then takes about 2 MiB.
 const AGENDA_MAX: usize = if cfg!(test) { 64 } else { 1 << 15 };
 /// Items that the walk looks at in a slice.
 const WALKED_ITEMS: usize = 64;
@@ -36,7 +39,7 @@ pub(crate) struct FieldExpiry {
     /// When hashes are due, with the bits of their keys' hashes, and the other way round.
     agenda: BTreeSet<(Instant, u64)>,
     due: HashMap<u64, Instant>,
-    /// When the first hash is due that the agenda may lack.
+    /// The earliest due time of a hash that may be missing from the schedule.
     horizon: Option<Instant>,
     /// Where the walk goes on.
     cursor: Option<u64>,
@@ -80,7 +83,8 @@ impl FieldExpiry {
 }
 
 impl Shard {
-    /// Removes a slice of the fields that have expired, but for those of keys that are locked. True if there are more.
+    /// Removes one slice of expired fields, skipping locked keys. Returns true if more work
+    /// remains.
     pub fn sweep_fields(&mut self, now: Instant, is_locked: impl Fn(KeyHash) -> bool) -> bool {
         self.end_stale_readings(now);
         if self.overdue.is_some() {
@@ -148,11 +152,12 @@ impl Shard {
         } else if due <= now {
             self.execute(&request, now);
         }
-        // If it has removed any, the next one is in the agenda already.
+        // If the sweep removed any fields, it has already scheduled the next sweep.
         self.collections.expiry.record(hash, if due <= now { now.after(RETRY) } else { due });
     }
 
-    /// Sweeps a record without changing it: each replica does so for itself, and nobody can tell.
+    /// Sweeps a record without changing its version or logging: each replica sweeps on its own, and
+    /// the sweep is not observable.
     fn sweep_replica(&mut self, request: &Request<'_>, version: u64, now: Instant) {
         self.run_deferred_free();
         self.resolve_changes();

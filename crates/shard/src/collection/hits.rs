@@ -1,4 +1,4 @@
-//! Reads of collections count as hits and misses, by whether their key exists.
+//! Counts reads of collections as hits or misses, depending on whether the key exists.
 
 use crate::Shard;
 use ringlane_types::call::{Call, KeyCommand};

@@ -1,8 +1,9 @@
-//! A large collection on its way to another node, a piece at a time.
+//! Transfers a large collection to another node, one piece at a time.
 //!
-//! Its holder *exports* it as it was at one version, [frozen](crate::snapshot::frozen) as for a snapshot, while
-//! clients go on changing it. The other node *imports* the pieces into a staged item, beside the record that it has:
-//! that may still be needed for a quorum, so it is replaced only by the whole.
+//! The sender *exports* the collection as of one version, [frozen](crate::snapshot::frozen) as for
+//! a snapshot, while clients continue to change it. The receiver *imports* the pieces into a staged
+//! item beside its existing record. A quorum may still need that record, so it is replaced only
+//! when the import is complete.
 //!
 //! ```text
 //! piece    type u8 | strings as in a snapshot

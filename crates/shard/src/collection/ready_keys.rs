@@ -1,4 +1,5 @@
-//! What there is for clients that wait for elements, and what there is room for.
+//! Read-only queries: the elements that a key holds for blocked clients (such as BLPOP), and the
+//! maximum element size.
 
 use crate::Shard;
 use ringlane_collections::{Collection, Pace};
@@ -9,7 +10,7 @@ use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 impl Shard {
-    /// Answers how long an element may be.
+    /// Replies with the maximum length of an element.
     #[cold]
     pub(crate) fn reply_element_bytes_max(&mut self, now: Instant) -> Response<'_> {
         let bytes = self.collection_context(Pace::Whole, now).element_bytes_max;

@@ -1,7 +1,8 @@
-//! Collections in a shard with records: what another replica has made of one is made of it here.
+//! Applies another replica's changes to collections in a replicated shard.
 //!
-//! A packed one comes whole. Of a large one come the commands that have changed it, in the form in which the journal
-//! has them: nothing in that depends on chance or on the order in which this process hashes.
+//! A packed (small) collection is sent whole. For a large collection, the commands that changed it
+//! are sent in their journal form, which depends neither on random choices nor on this process's
+//! hash order.
 
 use std::collections::HashMap;
 
@@ -43,7 +44,7 @@ impl Replication {
         (self.has_changed, self.has_begun_anew) = (has_changed, has_begun_anew);
     }
 
-    /// Whether anybody has to hear of a block before it changes.
+    /// Whether an export must be notified before a block changes.
     #[inline]
     pub(super) fn watches_blocks(&self) -> bool {
         !self.exports.is_empty()
@@ -64,14 +65,14 @@ pub enum CollectionEffect<'e> {
 /// Why commands were not repeated on a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AmendError {
-    /// They cannot be performed here. The record is as it was.
+    /// The commands cannot be executed on this replica. The record is unchanged.
     Refused,
     /// They have failed on their way. Nothing is stored under the key.
     Lost,
 }
 
 impl Shard {
-    /// The effect of `call`, a command on a collection that has just been answered with data.
+    /// Returns the effect of `call`, a collection command that has just returned a data response.
     pub fn effect_of<'e>(&'e self, call: &Call<'e>) -> CollectionEffect<'e> {
         if !self.collections.replication.has_changed {
             return CollectionEffect::Unchanged;
@@ -80,8 +81,9 @@ impl Shard {
         call.map_or(CollectionEffect::Unrepeatable, CollectionEffect::Repeatable)
     }
 
-    /// Whether that command has found no collection. There may have been one just before: evicted to make room for
-    /// the command, or a hash whose fields have all expired.
+    /// Whether that command found no collection. A collection may have existed just before: it may
+    /// have been evicted to free memory for the command, or been a hash whose fields had all
+    /// expired.
     pub fn has_begun_anew(&self) -> bool {
         self.collections.replication.has_begun_anew
     }
@@ -227,10 +229,11 @@ impl Shard {
         Some(Head::read(memory, head.item))
     }
 
-    /// Notes that a key has got elements, for those who wait for some.
+    /// Records that a key has received elements, if clients are blocked on it.
     pub(super) fn record_filled(&mut self, request: &Request<'_>) {
         if self.collections.awaited.contains(&request.hash) {
-            // Once is enough until they have been told, which goes through all readers of a stream.
+            // One entry is enough until the blocked clients are notified, which visits all readers
+            // of a stream.
             self.collections.awaited.remove(&request.hash);
             self.collections.filled.push(request.full_key().into());
         }

@@ -1,8 +1,11 @@
-//! Answers that are sent in parts: a *reading* of a large collection as it was when the command took place.
+//! Reply cursors: send a long reply in parts, from a large collection as it was when the command
+//! executed.
 //!
-//! Its blocks are [frozen](crate::snapshot::frozen), and the key is free at once: a client that reads slowly holds up
-//! nobody. If the collection is removed meanwhile, its memory stays, as that of a staged item. What readings hold
-//! besides is bounded; one that would pass the bound, or whose client has stopped, ends, and its connection with it.
+//! The collection's blocks are [frozen](crate::snapshot::frozen) and the key is released at once,
+//! so a slow reader blocks no other client. If the collection is removed meanwhile, its memory
+//! stays allocated, like that of a staged item. The additional memory that cursors (*readings* in
+//! the code) hold is bounded. A cursor that would exceed the bound, or whose client has stopped
+//! reading, is ended, and so is its connection.
 
 use std::time::Duration;
 
@@ -20,7 +23,7 @@ use ringlane_types::time::Instant;
 const PART_BYTES: usize = 48 << 10;
 /// What the readings of a core may hold: lists of blocks, and copies of those that have changed.
 const HELD_BYTES_MAX: usize = 32 << 20;
-/// How long a reading waits for its client, and how long while another one needs its room.
+/// How long a cursor waits for its client: normally, and while another cursor needs its memory.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PATIENCE_WHEN_FULL: Duration = Duration::from_secs(2);
 
@@ -37,7 +40,8 @@ pub(super) struct Readings {
 }
 
 struct ReplyCursor {
-    /// That of its next part: one that is asked for again has been lost on its way, and the answer with it.
+    /// The number of the next part. A part that is requested twice was lost in transit, so the
+    /// whole reply is lost.
     number: u64,
     hash: KeyHash,
     frozen: Frozen,
@@ -68,7 +72,8 @@ impl Readings {
 }
 
 impl Shard {
-    /// Answers with the first part of what the last command has begun to answer of the collection in `head`.
+    /// Opens a cursor for the long reply that the last command began on the collection in `head`,
+    /// and returns the first part.
     #[cold]
     pub(super) fn begin_reading(
         &mut self,
@@ -95,7 +100,7 @@ impl Shard {
         })
     }
 
-    /// Answers with the next part of the reading that `call` names; with a miss if that has ended.
+    /// Returns the next part from the cursor that `call` names, or a miss if that cursor has ended.
     #[cold]
     pub(crate) fn read_on(&mut self, hash: KeyHash, call: &Call<'_>, now: Instant) -> Response<'_> {
         self.take_unfinished_call();
@@ -111,7 +116,7 @@ impl Shard {
 
     fn write_part(&mut self, mut reading: ReplyCursor) -> Response<'_> {
         let (mut reply, mut has_more) = (std::mem::take(&mut self.scratch.reply), true);
-        // Fields that have expired make no answer, so blocks are counted, too.
+        // Expired fields add nothing to the reply, so the number of blocks is limited too.
         for _ in 0..PART_BYTES >> 10 {
             has_more = self.with_frozen_block(&mut reading.frozen, |elements| {
                 reading.rest.write_block(elements, &mut DataWriter(&mut reply));
@@ -182,7 +187,8 @@ impl Shard {
         self.end_readings(|_| true);
     }
 
-    /// Ends some, and frees what nobody reads any more.
+    /// Ends the cursors that match `ends`, and frees the removed collections that no cursor reads
+    /// any more.
     fn end_readings(&mut self, ends: impl Fn(&ReplyCursor) -> bool) {
         self.collections.readings.all.retain(|reading| !ends(reading));
         while let readings = &mut self.collections.readings

@@ -1,5 +1,7 @@
-//! The *overdraft*: pages beyond the memory limit for writes that must not fail. Compaction returns
-//! them later. A shard without spare addresses withholds some *headroom* within its limit instead.
+//! The *overdraft*: pages beyond the memory limit for writes that must not fail.
+//!
+//! Compaction returns these pages later. A shard without spare address space withholds some
+//! *headroom* within its limit instead.
 
 use super::Shard;
 use ringlane_types::MemoryPressure;

@@ -1,9 +1,9 @@
-//! Chooses the page to compact.
+//! Chooses the slab page to compact.
 //!
 //! A class with a page's worth of free chunks can give up a page at no loss. Beyond that, each
-//! class keeps a partly used page, and with many item sizes those add up to a quarter of a small
-//! shard. The chunks of such a page can *spill* into free chunks of larger classes, which wastes
-//! the difference in size until `refit` moves them back.
+//! class keeps a partly used page, and with many item sizes these pages add up to a quarter of a
+//! small shard. The chunks of such a page can *spill* into free chunks of larger classes, which
+//! wastes the difference in size until `refit` moves them back.
 
 use arrayvec::ArrayVec;
 
@@ -99,7 +99,8 @@ impl Shard {
         true
     }
 
-    /// Finds room in the next larger classes for the chunks that keep `class` from losing a page.
+    /// Finds free chunks in the next larger classes for the chunks that keep `class` from giving up
+    /// a page.
     fn plan_spill(&self, class: u8) -> Option<Spill> {
         let owner = &self.slab.classes[class as usize];
         let free = Some(owner.free_chunks()).filter(|free| *free > 0)?;

@@ -1,4 +1,5 @@
-//! Returns spilled items to chunks of their own size, so that the waste of spills does not add up.
+//! Moves items that compaction spilled into larger chunks back to their own slab class, so that the
+//! wasted space does not accumulate.
 
 use crate::Shard;
 use crate::eviction::ChunkState;

@@ -1,27 +1,30 @@
-//! Evicts what is read least for its size: for those who do not want to choose an order.
+//! The `adaptive` eviction policy: evicts the items with the fewest expected reads per byte, so
+//! that users need not choose an eviction order.
 //!
-//! No fixed order suits every trace. LRU follows shifts of popularity and is flushed by scans; who
-//! counts uses resists scans and keeps what was popular; both let one large item displace hundreds
-//! of small ones. So this policy assumes no order but measures one. `worth` learns how often items
-//! are read, given their age and how often they were used; what is worth least per byte is evicted.
+//! No fixed order suits every trace. LRU follows shifts in popularity but is flushed by scans.
+//! Frequency-based policies resist scans but keep items that are no longer popular. Both let one
+//! large item displace hundreds of small items. This policy therefore measures an order instead of
+//! assuming one: `hit_density` learns how often items are read, given their age and use count, and
+//! the items with the lowest worth per byte are evicted.
 //!
-//! - *Within a slab class* items are equally large. A hand visits them in address order and evicts
-//!   those worth at most a cutoff, which rises a little with each item passed and falls with each
-//!   one evicted, so that one in twelve is evicted. A new item is thereby safe until the hand
-//!   comes round, in which time it can prove itself.
-//! - *Between classes* pages move: the cutoff is what the class's next victims are worth per byte,
-//!   and a class takes a page from one where that is much less (`pages`).
-//! - *Evicted keys* are remembered for a while (`ghost`). If one returns, it counts as used before.
+//! - *Within a slab class* all items are equally large. A clock hand visits them in address order
+//!   and evicts items whose worth is at most a cutoff. The cutoff rises a little with each item
+//!   passed and falls with each item evicted, so that one item in twelve is evicted. A new item is
+//!   safe until the hand comes round, which gives it time to be read.
+//! - *Between classes* pages move. A class's cutoff is the worth per byte of its next victims, and
+//!   a class takes a page from a class whose cutoff is much lower (`pages`).
+//! - *Evicted keys* are remembered for a while (`ghost`). A key that returns counts as used before.
 //!
-//! An item needs no memory but three bits of its access time, and a read changes nothing else: the
-//! policy learns from one read in sixteen, and from a random item at one eviction in four, which
-//! moves no hit ratio by more than a few tenths of a point. `docs/performance.md` compares hit
-//! ratios and instructions with other policies, and hit ratios with GDSF where sizes differ.
+//! The policy needs only three bits of each item's access time, and a read changes nothing else.
+//! The policy learns from one read in sixteen, and from a random item at one eviction in four; this
+//! sampling changes no hit ratio by more than a few tenths of a point. `docs/performance.md`
+//! compares hit ratios and instruction counts with other policies, and hit ratios with GDSF where
+//! sizes differ.
 //!
-//! Refused: choosing between LRU and a counting policy by what each would have hit (it needs the
-//! memory of both, and the best order is often neither); a window whose size is adapted
-//! (W-TinyLFU: the same, plus a sketch); one order over all classes (an item's chunk is of use only
-//! to its class).
+//! Rejected alternatives: switching between LRU and a frequency-based policy by their simulated
+//! hits (needs the memory of both, and the best order is often neither); an adaptively sized window
+//! (W-TinyLFU: the same drawbacks, plus a sketch); one order across all classes (a freed chunk is
+//! useful only to its own class).
 
 use super::frequency;
 use super::ghost::Ghost;

@@ -1,7 +1,7 @@
-//! First in, first out: the hand evicts whatever comes next.
+//! FIFO eviction: a clock hand moves over a slab class's chunks and evicts the next item.
 //!
-//! An evicted chunk is the next one to be filled, so address order from the hand on is the order of
-//! arrival. Chunks freed otherwise, by deletes and expiry, are filled out of turn; their items are
+//! An evicted chunk is the next chunk to be filled, so address order, starting at the hand, is
+//! insertion order. Chunks freed by deletes and expiry are refilled out of order; their items are
 //! evicted when the hand passes.
 
 use super::EvictionView;

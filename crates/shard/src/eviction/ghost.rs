@@ -1,7 +1,8 @@
-//! Keys that were evicted not long ago, by 16 bits of their hashes.
+//! Ghost cache: remembers recently evicted keys by 16 bits of their hashes.
 //!
-//! A table with half to all the number of items; each bucket drops its oldest first. A key whose
-//! bits coincide with those of another one is taken for it: about one in 8,000 lookups.
+//! The table has between half as many and as many entries as there are items, and each bucket drops
+//! its oldest entry first. Keys with the same bits are confused, which gives a false positive in
+//! about one of 8,000 lookups.
 
 use ringlane_types::hash::KeyHash;
 

@@ -1,17 +1,19 @@
-//! How likely items are to be read soon, learned from the reads there are.
+//! Estimates from observed reads how likely an item is to be read soon, for the `adaptive` eviction
+//! policy.
 //!
-//! Items that were used equally often and have not been used for equally long are of one *sort*.
-//! Reads are counted by the sort of the item they find, and random items by theirs. A sort's share
-//! of the reads divided by its share of the items is its *worth*: how often an item of this sort is
-//! read, compared with the average item. Nothing is assumed about the trace. Where popularity is
-//! stable, many uses turn out to be worth more than a recent one; where it shifts, it is the other
-//! way round.
+//! Items with the same use count and the same idle time form one category, called a *sort*. Reads
+//! are counted by the sort of the item that they hit, and randomly sampled items by their own sort.
+//! A sort's share of the reads divided by its share of the items is its *worth*: how often an item
+//! of this sort is read, relative to the average item. The estimate assumes nothing about the
+//! trace. Where popularity is stable, many uses turn out to be worth more than a recent use; where
+//! popularity shifts, the reverse holds.
 //!
-//! A sort may be worthless only for now: in a loop nothing is read until the loop comes round. So
-//! an item is worth the highest mean from its present age to any later one (its Gittins index).
+//! A sort may be worthless only temporarily: in a looping access pattern, no item is read until the
+//! loop comes round. An item's worth is therefore the highest mean from its current age to any
+//! later age (its Gittins index).
 //!
-//! 128 sorts are few enough to know each after some thousand evictions, and more of them (counts up
-//! to 31, quarters of a doubling in age) had a lower hit ratio in simulations, by up to 0.3 points.
+//! 128 sorts are few enough to estimate each after a few thousand evictions. More sorts (counts up
+//! to 31, ages in quarters of a doubling) lowered the hit ratio in simulations by up to 0.3 points.
 
 use arrayvec::ArrayVec;
 

@@ -1,4 +1,4 @@
-//! Least recently used, without a list: a sweep in the order of the last use.
+//! Approximate LRU eviction without a linked list: a sweep ordered by last use.
 //!
 //! Ages at eviction spread by a few per cent around the age at which exact LRU would evict, which
 //! affects the hit ratio only to second order.

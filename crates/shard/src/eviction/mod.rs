@@ -1,10 +1,10 @@
-//! Eviction policies: one interface, one file per policy.
+//! The common interface of the eviction policies, each of which has its own file.
 //!
-//! A policy selects a victim of one slab class; the shard removes it. A policy keeps no list of
-//! items: it examines the items themselves through [`EvictionView`], so an item pays nothing for
-//! being evictable and a hit writes at most its access time, whose lowest bits belong to the policy
-//! if it counts uses (`frequency`). Policies that spare keys without a TTL count uses in the same
-//! way, but select their victims in `volatile`.
+//! A policy selects a victim in one slab class, and the shard removes the victim. A policy keeps no
+//! list of items but examines the items themselves through [`EvictionView`]. Eviction therefore
+//! adds no bytes to an item, and a hit writes at most the item's access time, whose lowest bits
+//! hold the use count if the policy needs it (`frequency`). Policies that spare keys without a TTL
+//! count uses in the same way, but select their victims in `volatile`.
 
 mod adaptive;
 mod fifo;

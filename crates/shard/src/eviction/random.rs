@@ -1,4 +1,4 @@
-//! Any item, each as likely as the others.
+//! Random eviction: every item is equally likely to be the victim.
 
 use super::sweep::{Hand, Random, SCAN_MAX};
 use super::{ChunkState, EvictionView};

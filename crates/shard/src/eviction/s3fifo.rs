@@ -1,19 +1,19 @@
-//! Three first-in-first-out queues (S3-FIFO): new items wait in a small one, and only those read
-//! again there, or stored again soon after they left it, get into the main one.
+//! S3-FIFO eviction: new items enter a small FIFO queue, and reach the main queue only if they are
+//! read there or stored again soon after leaving it.
 //!
-//! Most keys of real traces are requested once before they would be evicted anyway; passing them
-//! through a tenth of the memory leaves the rest to the others, and a scan cannot flush it.
-//! Each item has two bits of frequency, raised by reads, and one bit for membership in the main
-//! part. The parts are stored so that an item needs no links:
+//! In real traces most keys are requested only once before they would be evicted anyway. Passing
+//! these keys through a tenth of the memory leaves the rest to the other keys, and a scan cannot
+//! flush the main queue. Each item has two frequency bits, raised by reads, and one bit for
+//! membership in the main queue. The three queues are stored so that an item needs no links:
 //!
-//! - *Main* is not a list but a hand over the class's chunks: it lowers the frequency of each item it
-//!   passes and evicts the first without any. That is equivalent to a queue that reinserts hot items
-//!   at its end.
+//! - *Main* is not a list but a clock hand over the class's chunks. The hand lowers the frequency
+//!   of each item that it passes and evicts the first item with frequency zero. That is equivalent
+//!   to a queue that reinserts hot items at its end.
 //! - *Small* is a queue of positions, 8 bytes per item. Entries whose item is gone are dropped when
-//!   they come up; a tag of the key shows whether it is still the same item.
-//! - *Ghost* remembers the keys that left small unread (`ghost`).
+//!   they reach the front; a tag of the key identifies whether the item is still the same.
+//! - *Ghost* remembers the keys that left the small queue unread (`ghost`).
 //!
-//! While there is free memory, new items go directly to the main part.
+//! While there is free memory, new items go directly to the main queue.
 
 use std::collections::VecDeque;
 

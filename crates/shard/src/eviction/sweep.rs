@@ -1,15 +1,16 @@
-//! A hand that sweeps the pages of a slab class and selects victims from one end of an order.
+//! A clock hand that sweeps the pages of a slab class and selects the items that rank lowest in an
+//! eviction policy's order.
 //!
 //! The hand visits the chunks of a class in address order and evicts items that precede a *cutoff*
-//! in the order of a policy, [`Order`]; the cutoff is a quantile of randomly sampled items, updated
-//! as evictions proceed. A sweep that finds nothing before the cutoff within [`SCAN_MAX`] items
-//! takes the first in the order that it saw. So a victim comes from about the first sixteenth of
-//! its class, and between two visits of the hand every item has time to move in the order.
+//! in the policy's [`Order`]. The cutoff is a quantile of randomly sampled items, updated as
+//! evictions proceed. A sweep that finds no item before the cutoff within [`SCAN_MAX`] items takes
+//! the lowest-ranked item that it saw. A victim therefore comes from about the lowest sixteenth of
+//! its class, and every item has time to move in the order between two visits of the hand.
 //!
-//! Refused: linked lists (8 bytes per item and three cache lines written per hit), and sampling a
-//! few random items per eviction (as many cache misses, with a wider spread of victims). The cutoff
-//! is not derived from the sweep itself: after a bulk load neighbours in memory are alike, and the
-//! local sample would be misleading.
+//! Rejected alternatives: linked lists (8 bytes per item and three cache lines written per hit),
+//! and sampling a few random items per eviction (one cache miss per sample, and a wider spread of
+//! victims). The cutoff is not derived from the sweep itself: after a bulk load, neighbours in
+//! memory are alike, so a local sample would be misleading.
 
 use arrayvec::ArrayVec;
 

@@ -1,8 +1,9 @@
-//! The policies that evict only keys with a TTL: `ttl` and `volatile-*`.
+//! The eviction policies that evict only keys with a TTL: `ttl` and `volatile-*`.
 //!
-//! As in Redis, the victim is the lowest-ranked key of a small sample. It may have any size, since
-//! the class that needs a chunk may hold no key with a TTL; compaction turns the freed chunks into
-//! pages. Samples come from random index buckets, and from the TTL wheel if such keys are rare.
+//! As in Redis, the victim is the lowest-ranked key of a small sample. The victim may have any
+//! size, since the class that needs a chunk may hold no key with a TTL; compaction turns the freed
+//! chunks into pages. Samples come from random index buckets, and from the TTL wheel if keys with a
+//! TTL are rare.
 
 use arrayvec::ArrayVec;
 

@@ -1,4 +1,5 @@
-//! An index whose buckets another process has left: by what that has said of it, or by a walk over them.
+//! Restores the index on a warm restart, from the previous process's summary or by scanning the
+//! buckets.
 
 use super::{BUCKET_BYTES, BUCKETS_MIN, CHAIN_BUCKETS_MAX, ENTRIES, Index, bucket_bytes, read_ref};
 use ringlane_types::request::ItemRef;
@@ -9,7 +10,8 @@ impl Index {
         &self.segments
     }
 
-    /// One with these pages, whose counts are not known yet. `None` if they have no room for the buckets.
+    /// Returns an index over these pages, with its counts not yet known. Returns `None` if the
+    /// pages cannot hold the buckets.
     pub(crate) fn found(
         (segments, overflow_pages): (Vec<usize>, Vec<usize>),
         page_bytes: usize,

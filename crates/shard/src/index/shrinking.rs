@@ -1,8 +1,8 @@
-//! How the index gives up pages when memory is short, in small steps.
+//! Shrinks the index in small steps to release pages when memory is short.
 //!
-//! Buckets are merged in the reverse order of their splits. Pages of buckets are copied whole. Overflow lines are
-//! linked by position, so their pages are *retired* together: no line there is used again, and one walk over the
-//! buckets moves those in use to new pages.
+//! Buckets are merged in the reverse order of their splits. Bucket pages are copied whole. Overflow
+//! lines are linked by position, so their pages are *retired* together: no line in a retired page
+//! is reused, and one pass over the buckets moves the lines in use to new pages.
 
 use arrayvec::ArrayVec;
 
@@ -45,8 +45,8 @@ impl Index {
         2 * needed < self.overflow_pages.len() && needed <= free_pages as usize
     }
 
-    /// Merges the last bucket into the one that it was split from. False if there are items enough for it, or
-    /// the chain has no room.
+    /// Merges the last bucket into the bucket that it was split from. Returns false if the load
+    /// still justifies the bucket, or the merged chain would not fit.
     pub(crate) fn merge(&mut self, memory: &mut [u8]) -> bool {
         let last = self.bucket_count - 1;
         if last < BUCKETS_MIN || self.items > u64::from(last) * MERGED_LOAD || self.is_retiring() {

@@ -1,4 +1,4 @@
-//! The index as a set, what it costs, and chains at their limit.
+//! Tests of the index: set semantics, cost, and chains at their length limit.
 
 use super::*;
 use ringlane_seeded::prelude::*;

@@ -1,4 +1,5 @@
-//! The label of a piece, in the bytes of its header that name neither its item nor its kind.
+//! Encodes the label of a piece (one chunk of a long value or large collection) in the header bytes
+//! not used for its item and kind.
 //!
 //! ```text
 //!  0          4                                      12     13                    16

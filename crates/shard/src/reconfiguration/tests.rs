@@ -47,7 +47,8 @@ impl Bench {
         })
     }
 
-    /// One turn of the owner, who lets the kernel have what is given back. Returns whether there is more to do.
+    /// Simulates one turn of the shard's owner, which returns surplus memory to the kernel. Returns
+    /// whether work remains.
     fn turn(&mut self) -> bool {
         let before = self.shard.gauges().items;
         let more = self.shard.maintain(self.now, 64);
@@ -175,7 +176,7 @@ fn every_policy_takes_over_from_every_other() {
             (0..1000).for_each(|number| _ = bench.set(number, 1000));
             bench.shard.set_eviction(second, LfuConfig::default());
             bench.settle();
-            // These were stored without room for a deadline.
+            // These items were stored without a TTL block.
             let touch = Some(Deadline::at(bench.now.after(Duration::from_secs(3600))));
             for number in 0..20 {
                 bench.ask(number, Operation::Get(Get { touch, ..Get::default() }), |_| ());

@@ -1,8 +1,10 @@
-//! The limit of a slab, and the pages beyond it.
+//! Enforces the slab's memory limit and manages the pages beyond the limit.
 //!
-//! Only the first pages of the block are handed out, as many as the limit allows. So after the limit is lowered the
-//! end of the block empties, and the kernel gets it back in one piece. Refused: giving back whichever pages are free,
-//! which breaks up the huge pages around them, and the kernel fills such holes again by itself.
+//! Only the first pages of the block are handed out, as many as the limit allows. After the limit
+//! is lowered, the end of the block therefore empties and is returned to the kernel in one piece.
+//!
+//! Rejected alternative: returning arbitrary free pages. That splits the surrounding huge pages,
+//! and the kernel refills such holes by itself.
 
 use super::{CLASS_FREE, LINE_BYTES, Slab, UNUSED_PAGE};
 

@@ -1,4 +1,5 @@
-//! A slab in memory that outlives the process: it tells its ledger whose each page is, and begins from that.
+//! Warm restart of the slab: records each page's owner in the restart metadata, and rebuilds the
+//! slab from that metadata.
 
 use super::{CLASS_FREE, CLASS_INDEX, LINE_BYTES, Page, Slab, UNUSED_PAGE, page_bytes_for};
 use crate::region::Region;
@@ -41,7 +42,7 @@ impl Slab {
         (memory, self.restart_metadata.take().expect("its memory lasts"))
     }
 
-    /// Its memory, and its ledger to be written.
+    /// Returns the slab's memory and, for writing, its restart metadata.
     pub(crate) fn memory_and_ledger(&mut self) -> (&[u8], Option<&mut RestartMetadata>) {
         (&self.memory, self.restart_metadata.as_deref_mut())
     }
@@ -58,8 +59,8 @@ impl Slab {
         PageUse { used, fresh, free_head }
     }
 
-    /// Takes over the pages of the ledger, with one of `uses` for each. The limit rises to include them all. `None` if
-    /// any is impossible.
+    /// Takes over the pages listed in the restart metadata, with one entry of `uses` per page. The
+    /// limit is raised to include all of them. Returns `None` if any page is invalid.
     pub(crate) fn resume(&mut self, uses: &[PageUse]) -> Option<()> {
         self.set_pages_max(self.pages_max.max(uses.len() as u32));
         self.untouched = uses.len() as u32;
@@ -89,7 +90,7 @@ impl Slab {
         Some(())
     }
 
-    /// Tells the ledger that a chunk is a piece.
+    /// Records in the restart metadata that a chunk is a piece.
     pub(crate) fn record_piece(&mut self, piece: ItemRef) {
         let (number, bytes) = (self.page_of(piece), self.chunk_bytes_of(piece) as u32);
         let role = PageRole::Chunks { bytes, piece_bound: self.page(number).fresh };
@@ -98,7 +99,8 @@ impl Slab {
             .for_each(|restart_metadata| restart_metadata.set_page(number, role));
     }
 
-    /// Tells the ledger that a page has another owner. Which page of the index it is follows with the end of the change.
+    /// Records a page's new owner in the restart metadata. An index page's position within the
+    /// index is recorded when the change ends.
     #[cold]
     pub(super) fn record_owner(&mut self, number: u32) {
         let Some(restart_metadata) = &mut self.restart_metadata else { return };

@@ -1,10 +1,13 @@
-//! A large collection as it was when the snapshot reached it, while clients go on changing it.
+//! A copy-on-write view of a large collection as it was when the snapshot reached it, while clients
+//! continue to change it.
 //!
-//! The list of its blocks is noted at once, and shares its memory with the collection's own until that changes.
-//! A block that is about to change, move or go before it has been written is copied first. So a command pays for the
-//! blocks that it touches, no more is ever held than the collection had, and however busy it is, it is written once.
+//! The block list is captured at once, and shares memory with the collection's own list until that
+//! list changes. A block that is about to be changed, moved or freed before it has been written is
+//! copied first. A command therefore pays only for the blocks that it touches, the copies never
+//! exceed the collection's original size, and even a busy collection is written only once.
 //!
-//! Refused: beginning again at each change, which never ends on a busy queue; copying all of it in one turn.
+//! Rejected alternatives: restarting at each change, which never finishes on a busy queue; and
+//! copying the whole collection in one turn.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -142,7 +145,7 @@ impl Shard {
         self.saving = Some(saving);
     }
 
-    /// The same for one who needs it as it was.
+    /// Like `preserve_block`, for a single frozen view.
     pub(crate) fn preserve_frozen(
         &self,
         frozen: &mut Frozen,

@@ -1,7 +1,7 @@
-//! The table of tombstones: a ring of fixed size, oldest first, with hash chains through it.
+//! The tombstone table: a fixed-size ring buffer, oldest entry first, indexed by hash chains.
 //!
-//! A tombstone is a hash and a version, which is all that a lookup needs. Only scans need keys; those are in a
-//! second ring, in which a key is overwritten when newer ones need its room.
+//! A tombstone is a hash and a version, which is all that a lookup needs. Only scans need keys. The
+//! keys are in a second ring, where newer keys overwrite the oldest keys when space runs out.
 
 use crate::index::bucket_among;
 use ringlane_types::hash::KeyHash;
@@ -105,8 +105,8 @@ impl Table {
         std::mem::take(&mut self.keyless_version)
     }
 
-    /// Those that are to be kept longer than this take at most three quarters of such a table, so that they fit again
-    /// when they are spread over the cores anew.
+    /// Returns a time such that the tombstones that expire after it fill at most three quarters of
+    /// a table of this size, and so still fit when they are redistributed over the cores.
     pub(super) fn surplus_until(&self) -> Instant {
         let keyed = self.end - self.first_keyed;
         let oldest = (keyed > 0).then(|| self.key_start(self.slot(self.first_keyed)));
@@ -119,8 +119,9 @@ impl Table {
         Instant::from_millis(last.until_and_length >> 16).max(self.keyless_until)
     }
 
-    /// Whether there is room for an item that has expired when it is loaded. These have a fifth of the table, so that
-    /// they displace no deletion; the others are as if they had been evicted.
+    /// Whether the table accepts a tombstone for an item that has already expired when it is
+    /// loaded. Such items get a fifth of the table, so that they displace no deletion; the excess
+    /// items are treated as evicted.
     pub(crate) fn takes_expired(&mut self, key_bytes: usize) -> bool {
         self.expired_bytes += key_bytes.max(self.keys.len() / self.slots_max as usize);
         self.expired_bytes <= self.keys.len() / 5

@@ -1,8 +1,9 @@
-//! The write-ahead log records of uncommitted writes.
+//! Handles the write-ahead log records of uncommitted writes.
 //!
-//! Most are logged at once, and a rollback logs the restored item. That would cost too much for a
-//! large collection, so its records are withheld until the commit. Nobody else writes to the key
-//! meanwhile, so their order is kept. Records that outgrow the collection are logged after all.
+//! Most writes are logged at once, and a rollback logs the restored item. That would cost too much
+//! for a large collection, so its records are withheld until the commit. No other request writes to
+//! the key meanwhile, so the records stay in order. Withheld records that outgrow the collection
+//! are logged without waiting for the commit.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The memory of one shard as its owner sees it before a shard has it, and what decides who can read it.
+//! A shard's persistent memory as its owner handles it before a shard takes it over, and the format
+//! and layout checks that decide whether it is readable.
 
 use std::fmt;
 
@@ -13,8 +14,9 @@ use ringlane_types::hash::{HashSecret, KeyHash, core_of};
 use ringlane_types::key::Database;
 use ringlane_types::time::{Deadline, Instant};
 
-/// The version of all that is needed to read the items of a memory: ledger, buckets, headers, labels, codes of
-/// deadlines, elements of collections. A release that changes any of them raises it; a test tells when.
+/// The format version of everything needed to read the items in persistent memory: restart
+/// metadata, buckets, headers, labels, deadline codes and collection elements. A release that
+/// changes any of these must raise the version; a test detects such changes.
 pub const MEMORY_FORMAT: u32 = 2;
 /// The version of what is needed besides to go on with them where they are: the summary, the slots of the TTL wheel,
 /// the hashes of elements, the bits of eviction policies.
@@ -115,8 +117,8 @@ pub struct PersistentMemory {
 }
 
 impl PersistentMemory {
-    /// The lengths of the two regions of a shard with `memory_bytes` that has room for `capacity_bytes`, and may have
-    /// tombstones.
+    /// Returns the lengths of the two regions for a shard that has a limit of `memory_bytes`, can
+    /// grow to `capacity_bytes`, and optionally has tombstones.
     pub fn sizes(
         memory_bytes: u64,
         capacity_bytes: u64,

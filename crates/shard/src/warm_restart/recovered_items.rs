@@ -1,5 +1,5 @@
-//! The items of a memory as the records of a snapshot, for a node that cannot use them where they are: one with other
-//! cores, another size or another layout.
+//! Converts the items in persistent memory to snapshot records, for a warm restart that cannot use
+//! them in place because the core count, size or layout differs.
 
 use std::rc::Rc;
 

@@ -1,7 +1,9 @@
-//! After a crash: free lists, counts and the TTL wheel are computed from the items that the index names.
+//! Warm restart after a crash: rebuilds free lists, counts and the TTL wheel from the items in the
+//! index.
 //!
-//! The index is read once and each page once, both in the order of their addresses. A chunk that neither the index nor
-//! one of its items names is free, whatever it holds: so end the staged values and pins of connections that are gone.
+//! The index and each page are read once, in address order. A chunk that neither the index nor an
+//! indexed item refers to is free, whatever it holds. This releases the staged values and pins of
+//! the old process's connections.
 
 use super::survey::{ChunkSet, look_ahead, sound_head};
 use crate::Shard;

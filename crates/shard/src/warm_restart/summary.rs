@@ -1,4 +1,5 @@
-//! After a graceful stop: what `recovery` would compute was written down, so that no item has to be read.
+//! Warm restart after a graceful stop: saves and restores the state that `recovery` would compute,
+//! so that no item has to be read.
 
 use crate::Shard;
 use crate::restart_metadata::Word;

@@ -1,7 +1,9 @@
-//! What a settled shard has left, read by its ledger alone: which chunks hold items, and which pieces are whose.
+//! Scans the persistent memory of a settled shard (one that stopped between two changes) to find
+//! which chunks hold items, and which item owns each piece.
 //!
-//! Nothing here hashes a key, knows a slab class or writes to the memory, so it serves a release with another layout
-//! too. Each function returns `None` if what it finds is impossible.
+//! The scan relies only on the restart metadata. It hashes no key, uses no slab class and does not
+//! write to the memory, so it also works for a release with a different layout. Each function
+//! returns `None` if it finds inconsistent data.
 
 use crate::index::Index;
 use crate::item::{self, HEAD_BYTES_MAX, HEADER_BYTES, Head, Kind};
@@ -26,7 +28,7 @@ pub(super) struct ChunkSet {
 }
 
 impl ChunkSet {
-    /// An empty one for the pages of a ledger.
+    /// Returns an empty set for the pages listed in the restart metadata.
     fn new(restart_metadata: &RestartMetadata) -> Option<Self> {
         let page_shift = restart_metadata.get(Word::PageShift) as u32;
         let (mut pages, mut count) = (Vec::new(), 0);
@@ -107,8 +109,8 @@ pub(super) fn sound_head(memory: &[u8], item: ItemRef, chunk_bytes: usize) -> Op
 }
 
 impl Shard {
-    /// Takes the pages of the index, the time of the wheel and the state of flushes from the ledger. Returns an empty
-    /// set of its chunks.
+    /// Restores the index pages, the wheel's time and the flush state from the restart metadata.
+    /// Returns an empty chunk set for the listed pages.
     pub(super) fn read_roots(&mut self) -> Option<ChunkSet> {
         let restart_metadata = self.slab.restart_metadata.as_ref()?;
         let chunks = ChunkSet::new(restart_metadata)?;

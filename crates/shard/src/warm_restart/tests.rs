@@ -21,7 +21,7 @@ const LIFETIME: Duration = Duration::from_secs(600);
 /// The parts of each item, by database and key.
 type Contents = BTreeMap<(u8, Vec<u8>), Vec<(SavedItem, Vec<u8>)>>;
 
-/// A shard with lasting memory, and the processes that follow each other with it.
+/// A shard with persistent memory, across the successive processes that use that memory.
 struct Life {
     shard: Shard,
     now: Instant,
@@ -93,7 +93,8 @@ impl Life {
         (self.random >> 11) % bound
     }
 
-    /// Performs a request. One that changes its item must have said so in the ledger.
+    /// Executes a request, and asserts that any change to its item was flagged in the restart
+    /// metadata.
     fn ask(&mut self, key: &str, operation: Operation<'_>) -> Option<ItemRef> {
         let database = Database::from_bits(key.len() as u8 % 2);
         let (hash, key) =

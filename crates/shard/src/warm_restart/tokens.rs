@@ -1,5 +1,8 @@
-//! CAS tokens of clients that outlive the process. Their table is on the heap, so each also has a slot in the ledger.
-//! While a token has found none, the shard counts as within a change: its item would be wrong without it.
+//! Preserves client-chosen CAS tokens across a warm restart.
+//!
+//! The token table is on the heap, so each token also has a slot in the restart metadata. While any
+//! token lacks a slot, the shard counts as being in the middle of a change, because the token's
+//! item would be wrong without the token.
 
 use crate::restart_metadata::{RestartMetadata, Word};
 use crate::tokens::Owner;

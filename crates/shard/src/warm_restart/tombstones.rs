@@ -1,6 +1,9 @@
-//! Tombstones that outlive the process. Their table is on the heap, so each is also appended to the ledger, and the
-//! next process enters them again. When one half of the room is full the other one is overwritten, and the next process
-//! [tells its cluster](Shard::take_unloaded_tombstones).
+//! Preserves tombstones across a warm restart.
+//!
+//! The tombstone table is on the heap, so each tombstone is also appended to the restart metadata,
+//! and the next process reinserts it. When one half of the tombstone area is full, the other half
+//! is overwritten, and the next process [reports the loss to its
+//! cluster](Shard::take_unloaded_tombstones).
 
 use crate::Shard;
 use crate::restart_metadata::{RestartMetadata, Word};
@@ -50,8 +53,9 @@ impl RestartMetadata {
 }
 
 impl Shard {
-    /// Enters the tombstones of the ledger whose keys have not been stored since, however old they are: other nodes may
-    /// have been off for as long. `None` if they are damaged.
+    /// Reinserts the tombstones from the restart metadata whose keys have not been stored since.
+    /// Their age does not matter, because other nodes may have been down just as long. Returns
+    /// `None` if the tombstones are corrupt.
     pub(super) fn replay_tombstones(&mut self, now: Instant) -> Option<()> {
         let Some(mut tombstones) = self.tombstones.take() else { return Some(()) };
         let mut restart_metadata = self.slab.restart_metadata.take().expect("its memory lasts");

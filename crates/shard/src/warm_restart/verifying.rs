@@ -1,7 +1,8 @@
-//! The walk that checks a memory which was taken over, in slices while the shard serves.
+//! Verifies persistent memory after a warm restart, in slices while the shard serves requests.
 //!
-//! Each entry of the index has to name an item; each item has to be found under its key and be linked both ways in the
-//! TTL wheel; each free chunk has to lead to another. Values have no checksums, so their bytes are not checked.
+//! Each index entry must refer to an item. Each item must be found under its key and be linked in
+//! both directions in the TTL wheel. Each free chunk must link to another free chunk. Values have
+//! no checksums, so their bytes are not checked.
 
 use super::survey::sound_head;
 use crate::Shard;

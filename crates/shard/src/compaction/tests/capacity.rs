@@ -1,4 +1,4 @@
-//! How much memory is usable without eviction.
+//! Tests of how much memory is usable without eviction.
 
 use super::*;
 use ringlane_types::key::Databases;

@@ -1,4 +1,4 @@
-//! A full shard fits into the same limit after a restart.
+//! Tests that a full shard fits into the same memory limit after a restart.
 
 use super::*;
 use crate::Overdraft;

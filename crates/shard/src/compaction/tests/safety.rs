@@ -1,4 +1,4 @@
-//! Compaction is invisible to pins, snapshots, scans and warm restarts.
+//! Tests that compaction is invisible to pins, snapshots, scans and warm restarts.
 
 use super::*;
 use crate::{PersistentMemory, ScanCursor};

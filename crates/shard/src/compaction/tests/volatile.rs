@@ -1,4 +1,4 @@
-//! The policies that evict only keys with a TTL.
+//! Tests of the eviction policies that evict only keys with a TTL.
 
 use super::*;
 
