@@ -1,5 +1,7 @@
-//! Whether the tables of commands say what is decoded: for every row of every protocol a plain request is
-//! made up, and others with the options that ask for more.
+//! Tests that the command tables agree with the decoders.
+//!
+//! The tests generate a plain request for every row of every protocol, and further requests with
+//! the options that need more permissions.
 
 use bumpalo::Bump;
 
@@ -100,7 +102,7 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
     most
 }
 
-/// The categories without which nobody may learn or do this.
+/// The ACL categories that this query must require.
 fn needed_for(query: &RespQuery<'_>) -> Categories {
     match query {
         RespQuery::Hello | RespQuery::ClientId | RespQuery::ClientInfo => Categories::CONNECTION,

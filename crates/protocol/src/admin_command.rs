@@ -1,9 +1,10 @@
-//! Commands for the whole node rather than a key, and their outcomes.
+//! Commands that address the whole node rather than a key (`flush_all`, `stats`, `shutdown` and
+//! others), and their outcomes.
 //!
 //! memcached lets clients set many knobs. Knobs without a counterpart here (the LRU crawler, slab
-//! automoving, segmented LRU lists) are still accepted, validated and shown by `stats settings`, so
-//! that tools that set them keep working: [`MemcachedKnobs`] stores them. Refused: answering a
-//! fixed `OK`, since such tools read back what they have set.
+//! automoving, segmented LRU lists) are still accepted, validated and reported by `stats settings`,
+//! so that tools that set them keep working: [`MemcachedKnobs`] stores them. Rejected alternative:
+//! a fixed `OK` reply, since such tools read the settings back.
 
 use crate::node_query::RespQuery;
 use crate::numbers::strict_u32;
@@ -36,16 +37,15 @@ pub enum AdminCommand<'b> {
         /// The limit, in MiB: 8 to 1,000,000,000.
         mebibytes: u64,
     },
-    /// Stop the server, if the configuration lets clients do so;
-    /// [`AdminReply::ShutdownNotEnabled`] otherwise. A successful shutdown is not answered: the
-    /// connection closes.
+    /// Stop the server, if the configuration lets clients do so; [`AdminReply::ShutdownNotEnabled`]
+    /// otherwise. A successful shutdown has no reply: the connection closes.
     Shutdown {
-        /// Whether the mode is valid; if not, and if clients may shut down at all, the answer is
+        /// Whether the mode is valid. If it is not, and clients may shut down at all, the reply is
         /// [`AdminReply::ShutdownModeUnknown`].
         mode_is_known: bool,
     },
-    /// List all items' keys. Only as the first unanswered request of a connection, otherwise
-    /// [`AdminReply::DumpPipelined`].
+    /// List the keys of all items. Allowed only if the connection has no earlier pending request;
+    /// [`AdminReply::DumpPipelined`] otherwise.
     Dump {
         /// `lru_crawler mgdump` rather than `metadump`.
         keys_only: bool,
@@ -82,17 +82,17 @@ pub enum AdminCommand<'b> {
     ReloadCertificates,
     /// Any command of Redis' protocol that its user may not give: [`AdminReply::Forbidden`].
     Denied(Denial),
-    /// The binary HELLO: answer with the topology.
+    /// The binary HELLO: reply with the topology.
     Hello,
-    /// Let the client in: [`Decoder::admit`](crate::Decoder::admit) if a user has these credentials,
-    /// [`AdminReply::LoginRefused`] otherwise. HELLO is answered as usual.
+    /// Authenticate the client: [`Decoder::admit`](crate::Decoder::admit) if a user has these
+    /// credentials, [`AdminReply::LoginRefused`] otherwise. HELLO gets its usual reply.
     LogIn {
-        /// Who it claims to be.
+        /// The credentials that the client presents.
         credentials: Credentials<'b>,
         /// What the client calls the connection from then on; `None` for no change.
         client_name: Option<&'b [u8]>,
     },
-    /// A command of Redis' protocol that is answered with data.
+    /// A Redis command whose reply is data.
     Resp(RespQuery<'b>),
 }
 
@@ -213,7 +213,7 @@ impl MemcachedKnobs {
         AdminReply::Done
     }
 
-    /// The answer to [`AdminCommand::Crawl`]. The TTL wheel has already reclaimed expired items, so
+    /// The reply to [`AdminCommand::Crawl`]. The TTL wheel has already reclaimed expired items, so
     /// there is never anything to find; only the request is validated.
     pub fn crawl(&self, classes: &[u8], item_count: u64) -> AdminReply {
         if !self.crawler {
@@ -280,7 +280,7 @@ impl Classes {
     }
 }
 
-/// The outcome of a [`AdminCommand`] that is not answered with data.
+/// The outcome of an [`AdminCommand`] that returns no data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdminReply {
     /// Done.
@@ -338,7 +338,7 @@ pub enum AdminReply {
         /// `mgdump` rather than `metadump`.
         keys_only: bool,
     },
-    /// A dump pipelined after unanswered requests.
+    /// A dump that was pipelined after requests that are still pending.
     DumpPipelined {
         /// `mgdump` rather than `metadump`.
         keys_only: bool,

@@ -1,4 +1,4 @@
-//! The sets of categories that commands of several protocols have.
+//! The sets of ACL categories that the command tables of several protocols share.
 
 use ringlane_types::command::Categories;
 

@@ -1,4 +1,4 @@
-//! The names of the commands of all protocols, as the rules of users have them.
+//! Looks up a command name in the tables of all protocols, for ACL rules.
 
 use crate::MEMCACHED_COMMANDS;
 use crate::compact::OPCODES;

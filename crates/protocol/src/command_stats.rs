@@ -1,9 +1,9 @@
-//! How often each command of each protocol was called, how it ended and how long it took, in fixed
-//! memory.
+//! Per-command statistics for every protocol, in fixed memory: calls, outcomes and execution time.
 //!
-//! Counting a call is one addition, to a number found by its [`CommandId`]; everything else is on paths
-//! that are rare. Time is sampled by the caller, who has a clock: see [`CommandStats::begin_sample`].
-//! Refused: measuring each command, since reading the clock twice takes longer than finding an item.
+//! Counting a call is one addition to a counter indexed by its [`CommandId`]; all other work is on
+//! rare paths. The caller, which has a clock, samples the time: see [`CommandStats::begin_sample`].
+//! Rejected alternative: timing every command, since two clock reads take longer than an item
+//! lookup.
 
 use std::ops::Range;
 
@@ -88,7 +88,7 @@ pub struct CommandTotals {
     pub calls: u64,
     /// Commands refused for their form.
     pub rejected: u64,
-    /// Calls that were answered with an error.
+    /// Calls that returned an error.
     pub failed: u64,
     /// Estimated time of all calls, in microseconds.
     pub micros: f64,
@@ -129,7 +129,7 @@ impl CommandId {
         Self((IDS[protocol].start + code) as u16)
     }
 
-    /// The command that is answered in this form.
+    /// The command that this reply form belongs to.
     #[inline]
     pub fn of(form: &ReplyForm) -> Self {
         match form {
@@ -186,8 +186,8 @@ impl CommandStats {
         self.calls[command.index()]
     }
 
-    /// Counts a call and writes its answer, whose only part it is. One choice of the protocol serves both:
-    /// choosing twice costs 1 % of a read.
+    /// Counts a call and encodes its reply, which must have a single part. One match on the
+    /// protocol serves both purposes: matching twice costs 1 % of a read.
     #[inline]
     pub fn call_and_encode(
         &mut self,
@@ -268,8 +268,8 @@ impl CommandStats {
         }
     }
 
-    /// Counts what a `decoder` has answered itself to the `command` that begins its input: a call, or a
-    /// command that it refuses. Returns the command if it was a call.
+    /// Counts an immediate reply of `decoder` to the `command` at the start of its input, either as
+    /// a call or as a rejected command. Returns the command if it was a call.
     #[cold]
     pub fn replied(
         &mut self,
@@ -291,7 +291,7 @@ impl CommandStats {
             }
             // `HTTP/1.1 4..` or `5..`: a request that stands for no command.
             Decoder::Http(_) => (None, (reply[9] >= b'4').then_some(MALFORMED)),
-            // What strangers say is no command.
+            // Input from an unauthenticated client does not count as a command.
             Decoder::Login(_) => (None, reply.starts_with(MALFORMED).then_some(reply)),
             Decoder::Text(_) | Decoder::Undecided | Decoder::Known(_) => {
                 let mut words = command.split(|byte| byte.is_ascii_whitespace());
@@ -400,13 +400,14 @@ impl CommandStats {
         found
     }
 
-    /// The codes of errors that have been answered, with their number.
+    /// The error codes that have been returned, with their counts.
     pub fn errors(&self) -> impl Iterator<Item = (&'static str, u64)> {
         ERROR_CODES.into_iter().zip(self.errors).filter(|(_, count)| *count > 0)
     }
 }
 
-/// An answer that is an error or a miss, or neither: what is counted once nothing is borrowed for the answer.
+/// Classifies a response as an error, a miss or neither, to be counted once the response's borrows
+/// have ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Failure(Option<(CommandId, u8)>);
 
@@ -415,7 +416,7 @@ impl Failure {
     #[inline]
     pub fn of(form: &ReplyForm, response: &Response<'_>) -> Self {
         match response {
-            // Answers of functions hold theirs.
+            // The response of a key command carries any error in its data.
             Response::Data(data) if !data.is_error() => Self::default(),
             Response::NonNumeric
             | Response::WrongType
@@ -467,7 +468,7 @@ impl Failure {
     }
 }
 
-/// In the place of an error's code: the client is not told.
+/// Used instead of an error code: the error is not reported to the client.
 const UNREPORTED: u8 = u8::MAX;
 /// In the same place: there was no item, which is no error.
 const MISSED: u8 = u8::MAX - 1;

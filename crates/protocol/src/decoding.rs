@@ -1,4 +1,5 @@
-//! What is asked of the decoder of a connection, whichever protocol it speaks.
+//! The protocol-independent methods of `Decoder`: detects a connection's protocol and dispatches to
+//! its decoder.
 
 use crate::resp::RespDecoder;
 use crate::{Context, Decoder, Protocols, Step, TakeRequest, login, memcached_binary};

@@ -1,9 +1,9 @@
-//! One answer for several keys: the outcomes of the parts, which come from any core or node and in any
-//! order, are added up in the order of the request.
+//! Combines the per-key outcomes of a multi-key command, such as DEL or EXISTS, into one reply.
 //!
-//! A part is a request like any other, with a slot of its own when it has to wait, so deferral and the
-//! order of requests for one key hold for parts too. Only what is written differs: nothing for a part,
-//! and for the last one the answer to the whole command.
+//! Each key is a *part* of the command. Outcomes arrive from any core or node and in any order, and
+//! are summed in request order. A part is an ordinary request, with its own pipeline slot if it has
+//! to wait, so deferral and per-key ordering also apply to parts. Only the output differs: the last
+//! part writes the reply to the whole command, and the other parts write nothing.
 
 use ringlane_types::data::DataItem;
 use ringlane_types::request::Response;
@@ -25,8 +25,8 @@ pub(crate) enum Failure {
     Unlogged,
 }
 
-/// What a part adds to the answer of its command: the number of keys for which something was found or
-/// done.
+/// A part's contribution to the reply to its command: the number of keys that were found or
+/// affected.
 pub(crate) type Outcome = Result<u32, Failure>;
 
 /// The outcome of a part.
@@ -54,13 +54,14 @@ pub(crate) fn outcome(response: &Response<'_>) -> Outcome {
         Response::Data(mut data) => match data.next() {
             // What another core has counted.
             Some(DataItem::Integer(count)) => return Ok(u32::try_from(count).unwrap_or(0)),
-            // No function is a part, but a transaction that is refused as too long answers all its requests so.
+            // A key command is never a part, but a transaction that is rejected as too long gives
+            // all its requests this response.
             _ => Failure::TooLarge,
         },
     })
 }
 
-/// The outcomes of the parts so far, of the command whose answer is due next.
+/// The accumulated outcomes of the parts of the command whose reply is due next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gathered {
     /// Their sum, without the parts that failed.

@@ -1,4 +1,5 @@
-//! The `Host` check against DNS rebinding: a web page whose name its author points at loopback.
+//! Checks the HTTP `Host` header to prevent DNS rebinding, in which a web page's author points its
+//! host name at loopback.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;

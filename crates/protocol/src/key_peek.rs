@@ -1,4 +1,4 @@
-//! A glance at bytes before their decoder sees them.
+//! Guesses the key of the next command before decoding, for prefetching.
 
 use crate::text::first_low;
 use ringlane_types::call::Arguments;

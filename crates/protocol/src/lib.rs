@@ -1,12 +1,13 @@
-//! The wire protocols: bytes to requests, and responses to bytes.
+//! The wire protocols (Redis, memcached, compact and HTTP): decodes bytes into requests, and
+//! encodes responses as bytes.
 //!
 //! A decoder reads a connection's received bytes one [`Step`] at a time; the caller advances its
-//! input by `consumed` and calls it again. Decoders never wait, never copy what they can borrow and
-//! accept any bytes. The form of the answer travels beside the request as a [`ReplyContext`], which is
-//! small, can be stored while another core works, and is all an encoder needs besides the
-//! [`Response`].
+//! input by `consumed` and calls the decoder again. Decoders never block, never copy bytes that
+//! they can borrow, and accept any input. A [`ReplyContext`] accompanies each request and describes
+//! the format of its reply. The context is small, can be stored while another core executes the
+//! request, and is all that an encoder needs besides the [`Response`].
 //!
-//! The protocol is chosen by a connection's first bytes, see [`Decoder`].
+//! A connection's first bytes select the protocol; see [`Decoder`].
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
@@ -102,7 +103,7 @@ pub enum Step<'b> {
         consumed: usize,
         /// The operation.
         request: Request<'b>,
-        /// How to write its answer.
+        /// How to encode the reply.
         reply_context: ReplyContext<'b>,
         /// Bytes of the connection, received or not, to drop after `consumed`: the data block of a
         /// store that is refused for its length ([`Body::Refused`](ringlane_types::request::Body)).
@@ -118,15 +119,15 @@ pub enum Step<'b> {
         consumed: usize,
         /// The store, with an empty value.
         request: Request<'b>,
-        /// How to write its answer.
+        /// How to encode the reply.
         reply_context: ReplyContext<'b>,
         /// Length of the data block in bytes.
         value_bytes: u32,
         /// Bytes that follow the block: 2 for text (`\r\n`), 0 for binary.
         trailer_bytes: u8,
     },
-    /// An answer that needs no shard, including errors. The following `skip` bytes of the
-    /// connection, received or not, are dropped.
+    /// A reply that needs no shard, including errors. The following `skip` bytes of the connection,
+    /// received or not, are dropped.
     Reply {
         /// Bytes used up.
         consumed: usize,
@@ -141,16 +142,16 @@ pub enum Step<'b> {
         consumed: usize,
         /// The command.
         command: ChannelCommand<'b>,
-        /// How to write its answer.
+        /// How to encode the reply.
         reply_context: ReplyContext<'b>,
     },
-    /// Several operations that are to take place as one.
+    /// Several operations that must execute atomically.
     Transaction {
         /// Bytes used up.
         consumed: usize,
         /// What to do.
         command: TransactionCommand<'b>,
-        /// How to write its answer.
+        /// How to encode the reply.
         reply_context: ReplyContext<'b>,
     },
     /// A command for the node rather than for a key.
@@ -159,14 +160,14 @@ pub enum Step<'b> {
         consumed: usize,
         /// The command.
         command: AdminCommand<'b>,
-        /// How to write its answer.
+        /// How to encode the reply.
         reply_context: ReplyContext<'b>,
     },
-    /// Send queued answers, then close; the rest of the input is not read.
+    /// Send queued replies, then close; the rest of the input is not read.
     Close,
 }
 
-/// Gets a request, with the bytes that it has consumed and how to answer it.
+/// A callback that receives a request, the number of bytes consumed, and the reply context.
 pub trait TakeRequest<'b, T>: FnOnce(usize, Request<'b>, ReplyContext<'b>) -> T {}
 
 impl<'b, T, F: FnOnce(usize, Request<'b>, ReplyContext<'b>) -> T> TakeRequest<'b, T> for F {}
@@ -182,7 +183,7 @@ impl<'b> Step<'b> {
         Step::Request { consumed, request, reply_context, skip: 0 }
     }
 
-    /// The same step of a client that wants no answer.
+    /// The same step with its reply suppressed.
     #[must_use]
     pub fn awaiting_reply(mut self) -> Self {
         match &mut self {
@@ -222,7 +223,7 @@ impl<'b> Step<'b> {
     }
 }
 
-/// Bytes that answer a request at once.
+/// A reply that the decoder produces immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImmediateReply<'b> {
     /// Nothing: a suppressed error.
@@ -231,21 +232,21 @@ pub enum ImmediateReply<'b> {
     Bytes(&'b [u8]),
 }
 
-/// How to write the answer to one request: the protocol's form, and the parts of the request to
-/// repeat. The borrowed parts are copied if the answer comes from another core.
+/// How to encode the reply to one request: the protocol's reply form, and the parts of the request
+/// to echo. The borrowed parts are copied if the response comes from another core.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyContext<'b> {
     /// The protocol and its fixed fields.
     pub form: ReplyForm,
-    /// The key of the request (decoded if it came as base64), if an answer without an item may
-    /// repeat it. Empty otherwise.
+    /// The key of the request (decoded if it came as base64), if a reply without an item may echo
+    /// the key. Empty otherwise.
     pub key: &'b [u8],
     /// Other parts to repeat: the flags of a meta command, as sent. Empty otherwise.
     pub tail: &'b [u8],
 }
 
 impl ReplyContext<'_> {
-    /// An answer that repeats nothing of the request.
+    /// The context of a reply that echoes nothing from the request.
     #[inline]
     pub fn plain(form: ReplyForm) -> Self {
         Self { form, key: b"", tail: b"" }
@@ -274,7 +275,7 @@ pub enum ReplyForm {
 }
 
 impl ReplyForm {
-    /// Whether the client accepts this answer before those of its earlier requests.
+    /// Whether the client accepts this reply before the replies to its earlier requests.
     #[inline]
     pub fn may_overtake(self) -> bool {
         match self {
@@ -283,12 +284,13 @@ impl ReplyForm {
         }
     }
 
-    /// Whether the client wants an answer. Protocols that can leave some out do so as they write them.
+    /// Whether the client wants a reply. Protocols with quiet modes suppress replies during
+    /// encoding instead.
     pub fn has_reply(self) -> bool {
         !matches!(self, ReplyForm::Resp(form) if !form.has_reply())
     }
 
-    /// Whether the answer is one for several keys, and this request is for one of them.
+    /// Whether this request is for one key of a multi-key command that gets a single reply.
     #[inline]
     pub fn is_part(self) -> bool {
         match self {
@@ -298,7 +300,8 @@ impl ReplyForm {
         }
     }
 
-    /// Whether the answer has its value in another form, so that it cannot be sent from the item.
+    /// Whether the reply re-encodes the value, which therefore cannot be sent directly from the
+    /// item.
     #[inline]
     pub fn copies_value(self) -> bool {
         matches!(self, ReplyForm::Http(form) if form.copies_value())
@@ -322,7 +325,7 @@ impl ReplyForm {
         }
     }
 
-    /// What is known of the command that is answered.
+    /// The specification of the command that this reply belongs to.
     pub fn command(self) -> &'static CommandSpec {
         match self {
             ReplyForm::Text(form) => form.command.spec(),
@@ -421,7 +424,7 @@ pub enum Protocols {
     Http,
 }
 
-/// Writes the answer to one request.
+/// Writes the reply to one request.
 #[inline]
 pub fn encode(
     reply_context: &ReplyContext<'_>,
@@ -441,7 +444,7 @@ pub fn encode(
     }
 }
 
-/// Writes the one answer to a command on several keys.
+/// Writes the single reply to a multi-key command.
 pub(crate) fn encode_gathered(form: ReplyForm, gathered: &Gathered, out: &mut impl Output) {
     match form {
         ReplyForm::Compact(form) => compact::encode_gathered(form, gathered, out),
@@ -450,7 +453,7 @@ pub(crate) fn encode_gathered(form: ReplyForm, gathered: &Gathered, out: &mut im
     }
 }
 
-/// Writes the outcome of a [`AdminCommand`] that is not answered with data.
+/// Writes the outcome of an [`AdminCommand`] that returns no data.
 pub fn encode_admin(reply_context: &ReplyContext<'_>, reply: AdminReply, out: &mut impl Output) {
     match reply_context.form {
         ReplyForm::Compact(form) => compact::encode_admin(form, reply, out),
@@ -490,8 +493,8 @@ pub fn encode_stats_end(reply_context: &ReplyContext<'_>, out: &mut impl Output)
     }
 }
 
-/// Writes an answer to `stats` that does not consist of names and values, such as `stats detail
-/// dump`. In a binary protocol it is the value of one statistic, called "detailed" by memcached.
+/// Writes a `stats` reply that does not consist of names and values, such as `stats detail dump`.
+/// In a binary protocol the text is the value of one statistic, which memcached calls "detailed".
 pub fn encode_stats_text(reply_context: &ReplyContext<'_>, text: &[u8], out: &mut impl Output) {
     match reply_context.form {
         ReplyForm::Compact(_) | ReplyForm::MemcachedBinary(_) => {

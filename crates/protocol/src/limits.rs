@@ -1,4 +1,4 @@
-//! What decoders accept, as the configuration says.
+//! The configured limits on the input that decoders accept.
 
 use crate::hosts::AllowedHosts;
 use ringlane_types::key::{Database, Databases};
@@ -8,7 +8,8 @@ use ringlane_types::request::Consistency;
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// Longest accepted item: key, value and memcached's own per-item overhead of about 50 bytes.
-    /// In Redis' protocol only the value counts. A larger store is answered as too large and its data skipped.
+    /// In the Redis protocol only the value counts. A larger store is rejected as too large and its
+    /// data is skipped.
     pub item_bytes_max: u32,
     /// A line that has no end after this many bytes closes the connection (memcached: 2048),
     /// except `get` and `gets`, which `multiget_line_bytes_max` bounds.

@@ -1,4 +1,4 @@
-//! Lines that are put together before they are written out.
+//! A fixed-size buffer for assembling reply lines before they are written to the output.
 
 use arrayvec::ArrayVec;
 

@@ -1,17 +1,17 @@
-//! What a connection may say before it has authenticated, where a listener wants that.
+//! Decodes the input of unauthenticated connections, on listeners that require authentication.
 //!
-//! Its decoder knows only how to log in, in the words of each protocol, and is replaced by the protocol's
-//! own once that was successful: afterwards nothing is left to pay for. Redis' decoder is its own replacement,
-//! since there the version of the protocol can be agreed on before. All that a stranger sends must fit into a
-//! few kilobytes.
+//! The login decoder accepts only each protocol's login command. After a successful login the
+//! protocol's own decoder replaces it, so later requests pay no overhead. The Redis decoder handles
+//! both phases itself, since a client can negotiate the protocol version before it logs in. All
+//! input from an unauthenticated client must fit into a few kilobytes.
 //!
-//! | protocol | what logs in | anything else |
+//! | protocol | login command | any other command |
 //! | --- | --- | --- |
-//! | memcached text | `set KEY FLAGS EXPTIME BYTES`, of which the value is `user password` | an error |
-//! | classic binary | SASL with the mechanism PLAIN | an error and the end, but for VERSION |
-//! | compact binary | HELLO with both | an error and the end |
-//! | Redis | AUTH, HELLO | an error, but for QUIT and RESET |
-//! | HTTP | the field Authorization, in every request | 401 |
+//! | memcached text | `set KEY FLAGS EXPTIME BYTES` with the value `user password` | error |
+//! | classic binary | SASL with the mechanism PLAIN | error and disconnect, except VERSION |
+//! | compact binary | HELLO with user and password | error and disconnect |
+//! | Redis | AUTH, HELLO | error, except QUIT and RESET |
+//! | HTTP | the Authorization header, in every request | 401 |
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use ringlane_types::users::User;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LoginDecoder {
     protocol: LoginProtocol,
-    /// The last answer has been given.
+    /// The final reply has been issued.
     closing: bool,
 }
 
@@ -107,7 +107,8 @@ impl Decoder {
         }
     }
 
-    /// Lets the client in that has sent [`LogIn`](crate::AdminCommand::LogIn), to be answered in this form.
+    /// Admits a client that has sent [`LogIn`](crate::AdminCommand::LogIn). `form` is the form of
+    /// the login's reply.
     pub fn admit(&mut self, user: Arc<User>, form: ReplyForm, client_name: Option<&[u8]>) {
         match (&mut *self, form) {
             (Decoder::Login(decoder), _) => *self = decoder.successor(),
@@ -129,7 +130,7 @@ impl Decoder {
     }
 }
 
-/// The decoder of Redis' protocol for a stranger.
+/// The Redis decoder for an unauthenticated client.
 pub(crate) fn resp_decoder() -> Decoder {
     Decoder::Resp(resp::RespDecoder::guarded())
 }

@@ -1,4 +1,4 @@
-//! What the bytes of a client yield that has yet to log in.
+//! The result of decoding input from a client that has not logged in yet.
 
 use crate::Step;
 use ringlane_types::users::{NAME_BYTES_MAX, PASSWORD_BYTES_MAX};
@@ -6,10 +6,10 @@ use ringlane_types::users::{NAME_BYTES_MAX, PASSWORD_BYTES_MAX};
 /// Longest value that can be a name and a password, whatever separates them.
 pub(crate) const LOGIN_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + PASSWORD_BYTES_MAX + 2;
 
-/// What a stranger's bytes yield.
+/// The result of decoding an unauthenticated client's input.
 pub(crate) enum LoginStep<'b> {
     /// This.
     Step(Step<'b>),
-    /// This answer, then the end.
+    /// Send this reply, then close the connection.
     Last(&'b [u8]),
 }

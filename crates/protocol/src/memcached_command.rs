@@ -1,6 +1,6 @@
-//! The one table of memcached's commands: classic text, meta and classic binary.
+//! The single table of memcached's commands: classic text, meta and classic binary.
 //!
-//! To add a command, add a row here and its arm in the decoder of its form.
+//! To add a command, add a row here and a match arm in the decoder of its protocol.
 
 use super::categories::{ADMIN, CONNECTION, FLUSH, READ, READ_WRITE, WRITE, WRITE_KEY};
 use ringlane_types::command::{Access, CommandSpec, Gather, Keys};

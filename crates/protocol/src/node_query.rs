@@ -1,4 +1,5 @@
-//! What clients of Redis' protocol ask of the whole node and get data for.
+//! Decoded Redis commands that address the whole node and return data, such as INFO, SCAN, CLIENT
+//! LIST and CLUSTER SLOTS.
 
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, KeyCommand};
@@ -6,7 +7,7 @@ use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::Database;
 use ringlane_types::program::ProgramCall;
 
-/// A command for the node whose answer is data.
+/// A node-wide command whose reply is data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RespQuery<'b> {
     /// HELLO: describes server and connection.
@@ -40,7 +41,7 @@ pub enum RespQuery<'b> {
         /// How long to wait for that many, in milliseconds; 0 forever.
         millis: u64,
     },
-    /// CLIENT MAINT_NOTIFICATIONS: the decoder has noted what the client wants to be told.
+    /// CLIENT MAINT_NOTIFICATIONS: the decoder has recorded which notifications the client wants.
     Maintenance,
     /// RANDOMKEY: any key of a database.
     RandomKey(Database),
@@ -83,7 +84,7 @@ pub enum RespQuery<'b> {
 }
 
 impl RespQuery<'_> {
-    /// Whether it does nothing but to answer.
+    /// Whether the query has no effect other than its reply.
     pub fn only_reads(&self) -> bool {
         let is_kill = matches!(self, Self::Clients(action, _) if *action != ClientAction::List);
         !is_kill
@@ -110,7 +111,7 @@ impl RespQuery<'_> {
     }
 }
 
-/// Most entries that a slow log can be told to keep: all of them are written in one turn.
+/// Maximum configurable length of the slow log: all entries are written in one turn.
 pub const SLOW_LOG_ENTRIES_MAX: u32 = 1024;
 
 /// A subcommand of SLOWLOG.
@@ -176,7 +177,7 @@ pub enum AclQuery<'b> {
 pub enum ClientAction {
     /// Describe each in a line: LIST.
     List,
-    /// Disconnect them and tell their number: KILL.
+    /// KILL: disconnect the clients and return their number.
     Kill,
     /// Disconnect the client at an address: the old form of KILL.
     KillAddress,
@@ -198,7 +199,7 @@ pub struct PopQuery<'b> {
 /// Which program to run, and how long to wait for it to find something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProgramQuery<'b> {
-    /// The program. It answers null if it finds nothing.
+    /// The program, which returns null if it finds nothing.
     pub call: ProgramCall<'b>,
     /// Where its keys are.
     pub database: Database,
@@ -219,16 +220,16 @@ pub struct Scan<'b> {
     pub count: u32,
 }
 
-/// CLUSTER: what to tell of nodes and slots.
+/// CLUSTER subcommands that report on nodes and slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterQuery<'b> {
-    /// SLOTS: who answers for which.
+    /// SLOTS: which node serves which slots.
     Slots,
     /// SHARDS: the same by node.
     Shards,
     /// NODES: the same as lines.
     Nodes,
-    /// INFO: whether somebody does for each.
+    /// INFO: whether every slot has a node.
     Info,
     /// MYID: the id of the node.
     NodeId,
@@ -242,7 +243,7 @@ pub enum ClusterQuery<'b> {
     Keys(Database, u16, u32),
 }
 
-/// PUBSUB: what to tell of the channels with subscribers.
+/// PUBSUB subcommands, which report on the channels that have subscribers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelQuery<'b> {
     /// The names that match a pattern, or all.

@@ -1,9 +1,9 @@
-//! The two ways memcached parses a number.
+//! Parses numbers in memcached's two ways, strict and lenient.
 //!
-//! Most places are strict: digits, the whole token, nothing else. The flags and the exptime of the
-//! classic storage commands are lenient, because they have always gone through C's `strtoul` and
+//! Most numbers are strict: the whole token must be digits. The flags and the exptime of the
+//! classic storage commands are lenient, because memcached parses them with C's `strtoul` and
 //! `strtol`: leading white space and anything after white space are ignored, `+` is accepted, and
-//! larger numbers are truncated to 32 bits. Clients rely on both, so both exist side by side.
+//! larger numbers are truncated to 32 bits. Clients rely on both behaviours.
 
 /// Longest token in bytes that the strict 32-bit parsers accept; a longer one is refused even if it
 /// has only leading zeros.
@@ -34,7 +34,7 @@ pub(crate) fn strict_i32(token: &[u8]) -> Option<i32> {
         return None;
     }
     let (negative, rest) = sign(token);
-    // Eleven digits fit an i64 with room to spare.
+    // Eleven digits cannot overflow an i64.
     let magnitude = digits(rest)? as i64;
     i32::try_from(if negative { -magnitude } else { magnitude }).ok()
 }

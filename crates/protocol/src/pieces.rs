@@ -1,5 +1,7 @@
-//! Feeds a decoder in pieces, for tests: however a connection's bytes are split, they must yield
-//! the same requests, and every step must consume some of them.
+//! Test helper that feeds a decoder its input in pieces.
+//!
+//! Every split of a connection's bytes must yield the same requests, and every step must consume
+//! some input.
 
 use bumpalo::Bump;
 

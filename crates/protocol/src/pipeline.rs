@@ -1,22 +1,23 @@
-//! Keeps answers in request order when requests of one connection finish out of order.
+//! Keeps a connection's replies in request order when its pipelined requests complete out of order.
 //!
-//! Most requests are answered in place and never come here. Once one is on its way to another
-//! core, everything behind it has to wait its turn: later answers that are already known are kept
-//! as bytes, later requests to other cores as slots. Both kinds lie in one byte queue in request
-//! order, so the pipeline of a connection is two ring buffers that stop allocating once they have
-//! grown to the connection's depth; the alternative, one small allocation per waiting request,
-//! cost more than the hop to the other core.
+//! Most requests execute in place and never enter the pipeline. Once a request is in flight to
+//! another core, all later requests must queue: replies that are already known are kept as bytes,
+//! and requests to other cores as slots. Both kinds share one byte queue in request order, so a
+//! connection's pipeline is two ring buffers that stop allocating once they have grown to the
+//! connection's depth. Rejected alternative: one small allocation per waiting request, which costs
+//! more than the hop to the other core.
 //!
-//! Answers on their way cannot be stopped, so each read takes an *allowance* with it: the longest
-//! value that may come back now. All allowances of a connection together stay within a bound; how
-//! many requests may be on their way so depends on how long the connection's answers usually are,
-//! of which the pipeline keeps an estimate. A value that is longer than its read's allowance stays
-//! where it is, and the read, which had no effect, becomes *deferred*: its length is known from
-//! then on, and it is made again when there is room for so much. Nothing long is ever held for a
-//! client that does not read.
+//! A response in flight cannot be stopped, so each read carries a *reply limit*: the longest value
+//! that the connection can take now. The sum of a connection's reply limits is bounded. The number
+//! of requests in flight therefore depends on the connection's usual reply length, which the
+//! pipeline estimates. A value that exceeds the reply limit stays in its shard, and the read, which
+//! had no effect, becomes *deferred*: the value's length is then known, and the read is retried
+//! when the connection has that much capacity. No long value is ever buffered for a client that
+//! does not read.
 //!
-//! A deferred read happens later than requests that came behind it. What would tell the difference,
-//! a change of the same key on either side, is deferred too until the read is done.
+//! A deferred read executes after requests that followed it. The reordering would be visible only
+//! to a request for the same key, and only if either request changes the key, so such a request is
+//! also deferred until the read is done.
 
 use std::collections::VecDeque;
 
@@ -37,33 +38,33 @@ use order::Loose;
 pub use order::Order;
 use sums::Sums;
 
-/// The unanswered requests of one connection, oldest first.
+/// The pending requests of one connection, oldest first.
 #[derive(Debug)]
 pub struct Pipeline {
     slots: VecDeque<Slot>,
     /// Sequence number of the oldest slot; wraps.
     first: u32,
-    /// Length of the answers to come, judged by those that came.
+    /// Estimated length of future replies, based on past replies.
     reply_bytes: u32,
-    /// What the slots carry: a waiting slot its key and tail, a ready one its answer.
+    /// The slots' data: the key and tail of a waiting slot, or the reply of a ready slot.
     bytes: Vec<u8>,
     /// Where the oldest slot's bytes begin in `bytes`.
     start: u32,
     /// How many bytes were dropped from the front of `bytes` since it was last empty.
     dropped: usize,
-    /// Room for answers that come early; most connections never have one.
+    /// Buffers for replies that complete early; most connections never need any.
     spare: Option<Box<Spare>>,
     /// Sums over the slots.
     sums: Sums,
     /// Those whose request may come to happen later than those behind them.
     loose: Loose,
-    /// The parts answered so far of the command whose answer is due next.
+    /// The completed parts of the command whose reply is due next.
     gathered: Gathered,
     /// What the client has chosen for requests that name none. It changes only while there are no slots.
     pub consistency: Consistency,
 }
 
-/// Buffers for answers that come before their turn.
+/// Buffers for replies that complete out of order.
 #[derive(Debug, Default)]
 struct Spare {
     buffers: Vec<Vec<u8>>,
@@ -78,37 +79,37 @@ impl Spare {
     }
 }
 
-/// Length of an answer while none has come: few enough requests are let go that even long answers
-/// to all of them can be borne.
+/// Estimated reply length before the first reply. The value admits so few requests that even long
+/// replies to all of them are tolerable.
 const REPLY_BYTES_UNKNOWN: u32 = 10 << 10;
-/// An answer that is not as long as expected lowers the expectation by this part.
+/// A reply shorter than the estimate lowers the estimate by the reciprocal of this number.
 const REPLY_BYTES_DECAY: u32 = 64;
-/// An answer this long is never too long. Nothing is set aside for it.
+/// A reply of this length is always allowed, and needs no reservation.
 pub const REPLY_LIMIT_BYTES_MIN: usize = 1 << 10;
 
-/// Room kept for an empty pipeline; what a burst needed beyond it is given back.
+/// Capacity that an empty pipeline keeps; any excess from a burst is released.
 const BYTES_KEPT: usize = 16 << 10;
-/// Buffers kept for early answers, and the room each may keep: what a batch needs whose requests go
-/// to several cores. They are apart from the queue because they leave it in another order than they
-/// come.
+/// Number of buffers kept for early replies, and the capacity that each may keep: enough for a
+/// batch whose requests go to several cores. Early replies are stored outside the queue because
+/// they leave in a different order than they arrive.
 const EARLY_KEPT: usize = 32;
 const EARLY_BYTES_KEPT: usize = 256;
 
-/// Why bytes are to be set aside for an answer.
+/// The reason for reserving bytes for a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
     /// Far more than is usually needed, so that a request that is alone need not be made twice.
     Generous,
-    /// As much as the connection's answers usually take.
+    /// The usual length of the connection's replies.
     Usual,
-    /// What an answer is known to take.
+    /// The known length of the reply.
     Known,
 }
 
-/// How long an answer may be that a request on its way brings back.
+/// The limit on the length of the reply to an in-flight request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowed {
-    /// Its allowance in bytes; 0 for requests whose answers are always short.
+    /// The reply limit in bytes; 0 for requests whose replies are always short.
     pub bytes: u32,
     /// Bytes set aside for it beyond this connection.
     pub reserved: u32,
@@ -131,13 +132,13 @@ struct Slot {
 enum State {
     /// Another core works on it; the slot's bytes are the key and then the tail.
     Waiting { form: ReplyForm, key_bytes: u8 },
-    /// Nobody works on it; the slot's bytes are as for a waiting one.
+    /// No core is executing the request; the slot's bytes are as for a waiting slot.
     Deferred(Box<Deferred>),
-    /// Answered; the slot's bytes are the answer.
+    /// Complete; the slot's bytes are the reply.
     Ready,
-    /// Answered before its turn, as the client allows.
+    /// The reply was written out of order, as the client allows.
     Written,
-    /// Answered by a core that was faster than the one before it.
+    /// Complete while an earlier request is still pending on a slower core.
     Early(Vec<u8>),
     /// A part of a command, done while one before it is not.
     Part { form: ReplyForm, outcome: Outcome },
@@ -155,7 +156,7 @@ pub struct Deferred {
 }
 
 impl Deferred {
-    /// How its answer is written.
+    /// The form of the request's reply.
     pub fn form(&self) -> ReplyForm {
         self.form
     }
@@ -180,10 +181,10 @@ impl Default for Pipeline {
 }
 
 impl Slot {
-    /// How to write the answer to this waiting request, whose bytes are the first of `bytes`.
+    /// The reply context of this waiting request, whose data is at the start of `bytes`.
     ///
     /// # Panics
-    /// When it is not waiting.
+    /// If the slot is not waiting.
     #[inline]
     fn reply_context<'b>(&self, bytes: &'b [u8]) -> ReplyContext<'b> {
         let State::Waiting { form, key_bytes } = self.state else {
@@ -223,7 +224,7 @@ impl Pipeline {
             return Allowed { bytes: bytes_max as u32, reserved: bytes_max as u32, alone };
         }
         let usual = self.usual_reply_limit(bytes_max);
-        // Many may have been let go when answers were short.
+        // Many requests may have been admitted while replies were short.
         let fits = || self.sums.allowed_bytes + usual <= bytes_max;
         if usual > REPLY_LIMIT_BYTES_MIN && fits() && reserve(usual, Claim::Usual) {
             return Allowed { bytes: usual as u32, reserved: usual as u32, alone };
@@ -231,7 +232,7 @@ impl Pipeline {
         Allowed { bytes: REPLY_LIMIT_BYTES_MIN as u32, reserved: 0, alone }
     }
 
-    /// Enough for about every answer, as things look.
+    /// A reply limit that suffices for nearly every reply, by the current estimate.
     #[inline]
     pub fn usual_reply_limit(&self, bytes_max: usize) -> usize {
         (2 * self.reply_bytes as usize).min(bytes_max).max(REPLY_LIMIT_BYTES_MIN)
@@ -243,24 +244,24 @@ impl Pipeline {
         self.reply_bytes = lowered.max(bytes.min(u32::MAX as usize) as u32);
     }
 
-    /// No request is unanswered.
+    /// Whether no request is pending.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
-    /// How many requests are unanswered or wait behind one that is.
+    /// The number of requests that are pending or queued after a pending request.
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// How many of the requests that it ever held are answered; wraps.
+    /// The total number of requests that have left the pipeline with their replies; wraps.
     #[inline]
     pub fn replied(&self) -> u32 {
         self.first
     }
 
-    /// What [`Pipeline::replied`] will be when all that it holds now are answered.
+    /// The value that [`Pipeline::replied`] will have once all current requests are complete.
     #[inline]
     pub fn end(&self) -> u32 {
         self.first.wrapping_add(self.slots.len() as u32)
@@ -278,8 +279,9 @@ impl Pipeline {
         self.sums.reserved_bytes
     }
 
-    /// Gives back the room that a burst of requests has left, unless there are some or it is little. Call it for a
-    /// connection that has become quiet: nobody counts this room, and ten thousand would keep 200 MB of it.
+    /// Releases the capacity left by a burst of requests, unless requests are pending or the
+    /// capacity is small. Call this when a connection becomes idle: no memory limit counts this
+    /// capacity, and ten thousand connections would keep 200 MB.
     pub fn release_capacity(&mut self) {
         const LITTLE_BYTES: usize = 1 << 10;
         let early = self.spare.iter().flat_map(|spare| &spare.buffers).map(Vec::capacity);
@@ -308,13 +310,13 @@ impl Pipeline {
             && self.slots.iter().take(position).any(|slot| slot.order.conflicts(order))
     }
 
-    /// Adds a request that is answered later. The number names it to [`Pipeline::complete`].
+    /// Adds a request that completes later. Returns the sequence number for [`Pipeline::complete`].
     pub fn reserve(&mut self, reply_context: &ReplyContext<'_>) -> u32 {
         self.reserve_allowed(reply_context, Allowed::default(), Order::default())
     }
 
-    /// The same for a read whose answer may be as long as it is `allowed`, and that has an `order` if
-    /// it may come back undone because of that; or for any request that later ones could overtake.
+    /// Like `reserve`, for a read with the reply limit `allowed`, which has an `order` if the limit
+    /// may cause it to return unexecuted; or for any request that later requests could overtake.
     #[inline]
     pub fn reserve_allowed(
         &mut self,
@@ -339,7 +341,8 @@ impl Pipeline {
         sequence
     }
 
-    /// Adds an answer that is known, to be sent after those before it. `write` appends it.
+    /// Adds a reply that is already known, to be sent after the earlier replies. `write` appends
+    /// the reply.
     pub fn push_ready(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let before = self.bytes.len();
         write(&mut self.bytes);
@@ -355,8 +358,8 @@ impl Pipeline {
         }
     }
 
-    /// Adds the known outcome of a part of a command, and writes the answer to the command if that
-    /// was the last one and nothing before it is unanswered.
+    /// Adds the known outcome of one part of a command. Writes the command's reply if this part is
+    /// the last and no earlier request is pending.
     #[cold]
     pub fn push_part(&mut self, form: ReplyForm, response: &Response<'_>, out: &mut impl Output) {
         let outcome = gather::outcome(response);
@@ -413,8 +416,8 @@ impl Pipeline {
         self.conflicts_before(position, self.slots[position].order)
     }
 
-    /// Whether an answer of `bytes` bytes can be had for the request at `position` without passing
-    /// `bytes_max`. The oldest can always have its answer.
+    /// Whether a reply of `bytes` bytes for the request at `position` fits within `bytes_max`. The
+    /// reply to the oldest request is always allowed.
     pub fn may_have(&self, position: usize, bytes: usize, bytes_max: usize) -> bool {
         position == 0 || self.bytes_held() + self.sums.allowed_bytes + bytes <= bytes_max
     }
@@ -453,12 +456,12 @@ impl Pipeline {
         (self.first.wrapping_add(position as u32), *deferred)
     }
 
-    /// Answers request `sequence` and writes all answers that are due now. An answer that may
-    /// overtake others is written at once. A read that was not performed, because its value is
-    /// longer than its allowance, becomes deferred. Returns the failure that it is, if it is one.
+    /// Completes request `sequence` and writes all replies that are now due. A reply that may
+    /// overtake others is written immediately. A read that did not execute, because its value
+    /// exceeds its reply limit, becomes deferred. Returns the request's failure, if any.
     ///
     /// # Panics
-    /// When `sequence` names no waiting request: each is completed exactly once.
+    /// If `sequence` is not a waiting request: each request is completed exactly once.
     pub fn complete(
         &mut self,
         sequence: u32,
@@ -481,7 +484,7 @@ impl Pipeline {
         }
     }
 
-    /// Answers the oldest request, and writes the answers that have waited for it.
+    /// Completes the oldest request, and writes the replies that were queued after it.
     #[inline]
     fn complete_first(
         &mut self,
@@ -503,7 +506,7 @@ impl Pipeline {
         failure
     }
 
-    /// Answers a request behind one that is not answered yet.
+    /// Completes a request while an earlier request is still pending.
     fn complete_early(
         &mut self,
         position: usize,
@@ -547,7 +550,7 @@ impl Pipeline {
         self.first = self.first.wrapping_add(1);
     }
 
-    /// Writes the answers at the head that are due and forgets them.
+    /// Writes and removes the replies that are due at the head of the queue.
     fn advance(&mut self, out: &mut impl Output) {
         while let Some(slot) = self.slots.front_mut() {
             match &mut slot.state {

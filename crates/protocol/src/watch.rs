@@ -1,4 +1,5 @@
-//! What a client wants to be shown of the node's work: memcached's `watch` and Redis' MONITOR.
+//! The event filters of memcached's `watch` and Redis' MONITOR, which select the node activity that
+//! a client receives.
 
 use ringlane_types::call::Arguments;
 use ringlane_types::glob::{PATTERN_BYTES_MAX, Pattern};
@@ -10,7 +11,7 @@ pub enum Stream {
     Fetchers,
     /// Writes, with their outcomes.
     Mutations,
-    /// Items that had to make room.
+    /// Items that were evicted.
     Evictions,
     /// Connections that open and close.
     Connections,

@@ -1,4 +1,5 @@
-//! Keys that have changed, on their way to those who want to know.
+//! A buffer of changed keys, for delivery as client-tracking invalidations and keyspace
+//! notifications.
 
 use ringlane_types::key::{Database, Key};
 use ringlane_types::key_event::KeyChange;
@@ -13,7 +14,7 @@ pub struct ChangedKey<'k> {
     pub key: Key<'k>,
     /// The client that has changed it; 0 if that is not known.
     pub author: u64,
-    /// What clients may be told of it.
+    /// The event to report to clients, if any.
     pub change: Option<KeyChange>,
 }
 
@@ -34,7 +35,7 @@ impl ChangedKeys {
         self.keys.is_empty() || self.keys.len() + key.len() <= KEY_BYTES_MAX
     }
 
-    /// Adds a key. Without room for it all keys are taken to have changed.
+    /// Adds a key. If the buffer is full, all keys count as changed.
     pub fn push(&mut self, changed: &ChangedKey<'_>) {
         let ChangedKey { key, author, change } = changed;
         if self.are_all {

@@ -1,4 +1,4 @@
-//! Messages as version 3 of Redis' protocol pushes them.
+//! Encodes Pub/Sub messages and invalidations as RESP3 push frames.
 
 use std::rc::Rc;
 
@@ -6,18 +6,18 @@ use ringlane_types::channel::ChannelKind;
 
 const INVALIDATE: &[u8] = b">2\r\n$10\r\ninvalidate\r\n";
 
-/// A message for those who have subscribed to its channel.
+/// A message for the subscribers of a channel.
 pub(crate) fn message(kind: ChannelKind, channel: &[u8], message: &[u8]) -> Rc<[u8]> {
     let word: &[u8] = if kind == ChannelKind::Shard { b"smessage" } else { b"message" };
     frame(&[word, channel, message])
 }
 
-/// A message for those who have subscribed to a pattern.
+/// A message for the subscribers of a pattern.
 pub(crate) fn matched(pattern: &[u8], channel: &[u8], message: &[u8]) -> Rc<[u8]> {
     frame(&[b"pmessage", pattern, channel, message])
 }
 
-/// A message for those who keep the value of a key, or of any key.
+/// An invalidation for clients that cache a key, or for all keys if `key` is `None`.
 pub(crate) fn invalidation(key: Option<&[u8]>) -> Rc<[u8]> {
     match key {
         None => [INVALIDATE, b"_\r\n"].concat().into(),
@@ -28,7 +28,7 @@ pub(crate) fn invalidation(key: Option<&[u8]>) -> Rc<[u8]> {
     }
 }
 
-/// Whether a message tells that keys have changed. Only these have two parts.
+/// Whether a frame is an invalidation. Only invalidations have two elements.
 pub fn is_invalidation(frame: &[u8]) -> bool {
     frame.starts_with(b">2")
 }

@@ -1,17 +1,19 @@
-//! Which messages a core wants to hear of, in few bits that other cores and nodes can read.
+//! Summarises a core's Pub/Sub subscriptions in a few bits, from which other cores and nodes decide
+//! whether to forward a message.
 //!
-//! Channels share a thousand slots by their hash, so a core may be sent a message that nobody there has
-//! subscribed to, but never misses one. All patterns share one slot.
+//! Channels hash to about a thousand shared slots, so a core may receive a message for which it has
+//! no subscriber, but never misses a message. All patterns share one slot.
 
 use ringlane_types::hash::core_of;
 
-/// The slot that all patterns share: whoever has one wants every message.
+/// The slot that all patterns share: a core with any pattern subscription needs every message.
 pub const PATTERNS_SLOT: usize = 1024;
-/// The slot of clients that are told of changes of keys.
+/// The slot of clients that have tracking enabled.
 pub const TRACKERS_SLOT: usize = PATTERNS_SLOT + 1;
 /// The slot of subscribers that may hear of changed keys.
 pub const LISTENERS_SLOT: usize = TRACKERS_SLOT + 1;
-/// Not a wish: the core has more to tell its subscribers about changed keys than it can at once.
+/// Not a subscription: the core has more key-change notifications for its subscribers than it can
+/// deliver at once.
 pub const BEHIND_SLOT: usize = LISTENERS_SLOT + 1;
 
 /// Number of slots.
@@ -26,11 +28,11 @@ pub fn slot_of(channel: &[u8]) -> usize {
 /// How many names with subscribers each slot has.
 #[derive(Debug, Default)]
 pub(crate) struct Interest {
-    /// Empty until somebody subscribes.
+    /// Empty until the first subscription.
     counts: Vec<u32>,
     /// Slots that have won their first name or lost their last one.
     changes: Vec<usize>,
-    /// Nobody asks for them.
+    /// No other core or node reads these slots.
     is_private: bool,
 }
 

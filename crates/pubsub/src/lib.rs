@@ -1,12 +1,12 @@
-//! Who has subscribed to which channels, and the messages that wait for them: one core's part of
-//! Redis' publish and subscribe, for the connections of that core.
+//! One core's part of Redis Pub/Sub: the subscriptions of the core's connections, and their queued
+//! messages.
 //!
-//! A message is written once and shared by the queues of its subscribers, as they will be sent it. Who
-//! reads slowly holds back nobody: its queue grows up to a limit, and then it is ended. Everything is
-//! bounded, see [`PubSubLimits`].
+//! A message is encoded once, in its wire format, and shared by the queues of its subscribers. A
+//! slow subscriber does not delay other clients: its queue grows up to a limit, and then the
+//! subscriber is disconnected. Everything is bounded; see [`PubSubLimits`].
 //!
-//! Refused: copying a message into the output of each subscriber at once. Ten thousand of them would
-//! need ten thousand times its length before the first byte is sent.
+//! Rejected alternative: copying a message into each subscriber's output immediately. Ten thousand
+//! subscribers would need ten thousand times the message's length before the first byte is sent.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
@@ -45,7 +45,7 @@ use table::{Names, Table};
 pub const NAME_BYTES_MAX: usize = 512;
 /// What a message takes in a queue besides its bytes.
 const ENTRY_BYTES: usize = size_of::<Rc<[u8]>>();
-/// Messages for which an empty queue keeps room.
+/// The capacity, in messages, that an empty queue keeps.
 const ENTRIES_KEPT: usize = 16;
 /// Subscriptions of an ended connection that are removed at a time.
 const REMOVED_AT_ONCE: usize = 1024;
@@ -55,9 +55,10 @@ const DROPPED_AT_ONCE: usize = 16 << 10;
 /// Bounds of one core, each with what happens at the bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PubSubLimits {
-    /// Bytes for names and who has subscribed to them. A further subscription is refused.
+    /// Bytes for channel names, patterns and their subscriber lists. Further subscriptions are
+    /// rejected.
     pub table_bytes_max: usize,
-    /// Bytes for keys whose values clients keep. With more, they are told to forget others.
+    /// Bytes for the keys that clients cache. At the limit, other tracked keys are invalidated.
     pub tracked_bytes_max: usize,
     /// Different patterns, each of which every message is compared with, of 64 bytes on average. A further
     /// one is refused.
@@ -90,7 +91,7 @@ ringlane_types::counters! {
         messages_queued,
         /// Messages of other nodes that were dropped because too many waited.
         messages_dropped,
-        /// Subscriptions refused for their name, or for lack of room.
+        /// Subscriptions refused because of their name, or for lack of capacity.
         subscriptions_refused,
         /// Subscribers closed because they read too slowly.
         subscribers_ended,
@@ -116,13 +117,13 @@ impl SubscriberId {
 pub struct PubSub {
     limits: PubSubLimits,
     table: Table,
-    /// Keys that were read by those who are told of changes, and prefixes of more.
+    /// The keys that tracking clients have read, and the tracked prefixes.
     tracked: Table,
-    /// Subscribers that are told of changes.
+    /// The number of subscribers that have tracking enabled.
     trackers: usize,
-    /// What they have other connections be told.
+    /// Invalidations that are redirected to other connections.
     redirects: Redirects,
-    /// A channel that tells of changed keys besides those of Redis.
+    /// A channel that reports changed keys, in addition to Redis' keyspace channels.
     change_channel: Option<Box<[u8]>>,
     subscribers: Slab<Subscriber>,
     /// Bytes of all waiting messages, shared ones counted once, and of their places in the queues.
@@ -143,14 +144,14 @@ pub struct PubSub {
 struct Subscriber {
     connection: u32,
     names: Names,
-    /// The keys and prefixes of whose changes it is told.
+    /// The keys and prefixes that the subscriber tracks.
     tracked: Names,
     is_tracking: bool,
-    /// It may have subscribed to what is told of changed keys.
+    /// Whether any subscription may match keyspace notifications.
     hears_of_keys: bool,
     /// A client of whose changes it does not hear; 0 for none.
     silent_for: u64,
-    /// The id of the connection that is told of changes instead; 0 for none.
+    /// The id of the connection that receives the invalidations instead; 0 for none.
     redirect: i64,
     waiting: VecDeque<Rc<[u8]>>,
     waiting_bytes: usize,
@@ -310,12 +311,13 @@ impl PubSub {
         receivers
     }
 
-    /// Ends subscribers if too much waits. Messages see to that themselves; for what clients are told of keys it
-    /// is done once a turn.
+    /// Disconnects subscribers if the total backlog exceeds its limit. Publishing calls this method
+    /// itself; for notifications about keys it runs once per turn.
     pub fn bound_waiting(&mut self) {
         if self.waiting_bytes > self.limits.waiting_bytes_max {
             self.drop_messages();
-            // Nobody is ended for what waits for nobody.
+            // No subscriber is disconnected while the backlog includes messages for subscribers
+            // that are gone.
             if self.dropped.is_empty() {
                 self.end_the_slowest();
             }
@@ -420,7 +422,7 @@ impl PubSub {
         }
     }
 
-    /// Whether there is nothing to do for anybody.
+    /// Whether no work is pending.
     #[inline]
     pub fn is_idle(&self) -> bool {
         self.due.is_empty()

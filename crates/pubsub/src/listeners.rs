@@ -1,4 +1,4 @@
-//! Subscribers that may hear of changed keys: what is told of these costs nothing while there are none.
+//! Tracks keyspace-notification subscribers, so that no events are built when there are none.
 
 use crate::interest::LISTENERS_SLOT;
 use crate::{PubSub, SubscriberId};
@@ -8,7 +8,7 @@ use ringlane_types::channel::ChannelKind;
 const KEY_CHANNELS: &[u8] = b"__key";
 
 impl PubSub {
-    /// Has changed keys be told on this channel, too.
+    /// Sets an additional channel that reports changed keys.
     pub fn set_change_channel(&mut self, name: Option<&str>) {
         self.change_channel = name.map(|name| name.as_bytes().into());
     }

@@ -1,4 +1,5 @@
-//! A hash map that grows in small steps.
+//! A hash map that is split into parts and grows one part at a time, so that rehashing does not
+//! stall the core.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;

@@ -1,7 +1,8 @@
-//! What clients that keep values have other connections be told, until it is sent there.
+//! Queues the invalidations that CLIENT TRACKING with REDIRECT sends to another connection.
 //!
-//! It waits apart from their own messages, since it must not wait for them to read. If too much waits, it is replaced
-//! by one push for each client: that all keys may have changed.
+//! The queue is separate from the tracking client's own messages, since an invalidation must not
+//! wait for that client to read. If the queue exceeds its limit, its contents are replaced by one
+//! push per client that invalidates all keys.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -18,7 +19,7 @@ pub struct Redirected {
     pub from: u32,
     /// The id of the other one, which may be of any core.
     pub to: i64,
-    /// What that is told.
+    /// The push for the target connection.
     pub push: Rc<[u8]>,
 }
 
@@ -47,7 +48,8 @@ fn bytes_of(push: &[u8]) -> usize {
 }
 
 impl PubSub {
-    /// Has the connection with the id `to` be told of changes in place of a subscriber; 0 for itself.
+    /// Redirects a subscriber's invalidations to the connection with the id `to`; 0 for the
+    /// subscriber itself.
     pub fn set_redirect(&mut self, id: SubscriberId, to: i64) {
         let former = std::mem::replace(&mut self.subscribers[id.slot() as usize].redirect, to);
         if former != 0 && to == 0 {

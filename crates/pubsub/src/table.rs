@@ -1,7 +1,8 @@
-//! Names with their subscribers, and subscribers with their names.
+//! The subscription table: maps channels and patterns to their subscribers, and subscribers to
+//! their subscriptions.
 //!
-//! Each subscription is listed on both sides, and its place in both lists is kept, so that it ends at
-//! the same price whether a channel has one subscriber or a million.
+//! Each subscription is listed on both sides, along with its position in both lists, so that
+//! unsubscribing costs the same whether a channel has one subscriber or a million.
 
 use std::rc::Rc;
 
@@ -21,7 +22,7 @@ const CHANNEL_BYTES: usize = 224;
 const PREFIX_BYTES: usize = 32;
 /// What a pattern takes besides, taken apart.
 const PARTS_BYTES: usize = 2 << 10;
-/// Channels for which an empty table keeps room.
+/// The capacity, in channels, that an empty table keeps.
 const CHANNELS_KEPT: usize = 1024;
 /// A table of this size is worth being given back.
 const MUCH_BYTES: usize = 1 << 20;

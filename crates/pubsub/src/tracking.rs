@@ -1,8 +1,9 @@
-//! Which keys clients have read, so that they can be told when these change: Redis' client-side caching.
+//! Client-side caching (CLIENT TRACKING): records which keys clients have read, and sends
+//! invalidations when the keys change.
 //!
-//! A key is one subscription of the client that has read it, and ends when the client is told of a change.
-//! When the table is full, the client of some other key is told as if that had changed: it reads it again
-//! when it needs it. So nothing is forgotten, however little memory there is.
+//! A tracked key is a subscription of the client that read the key, and ends with the invalidation.
+//! When the table is full, another key is invalidated as if it had changed, and its clients read it
+//! again when they need it. No invalidation is therefore lost, however little memory there is.
 
 use std::rc::Rc;
 
@@ -11,7 +12,8 @@ use crate::{PubSub, PubSubLimits, Refused, Subscriber, SubscriberId, frame};
 use ringlane_types::channel::ChannelKind;
 
 impl PubSub {
-    /// Has a subscriber be told of changes, but for those of client `silent_for`; 0 for nobody.
+    /// Enables tracking for a subscriber. Changes by the client `silent_for` are not reported; 0
+    /// excludes no client.
     pub fn start_tracking(&mut self, id: SubscriberId, silent_for: u64) {
         let subscriber = &mut self.subscribers[id.slot() as usize];
         subscriber.silent_for = silent_for;
@@ -36,23 +38,23 @@ impl PubSub {
         }
     }
 
-    /// Whether it is told of changes.
+    /// Whether the subscriber has tracking enabled.
     pub fn is_tracking(&self, id: SubscriberId) -> bool {
         self.subscribers[id.slot() as usize].is_tracking
     }
 
-    /// Number of clients that are told of changes.
+    /// Number of clients that have tracking enabled.
     #[inline]
     pub fn trackers(&self) -> usize {
         self.trackers
     }
 
-    /// Number of keys whose changes somebody is told of.
+    /// Number of keys that at least one client tracks.
     pub fn tracked_keys(&self) -> usize {
         self.tracked.count(ChannelKind::Channel)
     }
 
-    /// Tells a subscriber of the next change of a key.
+    /// Registers a subscriber for an invalidation on the next change of a key.
     pub fn track(&mut self, id: SubscriberId, key: &[u8]) {
         let limits = self.tracked_limits();
         loop {
@@ -69,15 +71,16 @@ impl PubSub {
         }
     }
 
-    /// Tells a subscriber that it may not keep what it has read of a key.
+    /// Sends an immediate invalidation, so that a subscriber does not cache the value that it has
+    /// read.
     pub fn decline_to_track(&mut self, id: SubscriberId, key: &[u8]) {
         self.queue_for(&[id.slot()], 0, &frame::invalidation(Some(key)));
     }
 
-    /// Tells a subscriber of all changes of keys that begin with `prefix`.
+    /// Registers a subscriber for invalidations of all keys that begin with `prefix`.
     ///
     /// # Errors
-    /// If it is too long, or there are too many.
+    /// If the prefix is too long, or there are too many prefixes.
     pub fn track_prefix(&mut self, id: SubscriberId, prefix: &[u8]) -> Result<(), Refused> {
         let mut pattern = Vec::with_capacity(prefix.len() + 1);
         for byte in prefix {
@@ -96,7 +99,7 @@ impl PubSub {
         PubSubLimits { table_bytes_max: self.limits.tracked_bytes_max, ..self.limits }
     }
 
-    /// Tells clients of the change of a key. Returns for how many requests that counts.
+    /// Notifies clients that a key has changed. Returns the cost of the work, counted in requests.
     pub fn invalidate(&mut self, key: &[u8], author: u64) -> u32 {
         let mut reported = 1 + self.invalidate_key(key, author);
         for at in 0..self.tracked.patterns().len() {
@@ -110,7 +113,7 @@ impl PubSub {
         reported + self.tracked.pattern_requests()
     }
 
-    /// Tells all clients to forget all keys. Returns how many there are.
+    /// Invalidates all keys for all tracking clients. Returns the number of clients.
     pub fn invalidate_all(&mut self) -> u32 {
         if self.trackers == 0 {
             return 0;
@@ -121,7 +124,7 @@ impl PubSub {
         clients.len() as u32
     }
 
-    /// Tells those who have read a key. Returns how many there were.
+    /// Notifies the clients that have read a key. Returns their number.
     fn invalidate_key(&mut self, key: &[u8], author: u64) -> u32 {
         let Some(channel) = self.tracked.find(ChannelKind::Channel, key) else { return 0 };
         let clients = self.tracked.subscribers(channel).to_vec();
@@ -132,7 +135,7 @@ impl PubSub {
         clients.len() as u32
     }
 
-    /// Tells clients, but for those that do not want to hear of what `author` changes.
+    /// Queues `frame` for the clients, except those that have opted out of changes by `author`.
     fn queue_for(&mut self, clients: &[u32], author: u64, frame: &Rc<[u8]>) {
         let hears = |id: &u32| {
             let Subscriber { is_tracking, silent_for, .. } = self.subscribers[*id as usize];

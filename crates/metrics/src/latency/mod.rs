@@ -1,10 +1,12 @@
-//! How long calls take, from the arrival of their bytes to the hand-over of their answers to the kernel.
+//! Measures request latency, from the arrival of a request's bytes until its reply is passed to the
+//! kernel.
 //!
-//! Each core has a [`Stopwatch`] for the calls of its own connections, wherever these are performed. It is
-//! given the time twice a turn: when the turn begins, which is when its bytes count as arrived, and when its
-//! answers leave. Calls of one command that arrive and leave together are recorded together. Refused: a
-//! reading of the clock per request, which takes longer than finding an item; and timing a sample, since the
-//! one slow call is what an operator looks for.
+//! Each core has a [`Stopwatch`] for the calls of its own connections, wherever the calls execute.
+//! The stopwatch gets the time twice per turn (event-loop iteration): at the start, which counts as
+//! the arrival time of the turn's input, and when the replies are sent. Calls of one command that
+//! arrive and leave together are recorded together. Rejected alternatives: reading the clock per
+//! request, which takes longer than an item lookup; and sampling, since an operator looks for the
+//! one slow call.
 
 mod histogram;
 mod slow_log;

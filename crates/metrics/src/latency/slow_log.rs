@@ -1,6 +1,6 @@
-//! The latest calls that took long, of all cores and protocols.
+//! The slow log (SLOWLOG): the most recent slow calls of all cores and protocols.
 //!
-//! Of a call's arguments only the beginning of its first key is ever known here: no value and no password.
+//! An entry holds only the beginning of the call's first key, never a value or a password.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use ringlane_types::time::Instant;
 /// Bytes of a key that are kept.
 pub(super) const KEY_BYTES_MAX: usize = 64;
 
-/// Calls of one command that arrived and were answered together, and took long.
+/// Slow calls of one command that arrived together and whose replies were sent together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowCalls {
     /// The command.
@@ -28,10 +28,10 @@ pub struct SlowCalls {
     pub received_bytes: u32,
     /// Microseconds from their arrival to the turn that decoded them: their connection was held back.
     pub queued_micros: u32,
-    /// Microseconds from the beginning of that turn to that of the turn in which their answers left.
+    /// Microseconds from the start of that turn to the start of the turn that sent the replies.
     pub waited_micros: u32,
-    /// Whether their answers were still to come when they had been decoded: from another core or node, or
-    /// once there was room. Otherwise these were written, and waited for a send.
+    /// Whether the replies were still pending after decoding: waiting for another core or node, or
+    /// for buffer space. Otherwise the replies were already encoded and only waited to be sent.
     pub were_pending: bool,
     /// Microseconds of that last turn, which served other connections too.
     pub turn_micros: u32,
@@ -49,7 +49,7 @@ impl SlowCalls {
 pub struct SlowEntry {
     /// The calls.
     pub calls: SlowCalls,
-    /// When their answers left.
+    /// When the replies were sent.
     pub at: Instant,
     /// The core of their connection.
     pub core: u32,
@@ -57,7 +57,7 @@ pub struct SlowEntry {
     pub client: String,
     /// The beginning of what it calls itself; empty if nothing.
     pub client_name: String,
-    /// Bytes of the send with their answers, and perhaps others.
+    /// Size of the send that carried the replies, and possibly other replies.
     pub sent_bytes: u64,
 }
 

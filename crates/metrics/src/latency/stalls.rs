@@ -1,4 +1,5 @@
-//! Times in which a core has answered nobody, and the latest of them by cause, as Redis keeps its spikes.
+//! Records stalls, the periods in which a core served no client, and keeps the latest by cause,
+//! like Redis' latency monitor.
 
 use std::collections::VecDeque;
 
@@ -12,7 +13,7 @@ const SECONDS_KEPT: usize = 160;
 /// What a core did for most of a stall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StallCause {
-    /// It performed requests of its clients, or of other cores and nodes.
+    /// Executing requests from clients, or from other cores and nodes.
     Requests,
     /// Its part of a command for the whole node.
     NodeCommand,
@@ -26,9 +27,9 @@ pub enum StallCause {
     Notifications,
     /// Handshakes of TLS.
     Tls,
-    /// It sent answers and closed connections.
+    /// Sending replies and closing connections.
     Sending,
-    /// It waited for the log of writes.
+    /// Waiting for the write-ahead log.
     Log,
     /// Nothing: it was off its CPU in the middle of a turn.
     Descheduled,

@@ -1,7 +1,8 @@
-//! The calls of a core's connections that are under way, and the times of those that have ended.
+//! Times the in-flight calls of a core's connections and records the latency of completed calls.
 //!
-//! Each connection has a list of open calls, oldest first, that end as its pipeline is answered. So a client
-//! that never stops sending has each batch timed by itself. Times are microseconds that wrap after 71 minutes.
+//! Each connection has a list of open calls, oldest first, which complete as its pipeline produces
+//! replies. Each batch is therefore timed separately, even if the client never stops sending. Times
+//! are microseconds that wrap after 71 minutes.
 
 use arrayvec::ArrayVec;
 use slab::Slab;
@@ -52,7 +53,7 @@ struct OpenCalls {
     count: u32,
     /// See [`TimedCalls::end`].
     end: u32,
-    /// It [is lone](TimedCalls::is_continuation), and no other call has followed.
+    /// The call [is a continuation](TimedCalls::is_continuation), and no other call has followed.
     is_continuation: bool,
     arrived: u32,
     /// The beginning of the turn in which they were decoded.
@@ -65,7 +66,8 @@ struct OpenCalls {
 }
 
 impl OpenCalls {
-    /// What is logged of them if their answers leave at `micros`, in a turn that began at `turn`.
+    /// The slow log entry for these calls if their replies are sent at `micros`, in a turn that
+    /// began at `turn`.
     #[cold]
     fn as_slow(&self, turn: u32, micros: u32) -> SlowCalls {
         SlowCalls {
@@ -82,7 +84,7 @@ impl OpenCalls {
     }
 }
 
-/// When the answers of a turn leave.
+/// The time at which a turn's replies are sent.
 #[derive(Clone, Copy, Debug)]
 pub struct HandOver {
     /// The time in microseconds.
@@ -199,8 +201,9 @@ impl Stopwatch {
         }
     }
 
-    /// Whether the oldest open calls of a connection are answered, if its pipeline has `replied` so many, and
-    /// it `is_held` by a lone call or not.
+    /// Whether the oldest open calls of a connection have their replies. `replied` is the
+    /// pipeline's count of completed requests, and `is_held` returns whether a continuation still
+    /// blocks the connection.
     #[inline]
     pub fn has_replied(&self, slot: u32, replied: u32, is_held: impl FnOnce() -> bool) -> bool {
         let connection = self.connections.get(slot as usize);
@@ -216,10 +219,11 @@ impl Stopwatch {
         self.has_replied(slot, replied, is_held)
     }
 
-    /// Records the oldest open calls of a connection, whose answers leave. Returns them if they were slow.
+    /// Records the oldest open calls of a connection as their replies are sent. Returns the calls
+    /// if they were slow.
     ///
     /// # Panics
-    /// If it has none.
+    /// If the connection has no open calls.
     #[inline]
     pub fn stop(&mut self, slot: u32, hand_over: HandOver) -> Option<SlowCalls> {
         let connection = &mut self.connections[slot as usize];

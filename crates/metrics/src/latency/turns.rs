@@ -1,8 +1,10 @@
-//! How long a core's turns take, how late it is for its timer, and why it stalls.
+//! Measures a core's event loop: the duration of each turn (iteration), timer lag, and the causes
+//! of stalls.
 //!
-//! Most turns are timed as a whole. One is timed part by part if it is the first of its millisecond, in which
-//! deadlines come due, if the last one has left work, or once it does something rare. What remains are turns
-//! that only answer requests. Refused: parts of every turn, which would cost a lone get several percent.
+//! Most turns are timed as a whole. A turn is timed in parts if it is the first of its millisecond
+//! (when deadlines come due), if the previous turn left work, or once it does something rare. The
+//! remaining turns only serve requests. Rejected alternative: timing the parts of every turn, which
+//! would slow an unpipelined `get` by several percent.
 
 use super::LatencyHistogram;
 use super::stalls::{STALL_MICROS, Stall, StallCause};

@@ -1,7 +1,8 @@
-//! The calls of the last ten seconds, minute and five minutes, of all commands together.
+//! Sliding latency windows over all commands: the last ten seconds, minute and five minutes.
 //!
-//! Calls are recorded in the histogram of their second, which is then added to a tenth of each window. A window
-//! is ten whole tenths and the one that has begun, so it reaches back up to a tenth further than its name says.
+//! Calls are recorded in a histogram for the current second, which is then added to a tenth of each
+//! window. A window consists of ten complete tenths plus the current tenth, so it covers up to 10%
+//! more than its nominal length.
 
 use super::histogram::LatencyHistogram;
 

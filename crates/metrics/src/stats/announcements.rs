@@ -1,4 +1,5 @@
-//! The pushes by which Redis' clients are told of maintenance, as redis-py, go-redis and lettuce read them.
+//! Builds the maintenance notifications (`MOVING` and `SMIGRATED` pushes) in the format that
+//! redis-py, go-redis and lettuce read.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -1,4 +1,4 @@
-//! `stats items` and `stats slabs`: the slab classes of all shards, added up by number.
+//! `stats items` and `stats slabs`: slab class statistics, summed over all shards by class number.
 
 use super::{Emit, Snapshot, emit};
 use ringlane_shard::ClassStats;

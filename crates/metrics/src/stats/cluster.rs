@@ -1,4 +1,4 @@
-//! `stats cluster`: the members and the traffic between them.
+//! `stats cluster`: the cluster's members and the traffic between them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -48,7 +48,7 @@ pub struct GossipBytes {
 /// The members as seen by this node.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
-    /// Decisions since the cluster was founded.
+    /// Number of membership decisions since the cluster was bootstrapped.
     pub epoch: u64,
     /// All members including this node, by id.
     pub members: Vec<MemberStatus>,
@@ -181,7 +181,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     sums(snapshot, emit);
 }
 
-/// Where a member takes clients over TCP, as far as it has told.
+/// A member's TCP address for clients, if the member has reported one.
 fn clients(node: &RingNodeView, member: &MemberStatus) -> Option<SocketAddr> {
     let (_, endpoint) = node.handshake_facts?;
     let ip = endpoint.ip.unwrap_or(member.link.ip());
@@ -200,7 +200,7 @@ fn sums(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     );
 }
 
-/// The sum of one figure over all cores.
+/// The sum of one statistic over all cores.
 pub(super) fn sum(snapshot: &Snapshot<'_>, value: fn(&CoreClusterStats) -> u64) -> u64 {
     cores(snapshot).map(value).sum()
 }

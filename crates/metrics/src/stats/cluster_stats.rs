@@ -1,4 +1,4 @@
-//! What each core counts about the cluster: one table for `stats cluster` and for Prometheus.
+//! Per-core cluster statistics, defined in one table for both `stats cluster` and Prometheus.
 
 use super::kind::Kind;
 use ringlane_cluster::breaker::BreakerState;
@@ -65,7 +65,7 @@ pub struct LinkCounters {
     pub bytes_sent: u64,
     /// Bytes received, including frame overhead.
     pub bytes_received: u64,
-    /// Requests that had to wait for room.
+    /// Requests that had to wait for capacity on a link.
     pub waited: u64,
     /// Messages dropped because they exceed the peer's limit.
     pub too_long: u64,
@@ -76,7 +76,7 @@ pub struct LinkCounters {
 /// Name, kind, meaning and value of a core.
 type Stat = (&'static str, Kind, &'static str, fn(&CoreClusterStats) -> u64);
 
-/// All figures that add up over the cores, in the order of `stats cluster`.
+/// All statistics that are summed over the cores, in the order of `stats cluster`.
 pub(super) const STATS: [Stat; 54] = [
     ("operations", Kind::Gauge, "Operations in flight.", |core| core.operations),
     (

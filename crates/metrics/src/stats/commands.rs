@@ -3,7 +3,7 @@
 
 use super::{Emit, Snapshot};
 
-/// Renders every command that has been called or refused, and the errors that were answered.
+/// Renders every command that has been called or rejected, and the errors that were returned.
 pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let commands = snapshot.commands();
     for command in commands.commands() {

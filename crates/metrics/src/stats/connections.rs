@@ -1,4 +1,4 @@
-//! `stats conns`: listeners and connections, one by one.
+//! `stats conns`: the state of each listener and connection.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -51,9 +51,9 @@ pub enum ConnectionState {
     Read,
     /// Receiving a value.
     ReceivingValue,
-    /// Being answered: the connection that requested these statistics.
+    /// Being served: the connection that requested these statistics.
     Parsing,
-    /// Waiting for the client to receive its answers.
+    /// Waiting for the client to receive its replies.
     Sending,
 }
 

@@ -1,4 +1,5 @@
-//! How a ring spreads keys and copies over its nodes, for `ringlane cluster distribution` and the admin port.
+//! Computes how the hash ring distributes keys and replicas over its nodes, for
+//! `ringlane cluster distribution` and the admin port.
 
 use ringlane_ring::{Point, Ring};
 

@@ -1,7 +1,8 @@
-//! `stats` without an argument: memcached's 84 names, in its order.
+//! `stats` without an argument: memcached's 84 statistics, in memcached's order.
 //!
-//! They are those of a memcached without LRU threads, since there are none here. Test suites count
-//! the names, so there are no others, except one that memcached adds with an idle timeout.
+//! The names match a memcached without LRU threads, since Ringlane has no such threads. Test suites
+//! count the names, so the only addition is the statistic that memcached adds when an idle timeout
+//! is set.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,8 +1,10 @@
-//! Whether a node should get requests, as JSON for load balancers and people:
+//! Health check: reports whether a node should receive requests, as JSON for load balancers and
+//! operators:
 //! `{"status":"forming","reason":"...","members":[{"id":"a","state":"alive","last_check_ms":412,"failures":0}]}`.
 //!
-//! Members report to each other every second. `last_check_ms` is the age of the last report, and `failures` counts
-//! those that have not come since; both are absent for this node itself and for one that was never heard.
+//! Members report to each other every second. `last_check_ms` is the age of the last report, and
+//! `failures` counts the reports missed since then. Both are absent for this node and for a member
+//! that has never reported.
 
 use serde_json::{Value, json};
 
@@ -15,7 +17,7 @@ use ringlane_types::time::Instant;
 /// The state of a node. All but the first ask load balancers to look elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeStatus {
-    /// It answers requests.
+    /// The node serves requests.
     Ok,
     /// It loads a snapshot.
     Loading,
@@ -120,7 +122,7 @@ pub fn stop_hazard(view: &ClusterView, replication: Replication) -> Option<(&'st
         .then(|| ("degraded", format!("keys have {members} of {replicas} replicas")))
 }
 
-/// How many members can answer requests, and how many these need.
+/// The number of members that can serve requests, and the number that requests need.
 pub fn alive_and_needed(view: &ClusterView, replication: Replication) -> (usize, usize) {
     // A minority of a strict cluster refuses writes.
     let half = if replication.is_strict() { view.ring_nodes.len().div_ceil(2) } else { 0 };

@@ -1,4 +1,4 @@
-//! The last minutes of the figures that the console plots: the page `/history`.
+//! The `/history` endpoint: the last few minutes of the statistics that the console plots.
 
 use std::collections::VecDeque;
 use std::time::Duration;

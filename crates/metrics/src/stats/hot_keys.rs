@@ -1,7 +1,9 @@
-//! `stats hotkeys`: the keys that clients of this node ask for very often, wherever they are kept.
+//! `stats hotkeys`: the keys that this node's clients request very often, wherever the keys are
+//! stored.
 //!
-//! Each core knows a sample of what its own connections ask for, and counts exactly what it requests from other
-//! nodes for connections of any core. A key may be in both: the greater number is nearer to the truth.
+//! Each core samples the requests of its own connections, and counts exactly the requests that it
+//! forwards to other nodes for connections of any core. If a key has both counts, the greater is
+//! the more accurate.
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 
@@ -20,7 +22,7 @@ struct Requests {
     sampled: u64,
     /// To other nodes.
     forwarded: u64,
-    /// Answered from a copy.
+    /// Served from a copy.
     copied: u64,
 }
 
@@ -33,9 +35,10 @@ impl Requests {
 /// Most keys that are shown: a node with many cores may know very many.
 const SHOWN_MAX: usize = 64;
 
-/// Renders them, the hottest first: `hotkey:NUMBER:key`, url-encoded as in dumps, its database, the requests of a
-/// window, how many that is per second, and how many were answered from a copy. Of a long key it is the beginning.
-/// Those of the whole cluster follow as `cluster:hotkey:NUMBER:key`, with their database and rate.
+/// Renders the hot keys, hottest first: `hotkey:NUMBER:key` (URL-encoded as in dumps, and truncated
+/// if long), the database, the requests in one window, the rate per second, and the number served
+/// from a copy. Cluster-wide hot keys follow as `cluster:hotkey:NUMBER:key`, with their database
+/// and rate.
 pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let window = settings(snapshot).window;
     for (number, (key, requests)) in list(snapshot).into_iter().take(SHOWN_MAX).enumerate() {

@@ -1,7 +1,8 @@
-//! INFO: the node's statistics under Redis' names.
+//! INFO: the node's statistics under Redis' field names.
 //!
-//! Programs decide on some of them, so each is true for this server or absent; the version is that of
-//! the Redis release whose commands are followed, and Ringlane's own stands beside it.
+//! Client software acts on some fields, so each field is either accurate for this server or
+//! omitted. The version is the Redis release whose commands Ringlane follows; Ringlane's own
+//! version is a separate field.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -226,7 +227,7 @@ fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {
 }
 
 fn replication(_: &Snapshot<'_>, text: &mut String) {
-    // Every node answers every key, for reading and writing.
+    // Every node serves reads and writes for every key.
     lines! { text: role = "master", connected_slaves = 0, master_repl_offset = 0, }
 }
 

@@ -1,7 +1,8 @@
-//! The statistics as JSON: an object of topics, each an object of memcached's names.
+//! Renders the statistics as JSON: one object per `stats` topic, keyed by memcached's names.
 //!
-//! Names are those of the text protocol (`items:3:number`), so that users of `stats` know them.
-//! Values that every JSON parser reads as the same number are numbers; everything else is a string.
+//! The names match the text protocol (`items:3:number`), so that users of `stats` recognise them. A
+//! value is a JSON number only if every parser reads it as the same number; all other values are
+//! strings.
 
 use serde_json::{Map, Value};
 

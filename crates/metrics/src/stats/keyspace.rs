@@ -1,4 +1,5 @@
-//! What a walk over the keys has found: `stats bigkeys` and `stats prefixes`, and the pages of these names.
+//! `stats bigkeys`, `stats prefixes` and the endpoints of the same names: the results of the
+//! big-keys scan.
 
 use std::cmp::Reverse;
 
@@ -33,7 +34,8 @@ impl KeysTopic {
         }
     }
 
-    /// The report, from the survey of all cores, their requests by prefix, and whether these are being counted.
+    /// Builds the report from the scan of all cores, their request counts by prefix, and whether
+    /// counting is enabled.
     pub fn report(
         self,
         survey: &BigKeysReport,
@@ -100,7 +102,7 @@ fn add_reads(PrefixReads { gets, hits }: PrefixReads, object: &mut Value) {
     object["hit_ratio"] = ratio(hits, gets).into();
 }
 
-/// The prefixes with the highest figures, the highest first.
+/// The prefixes with the highest values, in descending order.
 fn first<'p>(stats: impl Iterator<Item = (&'p [u8], u64)>) -> Vec<&'p [u8]> {
     let stats = stats.filter(|(_, stat)| *stat > 0);
     let mut all: Vec<_> = stats.map(|(prefix, stat)| (Reverse(stat), prefix)).collect();

@@ -1,6 +1,6 @@
-//! Counters and gauges, as Prometheus tells them apart.
+//! The Prometheus metric types: counter and gauge.
 
-/// What a figure does over time.
+/// How a statistic changes over time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Only increases, except when statistics are reset. Its name ends in `_total`.

@@ -1,4 +1,4 @@
-//! How long calls took: `stats latency`, the page `/latency`, and LATENCY HISTOGRAM.
+//! Renders command latency for `stats latency`, the `/latency` endpoint and LATENCY HISTOGRAM.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +65,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     super::loops::render(snapshot.cores, emit);
 }
 
-/// The figures of the last ten seconds as JSON.
+/// The statistics of the last ten seconds, as JSON.
 pub(super) fn shortest_window(snapshot: &Snapshot<'_>) -> Value {
     by_window(snapshot.cores).take(1).flat_map(|(_, times)| stats(&times)).collect()
 }
@@ -92,8 +92,8 @@ pub fn page(snapshot: &Snapshot<'_>) -> Value {
     page
 }
 
-/// The answer to LATENCY HISTOGRAM for Redis' commands with these names, or for all. As in Redis, the name of a
-/// command stands for its subcommands, and the buckets are those powers of two at which the count grows.
+/// The reply to LATENCY HISTOGRAM for the named Redis commands, or for all. As in Redis, a command
+/// name includes its subcommands, and the buckets are the powers of two at which the count grows.
 pub fn histograms(names: Arguments<'_>, cores: &[CoreStats]) -> Vec<u8> {
     let mut commands = by_command(cores);
     commands.retain(|(protocol, command), _| {

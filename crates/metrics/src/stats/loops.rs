@@ -1,4 +1,4 @@
-//! The times of the cores' loops, of all cores together: a part of `stats latency` and of `/latency`.
+//! Event-loop timings, aggregated over all cores, for `stats latency` and the `/latency` endpoint.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ pub(super) fn longest_stall(cores: &[CoreStats]) -> Option<(Stall, usize)> {
     longest.max_by_key(|(stall, _)| stall.micros)
 }
 
-/// All of it, by name: a figure, or an object of figures.
+/// All event-loop statistics by name. Each is a number or an object of numbers.
 pub(super) fn fields(cores: &[CoreStats]) -> Map<String, Value> {
     let mut fields = Map::new();
     for (name, _, times) in histograms(cores) {

@@ -1,7 +1,7 @@
-//! Where the memory is: `stats memory`, the page `/memory`, MEMORY STATS and MEMORY DOCTOR.
+//! Memory usage reports: `stats memory`, the `/memory` endpoint, MEMORY STATS and MEMORY DOCTOR.
 //!
-//! All of it follows from counters, so asking walks over nothing. Of Redis' names those are given that mean
-//! something here.
+//! All values derive from counters, so a report needs no scan. Redis' fields are included only
+//! where they apply to Ringlane.
 
 use serde_json::{Map, Value, json};
 

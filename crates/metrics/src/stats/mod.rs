@@ -1,11 +1,11 @@
-//! A node's statistics: gathered from all cores and rendered under memcached's names.
+//! Collects a node's statistics from all cores and renders them under memcached's `stats` names.
 //!
 //! Cores count separately and share nothing, so a request for statistics gathers one [`CoreStats`]
-//! from each and adds them up here. Rendering produces name and value pairs through a callback, so
-//! that the text protocol, the classic binary one and the admin page share it. Names and their
-//! order are memcached's, since dashboards know them; where this server has nothing to count, the
-//! value is a constant. Ringlane's own statistics are under `stats cores`, so that tools that count
-//! memcached's names are not surprised.
+//! from each core and sums them here. Rendering emits name and value pairs through a callback,
+//! which the text protocol, the classic binary protocol and the admin port share. Names and their
+//! order follow memcached, since dashboards depend on them; a statistic that does not apply to this
+//! server is a constant. Ringlane's own statistics are under `stats cores`, so that they do not
+//! break tools that count memcached's names.
 
 use std::fmt::{Arguments, Write};
 use std::time::Duration;
@@ -95,8 +95,8 @@ counters! {
         quota_refusals,
         /// Times that a connection had to wait because its user was above its rate.
         quota_waits,
-        /// Connections closed because they had not finished their handshake and logged in in time, had to make
-        /// room for others, or left too many answers unread.
+        /// Connections closed because they did not finish their handshake and login in time, were
+        /// displaced by other connections, or left too many replies unread.
         strangers_closed,
         /// Successful TLS handshakes of clients.
         tls_handshakes,
@@ -128,9 +128,9 @@ pub struct CoreStats {
     pub subscribers: u64,
     /// Connections that have said `watch` or MONITOR.
     pub watchers: u64,
-    /// Connections that are told of changes of keys.
+    /// Connections with client tracking enabled.
     pub trackers: u64,
-    /// Keys of whose changes they are told because they have read them.
+    /// Keys that tracking clients have read, and for which they will receive invalidations.
     pub tracked_keys: u64,
     /// Current state of its shard.
     pub gauges: Gauges,
@@ -160,11 +160,11 @@ pub struct CoreStats {
     pub receive_buffer_bytes: u64,
     /// Bytes of unused receive buffers.
     pub receive_buffer_bytes_free: u64,
-    /// Requests of its own connections that its own shard answered.
+    /// Requests from this core's connections that its own shard served.
     pub local_requests: u64,
     /// Requests handed to other cores.
     pub forwarded_requests: u64,
-    /// Requests answered for other cores.
+    /// Requests served for other cores.
     pub served_requests: u64,
     /// Time spent working.
     pub busy: Duration,
@@ -195,7 +195,7 @@ pub struct ProcessStats {
     pub user: Duration,
     /// CPU time in the kernel.
     pub system: Duration,
-    /// Its memory, if the kernel tells.
+    /// The process's memory usage, if the kernel reports it.
     pub resident: Option<Resident>,
     /// Size of the stored data that is set aside. Only the admin port reports it.
     pub set_aside_bytes: u64,
@@ -229,7 +229,7 @@ pub struct Snapshot<'a> {
     pub verbosity: u32,
     /// Time of the last flush_all, or zero: items written before it are invalid.
     pub flushed_at: Instant,
-    /// Tells this start of the node from others.
+    /// Distinguishes this start of the node from other starts.
     pub boot: ringlane_cluster::identity::Boot,
     /// When the first of the TLS certificates expires, in Unix seconds.
     pub certificate_expiry: Option<u64>,

@@ -1,4 +1,4 @@
-//! What a node tells of its snapshots and its log of writes.
+//! Persistence statistics: the status of a node's snapshots and write-ahead log.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub struct SnapshotStatus {
     pub journal: Option<JournalStatus>,
 }
 
-/// The state of a node's log of writes.
+/// The state of a node's write-ahead log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JournalStatus {
     /// Bytes of its segments.
@@ -48,7 +48,7 @@ pub struct JournalStatus {
     pub syncs: u64,
     /// How long that took.
     pub sync_time: Duration,
-    /// How often a core has waited for room.
+    /// How often a core has waited for space in the log's queue.
     pub delays: u64,
     /// How often the disk has begun to fail.
     pub failures: u64,
@@ -63,7 +63,7 @@ pub struct LoadTally {
     pub items: u64,
     /// Their deadline had passed.
     pub expired: u64,
-    /// There was no room for them.
+    /// Items that did not fit in memory.
     pub left_out: u64,
     /// They have given way to others, by the policy of eviction.
     pub evicted: u64,

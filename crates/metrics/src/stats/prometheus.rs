@@ -1,8 +1,8 @@
-//! The statistics in Prometheus' text exposition format, version 0.0.4.
+//! Renders the statistics in Prometheus' text exposition format, version 0.0.4.
 //!
-//! Node-wide families are sums over the cores; per-core figures are in separate families,
+//! Node-wide families are sums over the cores. Per-core values are in separate families,
 //! `ringlane_core_*`, so that `sum()` over a family never counts anything twice. Counters take
-//! their names and help texts from the structs that declare them: a new counter appears here
+//! their names and help texts from the structs that declare them, so a new counter appears here
 //! automatically.
 
 use std::fmt::{Display, Write};
@@ -164,7 +164,7 @@ fn counter_name(name: &'static str) -> &'static str {
     }
 }
 
-/// Figures per command.
+/// Per-command metrics.
 fn per_command(snapshot: &Snapshot<'_>, page: &mut Page) {
     type Stat = (&'static str, &'static str, fn(&CommandTotals) -> f64);
     const STATS: [Stat; 4] = [
@@ -192,7 +192,7 @@ fn per_command(snapshot: &Snapshot<'_>, page: &mut Page) {
     }
 }
 
-/// Figures per core.
+/// Per-core metrics.
 fn per_core(snapshot: &Snapshot<'_>, page: &mut Page) {
     use Kind::{Counter, Gauge};
     type Stat = (&'static str, Kind, &'static str, fn(&CoreStats) -> u64);
@@ -243,7 +243,7 @@ fn core_family<V: Display>(
     }
 }
 
-/// Figures per slab class with pages.
+/// Metrics for each slab class that has pages.
 fn per_class(snapshot: &Snapshot<'_>, page: &mut Page) {
     use Kind::{Counter, Gauge};
     type Stat = (&'static str, Kind, &'static str, fn(&ClassStats) -> u64);

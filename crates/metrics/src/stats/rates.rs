@@ -1,7 +1,8 @@
-//! Hit ratio by protocol and errors by their code, lately and in all: `stats rates` and the page `/rates`.
+//! `stats rates` and the `/rates` endpoint: hit ratio by protocol and errors by code, both recent
+//! and in total.
 //!
-//! A core notes its counters once a second, and a window is the difference to an earlier note. So requests pay
-//! nothing for the windows.
+//! Each core records its counters once a second, and a window is the difference from an earlier
+//! record. The windows therefore add no cost to requests.
 
 use std::collections::VecDeque;
 

@@ -1,15 +1,16 @@
-//! What clients of Redis' cluster mode are told: which node answers for which slots.
+//! The slot map for Redis Cluster clients: CLUSTER SLOTS, SHARDS, NODES and INFO.
 //!
-//! Any node answers for any key, so this only saves clients a hop, and can be a little old. Each slot is
-//! shown with the first node of its preference list that is well, or the next one on the ring: clients whose
-//! connection breaks look here at once, long before a node counts as dead.
+//! Any node serves any key, so the map only saves clients a hop and may be slightly stale. Each
+//! slot maps to the first healthy node of its preference list, or else to the next node on the
+//! ring, because a client refreshes the map as soon as its connection breaks, long before the node
+//! is declared dead.
 //!
-//! Redis' clients take a node either for a master of some slots or for a replica of one master, and some drop
-//! its connections when that changes. Here every node is both, so each is shown as a master and no replicas
-//! are.
+//! Redis clients treat a node either as a master of some slots or as a replica of one master, and
+//! some clients drop their connections to a node whose role changes. Every Ringlane node is both,
+//! so the map lists each node as a master and lists no replicas.
 //!
-//! The answers are long, and thousands of clients repeat their question: they are rendered once for each
-//! change and shared.
+//! The replies are long and thousands of clients request them repeatedly, so they are rendered once
+//! per change and shared.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -34,7 +35,7 @@ pub struct SlotNode {
     is_this: bool,
 }
 
-/// What the answers follow from.
+/// The inputs from which the replies are derived.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Facts {
     epoch: u64,
@@ -51,18 +52,18 @@ struct Range {
     node: usize,
 }
 
-/// The slots and who answers for them.
+/// The assignment of slots to nodes.
 #[derive(Debug)]
 pub struct SlotMap {
     facts: Facts,
-    /// How many slots somebody answers for, and how many nodes do.
+    /// The number of assigned slots, and the number of nodes that have slots.
     assigned: u32,
     masters: usize,
     /// The slots of this node.
     own: Vec<Range>,
     /// Those of all nodes.
     ranges: Vec<Range>,
-    /// The latest epoch with which slots have moved, and the push that tells of it.
+    /// The latest epoch in which slots moved, and the push that announces the move.
     pub migrated: Option<(u64, Arc<[u8]>)>,
     /// CLUSTER SLOTS.
     pub slots: SharedAnswer,
@@ -72,7 +73,7 @@ pub struct SlotMap {
     pub nodes: SharedAnswer,
 }
 
-/// An answer in versions 2 and 3 of Redis' protocol.
+/// A reply, encoded in both RESP2 and RESP3.
 #[derive(Clone, Debug)]
 pub struct SharedAnswer([Arc<[u8]>; 2]);
 
@@ -323,7 +324,8 @@ mod tests {
     use ringlane_cluster::manager::MemberStatus;
     use ringlane_ring::{RingHash, RingNode, RingParameters};
 
-    /// A cluster of nodes that take clients at ports 1, 2 and so on; who is at port 0 takes none.
+    /// A cluster whose nodes accept clients on ports 1, 2 and so on. A node with port 0 accepts no
+    /// clients.
     fn cluster(nodes: &[(&str, u16, Health)]) -> (ClusterView, Ring) {
         let facts = PeerFacts { boot: Boot(1), core_count: 1, hash_seed: 0 };
         let view = ClusterView {
@@ -373,7 +375,7 @@ mod tests {
         String::from_utf8(reply.text(version3).to_vec()).expect("text")
     }
 
-    /// The port that answers for each slot, by CLUSTER SLOTS.
+    /// The port that serves each slot, according to CLUSTER SLOTS.
     fn ports(map: &SlotMap) -> Vec<i64> {
         let mut ports = vec![0; usize::from(SLOTS)];
         let slots = map.slots.text(true);

@@ -1,4 +1,4 @@
-//! The slow log: `stats slowlog`, the page `/slowlog`, and SLOWLOG GET.
+//! Renders the slow log for `stats slowlog`, the `/slowlog` endpoint and SLOWLOG GET.
 
 use serde_json::{Map, Value, json};
 

@@ -1,4 +1,4 @@
-//! LATENCY LATEST, HISTORY, RESET and DOCTOR: the stalls of the cores, as Redis' events.
+//! LATENCY LATEST, HISTORY, RESET and DOCTOR: reports event-loop stalls as Redis latency events.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use ringlane_protocol::resp::StallQuery;
 use ringlane_types::data::DataWriter;
 use ringlane_types::time::Instant;
 
-/// The answer to a subcommand of LATENCY, whose times are milliseconds.
+/// The reply to a LATENCY subcommand. Times are in milliseconds.
 pub fn reply(history: &mut StallHistory, query: StallQuery<'_>, now: Instant) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut reply = DataWriter(&mut bytes);

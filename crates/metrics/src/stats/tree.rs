@@ -1,7 +1,8 @@
-//! A report that is written once, as JSON, and shown as the lines of `stats` too.
+//! Flattens a JSON report into `stats` lines, so that each report is defined only once.
 //!
-//! A line's name is the path to its value, with colons: `types:hash:bytes`. Rows of a list count from 1, and those
-//! of a list that is called `keys` need no other name: `1:key`. What is null has no line.
+//! A line's name is the path to its value, joined by colons: `types:hash:bytes`. List rows are
+//! numbered from 1, and rows of a list named `keys` omit the list's name: `1:key`. Null values
+//! produce no line.
 
 use serde_json::Value;
 

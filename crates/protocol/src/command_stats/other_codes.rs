@@ -1,8 +1,11 @@
-//! Errors whose codes are not among [`ERROR_CODES`], as scripts make them up. Only INFO tells them apart.
+//! Counts errors whose codes are not in [`ERROR_CODES`], such as codes that scripts define.
+//!
+//! Only INFO lists these codes separately.
 
 use super::{CommandStats, ERROR_CODES, error_code};
 
-/// Codes that a core tells apart, and the bytes of each. Further ones stay `other`.
+/// Maximum number of codes that a core counts separately, and maximum length of a code. Further
+/// codes count as `other`.
 const CODES_MAX: usize = 64;
 const CODE_BYTES_MAX: usize = 32;
 const OTHER: usize = ERROR_CODES.len() - 1;

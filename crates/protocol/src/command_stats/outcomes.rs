@@ -1,6 +1,7 @@
-//! How the calls of all commands have ended: hits and misses by protocol, errors by their code.
+//! Outcomes summed over all commands: hits and misses by protocol, and errors by code.
 //!
-//! Hits are not counted, since most requests are hits: they are the keys that were asked for less the others.
+//! Most requests are hits, so hits are not counted but derived: the requested keys minus the
+//! misses.
 
 use super::{CommandStats, ERROR_CODES, PROTOCOLS, REDIS, name};
 
@@ -12,7 +13,7 @@ const READS: [&str; 8] = ["get", "gets", "gat", "gats", "mg", "mget", "getex", "
 pub struct Reads {
     /// Keys.
     pub keys: u64,
-    /// Those that were not there, or were answered with an error.
+    /// Keys that were missing, or whose read returned an error.
     pub misses: u64,
 }
 

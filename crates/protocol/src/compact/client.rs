@@ -1,8 +1,8 @@
-//! The client's side of the compact binary protocol, for the load generator, peers and tests.
+//! The client side of the compact binary protocol, for the load generator, peers and tests.
 //!
 //! Requests are appended to a buffer that the caller reuses; responses borrow the bytes they were
-//! read from. Nothing here allocates except to grow that buffer, and nothing waits: the caller owns
-//! the socket.
+//! read from. This module allocates only to grow that buffer, and never blocks: the caller owns the
+//! socket.
 
 use super::opcode::{
     HEADER_BYTES, REQUEST_FIELD_BYTES, RESPONSE_FIELD_BYTES, request_flags, response_flags,
@@ -15,7 +15,7 @@ use ringlane_types::request::Consistency;
 pub struct Frame<'a> {
     /// The command.
     pub opcode: Opcode,
-    /// Returned in every answer to this request.
+    /// Echoed in every reply to this request.
     pub opaque: u32,
     /// Any of [`request_flags`]' QUIET, ANY_ORDER and DETAILS; flags of fields are added.
     pub flags: u8,
@@ -27,7 +27,8 @@ pub struct Frame<'a> {
     pub version: Option<u64>,
     /// How many replicas must agree; the node's default is not sent.
     pub consistency: Consistency,
-    /// With DETAILS: the answer has one byte in the place of a key, the replicas that have agreed.
+    /// With DETAILS: instead of a key, the reply carries one byte, the number of replicas that
+    /// agreed.
     pub counts_replicas: bool,
     /// The key.
     pub key: &'a [u8],
@@ -66,7 +67,7 @@ impl<'a> Frame<'a> {
     ///
     /// # Panics
     /// If the key is over 65,535 bytes or the value over 4 GiB. (The server's own limits are lower;
-    /// it answers requests that exceed them.)
+    /// it replies with an error to requests that exceed them.)
     pub fn encode(&self, out: &mut Vec<u8>) {
         let value_bytes = u32::try_from(self.value.len()).expect("a value is below 4 GiB");
         self.encode_head(value_bytes, out);
@@ -194,17 +195,17 @@ impl<'o> EntryWriter<'o> {
 /// One response, or the part of it before its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseFrame<'a> {
-    /// The command it answers.
+    /// The opcode of the request.
     pub opcode: Opcode,
     /// The outcome.
     pub status: Status,
     /// The request's opaque.
     pub opaque: u32,
-    /// The request has further answers.
+    /// More replies to this request follow.
     pub more: bool,
     /// The item was read without a quorum.
     pub is_stale: bool,
-    /// Which entry of an MGET or MSET it answers.
+    /// The MGET or MSET entry that this reply belongs to.
     pub index: Option<u32>,
     /// Client flags of the item.
     pub client_flags: u32,

@@ -1,7 +1,7 @@
-//! Answers to response frames.
+//! Encodes responses as frames of the compact binary protocol.
 //!
-//! A response is written with one small copy for everything before the value, so that a plain hit
-//! costs a header and the value.
+//! Everything before the value is written with one small copy, so a plain hit costs only a header
+//! and the value.
 
 use super::opcode::{HEADER_BYTES, Kind, request_flags, response_flags};
 use super::{CompactForm, Entry, Opcode, Status, Topology};
@@ -15,7 +15,7 @@ use ringlane_types::time::{Deadline, Instant};
 /// Longest header with all its fields.
 const HEAD_BYTES_MAX: usize = HEADER_BYTES + 24;
 
-/// The fields of an answer besides its status. Absent fields are not sent.
+/// The fields of a reply other than its status. Absent fields are not sent.
 #[derive(Clone, Copy, Default)]
 struct Facts<'s> {
     client_flags: u32,
@@ -28,7 +28,7 @@ struct Facts<'s> {
     is_stale: bool,
 }
 
-/// Writes the answer to one request.
+/// Writes the reply to one request.
 #[inline]
 pub fn encode(
     form: CompactForm,
@@ -84,7 +84,7 @@ fn write_hit(form: CompactForm, hit: &Hit<'_>, out: &mut impl Output) {
     out.value(&hit.value, hit.item);
 }
 
-/// The flags that give the position of the answered entry in its request.
+/// The flags that give the entry's position in its request.
 #[inline]
 fn entry_flags(entry: Entry) -> u8 {
     match entry {
@@ -94,7 +94,7 @@ fn entry_flags(entry: Entry) -> u8 {
     }
 }
 
-/// Writes any answer.
+/// Writes a reply of any kind.
 #[inline(never)]
 fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mut impl Output) {
     let details = form.flags & request_flags::DETAILS != 0;
@@ -169,13 +169,13 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
     }
 }
 
-/// An answer that explains a failure to people.
+/// A reply with a human-readable error message.
 fn explained(text: &[u8]) -> Facts<'_> {
     Facts { value: Some(Value::Whole(text)), ..Facts::default() }
 }
 
-/// Writes the one answer to a request of several entries: the number of keys, and the first failure if
-/// there was one.
+/// Writes the single reply to a request with several entries: the number of keys, and the first
+/// failure, if any.
 pub(crate) fn encode_gathered(form: CompactForm, gathered: &Gathered, out: &mut impl Output) {
     let form = CompactForm { entry: Entry::Only, ..form };
     let status = match gathered.failure {
@@ -228,19 +228,19 @@ pub fn encode_stat(form: CompactForm, name: &[u8], value: &[u8], out: &mut impl 
     write(form, Status::Ok, &Facts { key, value, more: true, ..Facts::default() }, out);
 }
 
-/// Writes the answer that follows the last statistic.
+/// Writes the reply that follows the last statistic.
 pub fn encode_stats_end(form: CompactForm, out: &mut impl Output) {
     write(form, Status::Ok, &Facts::default(), out);
 }
 
-/// Writes the answer to HELLO.
+/// Writes the reply to HELLO.
 pub fn encode_topology(form: CompactForm, topology: &Topology<'_>, out: &mut impl Output) {
     let list = topology.to_bytes();
     let value = Some(Value::Whole(&list));
     write(form, Status::Ok, &Facts { value, ..Facts::default() }, out);
 }
 
-/// Whether a quiet request suppresses this answer.
+/// Whether a quiet request suppresses this reply.
 #[inline]
 fn is_silent(form: CompactForm, status: Status) -> bool {
     if form.flags & request_flags::QUIET == 0 || form.entry == Entry::Last {

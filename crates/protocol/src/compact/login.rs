@@ -1,6 +1,7 @@
-//! How the compact protocol logs in: HELLO, with a list of facts about the client.
+//! Authentication in the compact protocol: HELLO, with a list of tagged fields about the client.
 //!
-//! The list has the form of HELLO's answer: `tag u16 | length u16 | content`, unknown tags are skipped.
+//! The list has the same format as the reply to HELLO: `tag u16 | length u16 | content`. Unknown
+//! tags are skipped.
 
 use super::decode::{error_frame, reply_context};
 use super::opcode::{HEADER_BYTES, HELLO_BYTES_MAX};

@@ -1,4 +1,4 @@
-//! The compact binary protocol: frames with a 12-byte header, numbers little-endian.
+//! Ringlane's compact binary protocol: frames with a 12-byte header and little-endian numbers.
 //!
 //! ```text
 //! request   opcode u8 | flags u8 | key length u16               | value length u32 | opaque u32
@@ -7,12 +7,13 @@
 //!           | fields the flags announce | key | value
 //! ```
 //!
-//! A plain GET is its header and its key, and a hit is its header and its value; everything else is
+//! A plain GET is a header and a key, and a hit is a header and a value. Every other field is
 //! announced by a flag and costs nothing if absent. `docs/reference/protocol.md` specifies the
-//! protocol for client authors, with test vectors; [`opcode`] is the one table of commands.
-//! Refused: big-endian numbers (all supported hosts are little-endian, and so are the clients), and
-//! a general list of tagged fields per request, which would make the decoder loop where it now
-//! tests a bit. HELLO is the exception: its answer is read once per connection and must be
+//! protocol for client authors, with test vectors; [`opcode`] is the single command table.
+//!
+//! Rejected alternatives: big-endian numbers (all supported hosts and clients are little-endian),
+//! and a general list of tagged fields per request, which would make the decoder loop instead of
+//! testing a bit. HELLO is the exception: its reply is read once per connection and must be
 //! extensible.
 
 mod decode;
@@ -39,14 +40,14 @@ pub use topology::{HotRoute, NodeState, RingFacts, Topology, TopologyNode};
 use crate::Limits;
 use opcode::request_flags;
 
-/// Fixed part of a reply: the parts of the request that its answer must repeat.
+/// Fixed part of a reply: the request fields that the reply must echo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactForm {
     /// The command.
     pub opcode: Opcode,
     /// The client's correlation number, returned unchanged.
     pub opaque: u32,
-    /// The answered entry, if the request has entries.
+    /// The index of the entry that the reply is for, if the request has entries.
     index: u32,
     /// Quiet, any order and details as in the request's flags.
     flags: u8,
@@ -76,26 +77,26 @@ impl Agreement {
     }
 }
 
-/// Position of the answered entry in its request.
+/// The position in its request of the entry that a reply is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Entry {
     /// The request has no entries.
     Only,
     /// Others follow.
     Inner,
-    /// The last one. It is answered even if quiet and overtakes nothing, so that its answer shows
-    /// the client that the request is done.
+    /// The last entry. Its reply is sent even if the request is quiet, and never overtakes another
+    /// reply, so that the client can detect the end of the request.
     Last,
 }
 
 impl CompactForm {
-    /// Whether the client accepts this answer before those of its earlier requests.
+    /// Whether the client accepts this reply before the replies to its earlier requests.
     #[inline]
     pub fn may_overtake(self) -> bool {
         self.flags & request_flags::ANY_ORDER != 0 && self.entry != Entry::Last && !self.is_part()
     }
 
-    /// Whether the answer is one for all entries of the request, and this is for one of them.
+    /// Whether this form belongs to one entry of a request that gets a single summary reply.
     #[inline]
     pub fn is_part(self) -> bool {
         self.flags & request_flags::SUMMARY != 0

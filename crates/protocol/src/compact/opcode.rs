@@ -1,7 +1,8 @@
-//! The one table of opcodes, flags and statuses of the compact binary protocol.
+//! The single table of opcodes, flags and statuses of the compact binary protocol.
 //!
-//! Decoder, encoder and client use it; a test compares `docs/reference/protocol.md` with it row by
-//! row. To add a command, add a line here and its operation in `operation` of the decoder.
+//! The decoder, the encoder and the client use this table, and a test compares it row by row with
+//! `docs/reference/protocol.md`. To add a command, add a line here and its operation in the
+//! decoder's `operation` module.
 
 use crate::categories::{ADMIN, CONNECTION, FLUSH, READ, READ_KEY, READ_WRITE, WRITE, WRITE_KEY};
 use ringlane_types::call::KeyCommand;
@@ -39,11 +40,11 @@ pub mod request_flags {
     pub const FIELDS: u8 = 0x0f;
     /// Also return the version and the TTL.
     pub const DETAILS: u8 = 0x10;
-    /// One answer for all entries: how many succeeded, and the first failure.
+    /// One reply for all entries: the number of successes, and the first failure.
     pub const SUMMARY: u8 = 0x20;
-    /// The answer may be sent before those of earlier requests.
+    /// The reply may be sent before the replies to earlier requests.
     pub const ANY_ORDER: u8 = 0x40;
-    /// No answer to a read that misses or a write that succeeds.
+    /// No reply to a read that misses or a write that succeeds.
     pub const QUIET: u8 = 0x80;
 }
 
@@ -59,13 +60,13 @@ pub mod response_flags {
     pub const INDEX: u8 = 0x08;
     /// All flags that announce fields.
     pub const FIELDS: u8 = 0x0f;
-    /// The request has further answers.
+    /// More replies to this request follow.
     pub const MORE: u8 = 0x10;
     /// The item was read without a quorum, and may be outdated.
     pub const STALE: u8 = 0x20;
 }
 
-/// In the consistency field of a request: the answer is to say how many replicas have agreed to it.
+/// In the consistency field of a request: the reply must report how many replicas agreed.
 pub const COUNT_REPLICAS: u8 = 0x80;
 
 /// Bytes of the fields that the lower four flags of a request announce.
@@ -116,9 +117,9 @@ pub struct OpcodeSpec {
 /// The category of a command, which determines what its quiet form suppresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Reads an item: a quiet miss is not answered.
+    /// Reads an item: a quiet miss has no reply.
     Read,
-    /// Changes an item without carrying a value for it: quiet success is not answered.
+    /// Changes an item without carrying a value: a quiet success has no reply.
     Write,
     /// A write that carries the value to be stored.
     Store,
@@ -354,9 +355,9 @@ statuses! {
     NotAllowed "NOT_ALLOWED" = 0x42;
     /// The client has not logged in, or not with the password of a user.
     Unauthenticated "UNAUTHENTICATED" = 0x43;
-    /// Too few replicas answered in time for the requested consistency.
+    /// Too few replicas responded in time for the requested consistency.
     QuorumNotReached "QUORUM_NOT_REACHED" = 0x50;
-    /// The owner of the key cannot be reached or does not answer in time.
+    /// The owner of the key is unreachable or did not respond in time.
     Unavailable "UNAVAILABLE" = 0x51;
 }
 

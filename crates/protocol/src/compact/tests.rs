@@ -1,4 +1,5 @@
-//! What the decoder makes of frames, whole, split and broken, and what the encoder leaves unsaid.
+//! Tests the compact decoder on whole, split and malformed frames, and which output the encoder
+//! omits.
 
 use bumpalo::Bump;
 use ringlane_seeded::collection::vec;
@@ -62,7 +63,7 @@ fn form_of(frame: &Frame<'_>) -> CompactForm {
     })
 }
 
-/// The status of the error that answers `bytes`, and what is left of `bytes` after it.
+/// The status of the error reply to `bytes`, and how many of the bytes remain afterwards.
 fn refusal(bytes: &[u8]) -> (Status, i64) {
     let (limits, scratch) = (limits(), Bump::new());
     let context = Context {

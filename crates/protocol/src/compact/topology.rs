@@ -1,9 +1,9 @@
-//! The answer to HELLO: a description of the server, and all a client needs to find the node and
-//! the core of a key.
+//! The compact protocol's reply to HELLO: a description of the server, with everything that a
+//! client needs to route a key to its node and core.
 //!
 //! The value is a list of `tag u16 | length u16 | content`. A reader skips unknown tags, and a tag
-//! may be absent or repeated, as that of a node is. It is read once per connection, so a general
-//! format is affordable here.
+//! may be absent or repeated, as the node tag is. The reply is read once per connection, so a
+//! general format is affordable here.
 //!
 //! ```text
 //! node   state u8 | weight u16 | cores u16 | boot u64 | hash seed u64 | port u16
@@ -47,7 +47,7 @@ pub mod tag {
     pub const RING: u16 = 11;
     /// Number of roster decisions, u64.
     pub const EPOCH: u16 = 12;
-    /// Id of the node that answers, text.
+    /// Id of the responding node, as text.
     pub const THIS_NODE: u16 = 13;
     /// A node with points on the ring; one tag for each.
     pub const NODE: u16 = 14;
@@ -104,13 +104,13 @@ pub struct RingFacts<'a> {
     pub hash: &'a str,
 }
 
-/// Health of a node as seen by the one that answers.
+/// Health of a node as seen by the responding node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum NodeState {
-    /// It answers.
+    /// The node is responsive.
     Alive = 0,
-    /// It is late with an answer.
+    /// The node is late in responding.
     Suspect = 1,
     /// It is gone, or no longer the one with points on the ring.
     #[default]
@@ -128,7 +128,7 @@ pub struct TopologyNode<'a> {
     pub weight: u16,
     /// The start of its process that has the points.
     pub boot: u64,
-    /// Its cores; 0 until the node that answers has met it.
+    /// The node's number of cores; 0 until the responding node has had contact with it.
     pub core_count: u16,
     /// Seed of its key hash, which determines the core that owns a key.
     pub hash_seed: u64,
@@ -149,11 +149,11 @@ pub struct TopologyNode<'a> {
 pub struct HotRoute {
     /// Its point on the ring.
     pub point: u32,
-    /// How many nodes answer them: its replicas, then the next nodes of the ring.
+    /// How many nodes serve reads of the key: its replicas, then the next nodes on the ring.
     pub readers: u8,
 }
 
-/// The answer to HELLO.
+/// The reply to HELLO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology<'a> {
     /// Version of the protocol.
@@ -180,7 +180,7 @@ pub struct Topology<'a> {
     pub ring: Option<RingFacts<'a>>,
     /// Increases with every change of the roster, 0 without any.
     pub epoch: u64,
-    /// Id of the node that answers; empty without a cluster.
+    /// Id of the responding node; empty without a cluster.
     pub this_node: &'a str,
     /// The nodes with points on the ring, by id; at most [`NODES_MAX`] are sent.
     pub nodes: Vec<TopologyNode<'a>>,

@@ -1,9 +1,10 @@
-//! `POST /cache/batch`: reads, stores and deletions in one request.
+//! `POST /cache/batch`: reads, stores and deletions in one HTTP request.
 //!
-//! The whole body is checked before anything is performed. Then each operation is a request like any other, with its
-//! own rights, core and replicas, whose answer is a piece of the one response. So a batch takes turns with other
-//! connections, and its values wait in their shards until the client has room for them.
-//! Refused: a transaction, which in a cluster would need all keys on the same nodes.
+//! The whole body is validated before anything executes. Each operation then becomes an ordinary
+//! request, with its own permissions, core and replicas, whose result is one piece of the HTTP
+//! response. A batch is therefore interleaved with other connections, and its values stay in their
+//! shards until the client can take them. Rejected alternative: a transaction, which in a cluster
+//! would need all keys on the same nodes.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,9 +1,10 @@
-//! Bodies in chunks (RFC 9112, section 7.1).
+//! Parses HTTP request bodies with chunked transfer coding (RFC 9112, section 7.1).
 //!
-//! An item's length must be known before it is stored, so such a body stays in the connection's input, which
-//! connection memory pays for, until its last chunk is there. Only the lines between the data are read, each once.
-//! Refused: httparse's reader of sizes, which lets a line end without CR and a size be empty. A proxy could see
-//! another end of the request there.
+//! An item's length must be known before the item is stored, so a chunked body stays in the
+//! connection's input, charged to connection memory, until its last chunk arrives. Only the lines
+//! between the data are parsed, each once. Rejected alternative: httparse's chunk-size parser,
+//! which accepts a line end without CR and an empty size. A proxy could then disagree about where
+//! the request ends.
 
 use bumpalo::Bump;
 
@@ -42,10 +43,10 @@ pub(super) struct Line {
 }
 
 impl Expected {
-    /// The line at the start of `input`; `None` until it is complete.
+    /// Parses the line at the start of `input`; `None` until the line is complete.
     ///
     /// # Errors
-    /// The answer to an invalid one, behind which nothing can be understood.
+    /// The error reply for an invalid line. The input after such a line cannot be parsed.
     pub(super) fn line(self, input: &[u8]) -> Result<Option<Line>, Refusal> {
         let allowed = &input[..input.len().min(LINE_BYTES_MAX)];
         let Some(end) = memchr::memchr(b'\n', allowed) else {
@@ -101,10 +102,11 @@ pub(super) enum Arrival<'b> {
 }
 
 impl Scan {
-    /// Reads on in `body`, which is all that has arrived of one that may have `bytes_max` bytes of data.
+    /// Continues scanning `body`, the bytes received so far of a body with at most `bytes_max`
+    /// bytes of data.
     ///
     /// # Errors
-    /// The answer to an invalid one.
+    /// The error reply for an invalid body.
     pub(super) fn advance<'b>(
         &mut self,
         body: &[u8],

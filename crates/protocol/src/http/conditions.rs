@@ -1,8 +1,9 @@
-//! What decides how much of a value a read is sent: `If-Match`, `If-None-Match`, `Range` and `If-Range` (RFC 9110, sections
-//! 13 and 14).
+//! Conditional and range reads over HTTP: `If-Match`, `If-None-Match`, `Range` and `If-Range` (RFC
+//! 9110, sections 13 and 14).
 //!
-//! They are judged when the item is found, so they travel as the tail of the reply. A range is cut from the answer
-//! to a plain read, so that it has the token, TTL and consistency of one.
+//! The conditions are evaluated once the item is found, so they travel in the tail of the reply
+//! context. A range is cut from the response to a plain read, and so has the same token, TTL and
+//! consistency.
 
 use std::ops::Range;
 

@@ -1,8 +1,9 @@
-//! Requests to steps.
+//! Decodes HTTP requests into `Step`s.
 //!
-//! Each request says who makes it, since a proxy sends those of many users over one connection. One whose
-//! credentials are not those of the last is preceded by a login. That step, and `100 Continue`, consume nothing:
-//! the request is read again afterwards.
+//! Each request carries its own credentials, since a proxy sends the requests of many users over
+//! one connection. If the credentials differ from those of the previous request, a login step comes
+//! first. The login step and `100 Continue` consume no input: the request is parsed again
+//! afterwards.
 
 use base64ct::{Base64, Encoding};
 
@@ -21,7 +22,7 @@ use bodies::Unfinished;
 
 /// This interface in OpenAPI's terms. `tests/server/http/description.rs` compares it with what a server does.
 const DESCRIPTION: &[u8] = include_bytes!("openapi.json");
-/// Most characters that are told of what is wrong with JSON, which may quote it.
+/// Maximum number of characters in a JSON error message, which may quote the input.
 const COMPLAINT_CHARS_MAX: usize = 300;
 
 const UNAUTHORIZED: Refusal = Refusal::new(
@@ -38,7 +39,7 @@ pub struct HttpDecoder {
     stage: Stage,
     /// The stage before the last step.
     before: Stage,
-    /// `None` where nobody has to log in.
+    /// `None` if no authentication is required.
     guard: Option<Box<Guard>>,
     unfinished: Option<Box<Unfinished>>,
 }
@@ -48,17 +49,17 @@ pub struct HttpDecoder {
 enum Stage {
     #[default]
     New,
-    /// A login was asked for, and nobody has been admitted since.
+    /// A login was requested and has not succeeded yet.
     LoggingIn,
     /// The login was right, but its user may have no more.
     OverQuota,
-    /// The client has been told to send its body.
+    /// `100 Continue` has been sent to the client.
     Continued,
     /// The last request has been taken.
     Ended,
 }
 
-/// Who is logged in.
+/// The authentication state of a connection.
 #[derive(Debug)]
 struct Guard {
     admitted: Admitted,
@@ -73,7 +74,7 @@ enum Admitted {
     Certified,
     /// The user of the Authorization field with this hash.
     Field(blake3::Hash),
-    /// The same, who has to prove it again.
+    /// The same user, but the credentials must be verified again.
     Formerly,
 }
 
@@ -217,8 +218,8 @@ impl HttpDecoder {
         head.expects_continue && self.stage != Stage::Continued
     }
 
-    /// The step of a store whose value of at least this many bytes is too long. It is still performed, to remove
-    /// the old value.
+    /// The step for a store whose value, of at least this many bytes, is too long. The store still
+    /// executes, to remove the old value.
     #[cold]
     fn refuse_value<'b>(
         &mut self,
@@ -267,8 +268,9 @@ impl HttpDecoder {
         Step::Reply { consumed: head.bytes.max(1), reply, skip }
     }
 
-    /// Ends a request whose body is not wanted. Returns how it is answered, and the bytes to drop. A client that
-    /// waits to be asked for its body may send it or not, so nothing behind it could be understood.
+    /// Ends a request whose body is not needed. Returns the framing of the reply and the number of
+    /// bytes to drop. A client that waits for `100 Continue` may or may not send the body, so the
+    /// following input cannot be parsed.
     fn end_without_body(&mut self, head: &Head<'_>) -> (Framing, u64) {
         let is_in_doubt = self.is_awaited(head) && head.has_body();
         let (framing, skip) = match is_in_doubt {

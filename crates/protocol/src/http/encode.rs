@@ -1,4 +1,4 @@
-//! Answers to responses.
+//! Encodes responses as HTTP replies.
 
 use std::ops::Range;
 
@@ -9,10 +9,11 @@ use crate::{AdminReply, Output, ReplyContext};
 use ringlane_types::request::{Hit, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
 
-/// The answer with a longer value than this says that ranges are served. For others it is not worth the bytes.
+/// Replies with a longer value advertise range support. For shorter values the header is not worth
+/// its bytes.
 const UNRANGED_BYTES_MAX: u32 = 1 << 10;
 
-/// Writes the answer to one request.
+/// Writes the reply to one request.
 #[inline(never)]
 pub(crate) fn encode(
     form: HttpForm,
@@ -102,14 +103,14 @@ fn part(form: HttpForm, hit: &Hit<'_>, range: Range<u32>, now: Instant, out: &mu
     }
 }
 
-/// Writes the outcome of a command for the node. A login has none: its request is answered next.
+/// Writes the outcome of a node command. A login writes nothing: the reply to its request follows.
 pub(crate) fn encode_admin(form: HttpForm, reply: AdminReply, out: &mut impl Output) {
     if let AdminReply::Forbidden(_) = reply {
         refuse(FORBIDDEN.status, FORBIDDEN.sentence, form.framing, out);
     }
 }
 
-/// Writes the answer that is an error.
+/// Writes an error reply.
 #[cold]
 pub(super) fn refuse(status: &str, sentence: &str, framing: Framing, out: &mut impl Output) {
     let (media_type, line) = match framing.is_json {
@@ -119,7 +120,7 @@ pub(super) fn refuse(status: &str, sentence: &str, framing: Framing, out: &mut i
     page(status, media_type, &[&line[..], &b"\n"[..]].concat(), framing, out);
 }
 
-/// Writes an answer that tells of no item.
+/// Writes a reply that is not about an item.
 pub(super) fn page(
     status: &str,
     media_type: &str,

@@ -1,7 +1,8 @@
-//! The head of a request to either HTTP port: where it ends, and the fields that matter.
+//! Parses the request line and the relevant headers of a request to either HTTP port, and finds
+//! where they end.
 //!
-//! Whatever could make a proxy and this node disagree about the end of a request is refused, and ends the
-//! connection (RFC 9112, section 6.3).
+//! Any input that could make a proxy and this node disagree about the end of a request is rejected,
+//! and closes the connection (RFC 9112, section 6.3).
 
 use super::{Framing, JSON, Persistence, RAW, Refusal};
 use crate::numbers::digits;
@@ -53,10 +54,10 @@ pub struct Head<'b> {
 }
 
 impl<'b> Head<'b> {
-    /// The head at the start of `input`; `None` until it is complete.
+    /// Parses the head at the start of `input`; `None` until the head is complete.
     ///
     /// # Errors
-    /// The answer to an invalid one, behind which nothing can be understood.
+    /// The error reply for an invalid head. The input after such a head cannot be parsed.
     pub fn parse(input: &'b [u8]) -> Result<Option<Self>, Refusal> {
         let allowed = &input[..input.len().min(HEAD_BYTES_MAX)];
         let mut fields = [const { std::mem::MaybeUninit::uninit() }; FIELDS_MAX];

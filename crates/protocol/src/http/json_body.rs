@@ -1,7 +1,9 @@
-//! Bodies of JSON: an item that is stored, and what a batch has in common with it.
+//! Parses JSON request bodies: an item to store, and the fields that batch operations share with
+//! it.
 //!
-//! A string is stored as its bytes, so that all protocols read the same. Any other value is stored as its text, and
-//! marked by its client flags, so that it comes back as what it was.
+//! A JSON string is stored as its bytes, so that all protocols read the same value. Any other JSON
+//! value is stored as its text and marked in the client flags, so that it is returned with its
+//! original type.
 
 use base64ct::{Base64, Encoding};
 use serde::Deserialize;
@@ -11,7 +13,8 @@ use crate::Context;
 use ringlane_types::request::{Body, Store};
 use ringlane_types::time::Deadline;
 
-/// Longest body of JSON, and longest value in an answer of JSON, in bytes: each is read in one go.
+/// Maximum length in bytes of a JSON body, and of a value in a JSON reply: each is processed in one
+/// go.
 pub(super) const JSON_BYTES_MAX: u64 = 256 << 10;
 /// The client flags of a value that is a text of JSON. Libraries name their types by the lower 16 bits.
 pub(super) const JSON_FLAGS: u32 = 1 << 24;

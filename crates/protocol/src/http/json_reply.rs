@@ -1,7 +1,7 @@
-//! Answers in JSON: an object for each operation, alone or in the list of a batch.
+//! Encodes HTTP replies as JSON: one object per operation, alone or in the list of a batch.
 //!
-//! The length of a batch's response is not known when its first result is due, so that is sent in chunks, one for each
-//! result, or ends with the connection.
+//! The length of a batch's reply is unknown when its first result is due, so the reply is either
+//! chunked, with one chunk per result, or ends when the connection closes.
 
 use base64ct::{Base64, Encoding};
 use serde::Serialize;
@@ -25,7 +25,7 @@ const TOO_LONG: Refusal = Refusal::new(
 /// The response to a batch without operations has this body.
 pub(super) const NO_RESULTS: &[u8] = b"{\"results\":[]}\n";
 
-/// Writes the answer to one request, or to one operation of a batch, whose key is the `tail`.
+/// Writes the reply to one request, or to one operation of a batch, whose key is the `tail`.
 #[inline(never)]
 pub(super) fn encode(
     form: HttpForm,
@@ -61,7 +61,7 @@ pub(super) fn encode(
     [lines.as_bytes(), &body, b"\n"].into_iter().for_each(|part| out.bytes(part));
 }
 
-/// The body that tells of an error, without the end of its line.
+/// The body of an error reply, without the line ending.
 pub(super) fn error(status: &str, sentence: &str) -> Vec<u8> {
     let mut object = Object::default();
     object.error(status, sentence);
@@ -107,7 +107,7 @@ impl Object {
         self.0
     }
 
-    /// Tells how an operation has ended, and returns its status.
+    /// Writes the outcome of an operation, and returns its status.
     fn outcome(&mut self, form: HttpForm, response: &Response<'_>, now: Instant) -> &'static str {
         let failure = match response {
             Response::Hit(hit) if hit.value.len() as u64 > JSON_BYTES_MAX => Some(TOO_LONG),

@@ -1,4 +1,4 @@
-//! What raw answers and those in JSON have in common: their status, and the lines of their head.
+//! Builds the HTTP status line and headers, for both raw and JSON replies.
 
 use super::{Framing, HttpForm, Persistence, Refusal};
 use crate::line_buffer::LineBuffer;
@@ -12,10 +12,10 @@ pub(super) type Lines = LineBuffer<576>;
 /// Media type of a line of text.
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 const UNAVAILABLE: &str = "503 Service Unavailable\r\nRetry-After: 1";
-/// The answer to a request whose condition does not hold.
+/// The reply to a request whose precondition fails.
 pub(super) const FAILED_CONDITION: Refusal =
     Refusal::new("412 Precondition Failed", "the item is not as the condition says");
-/// The answer to a user who lacks a right.
+/// The reply to a user that lacks a permission.
 pub(super) const FORBIDDEN: Refusal = Refusal::new("403 Forbidden", "permission denied");
 
 /// Whether there is no such item, and no condition has asked for one.
@@ -51,7 +51,7 @@ pub(super) fn refusal(response: &Response<'_>) -> Refusal {
     Refusal::new(status, sentence)
 }
 
-/// Tells a client that the item which it has is the present one.
+/// Writes `304 Not Modified`: the client's copy of the item is current.
 pub(super) fn not_modified(form: HttpForm, hit: &Hit<'_>, now: Instant, out: &mut impl Output) {
     let mut lines = Lines::new();
     lines.begin("304 Not Modified", form.framing);
@@ -106,7 +106,7 @@ impl Lines {
         }
     }
 
-    /// Ends the head of an answer with a body.
+    /// Ends the headers of a reply that has a body.
     #[inline]
     pub(super) fn content(&mut self, media_type: &str, bytes: usize) {
         // Browsers then keep the body from the `<script>` and `<img>` of other sites.

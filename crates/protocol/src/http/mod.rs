@@ -1,10 +1,12 @@
-//! Items over HTTP/1.1 (RFC 9110 and 9112), specified in `docs/reference/http.md`.
+//! Access to items over HTTP/1.1 (RFC 9110 and 9112), specified in `docs/reference/http.md`.
 //!
-//! A request stands for one of memcached's commands, as an opcode of the classic binary protocol does, so rights,
-//! statistics and replication need no rows of their own. `head` finds what a request says, `route` what that
-//! asks for, and `decode` follows a connection from one request to the next. `openapi.json` describes all of it
-//! to programs.
-//! Refused: a server framework on another executor, from which every request would have to cross to a core.
+//! Each request maps to a memcached command, as an opcode of the classic binary protocol does, so
+//! permissions, statistics and replication need no separate table rows. `head` parses the request
+//! line and headers, `route` maps them to an operation, and `decode` tracks a connection from one
+//! request to the next. `openapi.json` is the machine-readable description of the API.
+//!
+//! Rejected alternative: a server framework on another executor, from which every request would
+//! have to cross to a core.
 
 use crate::{Limits, MemcachedCommand};
 use ringlane_types::request::{Consistency, Hit, Marks};
@@ -57,7 +59,8 @@ impl HttpForm {
         Self { command, consistency, replicas, framing, place: None }
     }
 
-    /// Whether the answer has a value in another form than its item, from which it so cannot be sent.
+    /// Whether the reply re-encodes the value, which therefore cannot be sent directly from the
+    /// item.
     #[inline]
     pub fn copies_value(self) -> bool {
         self.framing.is_json && self.command == MemcachedCommand::Get
@@ -76,7 +79,7 @@ struct Place {
     is_last: bool,
 }
 
-/// What every answer depends on, even a refusal.
+/// The request properties that every reply depends on, even an error.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Framing {
     /// The method is HEAD.
@@ -85,18 +88,19 @@ struct Framing {
     persistence: Persistence,
 }
 
-/// What becomes of a connection after an answer.
+/// Whether the connection stays open after a reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Persistence {
     /// It stays open, as is usual in HTTP/1.1.
     Open,
-    /// It stays open, which a client of HTTP/1.0 has asked for and must be told.
+    /// The connection stays open at the request of an HTTP/1.0 client, and the reply must confirm
+    /// that.
     KeepAlive,
     #[default]
     Close,
 }
 
-/// An answer that is an error.
+/// An error reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// Code and reason, and any fields that this status requires.

@@ -1,4 +1,5 @@
-//! What a request asks for: its method, path, parameters and conditions as an operation on one key, mostly.
+//! Routes an HTTP request: maps its method, path, parameters and conditions to an operation,
+//! usually on one key.
 
 use bumpalo::Bump;
 
@@ -54,10 +55,10 @@ struct Parameters {
     delta: Option<(u64, bool)>,
 }
 
-/// What `head` asks for.
+/// Maps `head` to the requested operation.
 ///
 /// # Errors
-/// The answer to one that asks for nothing known.
+/// The error reply for a request that maps to no known operation.
 pub(super) fn route<'b>(head: &Head<'b>, context: &Context<'b>) -> Result<Routed<'b>, Refusal> {
     if head.has_origin || head.is_cross_origin {
         return Err(FROM_PAGE);

@@ -1,5 +1,8 @@
-//! What strangers may say, in every protocol, and what they are answered. memcached's and Redis' answers were
-//! recorded from memcached 1.6.18 and Redis 7.0.15, started with a password.
+//! Tests which commands unauthenticated clients may send in each protocol, and the replies that
+//! they get.
+//!
+//! The expected replies were recorded from memcached 1.6.18 and Redis 7.0.15, started with a
+//! password.
 
 use crate::login_step::LOGIN_BYTES_MAX;
 use crate::pieces::asked;
@@ -34,7 +37,7 @@ fn hello(value: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Whether a step is an answer with these words in it.
+/// Whether a step is a reply that contains this text.
 fn says(step: &str, words: &str) -> bool {
     let bytes = format!("{:?}", words.as_bytes());
     step.contains(bytes.trim_matches(['[', ']']))
@@ -131,7 +134,7 @@ fn the_compact_protocol_logs_in_by_hello() {
     }
 }
 
-/// Feeds the decoder and lets in whoever asks for it. Returns its steps.
+/// Feeds the decoder and accepts every login. Returns the decoder's steps.
 fn let_in(decoder: &mut Decoder, input: &[u8]) -> Vec<String> {
     let (limits, scratch) = (Limits::default(), Bump::new());
     let now = crate::pieces::NOW;

@@ -1,4 +1,4 @@
-//! Request packets to steps.
+//! Decodes request packets of the classic memcached binary protocol into `Step`s.
 
 use super::{Command, HEADER_BYTES, MemcachedBinaryForm, REQUEST_MAGIC, Status, opcode};
 use crate::{AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step};
@@ -12,18 +12,19 @@ use ringlane_types::time::{Deadline, Instant};
 /// The exptime that prevents an increment or decrement from creating a missing item.
 const DO_NOT_CREATE: u32 = 0xffff_ffff;
 
-/// The answer to VERSION, the same text as the text protocol's.
+/// The reply to VERSION, with the same text as in the text protocol.
 const VERSION: &[u8] = crate::VERSION.as_bytes();
 
 /// An error in a packet. (A byte other than the magic at the start of a packet closes the
-/// connection without an answer.)
+/// connection without a reply.)
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemcachedBinaryError {
-    /// Key and extras longer than the body they are part of. Answered as an unknown command, then
-    /// the connection is closed.
+    /// Key and extras are longer than the body that contains them. The reply is that for an unknown
+    /// command, and then the connection is closed.
     Lengths,
     /// Extras, key or value of a length that the command does not allow, or a key of more than
-    /// [`MEMCACHED_KEY_BYTES_MAX`] bytes. Answered "Invalid arguments", then the connection is closed.
+    /// [`MEMCACHED_KEY_BYTES_MAX`] bytes. The reply is "Invalid arguments", and then the connection
+    /// is closed.
     Arguments,
     /// An unsupported command. Its body is dropped and the connection stays open.
     Command,
@@ -32,7 +33,7 @@ pub enum MemcachedBinaryError {
 /// State of one connection's decoder.
 #[derive(Debug, Default)]
 pub struct MemcachedBinaryDecoder {
-    /// The final answer has been sent.
+    /// The final reply has been sent.
     closing: bool,
 }
 
@@ -116,7 +117,8 @@ impl MemcachedBinaryDecoder {
         }
     }
 
-    /// Answers a faulty packet; all but an unknown command also end the connection.
+    /// Replies to a malformed packet. Every error except an unknown command also closes the
+    /// connection.
     #[cold]
     fn refuse<'b>(
         &mut self,
@@ -144,8 +146,8 @@ impl MemcachedBinaryDecoder {
         }
     }
 
-    /// Makes an answer the final one. A byte of its packet is left in the input, so that the caller
-    /// calls again and gets the close.
+    /// Makes a reply the final one. One byte of its packet stays in the input, so that the caller
+    /// calls again and gets the close step.
     fn close_after<'b>(&mut self, step: Step<'b>) -> Step<'b> {
         self.closing = true;
         match step {

@@ -1,4 +1,4 @@
-//! Answers to response packets.
+//! Encodes responses as packets of the classic memcached binary protocol.
 
 use super::{Command, HEADER_BYTES, MemcachedBinaryForm, Status, opcode};
 use crate::{AdminReply, Output, ReplyContext};
@@ -7,7 +7,7 @@ use ringlane_types::request::{Hit, Response};
 /// Bytes of a hit's extras: the client flags.
 const FLAGS_BYTES: usize = 4;
 
-/// Writes the answer to one request.
+/// Writes the reply to one request.
 #[inline]
 pub fn encode(
     form: MemcachedBinaryForm,

@@ -1,11 +1,12 @@
-//! How the classic binary protocol logs in: SASL with the mechanism PLAIN.
+//! Authentication in the classic memcached binary protocol: SASL with the mechanism PLAIN.
 //!
 //! ```text
 //! SASL_LIST                                        ->  "PLAIN"
 //! SASL_AUTH "PLAIN", "\\0user\\0password"            ->  "Authenticated", or Auth failure
 //! ```
 //!
-//! A client that sends nothing with SASL_AUTH is asked to go on, and sends the same with SASL_STEP.
+//! A client that sends no data with SASL_AUTH is asked to continue, and sends its credentials with
+//! SASL_STEP.
 
 use super::decode::{error_packet, packet_bytes};
 use super::{HEADER_BYTES, MemcachedBinaryForm, REQUEST_MAGIC, Status, opcode};
@@ -63,7 +64,7 @@ pub(crate) fn log_in<'b>(input: &'b [u8], context: &Context<'b>) -> LoginStep<'b
     })
 }
 
-/// Reads `[on behalf of whom] NUL user NUL password`. Nobody may act for others.
+/// Parses `[authzid] NUL user NUL password`. A user cannot act on behalf of another user.
 fn plain(message: &[u8]) -> Option<Credentials<'_>> {
     let mut parts = message.splitn(3, |&byte| byte == 0);
     let (acts_as, user, password) = (parts.next()?, parts.next()?, parts.next()?);

@@ -1,20 +1,20 @@
 //! The classic memcached binary protocol, as memcached 1.6 serves it.
 //!
-//! Deprecated and frozen upstream, but several widely used clients speak nothing else. Numbers are
-//! big-endian:
+//! The protocol is deprecated and frozen upstream, but several widely used clients support no
+//! other. Numbers are big-endian:
 //!
 //! ```text
 //! magic u8 | opcode u8 | key length u16 | extras length u8 | data type u8 | status u16
 //! | body length u32 | opaque u32 | cas u64 | extras | key | value
 //! ```
 //!
-//! The magic is 0x80 in requests and 0x81 in responses; a request has a reserved field where a
-//! response has its status, and the body is extras, key and value together. A quiet command leaves
-//! a miss unanswered if it reads and success if it writes; its errors are answered.
+//! The magic is 0x80 in requests and 0x81 in responses. A request has a reserved field where a
+//! response has its status, and the body consists of extras, key and value. A quiet read has no
+//! reply on a miss, and a quiet write has no reply on success; errors always get a reply.
 //!
-//! memcached's bugs are not copied: it drops too many bytes after an unknown command that has a
-//! key, and reads an unexpected value of `stat` or `touch` as the next header. VERBOSITY, which the
-//! protocol defines and memcached lacks, is supported.
+//! Ringlane does not copy two bugs: memcached drops too many bytes after an unknown command that
+//! has a key, and reads an unexpected value of `stat` or `touch` as the next header. VERBOSITY,
+//! which the protocol defines and memcached lacks, is supported.
 
 mod decode;
 mod encode;
@@ -99,8 +99,8 @@ impl MemcachedBinaryForm {
         self.opcode
     }
 
-    /// The command, quiet or not. `None` for an unsupported one; SASL commands are among them, as in
-    /// memcached, where nobody has to log in or the client has done it.
+    /// The command, quiet or not. `None` if the opcode is unsupported. As in memcached, that
+    /// includes the SASL commands when no login is required or the client has already logged in.
     #[inline]
     pub(super) fn command(self) -> Option<Command> {
         Some(match self.opcode {
@@ -125,7 +125,7 @@ impl MemcachedBinaryForm {
         })
     }
 
-    /// Whether a miss (of a read) or success (of a write) goes unanswered.
+    /// Whether the reply is suppressed for a miss (of a read) or a success (of a write).
     #[inline]
     fn is_quiet(self) -> bool {
         matches!(
@@ -135,7 +135,7 @@ impl MemcachedBinaryForm {
         )
     }
 
-    /// Whether the answer repeats the key.
+    /// Whether the reply echoes the key.
     #[inline]
     fn repeats_key(self) -> bool {
         matches!(self.opcode, opcode::GETK | opcode::GETKQ | opcode::GATK | opcode::GATKQ)

@@ -1,4 +1,5 @@
-//! What the decoder makes of packets, and the bytes memcached 1.6.18 was seen to answer.
+//! Tests the classic binary decoder, and compares replies with the bytes that memcached 1.6.18
+//! sent.
 
 use bumpalo::Bump;
 use ringlane_seeded::collection::vec;
@@ -82,7 +83,7 @@ fn operation_of(sent: Sent<'_>) -> String {
     })
 }
 
-/// The bytes that answer `sent` when the shard says `response`.
+/// The reply to `sent` when the shard returns `response`.
 fn replied(sent: Sent<'_>, response: &Response<'_>) -> Vec<u8> {
     with_step(&sent.bytes(), |_, step| match step {
         Step::Request { reply_context, .. } => {
@@ -94,8 +95,8 @@ fn replied(sent: Sent<'_>, response: &Response<'_>) -> Vec<u8> {
     })
 }
 
-/// The bytes that answer `bytes` at once, what is left of `bytes`, and whether the connection
-/// then closes.
+/// The immediate reply to `bytes`, how many of the bytes remain, and whether the connection then
+/// closes.
 fn refused(bytes: &[u8]) -> (Vec<u8>, i64, bool) {
     with_step(bytes, |decoder, step| match step {
         Step::Reply { consumed, reply: ImmediateReply::Bytes(reply), skip } => {

@@ -1,4 +1,5 @@
-//! What answers a request that has waited.
+//! The results that complete a waiting request in a connection's pipeline, including the parts of a
+//! long reply.
 
 use super::Pipeline;
 use crate::command_stats::Failure;
@@ -10,30 +11,31 @@ use ringlane_types::data::EncodedResp;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
-/// What answers a waiting request.
+/// The result that completes a waiting request.
 #[derive(Clone, Copy)]
 pub enum Completion<'r> {
     /// The owner of the key.
     Response(&'r Response<'r>),
-    /// Nobody: what followed its data block was not the end of a block.
+    /// The request did not execute: its data block lacked a valid terminator.
     BadDataChunk,
-    /// The node: this writes the answer.
+    /// A result from the node: this callback writes the reply.
     Custom(&'r dyn Fn(&ReplyContext<'_>, &mut dyn Output)),
 }
 
-/// A part of a long answer to a client of Redis.
+/// One part of a long reply to a Redis client.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyPart<'p> {
     /// Its items.
     pub data: EncodedResp<'p>,
-    /// It begins the answer.
+    /// Whether this part begins the reply.
     pub is_first: bool,
     /// The request for the next part, as the codec writes it, and the length with which that is deferred.
     pub next: Option<(&'p [u8], u32)>,
 }
 
 impl Pipeline {
-    /// Writes a part of the answer to the oldest request. Until the last one that stays, so that nothing comes between.
+    /// Writes one part of the reply to the oldest request. The request keeps its slot until the
+    /// last part, so that no other reply is interleaved.
     #[cold]
     pub fn complete_part(&mut self, part: &ReplyPart<'_>, now: Instant, out: &mut impl Output) {
         let ReplyForm::Resp(form) =
@@ -53,7 +55,7 @@ impl Pipeline {
 }
 
 impl Completion<'_> {
-    /// Bytes of the answer, in so far as they can be many.
+    /// Length of the reply's value for a hit; 0 for other replies.
     pub(super) fn long_bytes(&self) -> usize {
         match self {
             Completion::Response(Response::Hit(hit)) => hit.value.len(),
@@ -71,7 +73,7 @@ impl Completion<'_> {
         }
     }
 
-    /// What it adds to the answer of its command, if the request is a part of one.
+    /// The contribution to the command's reply, if the request is one part of a multi-key command.
     #[inline]
     pub(super) fn part(&self, form: &ReplyForm) -> Option<Outcome> {
         match self {

@@ -1,18 +1,19 @@
-//! Which requests of a connection must not overtake one another.
+//! Determines which pipelined requests of a connection must not overtake one another.
 //!
-//! A request is *loose* while it may come to happen later than those behind it. Requests for the same
-//! key are compared by a tag of its hash, and reads with changes only, since reads may change places.
+//! A request is *loose* while it may still execute after later requests. Keys are compared by a tag
+//! of their hash. Two requests for the same key conflict only if at least one is a write, since
+//! reads may be reordered.
 
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::Request;
 
-/// By what a later request can tell whether it must not overtake this one. The default is that of a
-/// request that is not loose.
+/// The data from which a later request determines whether it may overtake this request. The default
+/// describes a request that is not loose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Order {
     /// Of the key's hash, and never 0; 0 for requests that are not loose.
     tag: u32,
-    /// Performing it may change the item.
+    /// Whether executing the request may change the item.
     changes: bool,
 }
 

@@ -1,13 +1,15 @@
-//! Sums over the slots of a pipeline, so that its limits need no walk.
+//! Running totals over the slots of a connection's pipeline, so that limit checks need no
+//! iteration.
 
 use super::{Allowed, Deferred, Slot, State};
 
 /// What all slots together hold or may still bring.
 #[derive(Debug, Default)]
 pub(super) struct Sums {
-    /// Bytes of answers that came early, and of deferred requests.
+    /// Bytes of early replies and of deferred requests.
     pub(super) apart_bytes: usize,
-    /// Allowances of the requests on their way, but for those that were alone when they went.
+    /// Sum of the reply limits of in-flight requests, except requests that entered an empty
+    /// pipeline.
     pub(super) allowed_bytes: usize,
     /// Bytes that were set aside for requests on their way.
     pub(super) reserved_bytes: usize,

@@ -1,4 +1,4 @@
-//! One rule each.
+//! Unit tests of the reply pipeline, one for each rule.
 
 use std::collections::BTreeSet;
 
@@ -105,7 +105,7 @@ fn early_answers_come_into_room_that_earlier_ones_had() {
 const REQUESTS_MAX: usize = 1024;
 const BYTES_MAX: usize = 1 << 20;
 
-/// Lets one more read go, as far as the pipeline is concerned; returns its number and allowance.
+/// Adds one more in-flight read to the pipeline; returns its sequence number and reply limit.
 fn read(pipeline: &mut Pipeline, key: &str) -> (u32, Allowed) {
     let allowed = pipeline.reply_limit(BYTES_MAX, |_, _| true);
     let (limits, scratch) = (Limits::default(), Bump::new());
@@ -280,7 +280,7 @@ fn short_hit() -> Hit<'static> {
     }
 }
 
-/// The forms of an MDELETE of this many keys that wants one answer.
+/// The reply forms of an MDELETE of this many keys with a single summary reply.
 fn parts(count: u32) -> Vec<ReplyForm> {
     let mut bytes = Vec::new();
     let frame = Frame { flags: request_flags::SUMMARY, ..Frame::new(Opcode::Mdelete, 7) };
@@ -329,7 +329,7 @@ fn parts_answered_in_any_order_become_one_answer() {
 #[test]
 fn a_summary_counts_nothing_of_one_that_ended_early() {
     let (mut pipeline, mut out) = (Pipeline::default(), Vec::new());
-    // Its last entry was malformed and had an answer of its own.
+    // The request's last entry was malformed and had its own reply.
     pipeline.push_part(parts(3)[0], &Response::TooLarge, &mut out);
     for form in parts(2) {
         pipeline.push_part(form, &Response::Deleted, &mut out);

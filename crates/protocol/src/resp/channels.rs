@@ -1,4 +1,5 @@
-//! Commands on channels: what they ask, and how subscriptions are confirmed.
+//! Decoded Pub/Sub commands (SUBSCRIBE, PUBLISH and others) and CLIENT TRACKING, and the encoding
+//! of their confirmations and pushes.
 
 use super::encode::number;
 use super::{RespCommand, RespForm};
@@ -6,7 +7,8 @@ use crate::Output;
 use ringlane_types::call::Arguments;
 use ringlane_types::channel::ChannelKind;
 
-/// What a connection wants of channels. Its core performs it at once, behind unanswered requests.
+/// A Pub/Sub command. The connection's core executes the command directly, after the pending
+/// requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelCommand<'b> {
     /// Subscribe to one name.
@@ -15,9 +17,9 @@ pub enum ChannelCommand<'b> {
     Unsubscribe(ChannelKind, &'b [u8]),
     /// End all subscriptions of a kind.
     UnsubscribeAll(ChannelKind),
-    /// End all subscriptions of any kind without a word, and tell of no more changes: RESET.
+    /// RESET: end all subscriptions without confirmations, and stop client tracking.
     Forget,
-    /// Tell of changes of keys: CLIENT TRACKING.
+    /// CLIENT TRACKING: notify the client when keys change.
     Track(Tracking<'b>),
     /// Send a message to all subscribers of a channel.
     Publish {
@@ -40,7 +42,8 @@ pub enum TrackingMode {
     Reads,
     /// Those of keys that it has read by commands behind CLIENT CACHING YES.
     OptIn,
-    /// Those of keys that it has read, but for commands behind CLIENT CACHING NO.
+    /// Changes to keys that the client has read, except by a command that follows CLIENT CACHING
+    /// NO.
     OptOut,
     /// Those of all keys with certain prefixes.
     Broadcast,
@@ -49,13 +52,13 @@ pub enum TrackingMode {
 /// What a client wants by CLIENT TRACKING.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tracking<'b> {
-    /// Of which changes it is told.
+    /// Which changes the client is notified of.
     pub mode: TrackingMode,
-    /// It is not told of its own.
+    /// NOLOOP: the client is not notified of its own changes.
     pub no_loop: bool,
     /// More prefixes of keys, for [`TrackingMode::Broadcast`].
     pub prefixes: Arguments<'b>,
-    /// The id of the connection that is told instead; 0 for none.
+    /// The id of the connection that receives the invalidations instead; 0 for none.
     pub redirect: i64,
 }
 

@@ -1,4 +1,4 @@
-//! CLIENT LIST and CLIENT KILL: which clients they are about.
+//! Parses the filters that select clients for CLIENT LIST and CLIENT KILL.
 
 use super::ClientAction;
 use super::options::{Refusal, SYNTAX, integer, shown};

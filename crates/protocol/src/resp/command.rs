@@ -1,12 +1,13 @@
-//! The one table of Redis' commands.
+//! The single table of Redis commands.
 //!
-//! To add one, add its row here. What works on one key and has no operation of its own calls a function, see
-//! [`ringlane_types::call`]: a row that ends in `=> FUNCTION` passes on the arguments as they were sent. The
-//! others have an arm in `decode`.
+//! To add a command, add its row here. A single-key command without its own operation runs as a key
+//! command, see
+//! [`ringlane_types::call`]: a row that ends in `=> NAME` passes the arguments unchanged to that `KeyCommand`. The
+//! other commands have a match arm in `decode`.
 //!
-//! A subcommand is a command with a row of its own, `CLIENT|KILL`, since its keys, its number of words and
-//! what a user must be allowed differ from those of its siblings. The row of the command above it says only
-//! that there are some.
+//! A subcommand such as `CLIENT|KILL` has its own row, since its keys, arity and required
+//! permissions differ from those of its siblings. The row of the parent command only records that
+//! subcommands exist.
 //!
 //! Longer than 600 lines: a row for each command, in one place.
 
@@ -106,7 +107,7 @@ const fn text(name: &'static [u8]) -> &'static str {
     }
 }
 
-/// Room for the longest name of a command, in two vectors.
+/// Buffer size for the longest command name: two vectors.
 const NAME_BYTES_MAX: usize = 32;
 
 impl RespCommand {
@@ -142,7 +143,7 @@ impl RespCommand {
         )
     }
 
-    /// Whether its answer may be a list of pairs.
+    /// Whether the command's reply may be a list of pairs.
     pub(crate) fn lists_pairs(self) -> bool {
         if matches!(self, Self::ZInter | Self::ZUnion | Self::ZDiff) {
             return true;
@@ -154,7 +155,8 @@ impl RespCommand {
         })
     }
 
-    /// Whether a null in its answer stands for a list, which version 2 tells from a string.
+    /// Whether a null in the command's reply is a null array, which RESP2 distinguishes from a null
+    /// string.
     pub(crate) fn lacks_a_list(self) -> bool {
         use RespCommand::*;
         matches!(self, LMPop | ZMPop | BLMPop | BZMPop | XRead | XReadGroup | XRange | XRevRange)
@@ -816,7 +818,7 @@ commands! {
     ConfigSet "CONFIG|SET" -4 "NAME VALUE...", None, Keys::NONE, ADMIN;
     /// Resets the statistics.
     ConfigResetStat "CONFIG|RESETSTAT" 2 "", None, Keys::NONE, ADMIN;
-    /// Is refused: the file of settings is the operator's.
+    /// Always rejected: the configuration file belongs to the operator.
     ConfigRewrite "CONFIG|REWRITE" 2 "", None, Keys::NONE, ADMIN;
     /// Describes these subcommands.
     ConfigHelp "CONFIG|HELP" 2 "", None, Keys::NONE, ABOVE;

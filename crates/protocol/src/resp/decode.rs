@@ -1,25 +1,26 @@
-//! Arrays of byte strings, and lines, to steps.
+//! Decodes Redis commands, as RESP arrays or inline, into `Step`s.
 //!
-//! A command is decoded once it has wholly arrived; only a long value of a store is received apart (`long_values`).
-//! The table of commands says by categories and keys which file decodes one:
+//! A command is decoded once it has arrived completely; only the long value of a store is received
+//! separately (`long_values`). A command's categories and keys in the command table select the
+//! module that decodes it:
 //!
-//! | commands | file |
+//! | commands | module |
 //! | --- | --- |
-//! | on channels | `channels` |
-//! | about transactions | `transaction` |
-//! | about scripts, and of scripts | `scripts` |
-//! | that store what comes of other keys' values | `transfer` |
+//! | Pub/Sub | `channels` |
+//! | transactions | `transaction` |
+//! | scripting, and commands that scripts issue | `scripts` |
+//! | that store a result computed from other keys' values | `transfer` |
 //! | on several collections | `program` |
-//! | that wait for elements | `waiting` |
+//! | blocking | `waiting` |
 //! | on several keys | `multi_key` |
-//! | about the connection | `connection` |
+//! | connection management | `connection` |
 //! | about slots and nodes | `cluster` |
-//! | about users | `acl`, which also refuses what a user may not say |
+//! | about users | `acl`, which also rejects commands that a user may not run |
 //! | without keys | `node` |
-//! | on a key whatever its type is | `keys` |
+//! | on a key of any type | `keys` |
 //! | on a string | `strings` |
 //!
-//! The most common ones are recognised before all that: `fast_path`.
+//! `fast_path` recognises the most common commands before this dispatch.
 
 use std::sync::Arc;
 
@@ -92,7 +93,7 @@ pub struct RespDecoder {
     transaction: Option<Box<Collected>>,
 }
 
-/// Facts about a client in one byte: every connection has room for them.
+/// A client's state bits, packed into one byte so that every connection can afford them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Facts(u8);
 
@@ -101,7 +102,7 @@ impl Facts {
     const VERSION3: u8 = 1;
     /// It has chosen something for all of its requests.
     const CLIENT_FLAGS: u8 = 2;
-    /// Its last request takes long, so that no other is performed at once with it.
+    /// The last request is slow, so no other request executes in the same batch.
     const PAUSES: u8 = 4;
     /// The number of words behind the long value that is arriving.
     const WORDS_BEHIND: u8 = 7 << 3;
@@ -138,11 +139,12 @@ pub struct About {
     client_flags: ClientFlags,
     /// What [`RespDecoder::undo_step`] needs to know.
     before: Before,
-    /// Prefixes of keys of whose changes it is told.
+    /// The key prefixes that the client tracks.
     prefixes: Vec<Box<[u8]>>,
-    /// The id of the connection that is told of them instead; 0 for none.
+    /// The id of the connection that receives the invalidations instead; 0 for none.
     redirect: i64,
-    /// What it is told when its node leaves, if it is told of maintenance.
+    /// The endpoint type to send when the node leaves, if the client has enabled maintenance
+    /// notifications.
     moving_endpoint: Option<MovingEndpoint>,
     written: super::WrittenKeys,
     /// It has said MONITOR.
@@ -170,19 +172,19 @@ enum Mode {
     /// All.
     #[default]
     Any,
-    /// All, and pushes come between answers.
+    /// All commands; pushes may appear between replies.
     Pushes,
-    /// Most, to be performed by EXEC.
+    /// Most commands, which are queued for EXEC.
     Collecting,
-    /// Those about subscriptions: messages look like answers.
+    /// Only subscription commands, because messages look like replies.
     Subscriptions,
     /// Those by which a client logs in.
     Unauthenticated,
-    /// None: the last answer has been given.
+    /// No commands: the final reply has been issued.
     Closing,
 }
 
-/// Most words of a command that is performed at once.
+/// Maximum number of arguments, including the name, of a command that executes in one go.
 const WORDS_AT_ONCE_MAX: usize = 16 << 10;
 
 type Decoded<'b> = Result<Step<'b>, Refusal>;
@@ -202,7 +204,7 @@ impl RespDecoder {
     pub(crate) fn is_unauthenticated(&self) -> bool {
         match (self.mode, &self.about) {
             (Mode::Unauthenticated, _) => true,
-            // It stays until it has read its answers, which can be never.
+            // The client stays connected until it has read its replies, which may never happen.
             (Mode::Closing, Some(about)) => about.guarded && about.user.is_none(),
             _ => false,
         }
@@ -230,8 +232,8 @@ impl RespDecoder {
         self.about.as_deref().cloned().unwrap_or_default()
     }
 
-    /// Whether the list that answers the last command is not complete: nothing may come between its
-    /// elements.
+    /// Whether the array reply to the last command is incomplete. Nothing may be written between
+    /// its elements.
     pub fn is_within_list(&self) -> bool {
         self.keys.is_some_and(|keys| keys.are_listed())
     }
@@ -240,7 +242,7 @@ impl RespDecoder {
     pub fn reset(&mut self) {
         let fresh = match self.about.take() {
             Some(about) if about.guarded => Self::guarded(),
-            // Who did not have to log in stays who it is.
+            // A client that did not have to log in keeps its user.
             about => about.and_then(|about| about.user).map_or_else(Self::default, Self::of_user),
         };
         *self = Self { command: self.command, ..fresh };
@@ -260,7 +262,7 @@ impl RespDecoder {
         }
     }
 
-    /// Undoes the last step, which could not be performed yet: the next one is the same.
+    /// Undoes the last step, which could not execute yet: the next call returns the same step.
     #[cold]
     pub fn undo_step(&mut self) {
         self.facts.set_words_behind(0);
@@ -466,14 +468,16 @@ impl RespDecoder {
         };
         let form = RespForm::new(call.command, call.version3).of_call(call.arguments);
         if call.command == RespCommand::Dump {
-            // The hash of a whole value is computed for its answer. A byte stays for the pause.
+            // The reply needs a hash of the whole value. One byte stays in the input for the pause
+            // step.
             self.facts.set(Facts::PAUSES, true);
             call.consumed -= 1;
         }
         Ok(request(key, operation, form, call.consumed, call.context))
     }
 
-    /// Answers with an error, then closes: what follows cannot be told apart.
+    /// Replies with an error and then closes the connection, because the remaining input cannot be
+    /// split into commands.
     #[cold]
     fn close_after<'b>(&mut self, refusal: &str, context: &Context<'b>) -> Step<'b> {
         self.mode = Mode::Closing;
@@ -516,7 +520,7 @@ fn request<'b>(
     Step::request(consumed, request, reply_context)
 }
 
-/// A request for a key of the first database, and how it is answered.
+/// A request for a key of the first database, with its reply context.
 #[inline(always)]
 fn with_reply<'b>(
     key: &'b [u8],

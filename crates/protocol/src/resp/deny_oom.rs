@@ -1,4 +1,5 @@
-//! Which commands Redis refuses when it has more than its `maxmemory`: those with the flag `denyoom`.
+//! The commands with the `denyoom` flag, which Redis rejects when its memory use exceeds
+//! `maxmemory`.
 
 use super::RespCommand;
 use ringlane_types::command::Access;

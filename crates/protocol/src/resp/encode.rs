@@ -1,4 +1,4 @@
-//! Responses to answers.
+//! Encodes responses as RESP2 or RESP3 replies.
 
 use super::{LISTED, RespCommand, RespForm};
 use crate::gather::{Failure, Gathered};
@@ -25,7 +25,7 @@ const BUSY: &str = "TRYAGAIN too much waits for other nodes, not performed";
 pub(super) const WRONG_PASSWORD: &str =
     "WRONGPASS invalid username-password pair or user is disabled.";
 
-/// Writes the answer to one request.
+/// Writes the reply to one request.
 #[inline]
 pub fn encode(
     form: RespForm,
@@ -141,7 +141,7 @@ fn wrong_type(form: RespForm, out: &mut impl Output) {
     }
 }
 
-/// What TTL and its like answer for an item with this deadline.
+/// The value that TTL and related commands return for an item with this deadline.
 fn time_of(command: RespCommand, deadline: Deadline, now: Instant) -> i64 {
     if deadline.is_never() {
         return -1;
@@ -176,18 +176,18 @@ fn no_quorum(needed: u8, reached: u8, out: &mut impl Output) {
     out.bytes(line.as_bytes());
 }
 
-/// Writes the beginning of a list of `count` answers.
+/// Writes the header of an array of `count` replies.
 pub fn encode_list_of(count: u32, out: &mut impl Output) {
     number(b"*", count.into(), out);
 }
 
-/// Writes that there is no list of answers.
+/// Writes a null array.
 pub fn encode_no_list(form: RespForm, out: &mut impl Output) {
     out.bytes(if form.version3 { b"_\r\n" } else { b"*-1\r\n" });
 }
 
-/// What BLPOP and its like answer if the function that takes an element of `key` has answered `data`. `None` if
-/// there was no element.
+/// The reply of BLPOP and related commands, given the `data` returned by the key command that pops
+/// from `key`. `None` if there was no element.
 pub fn popped(key: &[u8], data: EncodedResp<'_>) -> Option<Vec<u8>> {
     let mut reply = Vec::new();
     let mut writer = DataWriter(&mut reply);
@@ -207,7 +207,7 @@ pub fn popped(key: &[u8], data: EncodedResp<'_>) -> Option<Vec<u8>> {
     Some(reply)
 }
 
-/// Writes an answer of any type.
+/// Writes a reply of any type.
 #[inline]
 pub fn encode_data(form: RespForm, data: &EncodedResp<'_>, out: &mut impl Output) {
     let is_same_in_both = matches!(data.0, [b':' | b'$' | b'+' | b'-', ..]);
@@ -303,7 +303,7 @@ fn encode_streams(
     }
 }
 
-/// Writes the one answer to a command on several keys.
+/// Writes the single reply to a multi-key command.
 pub(crate) fn encode_gathered(form: RespForm, gathered: &Gathered, out: &mut impl Output) {
     if !form.has_reply() {
         return;
@@ -327,7 +327,7 @@ pub(crate) fn encode_gathered(form: RespForm, gathered: &Gathered, out: &mut imp
     }
 }
 
-/// Writes the outcome of a command for the node that is not answered with data.
+/// Writes the outcome of a node command that returns no data.
 pub fn encode_admin(reply: AdminReply, out: &mut impl Output) {
     match reply {
         AdminReply::Done | AdminReply::StatsReset | AdminReply::LoggedIn => out.bytes(b"+OK\r\n"),

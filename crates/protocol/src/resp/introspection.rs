@@ -1,4 +1,4 @@
-//! COMMAND: the table of commands as Redis' clients read it.
+//! COMMAND and its subcommands: renders the command table in the format that Redis clients expect.
 
 use super::RespCommand;
 use super::options::{Refusal, SYNTAX};
@@ -8,7 +8,7 @@ use ringlane_types::data::DataWriter;
 use ringlane_types::glob::{PATTERN_BYTES_MAX, Pattern};
 use ringlane_types::program::key_count;
 
-/// The answer to COMMAND, or to a subcommand of it, with these arguments.
+/// Writes the reply to COMMAND, or to one of its subcommands, with these arguments.
 pub(super) fn describe(command: RespCommand, names: Arguments<'_>, reply: &mut DataWriter<'_>) {
     let all = || RespCommand::ALL.iter().copied();
     let is_above = |command: &RespCommand| !command.is_subcommand();
@@ -62,7 +62,8 @@ pub(super) fn listed(mut words: Arguments<'_>) -> Result<Vec<RespCommand>, Refus
     Ok(commands)
 }
 
-/// The answer to `help`, the subcommand HELP of some command: two lines for each of its siblings.
+/// Writes the reply to `help`, the HELP subcommand of a command: two lines for each sibling
+/// subcommand.
 pub(super) fn help(help: RespCommand, reply: &mut DataWriter<'_>) {
     let words =
         |command: RespCommand| command.spec().command.name.split_once('|').expect("a subcommand");

@@ -1,14 +1,17 @@
-//! Redis' protocol, versions 2 and 3 (RESP): arrays of byte strings in, values of any type out.
+//! The Redis protocol, RESP2 and RESP3: requests are arrays of bulk strings, and replies are values
+//! of any type.
 //!
 //! ```text
 //! *3\r\n $3\r\nSET\r\n $3\r\nkey\r\n $5\r\nvalue\r\n     ->  +OK\r\n
 //! ```
 //!
-//! Keys and items are those of memcached's protocols. Reads, stores and deletions map to the operations
-//! that these use, and so are as fast; everything else calls a function with its arguments as they came.
-//! A command on several keys becomes a request for each, whose answers are gathered.
+//! Keys and items are shared with the memcached protocols. Reads, stores and deletions map to the
+//! same operations, and so are equally fast. Every other operation is a key command, which the
+//! shard executes by name with the arguments as received. A multi-key command becomes one request
+//! per key, and the responses are gathered.
 //!
-//! Refused: translating all commands to calls, which would copy each value once more.
+//! Rejected alternative: translating every command to a key command, which would copy each value
+//! once more.
 
 mod channels;
 mod clients;
@@ -51,7 +54,7 @@ use ringlane_types::call::Arguments;
 use ringlane_types::command::Gather;
 use ringlane_types::program::ProgramCall;
 
-/// What is performed as one, whichever cores the keys belong to.
+/// A command that executes atomically, whichever cores own its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionCommand<'b> {
     /// EXEC: what [`RespDecoder::take_collected`] returns.
@@ -81,8 +84,8 @@ pub struct RespForm {
     pub version3: bool,
     /// [`TRACKED`], [`RELAXED`], [`LISTED`], [`NOT_FIRST`] and [`NOT_LAST`], in one byte so that a form has eight.
     marks: u8,
-    /// The elements of the list that begins with this answer; 0 if none does, [`NO_REPLY`] if nothing is
-    /// written.
+    /// The length of the array that begins with this reply; 0 if no array begins, [`NO_REPLY`] if
+    /// nothing is written.
     list: u32,
 }
 
@@ -92,7 +95,7 @@ const TRACKED: u8 = 1;
 const RELAXED: u8 = 2;
 /// The client expects a list: version 2 has another null for that.
 const LISTED: u8 = 16;
-/// Another key of the command comes before the one that this answers.
+/// This reply is not for the command's first key.
 const NOT_FIRST: u8 = 4;
 /// Another one comes after it.
 const NOT_LAST: u8 = 8;
@@ -101,12 +104,12 @@ const NOT_LAST: u8 = 8;
 const NO_REPLY: u32 = u32::MAX;
 
 impl RespForm {
-    /// The form of a whole answer to this command.
+    /// The form of a complete reply to this command.
     pub const fn new(command: RespCommand, version3: bool) -> Self {
         Self { command, version3, marks: 0, list: 0 }
     }
 
-    /// The form of an answer that the client does not want.
+    /// The same form with the reply suppressed.
     #[must_use]
     pub(crate) fn awaiting_reply(self) -> Self {
         Self { list: NO_REPLY, ..self }
@@ -118,7 +121,7 @@ impl RespForm {
         Self { marks: self.marks | TRACKED, ..self }
     }
 
-    /// The form of the answer to a function with these arguments.
+    /// The form of the reply to a key command with these arguments.
     #[must_use]
     pub(crate) fn of_call(self, arguments: Arguments<'_>) -> Self {
         let is_listed = match self.command {
@@ -129,7 +132,7 @@ impl RespForm {
         Self { marks: self.marks | if is_listed { LISTED } else { 0 }, ..self }
     }
 
-    /// The form of a read that any one replica may answer.
+    /// The form of a read that any single replica may serve.
     #[must_use]
     pub(crate) fn relaxed(self) -> Self {
         Self { marks: self.marks | RELAXED, ..self }
@@ -146,13 +149,13 @@ impl RespForm {
         self.marks & TRACKED != 0
     }
 
-    /// Whether the client wants an answer.
+    /// Whether the client wants a reply.
     #[inline]
     pub fn has_reply(self) -> bool {
         self.list != NO_REPLY
     }
 
-    /// The form of one part of `count` whose sum answers the command: those of several cores.
+    /// The form of one of `count` parts, from several cores, whose sum is the command's reply.
     #[must_use]
     pub fn part_of(self, number: usize, count: usize) -> Self {
         self.among_keys(number == 0, number + 1 == count)
@@ -171,7 +174,7 @@ impl RespForm {
         self.marks & (NOT_FIRST | NOT_LAST)
     }
 
-    /// Whether the answer is one for several keys, and this is for one of them.
+    /// Whether this form is for one key of a multi-key command that gets a single reply.
     #[inline]
     pub(super) fn is_part(self) -> bool {
         self.place() != 0 && self.command.spec().command.gather != Gather::List

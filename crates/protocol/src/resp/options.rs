@@ -1,4 +1,4 @@
-//! Options of commands: times and conditions.
+//! Parses the options of Redis commands such as SET, GETEX and EXPIRE: expiry times and conditions.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use arrayvec::ArrayVec;
 use ringlane_types::call::{self, Arguments};
 use ringlane_types::time::{Deadline, Instant};
 
-/// Why a command is refused: the text of its error.
+/// The error text of a rejected command.
 pub(super) type Refusal = Cow<'static, str>;
 
 pub(super) const SYNTAX: Refusal = Cow::Borrowed("ERR syntax error");

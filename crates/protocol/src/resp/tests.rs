@@ -1,5 +1,7 @@
-//! What no conversation with a server shows: input in pieces, faulty input, and limits. What commands
-//! answer stands in `tests/data/redis`.
+//! Tests the RESP decoder on cases that a session with a server does not cover: split input,
+//! malformed input and limits.
+//!
+//! The expected replies of commands are in `tests/data/redis`.
 
 use super::{NOT_FIRST, NOT_LAST, RESP_COMMANDS, RespDecoder};
 use crate::pieces::{NOW, asked};
@@ -122,7 +124,7 @@ fn a_subscriber_is_refused_a_long_value_as_it_is_a_short_one() {
 fn a_subscriber_has_reset_nothing_until_its_subscriptions_have_ended() {
     let mut decoder = RespDecoder::default();
     decoder.record_subscriptions(true);
-    // Nobody ends them here, as when the client has to read before.
+    // The test never ends the subscriptions, as happens when the client must first read its output.
     let twice = command(&[b"RESET"]).repeat(2);
     let steps = asked(Decoder::Resp(decoder), &limits(), &twice, twice.len());
     assert!(steps.len() == 2 && steps.iter().all(|step| step.contains("Forget")), "{steps:?}");

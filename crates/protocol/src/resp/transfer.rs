@@ -1,5 +1,6 @@
-//! Commands that do something with whole values of several keys. Most store what comes of them under another
-//! one: RENAME, COPY, MOVE, BITOP. LCS returns it.
+//! Types and replies for commands on the whole values of several keys.
+//!
+//! RENAME, COPY, MOVE and BITOP store their result under another key; LCS returns its result.
 
 use super::encode::number;
 use super::{RespCommand, RespForm};
@@ -56,7 +57,7 @@ impl TransferOutcome {
     }
 }
 
-/// Writes the answer to such a command that has not [failed](TransferOutcome::failure).
+/// Writes the reply to a transfer command that has not [failed](TransferOutcome::failure).
 pub fn encode_transfer(form: RespForm, outcome: TransferOutcome, out: &mut impl Output) {
     use RespCommand::*;
     match (form.command, outcome) {

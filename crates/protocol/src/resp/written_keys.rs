@@ -1,4 +1,4 @@
-//! The keys that a connection has written last, for WAIT to ask about.
+//! Records the keys that a connection wrote most recently, for WAIT to check.
 
 use ringlane_types::key::{Database, Key, KeyBuf};
 

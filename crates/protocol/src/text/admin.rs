@@ -1,7 +1,8 @@
-//! Commands for the node: the part of memcached's protocol that operators type by hand.
+//! Decodes memcached's administrative text commands, such as `stats`, `flush_all`, `lru_crawler`
+//! and `shutdown`.
 //!
-//! Arguments are validated here as far as possible without the node's state; the result is a
-//! [`AdminCommand`], whose [`AdminReply`] becomes the line that memcached would send.
+//! Arguments are validated here as far as possible without the node's state. The result is an
+//! [`AdminCommand`], whose [`AdminReply`] is encoded as the line that memcached would send.
 
 use super::line::{Line, Tokens};
 use super::{TextError, TextForm, refuse, refuse_unless, reply, silence, unknown};
@@ -11,8 +12,8 @@ use crate::{Context, MemcachedCommand, Output, ReplyContext, ReplyForm, Step};
 use ringlane_types::key::Databases;
 use ringlane_types::time::{Deadline, Instant};
 
-/// The answer to `version`: [`VERSION`](crate::VERSION), which a constant cannot be
-/// joined from.
+/// The reply to `version`. The text repeats [`VERSION`](crate::VERSION), because constants cannot
+/// be concatenated.
 const VERSION_LINE: &[u8] = b"VERSION 1.6.45\r\n";
 
 /// Smallest and largest `cache_memlimit`, in MiB.
@@ -69,7 +70,7 @@ pub(super) fn decode<'b>(line: Line<'b>, context: &Context<'b>) -> Step<'b> {
 enum Refusal {
     /// A general error.
     Error(TextError),
-    /// An answer specific to this command.
+    /// A reply specific to this command.
     Line(&'static [u8]),
 }
 

@@ -1,4 +1,5 @@
-//! Dumps as text: a line for each item, and a closing line.
+//! Formats the output of `lru_crawler metadump`, `lru_crawler mgdump` and `stats cachedump`: one
+//! line per item, then a closing line.
 
 use super::meta::base64;
 use crate::Output;

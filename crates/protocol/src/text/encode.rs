@@ -1,11 +1,11 @@
-//! Answers of the classic text commands.
+//! Encodes the replies to memcached's classic text commands.
 
 use super::TextForm;
 use crate::line_buffer::LineBuffer;
 use crate::{MemcachedCommand, Output};
 use ringlane_types::request::{Hit, Response};
 
-/// Writes the answer to one request.
+/// Writes the reply to one request.
 #[inline]
 pub fn encode(form: TextForm, response: &Response<'_>, out: &mut impl Output) {
     use MemcachedCommand::*;
@@ -46,7 +46,7 @@ fn value_line(hit: &Hit<'_>, cas: bool, out: &mut impl Output) {
     out.bytes(rest.as_bytes());
 }
 
-/// Answers that are one line for any request.
+/// Writes the replies that are a single line for any request.
 fn one_line(form: TextForm, response: &Response<'_>, out: &mut impl Output) {
     if form.noreply {
         return;

@@ -1,4 +1,4 @@
-//! Errors of a request, and how they are reported to the client.
+//! Request errors of the memcached text protocol, and the error lines that the client receives.
 
 /// Why a text or meta request is not executed. The connection survives all of them: the line is
 /// consumed, and for a storage command with a readable length its data block is dropped too.

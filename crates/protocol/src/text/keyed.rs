@@ -1,4 +1,5 @@
-//! delete, incr, decr, touch: one key, a few arguments, no data.
+//! Decodes memcached's `delete`, `incr`, `decr` and `touch`: one key, a few arguments and no data
+//! block.
 
 use super::line::{Line, Tokens};
 use super::{TextError, TextForm, checked_key, refuse, refuse_unless};

@@ -1,7 +1,8 @@
-//! Lines and tokens: finds the end of a line and splits it at spaces.
+//! Tokeniser for the memcached text protocol: finds the end of a line and splits the line at
+//! spaces.
 //!
-//! Only the space separates tokens and only `\n` ends a line, so a key may hold any other byte.
-//! Keys are short, so [`first_low`] walks eight bytes at a time in plain code: the setup of a
+//! Only the space separates tokens and only `\n` ends a line, so a key may contain any other byte.
+//! Keys are short, so [`first_low`] scans eight bytes at a time in scalar code: the setup of a
 //! vectorised search costs more than it saves on twenty bytes.
 
 /// Position of the first space or newline, if there is one.

@@ -1,8 +1,9 @@
-//! How memcached's text protocol logs in: a `set` of any key, whose value is a name and a password.
+//! Authentication in the memcached text protocol: a `set` of any key, whose value is a user name
+//! and a password.
 //!
-//! Everything behind the first space of the value is the password; memcached 1.6.18 ends it at the next space,
-//! later releases do not. Refused: answering several wrong commands with one line, as memcached does when they
-//! arrive together.
+//! The password is everything after the first space of the value. memcached 1.6.18 ends the
+//! password at the next space; later releases do not. Rejected alternative: one error line for
+//! several invalid commands, which memcached sends when the commands arrive together.
 
 use super::line::{Line, Tokens};
 use super::{TextForm, reply};

@@ -1,14 +1,16 @@
-//! The memcached text protocol: lines in, lines out.
+//! The decoder and encoder of the memcached text protocol.
 //!
 //! A request is one line, followed by a data block for storage commands. [`TextDecoder`] takes one
-//! step at a time and stores between requests only how far it has searched for a line's end, and
-//! the rest of a multiget: such a line is validated as a whole (one overlong key invalidates all of
-//! it) and then answered key by key, so that a connection may pause between two keys. The meta
-//! commands share lines, tokens and data blocks with the classic ones and live in `meta`.
+//! step at a time. Between requests it stores only how far it has searched for the end of a line,
+//! and the rest of a multiget. A multiget line is validated as a whole (one overlong key
+//! invalidates the line) and then served key by key, so that a connection can pause between two
+//! keys. The meta commands, in `meta`, share lines, tokens and data blocks with the classic
+//! commands.
 //!
-//! Refused: tokenising every line into an array first. Nearly all requests are a `get` of one key
-//! or a `set` with three plain numbers. They are recognised by their first four bytes, parsed in
-//! one pass, and left to the general path as soon as anything about them is unusual.
+//! Rejected alternative: tokenising every line into an array first. Nearly all requests are a `get`
+//! of one key or a `set` with three plain numbers. These requests are recognised by their first
+//! four bytes and parsed in one pass, and fall back to the general path as soon as anything is
+//! unusual.
 
 use std::mem;
 
@@ -38,14 +40,14 @@ use line::{Line, Tokens};
 pub(super) use login::log_in;
 use retrieval::{Checked, Multiget};
 
-/// The form of the answer to a classic text command.
+/// The form of the reply to a classic text command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TextForm {
     /// The command.
     pub command: MemcachedCommand,
-    /// Whether nothing is answered at all, errors included.
+    /// Whether all replies are suppressed, including errors.
     pub noreply: bool,
-    /// Whether `END` follows the answer: that to the last key of a retrieval.
+    /// Whether `END` follows the reply, as it does for the last key of a retrieval.
     pub last: bool,
 }
 
@@ -70,7 +72,7 @@ pub struct TextDecoder {
     scanned: u32,
     /// The validation state of the keys among them, if the line is a long `get`.
     checked: Checked,
-    /// The rest of a `get` line that is being answered key by key.
+    /// The rest of a `get` line that is being served key by key.
     multiget: Option<Multiget>,
 }
 
@@ -185,7 +187,7 @@ impl TextDecoder {
     }
 }
 
-/// The answer to a streamed data block that was not followed by `\r\n`: an error, suppressed by
+/// The reply to a streamed data block that was not followed by `\r\n`: an error, suppressed by
 /// `noreply` but not by meta's `q`.
 pub fn bad_data_chunk(reply_context: &ReplyContext<'_>) -> ImmediateReply<'static> {
     match reply_context.form {
@@ -222,22 +224,22 @@ fn checked_key(key: &[u8]) -> Result<&[u8], TextError> {
     if key.len() <= MEMCACHED_KEY_BYTES_MAX { Ok(key) } else { Err(TextError::CommandLine) }
 }
 
-/// A line that is answered with `error`.
+/// Consumes a line and replies with `error`.
 fn refuse<'b>(line: Line<'b>, error: TextError) -> Step<'b> {
     reply(line, error.line())
 }
 
-/// A line that is answered with `error` unless the client suppressed replies.
+/// Consumes a line and replies with `error`, unless the client suppressed replies.
 fn refuse_unless<'b>(noreply: bool, line: Line<'b>, error: TextError) -> Step<'b> {
     if noreply { silence(line) } else { refuse(line, error) }
 }
 
-/// A line that is answered with `bytes`.
+/// Consumes a line and replies with `bytes`.
 fn reply<'b>(line: Line<'b>, bytes: &'b [u8]) -> Step<'b> {
     Step::Reply { consumed: line.bytes, reply: ImmediateReply::Bytes(bytes), skip: 0 }
 }
 
-/// A line that is not answered.
+/// Consumes a line without a reply.
 fn silence(line: Line<'_>) -> Step<'_> {
     Step::Reply { consumed: line.bytes, reply: ImmediateReply::Silence, skip: 0 }
 }

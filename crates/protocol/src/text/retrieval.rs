@@ -1,4 +1,5 @@
-//! get, gets, gat, gats: a line of keys, answered one by one.
+//! Decodes memcached's `get`, `gets`, `gat` and `gats`: a line of keys, which are served one by
+//! one.
 
 use super::line::{Line, Tokens, first_low, leading_spaces, token_end};
 use super::{TextError, TextForm, checked_key};
@@ -130,8 +131,8 @@ impl Multiget {
     }
 }
 
-/// The validation state of the keys of a long line before it has wholly arrived. Validating all of
-/// them at the end would take as long as answering them.
+/// The validation state of the keys of a long line that has not arrived completely. Validating all
+/// keys at the end would take as long as serving them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Checked {
     /// Start of the last token, which may be incomplete; [`Checked::SPOILED`] if one before it is

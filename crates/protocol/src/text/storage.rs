@@ -1,8 +1,9 @@
-//! set, add, replace, append, prepend, cas, and the data block after a line, shared with `ms`.
+//! Decodes memcached's storage commands (`set`, `add`, `replace`, `append`, `prepend`, `cas`) and
+//! their data blocks, which `ms` also uses.
 //!
-//! A data block is used in place if it has wholly arrived. A long incomplete one is returned as
-//! [`Step::StoreHeader`], so that its bytes are received directly into their item. For any error in
-//! a line with a readable length, its block is dropped and the next line is a command again.
+//! A data block is used in place if it has arrived completely. A long, incomplete block is returned
+//! as [`Step::StoreHeader`], so that its bytes are received directly into the item. If an invalid
+//! line has a readable length, its block is dropped and the next line is parsed as a command.
 
 use super::line::{Line, Tokens, first_low};
 use super::{TextError, TextForm, bad_data_chunk, checked_key, refuse};
@@ -161,7 +162,7 @@ pub(crate) fn data_length(token: &[u8]) -> Option<u32> {
     strict_i32(token).filter(|bytes| (0..=DATA_BYTES_MAX).contains(bytes)).map(|bytes| bytes as u32)
 }
 
-/// A line that is answered with `error`, and whose data block is dropped.
+/// Consumes a line, replies with `error` and drops the line's data block.
 pub(crate) fn refuse_data<'b>(error: TextError, value_bytes: u32, line: Line<'b>) -> Step<'b> {
     drop_data(ImmediateReply::Bytes(error.line()), value_bytes, line)
 }

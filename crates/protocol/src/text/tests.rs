@@ -1,4 +1,4 @@
-//! Rules of the classic commands.
+//! Tests the classic commands of the memcached text protocol.
 
 use super::*;
 use crate::{Decoder, Limits, encode as encode_any};
@@ -17,8 +17,9 @@ struct Driver {
 }
 
 impl Driver {
-    /// Feeds `input` in pieces that end at `cuts`, and tells what came of it. Data blocks that are
-    /// streamed are received as a connection would, and told like those that came whole.
+    /// Feeds `input` in pieces that end at `cuts`, and describes the resulting steps. Streamed data
+    /// blocks are received as a connection would receive them, and described like blocks that
+    /// arrived whole.
     fn run(&self, input: &[u8], cuts: &[usize]) -> Vec<String> {
         let scratch = Bump::new();
         let context = Context {
@@ -94,13 +95,13 @@ fn limits() -> Limits {
     Limits { body_bytes_streamed: 10, item_bytes_max: 1100, ..Limits::default() }
 }
 
-/// The first step of a whole input, with the decoder's answer lines as text.
+/// The first step of a complete input, with the decoder's reply lines as text.
 fn first(input: &[u8]) -> String {
     let mut reported = Driver { limits: limits() }.run(input, &[]);
     if reported.is_empty() { "incomplete".into() } else { reported.remove(0) }
 }
 
-/// All literal answers to an input.
+/// All literal replies to an input.
 fn replies(input: &[u8]) -> Vec<String> {
     Driver { limits: limits() }.run(input, &[])
 }

@@ -1,7 +1,7 @@
-//! What is wrong with the memory and what helps, in sentences.
+//! Diagnoses memory problems and suggests remedies in plain sentences, as for MEMORY DOCTOR.
 //!
-//! Each finding has a threshold below which it would not be worth an operator's time. A cache that is full and
-//! evicts is as it should be, so that alone is none.
+//! Each finding has a threshold below which it is not worth an operator's time. A full cache that
+//! evicts is working as intended, so eviction alone is not a finding.
 
 use std::fmt::{self, Display};
 
@@ -181,8 +181,8 @@ mod tests {
     use crate::stats::{CoreStats, ProcessStats, Resident};
     use ringlane_shard::ClassStats;
 
-    /// The advice for a full and healthy cache whose first core and whose process `change` has changed. It is
-    /// told a hundredth of the limit.
+    /// The advice for a full, healthy cache after `change` has modified its first core and its
+    /// process. The last argument of `change` is 1% of the memory limit.
     fn advice(change: impl FnOnce(&mut CoreStats, &mut Resident, u64)) -> Vec<String> {
         let (mut percent, mut found) = (0, Vec::new());
         with_snapshot(|_| {}, |snapshot| percent = snapshot.memory_bytes() / 100);

@@ -1,7 +1,8 @@
-//! The names of memcached_exporter and redis_exporter, as far as their dashboards and alerts depend on them.
+//! Aliases under the metric names of memcached_exporter and redis_exporter, limited to the names
+//! that their dashboards and alerts use.
 //!
-//! A scraper asks for them, so that nobody else stores each figure twice. Like the exporters, this renames what
-//! `stats` and INFO say, and so cannot disagree with those.
+//! A scraper must request the aliases, so that other scrapers do not store each value twice. Like
+//! the exporters, this module renames the output of `stats` and INFO, so the values always agree.
 
 use std::collections::HashMap;
 use std::fmt::Display;

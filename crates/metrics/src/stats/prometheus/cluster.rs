@@ -1,4 +1,5 @@
-//! Families of a node in a cluster, `ringlane_cluster_*`. Figures of the members are as this node sees them.
+//! The Prometheus families of a cluster node, `ringlane_cluster_*`. Member metrics reflect this
+//! node's view.
 
 use super::{Page, Seconds};
 use crate::stats::cluster::{arriving_share, breaker, health, replication_lag, sum};

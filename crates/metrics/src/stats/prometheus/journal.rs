@@ -1,4 +1,4 @@
-//! The families of stored data and the write-ahead log, on a node that has them.
+//! The Prometheus families for persisted data and the write-ahead log, on a node that has them.
 
 use super::{Page, Seconds};
 use crate::stats::Snapshot;

@@ -1,8 +1,8 @@
-//! How long calls took, as a histogram with classic buckets.
+//! Request latency as a Prometheus histogram with classic buckets.
 //!
-//! Only the most common commands have series of their own. Refused: series for every command, of which one
-//! client that tries them all would leave five thousand; and for those called most, since a counter must not
-//! lose calls to another.
+//! Only a fixed set of common commands have their own series. Rejected alternatives: series for
+//! every command, since one client that tries all commands would create five thousand; and series
+//! for the currently most called commands, since calls must never move from one counter to another.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! Memory by type and of the process, and reads by protocol. Keys and prefixes have no series: clients choose them.
+//! The Prometheus families for memory by data type, process memory, and reads by protocol.
+//!
+//! Keys and prefixes have no series, because clients choose them.
 
 use super::Page;
 use crate::stats::Snapshot;

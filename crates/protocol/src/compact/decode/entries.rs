@@ -1,4 +1,4 @@
-//! The entries of MGET and MSET.
+//! Decodes the per-key entries of MGET and MSET frames in the compact protocol.
 
 use super::super::opcode::{ENTRY_HEAD_BYTES, REQUEST_FIELD_BYTES, request_flags};
 use super::super::{Agreement, CompactForm, Entry, Opcode};
@@ -22,7 +22,7 @@ pub(super) struct Entries {
 }
 
 impl Entries {
-    /// How to answer the entry that starts here.
+    /// The reply form for the entry that starts here.
     #[inline]
     pub(super) fn form(&self, entry: Entry) -> CompactForm {
         CompactForm {

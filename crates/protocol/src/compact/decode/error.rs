@@ -1,13 +1,13 @@
-//! Errors of a frame, and how they are reported to the client.
+//! Frame errors of the compact protocol, with the status and message that the client receives.
 
 use super::super::Status;
 use crate::Context;
 
-/// An error in a frame. Each is answered with [`FrameError::status`] and a message, after which the
-/// frame is dropped and the connection stays open, except where noted.
+/// An error in a frame. The client receives [`FrameError::status`] and a message. The frame is then
+/// dropped and the connection stays open, except where noted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameError {
-    /// The first byte cannot start a frame. The connection is closed after the answer, since the
+    /// The first byte cannot start a frame. The connection is closed after the reply, since the
     /// start of the next frame is unknown.
     NoFrame,
     /// No command has this opcode.

@@ -1,8 +1,8 @@
-//! Request frames to steps.
+//! Decodes request frames of the compact binary protocol into `Step`s.
 //!
-//! A frame is validated by its header alone, so a faulty one is answered before its rest arrives
-//! and the rest is dropped. MGET and MSET yield one request per entry; between two entries the
-//! decoder stores only the remaining length of the frame.
+//! A frame is validated by its header alone, so a malformed frame gets its error before the rest
+//! arrives, and the rest is dropped. MGET and MSET yield one request per entry; between two entries
+//! the decoder stores only the remaining length of the frame.
 
 use super::opcode::{HEADER_BYTES, REQUEST_FIELD_BYTES, request_flags, response_flags};
 use super::{Agreement, CompactForm, Entry, Kind, Opcode, OpcodeSpec};
@@ -40,7 +40,7 @@ enum State {
     Frame,
     /// An entry of this frame starts here.
     Entries(Entries),
-    /// A fatal error has been answered.
+    /// The reply to a fatal error has been issued.
     Closing,
 }
 
@@ -236,7 +236,7 @@ impl CompactDecoder {
         step
     }
 
-    /// Answers a faulty frame and drops it, or closes the connection.
+    /// Replies to a malformed frame with an error, then drops the frame or closes the connection.
     #[cold]
     fn refuse<'b>(
         &mut self,

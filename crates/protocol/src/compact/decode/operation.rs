@@ -1,4 +1,4 @@
-//! Maps opcode, fields and value of a command to an operation.
+//! Maps the opcode, fields and value of a compact-protocol command to a shard operation.
 
 use super::super::opcode::request_flags;
 use super::super::{CompactForm, Opcode};
@@ -126,7 +126,7 @@ fn number(value: &[u8]) -> u64 {
     u64::from_le_bytes(*value.first_chunk().expect("the length was checked"))
 }
 
-/// No answer repeats the key, so it is not stored for one.
+/// No reply echoes the key, so the context does not store the key.
 #[inline]
 pub(in crate::compact) fn reply_context<'b>(form: CompactForm) -> ReplyContext<'b> {
     ReplyContext { form: ReplyForm::Compact(form), key: &[], tail: &[] }

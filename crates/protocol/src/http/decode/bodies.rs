@@ -1,5 +1,5 @@
-//! Requests whose body must be whole before anything is done, since it is JSON or comes in chunks; and bodies in
-//! chunks that nobody wants.
+//! Handles HTTP bodies that must arrive completely before execution (JSON or chunked), and discards
+//! chunked bodies that are not needed.
 
 use super::{HttpDecoder, Stage};
 use crate::http::batch::Batch;
@@ -21,7 +21,7 @@ const NEEDS_LENGTH: Refusal =
 pub(super) enum Unfinished {
     /// Its chunks are arriving, and nothing of it is consumed.
     Arriving(Scan),
-    /// It has been answered, and its chunks are dropped as they come.
+    /// The request already has its reply, and its chunks are dropped as they arrive.
     Dropped(Expected),
     /// Some of its operations have been requested.
     Batch(Batch),

@@ -39,7 +39,7 @@ fn keys_and_access_belong_together() {
     for row in RESP_COMMANDS {
         let spec = &row.command;
         assert_eq!(spec.keys != Keys::NONE, spec.access != Access::None, "{}", spec.name);
-        // What is published is answered by several cores.
+        // The reply to a publish command is gathered from several cores.
         let gathers = spec.gather != Gather::Each && !spec.categories.contain(PUBSUB);
         assert_eq!(spec.keys.are_many(), gathers, "{}", spec.name);
         if let Some(function) = row.function {

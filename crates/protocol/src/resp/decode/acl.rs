@@ -1,7 +1,8 @@
-//! What a user may say in Redis' protocol, and the commands about users.
+//! Checks ACL permissions for Redis commands, and decodes the ACL subcommands.
 //!
-//! A command is checked as a whole, before any part of it is performed or kept for a transaction. Only the plain
-//! GET and SET come past here unchecked; the engine checks them, as it does requests of other protocols.
+//! A command is checked as a whole, before any part of it is executed or queued in a transaction.
+//! Only plain GET and SET bypass this check; the engine checks them, as it checks the requests of
+//! other protocols.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
-//! How much of the next command has arrived.
+//! Tracks how much of the next RESP command has arrived.
 //!
-//! How far an incomplete one has been looked at is remembered, so that a long one costs its length once.
+//! The scan position in an incomplete command is remembered, so that a long command is scanned only
+//! once.
 
 use crate::Limits;
 use crate::resp::options::{Refusal, integer};
@@ -17,8 +18,8 @@ const LENGTH_LINE_BYTES_MAX: usize = 16;
 pub(super) struct Arrival {
     /// Where the first word that is not known to have arrived begins; 0 if nothing was looked at.
     pub(super) scanned: u32,
-    /// Words from there on, and in the highest bits what [`Words::unfit`] says of those before it: a
-    /// connection has no room for more.
+    /// The number of arguments from that position on. To save space per connection, the highest
+    /// bits hold [`Words::unfit`] for the earlier arguments.
     words_left: u32,
 }
 

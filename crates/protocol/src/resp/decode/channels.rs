@@ -1,4 +1,6 @@
-//! Commands on channels. One on several names becomes a step for each, like those on several keys.
+//! Decodes the Pub/Sub commands: SUBSCRIBE, UNSUBSCRIBE, PUBLISH, PUBSUB and their variants.
+//!
+//! A command with several channel names yields one step per name, like a multi-key command.
 
 use super::invocation::Invocation;
 use super::{Decoded, RespDecoder};
@@ -29,7 +31,7 @@ impl RespCommand {
         })
     }
 
-    /// Whether a subscriber may use it in version 2, where answers and messages look alike.
+    /// Whether a subscriber may use the command in RESP2, where replies and messages look alike.
     pub(super) fn is_for_subscribers(self) -> bool {
         use RespCommand::*;
         self.subscribes_to().is_some() || matches!(self, Ping | Quit | Reset)
@@ -47,7 +49,7 @@ pub(super) fn only_for_subscribers(command: RespCommand) -> Refusal {
 }
 
 impl RespDecoder {
-    /// Performs a command of the category `pubsub`.
+    /// Handles a command of the category `pubsub`.
     pub(super) fn channels<'b>(
         &mut self,
         mut call: Invocation<'b, '_>,

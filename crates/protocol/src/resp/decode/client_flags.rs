@@ -1,8 +1,10 @@
-//! What clients choose for all of their requests: whether these are answered (CLIENT REPLY), whether they
-//! count as uses of items (CLIENT NO-TOUCH), and whether one replica may answer its reads (READONLY). What it is
-//! told of changes is chosen next door.
+//! Client flags, which apply to all requests of a connection: CLIENT REPLY, CLIENT NO-TOUCH and
+//! READONLY.
 //!
-//! Hardly anybody does, so that most requests only look whether there is anything to look at here.
+//! The flags control whether requests get replies, whether they count as accesses to items, and
+//! whether a single replica may serve reads. CLIENT TRACKING is in `tracking`.
+//!
+//! Few clients set any flag, so most requests only test one bit and skip this module.
 
 use super::tracking::Tracked;
 use super::{Facts, RespDecoder};
@@ -17,13 +19,13 @@ pub(super) struct ClientFlags {
     replies: ReplyMode,
     /// Its reads do not count as uses.
     leaves_no_trace: bool,
-    /// Any one replica may answer its reads.
+    /// Any single replica may serve the client's reads.
     is_relaxed: bool,
-    /// It is told of changes.
+    /// The client's tracking state.
     tracked: Tracked,
 }
 
-/// Which commands are answered.
+/// Which commands get a reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ReplyMode {
     #[default]
@@ -34,7 +36,7 @@ enum ReplyMode {
 }
 
 impl RespDecoder {
-    /// `CLIENT REPLY ON|OFF|SKIP`. Returns whether that is answered.
+    /// `CLIENT REPLY ON|OFF|SKIP`. Returns whether this command gets a reply.
     pub(super) fn choose_replies(&mut self, word: &[u8]) -> Result<bool, Refusal> {
         let is_skip = word.eq_ignore_ascii_case(b"SKIP");
         let replies = match is_skip || is_on(word)? {
@@ -109,7 +111,7 @@ impl RespDecoder {
     }
 }
 
-/// How a step is answered, if it only reads keys.
+/// The reply context of a step, if the step only reads keys.
 fn of_read<'s, 'b>(step: &'s mut Step<'b>) -> Option<&'s mut ReplyContext<'b>> {
     match step {
         Step::Request { request, reply_context, .. } if !request.operation.may_change() => {

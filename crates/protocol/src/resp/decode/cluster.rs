@@ -1,7 +1,7 @@
-//! CLUSTER: what clients ask that choose the node for each key themselves.
+//! Decodes the CLUSTER subcommands, for clients that route each key to its node themselves.
 //!
-//! The slot of a key is known everywhere; the rest only at ports that show Redis' cluster mode, which the
-//! node decides.
+//! CLUSTER KEYSLOT works on every port. The other subcommands work only on ports that present
+//! Redis' cluster mode, which the node checks.
 
 use super::Decoded;
 use super::invocation::Invocation;

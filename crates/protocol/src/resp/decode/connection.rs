@@ -1,4 +1,4 @@
-//! Commands about the connection: its protocol, user, database and name.
+//! Decodes connection commands such as HELLO, AUTH, SELECT, PING and CLIENT.
 
 use super::invocation::{Invocation, wrong_number};
 use super::login::HELLO_UNAUTHENTICATED;
@@ -13,7 +13,7 @@ use ringlane_types::call::{self, Arguments};
 use ringlane_types::users::{Credentials, DEFAULT_USER};
 
 impl<'b> Invocation<'b, '_> {
-    /// Answers COMMAND, or a subcommand of it.
+    /// Replies to COMMAND or one of its subcommands.
     fn about_commands(self) -> Decoded<'b> {
         let words = self.few_arguments()?;
         Ok(match self.command {
@@ -37,7 +37,7 @@ impl<'b> Invocation<'b, '_> {
 }
 
 impl RespDecoder {
-    /// Performs a command of the category `connection`.
+    /// Handles a command of the category `connection`.
     pub(super) fn connection<'b>(&mut self, call: Invocation<'b, '_>) -> Decoded<'b> {
         use RespCommand::*;
         let Invocation { command, mut arguments, consumed, context, .. } = call;
@@ -87,7 +87,7 @@ impl RespDecoder {
                 _ => Err(wrong_number(command)),
             },
             Echo => Ok(call.echo()),
-            // Any node answers for any key.
+            // Any node serves any key.
             Asking => Ok(call.word("OK")),
             ReadOnly | ReadWrite => {
                 self.choose_consistency(command == ReadOnly);

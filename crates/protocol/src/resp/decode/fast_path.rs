@@ -1,9 +1,10 @@
-//! Short ways to the requests that clients make most.
+//! Fast paths for decoding the most common Redis commands.
 //!
-//! `GET`, `SET` and the keys of `MGET` are known by their first bytes. Other commands on one key, with a short name and
-//! few words, are found in a table of their own, and skip the questions that tell the kinds of commands apart. Whatever is
-//! unusual, incomplete or wrong is left to the general way, and nothing is changed before that is decided. So these
-//! ways refuse nothing, and only have to agree with that one.
+//! `GET`, `SET` and the keys of `MGET` are recognised by their first bytes. Other single-key
+//! commands with a short name and few arguments are looked up in a separate table, and skip the
+//! dispatch on the kind of command. Unusual, incomplete or invalid input falls back to the general
+//! path before any state changes. The fast paths therefore reject nothing, and only have to agree
+//! with the general path.
 
 use super::arrival::{Arrival, Words};
 use super::{Facts, Mode, RespDecoder, is_key, request, stored, with_reply};
@@ -153,7 +154,7 @@ fn recognise(input: &[u8]) -> Option<Recognised<'_>> {
 }
 
 impl RespDecoder {
-    /// Whether commands are performed as they come.
+    /// Whether commands execute as they arrive, with no special handling.
     #[inline(always)]
     fn is_usual(&self) -> bool {
         self.mode <= Mode::Pushes
@@ -249,7 +250,7 @@ impl RespDecoder {
         self.next_slow(input, context)
     }
 
-    /// Notes that a command is taken, and returns the form of its answer.
+    /// Records that a command has been accepted, and returns the form of its reply.
     #[inline(always)]
     pub(super) fn begin(&mut self, command: RespCommand) -> RespForm {
         self.arrival = Arrival::default();

@@ -1,4 +1,4 @@
-//! A whole command with its arguments, and how it is answered or refused.
+//! A complete Redis command with its arguments, and helpers that build its reply or error.
 
 use super::{WORDS_AT_ONCE_MAX, Words};
 use crate::resp::options::{Refusal, SHOWN_BYTES_MAX, SYNTAX, shown};
@@ -32,8 +32,8 @@ impl<'b> Invocation<'b, '_> {
         self.arguments.next().ok_or(SYNTAX)
     }
 
-    /// The arguments of a command that answers something for each of them, whatever they are: so few that
-    /// the answer holds up nobody.
+    /// The arguments of a command that returns a result for every argument, valid or not. Their
+    /// number is limited so that the reply does not stall other clients.
     pub(super) fn few_arguments(&self) -> Result<Arguments<'b>, Refusal> {
         const FEW: usize = 256;
         if { self.arguments }.nth(FEW).is_some() {
@@ -83,13 +83,13 @@ impl<'b> Invocation<'b, '_> {
         self.data(|reply| reply.word(word))
     }
 
-    /// The only argument as the answer. It has the form of one already.
+    /// Returns the only argument as the reply. The argument is already encoded as RESP.
     pub(super) fn echo(&self) -> Step<'b> {
         let reply = ImmediateReply::Bytes(self.arguments.0);
         Step::Reply { consumed: self.consumed, reply, skip: 0 }
     }
 
-    /// An answer of any type that needs nothing but the command.
+    /// A reply of any type that depends only on the command.
     pub(super) fn data(&self, write: impl FnOnce(&mut DataWriter<'_>)) -> Step<'b> {
         let (mut data, mut out) = (Vec::new(), Vec::new());
         write(&mut DataWriter(&mut data));
@@ -113,7 +113,7 @@ pub(super) fn error_line<'b>(refusal: &str, context: &Context<'b>) -> &'b [u8] {
     context.scratch.alloc_slice_copy(&[b"-", &line[..], b"\r\n"].concat())
 }
 
-/// A command that holds up others for too long if it is performed at once.
+/// The error for a command that would stall other clients for too long if it executed in one go.
 pub(super) fn too_long(command: RespCommand, bytes_max: usize) -> Refusal {
     let name = command.spec().command.name.to_lowercase();
     format!("ERR '{name}' takes at most {WORDS_AT_ONCE_MAX} words and {bytes_max} bytes").into()

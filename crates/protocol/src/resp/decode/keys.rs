@@ -1,4 +1,5 @@
-//! Commands on keys whatever their values are.
+//! Decodes commands on a key of any type (TYPE, TTL, EXPIRE, OBJECT, RESTORE and others), and
+//! stream commands such as XADD.
 
 use arrayvec::ArrayVec;
 

@@ -1,7 +1,8 @@
-//! Commands on a line, as people type them: `SET greeting "hello world"`.
+//! Parses inline commands, as typed by hand: `SET greeting "hello world"`.
 //!
-//! Words stand between blanks. Quotes join them and allow escapes, as in Redis: in double ones
-//! `\n \r \t \b \a \xHH` and any other character behind a backslash, in single ones only `\'`.
+//! Blanks separate the arguments. As in Redis, quotes group text and allow escapes: double quotes
+//! allow `\n \r \t \b \a \xHH` and any other character after a backslash, and single quotes allow
+//! only `\'`.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! How a client of Redis' protocol logs in: AUTH, or HELLO with the same.
+//! Authentication in the Redis protocol: AUTH, and HELLO with the AUTH option.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ pub(super) const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with
     authenticated, otherwise the HELLO AUTH <user> <pass> option can be used to authenticate the client and \
     select the RESP protocol version at the same time";
 
-/// Most words of a stranger's command, and bytes of a word, as in Redis.
+/// Maximum number of arguments, and bytes per argument, in an unauthenticated client's command, as
+/// in Redis.
 const UNAUTHENTICATED_WORDS_MAX: usize = 10;
 const UNAUTHENTICATED_WORD_BYTES_MAX: usize = 16 << 10;
 /// Most bytes of such a command or line.
@@ -38,7 +39,7 @@ pub(super) fn check_unauthenticated(input: &[u8], limits: &Limits) -> Result<(),
     if is_overlong(input) {
         return Err(WORDS);
     }
-    // What is malformed besides is found by those who read it.
+    // The regular parser detects any other malformed input.
     let Ok(Some((words, mut at))) = word_count(input, limits.words_max) else { return Ok(()) };
     if words > UNAUTHENTICATED_WORDS_MAX {
         return Err(WORDS);

@@ -1,8 +1,9 @@
-//! Stores whose long value is received apart, straight into its item.
+//! Decodes Redis stores whose long value is received separately, directly into the item.
 //!
-//! `SETEX`, `APPEND` and their like end with their value. `SET` may have options behind it, so it begins as a plain one,
-//! and becomes what they say once the value has arrived: [`RespDecoder::options_of_value`]. If the store is refused
-//! before that, nobody asks, and they are dropped.
+//! `SETEX`, `APPEND` and similar commands end with their value. `SET` may have options after the
+//! value, so it begins as a plain `SET`, and [`RespDecoder::options_of_value`] applies the options
+//! once the value has arrived. If the store is rejected earlier, that method is never called and
+//! the options are dropped.
 
 use super::arrival::{Words, is_set_value, word_end};
 use super::channels::only_for_subscribers;

@@ -1,16 +1,18 @@
-//! What a client of a cluster can ask about its nodes: to be told when they change, and which hold its writes.
+//! Per-client cluster state: CLIENT MAINT_NOTIFICATIONS, and the recently written keys that WAIT
+//! checks.
 
 use super::invocation::Invocation;
 use super::{Decoded, RespDecoder};
 use crate::resp::options::{SYNTAX, is_on};
 use crate::resp::{RespQuery, WrittenKeys};
 
-/// What a client wants to be told when its node leaves.
+/// The endpoint that a client wants in the notification that its node is leaving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MovingEndpoint {
     /// The address of another node.
     Address,
-    /// Only that it does. That includes clients who want a host name: nodes know none of each other.
+    /// No endpoint. This also applies to clients that ask for a host name: nodes do not know each
+    /// other's names.
     None,
 }
 
@@ -35,13 +37,14 @@ impl RespDecoder {
         Ok(call.ask(RespQuery::Maintenance))
     }
 
-    /// What the client wants to be told when its node leaves; `None` if it takes no such pushes.
+    /// The endpoint type to send when the client's node leaves; `None` if the client does not
+    /// accept such pushes.
     pub fn moving_endpoint(&self) -> Option<MovingEndpoint> {
         self.about.as_ref()?.moving_endpoint.filter(|_| self.is_version3())
     }
 
-    /// Whether the client can bear `SMIGRATED`. go-redis before 9.18 asks for pushes by default, but in a
-    /// pipeline to a cluster takes them for answers.
+    /// Whether the client can handle `SMIGRATED`. go-redis before 9.18 requests pushes by default,
+    /// but mistakes them for replies in a cluster pipeline.
     pub fn bears_migrations(&self) -> bool {
         let Some(about) = self.about.as_ref().filter(|it| it.library.starts_with(b"go-redis"))
         else {

@@ -1,5 +1,5 @@
-//! Commands on several keys, or names of channels: a request for each, so that a connection may pause
-//! between two.
+//! Splits commands on several keys or channel names (MGET, DEL, SUBSCRIBE and others) into one
+//! request for each, so that a connection can pause between two of them.
 
 use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
 use super::line::{first_word_end, take_from_line};
@@ -24,7 +24,7 @@ pub(super) struct KeysLeft {
 }
 
 impl KeysLeft {
-    /// Whether each has an element of the command's answer.
+    /// Whether each key has its own element in the command's reply.
     pub(super) fn are_listed(self) -> bool {
         self.command.spec().command.gather == Gather::List
     }
@@ -84,8 +84,8 @@ impl RespDecoder {
     ) -> Decoded<'b> {
         let Invocation { command, arguments, consumed, context, .. } = *call;
         let (step, places) = if command == RespCommand::MSet { (2, 0b10) } else { (1, 0b11) };
-        // An error for a later key would stand among the elements of an answer that has begun. Names of
-        // channels have other limits.
+        // An error for a later key would appear among the elements of a reply that has already
+        // begun. Channel names have other limits.
         if call.words.unfit & places != 0
             && !command.spec().command.categories.contain(Categories::PUBSUB)
         {

@@ -1,4 +1,5 @@
-//! Commands for the node, or for all keys of a database.
+//! Decodes Redis commands that address the node or a whole database, such as INFO, CONFIG, SCAN and
+//! FLUSHDB.
 
 use super::Decoded;
 use super::invocation::Invocation;

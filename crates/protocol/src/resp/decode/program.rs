@@ -1,4 +1,8 @@
-//! Commands that are [programs](ringlane_types::program). Only their keys are looked at here.
+//! Decodes commands that run as [programs](ringlane_types::program), such as LMOVE, SINTER,
+//! ZUNIONSTORE and SORT.
+//!
+//! A program is a state machine that issues single-key requests. This module examines only the
+//! command's keys.
 
 use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, is_key};

@@ -1,6 +1,6 @@
-//! Commands read a second time, word for word, for those who watch with MONITOR.
+//! Parses a command a second time into its raw arguments, for MONITOR.
 //!
-//! Decoding keeps no words, and would be slower for everybody if it did.
+//! The decoder does not keep the arguments, since that would slow down every client.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! Commands about scripts, and the commands that scripts give.
+//! Decodes the scripting commands (EVAL, SCRIPT and related commands), and the commands that
+//! scripts issue.
 
 use std::sync::Arc;
 
@@ -74,7 +75,8 @@ fn scripted(array: &[u8]) -> Option<(RespCommand, usize, Arguments<'_>)> {
 }
 
 impl RespDecoder {
-    /// The decoder of a script that begins in `database`, for a user whose rights are limited or for anybody.
+    /// The decoder for a script that begins in `database` and runs with the permissions of `user`,
+    /// or without restrictions.
     pub fn of_script(user: Option<Arc<User>>, database: Database) -> Self {
         Self { database, ..user.map_or_else(Self::default, Self::of_user) }
     }

@@ -1,4 +1,4 @@
-//! Commands on strings, and on strings as arrays of bits.
+//! Decodes string commands such as GET, SET, GETEX, APPEND and INCR.
 
 use arrayvec::ArrayVec;
 

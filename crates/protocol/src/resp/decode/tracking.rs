@@ -1,5 +1,5 @@
-//! Client-side caching: of which keys a client wants to hear when they change (CLIENT TRACKING and CLIENT
-//! CACHING).
+//! Client-side caching: CLIENT TRACKING and CLIENT CACHING select the keys for which a client
+//! receives invalidations.
 
 use super::RespDecoder;
 use super::invocation::Invocation;
@@ -18,7 +18,7 @@ pub(super) struct Tracked {
 }
 
 impl Tracked {
-    /// Whether it is told of changes of what it reads now.
+    /// Whether the client's current reads are tracked.
     fn holds(self) -> bool {
         match self.mode {
             TrackingMode::Off | TrackingMode::Broadcast => false,
@@ -39,12 +39,13 @@ const OPTION_SWITCH: Refusal = Refusal::Borrowed(
 );
 
 impl RespDecoder {
-    /// Whether the client is told of any changes.
+    /// Whether the client has tracking enabled.
     pub fn is_tracking(&self) -> bool {
         self.tracked().mode != TrackingMode::Off
     }
 
-    /// The id of the connection that is told of them: 0 for its own, -1 if none is.
+    /// The id of the connection that receives the invalidations: 0 for this connection, -1 if
+    /// tracking is off.
     pub fn redirect(&self) -> i64 {
         self.about.as_ref().filter(|_| self.is_tracking()).map_or(-1, |about| about.redirect)
     }
@@ -111,7 +112,7 @@ impl RespDecoder {
         })
     }
 
-    /// A key is told once, so no prefix may begin with another.
+    /// Each change is reported once, so no prefix may begin with another prefix.
     fn check_prefixes(&self, new: &[&[u8]]) -> Result<(), Refusal> {
         let known = self.about.as_ref().map_or(&[][..], |about| &about.prefixes);
         for (at, prefix) in new.iter().enumerate() {
@@ -204,7 +205,7 @@ impl RespDecoder {
         })
     }
 
-    /// Marks a step if the client is to be told when the keys that it reads change.
+    /// Marks a step if the client must be notified when the keys that the step reads change.
     pub(super) fn mark_tracked(&mut self, step: &mut Step<'_>) {
         use RespCommand::*;
         let tracked = self.tracked();

@@ -1,8 +1,8 @@
-//! Transactions: commands are collected from MULTI on, and asked for together by EXEC.
+//! Decodes transactions: queues commands after MULTI, and submits them together on EXEC.
 //!
-//! They are kept as they came and decoded when they are performed, so a transaction knows no form of its
-//! own for any command. What cannot be known before that (a wrong number, say) is an answer among the
-//! others, as in Redis.
+//! Commands are queued as raw bytes and decoded when they execute, so a transaction needs no
+//! separate representation of any command. As in Redis, an error that cannot be detected earlier
+//! (an invalid number, for example) becomes one of EXEC's replies.
 
 use super::arrival::word_count;
 use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
@@ -28,7 +28,7 @@ pub struct Collected {
     pub watched: Vec<Watched>,
     /// Bytes of the watched keys, and of what is kept with them.
     watched_bytes: usize,
-    /// Why no command is performed, if one could not be collected.
+    /// The reason why no command will execute, if a command could not be queued.
     refusal: Option<&'static str>,
     /// Whether any of them [may grow](RespCommand::may_grow).
     may_grow: bool,
@@ -67,8 +67,9 @@ impl RespCommand {
         matches!(self, Multi | Exec | Discard | Watch | Quit | Reset)
     }
 
-    /// Whether it may stand between MULTI and EXEC. What changes how later commands are performed or answered may
-    /// not, as they are planned before; nor may what waits for the disk, or ends connections.
+    /// Whether the command is allowed between MULTI and EXEC. Commands that change how later
+    /// commands execute or reply are excluded, because the transaction is planned in advance. So
+    /// are commands that wait for the disk or close connections.
     fn is_collectable(self, version3: bool) -> bool {
         use RespCommand::*;
         let spec = &self.spec().command;
@@ -109,12 +110,12 @@ impl RespDecoder {
         self.transaction.as_ref().is_some_and(|collected| collected.may_grow)
     }
 
-    /// The command that has been kept for EXEC, if that is what the latest step answers.
+    /// The command that was queued for EXEC, if `reply`, from the latest step, is `QUEUED`.
     pub fn collected_by(&self, reply: ImmediateReply<'_>) -> Option<RespCommand> {
         self.transaction.as_ref()?.last.filter(|_| matches!(reply, ImmediateReply::Bytes(QUEUED)))
     }
 
-    /// Whether this answers the EXEC of a transaction that had been discarded.
+    /// Whether `reply` is the reply to EXEC for a discarded transaction.
     pub fn is_discarded_by(reply: ImmediateReply<'_>) -> bool {
         matches!(reply, ImmediateReply::Bytes([b'-', text @ ..]) if text.starts_with(DISCARDED.as_bytes()))
     }
@@ -154,8 +155,8 @@ impl RespDecoder {
         step
     }
 
-    /// The same before it is known whether the transaction takes place: what only concerns the connection is
-    /// passed over.
+    /// The variant of `next_collected` for planning, before the transaction is known to execute.
+    /// Skips commands that concern only the connection.
     pub fn next_planned<'b>(&mut self, commands: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if self.keys.is_none()
             && commands.starts_with(b"*")
@@ -171,7 +172,7 @@ impl RespDecoder {
         self.next_collected(commands, context)
     }
 
-    /// Notes that a command has been answered, within which others may have been decoded.
+    /// Records that `command` has its reply; nested commands may have been decoded in the meantime.
     pub fn record_replied(&mut self, command: RespCommand) {
         self.command = Some(command);
     }
@@ -273,12 +274,12 @@ impl RespDecoder {
         }
         collected.may_grow |= command.may_grow();
         collected.last = Some(command);
-        // It counts when it is performed.
+        // The command is counted when it executes.
         self.command = None;
         Ok(Step::Reply { consumed, reply: ImmediateReply::Bytes(QUEUED), skip: 0 })
     }
 
-    /// Performs a command of the category `transaction`.
+    /// Handles a command of the category `transaction`.
     pub(super) fn transaction<'b>(&mut self, call: &Invocation<'b, '_>) -> Decoded<'b> {
         use RespCommand::*;
         let is_open = self.mode == Mode::Collecting;
@@ -328,7 +329,7 @@ impl Collected {
         self.refusal = Some(refusal);
         self.commands = Vec::new();
         self.count = 0;
-        // Nothing will be performed, whether they change or not.
+        // No command will execute, whether or not the watched keys change.
         (self.watched, self.watched_bytes) = (Vec::new(), 0);
     }
 }

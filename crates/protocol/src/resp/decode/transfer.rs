@@ -1,4 +1,5 @@
-//! Commands that do something with the whole values of several keys.
+//! Decodes commands on the whole values of several keys: RENAME, RENAMENX, COPY, MOVE, BITOP and
+//! LCS.
 
 use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, is_key};

@@ -1,4 +1,4 @@
-//! Commands that wait for elements.
+//! Decodes blocking commands such as BLPOP, BZPOPMIN, BLMOVE and BLMPOP.
 
 use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, Refusal, is_key};

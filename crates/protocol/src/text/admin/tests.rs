@@ -6,7 +6,7 @@ use ringlane_types::hash::HashSecret;
 
 const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 
-/// What a line asks of the node, or what is answered at once.
+/// Describes the node command that a line decodes to, or the immediate reply.
 fn reported(text: &str) -> String {
     let (scratch, limits) = (Bump::new(), Limits::default());
     let context = Context {

@@ -1,4 +1,4 @@
-//! Keys that a text line cannot hold, as base64 (RFC 4648, with padding).
+//! Base64 (RFC 4648, with padding) for the binary keys of memcached's meta commands.
 
 use arrayvec::ArrayVec;
 use base64ct::{Base64, Base64Unpadded, Encoding};

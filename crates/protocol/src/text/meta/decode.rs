@@ -1,4 +1,4 @@
-//! Meta lines to requests.
+//! Decodes memcached's meta commands into requests.
 
 use arrayvec::ArrayVec;
 
@@ -222,9 +222,9 @@ fn reply_context<'b>(
     ReplyContext { form: ReplyForm::Meta(form), key: flags.key, tail: tail(tokens, context) }
 }
 
-/// The flags that the encoder needs: the tokens as sent. Unused arguments may make them very long;
-/// then they are copied with each argument truncated to its relevant length, so that a pending
-/// answer never holds more than [`TAIL_BYTES_MAX`].
+/// The flags that the encoder needs: the tokens as sent. Unused arguments may make the tokens very
+/// long; they are then copied with each argument truncated to its relevant length, so that a
+/// pending reply never holds more than [`TAIL_BYTES_MAX`].
 fn tail<'b>(tokens: Tokens<'b>, context: &Context<'b>) -> &'b [u8] {
     /// The longest argument that is read again: an opaque.
     const TOKEN_BYTES_MAX: usize = 32;

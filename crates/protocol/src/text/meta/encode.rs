@@ -1,4 +1,4 @@
-//! Answers of the meta commands.
+//! Encodes the replies to memcached's meta commands.
 
 use super::base64;
 use super::{MetaForm, flags};
@@ -13,10 +13,10 @@ use crate::{Output, ReplyContext};
 use ringlane_types::request::{Hit, Marks, Number, Response};
 use ringlane_types::time::{Deadline, Instant};
 
-/// A line that holds the longest answer: eighteen flags, one of them a key in base64.
+/// A line buffer that holds the longest reply: eighteen flags, including a key in base64.
 type ReplyLine = LineBuffer<768>;
 
-/// Writes the answer to one request.
+/// Writes the reply to one request.
 pub fn encode(
     form: MetaForm,
     reply_context: &ReplyContext<'_>,
@@ -224,7 +224,7 @@ fn inspect(hit: &Hit<'_>, now: Instant, out: &mut impl Output) {
     out.bytes(line.as_bytes());
 }
 
-/// An answer that only repeats parts of the request.
+/// A reply that only echoes parts of the request.
 fn code_and_key(
     code: &[u8],
     reply_context: &ReplyContext<'_>,

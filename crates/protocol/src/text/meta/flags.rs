@@ -1,8 +1,9 @@
-//! The flags of a meta command: single letters, some with an argument attached.
+//! Parses the flags of a memcached meta command: single letters, some with an argument attached.
 //!
-//! All commands share one alphabet, and a letter that a command does not use is accepted. So the
-//! flags are parsed once into [`Flags`] for any command, and each command uses what it needs.
-//! Return flags are not recorded here: the encoder walks the tokens again when the answer is known.
+//! All commands share one set of letters, and a command accepts letters that it does not use. The
+//! flags of any command are therefore parsed once into [`Flags`], and each command reads the fields
+//! it needs. Return flags are not recorded here: the encoder reads the tokens again once the
+//! response is known.
 
 use super::base64;
 use crate::Context;

@@ -1,12 +1,10 @@
 //! The memcached meta commands: `mg`, `ms`, `md`, `ma`, `me`, `mn`.
 //!
-//! A meta command is a key and a few one-letter flags, and its answer repeats some of them in the
-//! order of the request. So the flags are parsed twice: once to determine the operation (`decode`),
-//! and once from left to right to write the answer, for which a [`ReplyContext`] stores them as sent.
-//! Refused: compiling the return flags into a list in the first pass, which would have to be stored
-//! for every request to another core and saves nothing.
-//!
-//! [`ReplyContext`]: crate::Reply
+//! A meta command is a key and a few one-letter flags, and its reply echoes some of the flags in
+//! request order. The flags are therefore parsed twice: once to determine the operation (`decode`),
+//! and once from left to right to write the reply, for which a `ReplyContext` stores them as sent.
+//! Rejected alternative: compiling the return flags into a list in the first pass, which would have
+//! to be stored for every request to another core and saves nothing.
 
 pub(super) mod base64;
 mod decode;
@@ -20,7 +18,7 @@ pub use encode::encode;
 /// Maximum bytes of flags that a [`ReplyContext`](crate::ReplyContext) repeats.
 pub(crate) const TAIL_BYTES_MAX: usize = 640;
 
-/// The form of the answer to a meta command, besides its return flags.
+/// The form of the reply to a meta command, apart from its return flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetaForm {
     /// mg: `HD`, `VA` or `EN`.
@@ -29,14 +27,14 @@ pub enum MetaForm {
         value: bool,
         /// C: omit the value if the item's CAS token is the given one.
         compares: bool,
-        /// q: a miss is not answered.
+        /// q: a miss has no reply.
         quiet: bool,
         /// b: the key came as base64.
         binary_key: bool,
     },
     /// ms: `HD`, `NS`, `EX` or `NF`.
     Set {
-        /// q: success is not answered.
+        /// q: success has no reply.
         quiet: bool,
         /// b: the key came as base64.
         binary_key: bool,
@@ -45,7 +43,7 @@ pub enum MetaForm {
     },
     /// md: `HD`, `EX` or `NF`.
     Delete {
-        /// q: success is not answered.
+        /// q: success has no reply.
         quiet: bool,
         /// b: the key came as base64.
         binary_key: bool,
@@ -54,7 +52,7 @@ pub enum MetaForm {
     Arithmetic {
         /// v: return the number.
         value: bool,
-        /// q: success is not answered.
+        /// q: success has no reply.
         quiet: bool,
         /// b: the key came as base64.
         binary_key: bool,
@@ -64,7 +62,7 @@ pub enum MetaForm {
 }
 
 impl MetaForm {
-    /// The command that is answered.
+    /// The command that this reply belongs to.
     pub(crate) fn command(self) -> MemcachedCommand {
         match self {
             MetaForm::Get { .. } => MemcachedCommand::MetaGet,

@@ -1,4 +1,4 @@
-//! Rules of the meta commands: what a line asks for, and how each outcome is told.
+//! Tests the meta commands: the request that each line decodes to, and the reply for each outcome.
 
 use bumpalo::Bump;
 use ringlane_seeded::prelude::*;

@@ -1,4 +1,5 @@
-//! The properties that every input must keep: no bytes are refused, and how they are split changes nothing.
+//! Property tests of the text decoder: it accepts any bytes, and splitting the input does not
+//! change the result.
 
 use super::*;
 use ringlane_seeded::prelude::*;
