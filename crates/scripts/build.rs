@@ -1,6 +1,8 @@
-//! Builds Lua 5.1 from the source in `lua-src`, with `src/lua/metering.h` as its user's header.
+//! Builds Lua 5.1 from the source in `lua-src`, with `src/lua/metering.h` as the user header
+//! (`LUA_USER_H`).
 //!
-//! `lua-src` takes further flags only from the environment. Changing one's own is unsafe, so this runs itself again.
+//! `lua-src` takes extra flags only from the environment. Changing a process's own environment is
+//! unsafe, so the build script runs itself again with the flags set.
 
 use std::env;
 use std::io::{self, Write};

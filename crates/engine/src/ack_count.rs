@@ -1,4 +1,5 @@
-//! What WAIT needs of the engine: which keys a connection has written, and how many replicas hold them.
+//! Engine support for WAIT: records the keys that a connection writes, and counts the replicas that
+//! hold them.
 
 use crate::cluster::{AckCountRequester, PeerOutbox};
 use crate::{Batch, Engine, Session};
@@ -42,7 +43,7 @@ impl Engine {
         self.record_written(session, writes.map(|asked| asked.request.full_key()));
     }
 
-    /// Begins to count the replicas of a key of this core. The answer will be among [`Engine::take_ack_counts`].
+    /// Starts an ack count for a key of this core. [`Engine::take_ack_counts`] returns the result.
     pub fn begin_ack_count(
         &mut self,
         (requester, key, ack_count): (AckCountRequester, Key<'_>, AckCount),

@@ -1,8 +1,9 @@
-//! Refuses what the user of a connection may not do, on the core of that connection: other cores and nodes are
-//! never asked for it.
+//! Enforces ACL permissions on the connection's own core, so that a denied request never reaches
+//! another core or node.
 //!
-//! A node without users never gets here. A batch in which everything is allowed takes the usual way; one with a
-//! refusal is performed here, one request at a time, so that the refusal has its place among the answers.
+//! A node without users skips these checks. A fully permitted batch takes the normal path. A batch
+//! with a denied request is executed here, one request at a time, so that the error keeps its
+//! position among the replies.
 
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ pub struct Denials {
     pub kept: Vec<(Denied, u64)>,
 }
 
-/// Who was refused what.
+/// A denied request: the user, the command and the missing permission.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Denied {
     /// The user.
@@ -63,7 +64,8 @@ impl Engine {
         self.record_adjustments();
     }
 
-    /// Leaves in `batch` and `beyond`, which are adjusted, only what may be performed.
+    /// Rejects the requests that may not execute, and leaves the rest in `batch` and `beyond`. Both
+    /// must already be adjusted.
     #[cold]
     #[inline(never)]
     pub(crate) fn authorize<'b>(
@@ -147,7 +149,7 @@ impl Engine {
         *beyond = Some(Step::Reply { consumed, reply: ImmediateReply::Silence, skip });
     }
 
-    /// Answers a request on a key, which may be a part of a command on several.
+    /// Replies with `refusal` to a single-key request, which may be part of a multi-key command.
     pub(crate) fn refuse_request(
         &mut self,
         session: &mut Session,
@@ -180,7 +182,8 @@ impl Engine {
             && get.lease
             && rights.check_key(request.key, KeyUse::Write).is_err()
         {
-            // Whoever wins a lease is expected to write the value, and the others wait for that.
+            // The client that wins a lease is expected to write the value, and other clients wait
+            // for that write.
             get.lease = false;
         }
         rights.check_key(request.key, KeyUse::of(categories))
@@ -218,7 +221,7 @@ impl Engine {
     }
 }
 
-/// Whether `stats` with this argument shows keys or their prefixes, whoever may read them.
+/// Whether `stats` with this argument reveals keys or key prefixes, regardless of key permissions.
 fn names_keys(argument: &[u8]) -> bool {
     let mut words = argument.split(|&byte| byte == b' ').filter(|word| !word.is_empty());
     match words.next() {

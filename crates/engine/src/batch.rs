@@ -1,4 +1,4 @@
-//! A batch of requests: parsed while their memory is prefetched, then executed in order.
+//! Parses a batch of requests while prefetching their items, then executes the requests in order.
 
 use arrayvec::ArrayVec;
 
@@ -11,8 +11,8 @@ use ringlane_types::hash::{KeyHash, core_of};
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 
-/// Input bytes after which a batch ends, although it is not full: long values may evict as many
-/// small items as they have room for, which is counted after the batch.
+/// Input bytes after which a batch ends even if it is not full. A long value may evict its own size
+/// in small items, and that work is only counted after the batch.
 const BATCH_BYTES: usize = 16 << 10;
 
 /// Inputs whose first keys are prefetched together. More would push each other out of the caches.
@@ -118,7 +118,7 @@ impl Engine {
         self.execute_batch::<CLUSTERED>(batch, &mut session.pipeline, now, out, outbox);
     }
 
-    /// Answers the batch's requests in order, or forwards them.
+    /// Executes or forwards the batch's requests in order.
     #[inline]
     pub(super) fn execute_batch<const IS_CLUSTERED: bool>(
         &mut self,
@@ -142,7 +142,8 @@ impl Engine {
                 && pipeline.is_empty()
                 && self.shard.may_pin()
                 && !reply_context.form.is_part()
-                // Long ones are copied only when there is room for them, as those of other cores.
+                // As for other cores' keys, a long value is copied only when there is memory for
+                // the copy.
                 && !(request.operation.returns_copy() || reply_context.form.copies_value())
             {
                 let reply = |response: &Response<'_>, commands: &mut CommandStats| {

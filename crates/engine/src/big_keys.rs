@@ -1,9 +1,12 @@
-//! A survey of a core's keys: the largest of each type, and the memory of each prefix.
+//! Scans a core's keys for the largest keys of each type and the memory per key prefix
+//! (`stats bigkeys`, `stats prefixes`).
 //!
-//! It is taken only while somebody asks, a slice for each question, and all who ask share one walk. Its result
-//! then serves for some fifty times as long as the walk has worked, so that a console that asks every second
-//! costs little however many keys there are. Refused: keeping the list as keys are written, for which every store
-//! would pay; and looking at a sample, which misses the one key that is sought.
+//! The scan advances only on demand, by one slice per call, and all requesters share one scan. The
+//! result is then cached for about fifty times the scan's working time, so a console that polls
+//! every second costs little however many keys there are.
+//!
+//! Rejected alternatives: maintaining the list on writes, which would slow every store; and
+//! sampling, which misses the one key that matters.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -21,13 +24,14 @@ use ringlane_types::time::Instant;
 pub const BIG_KEYS_PER_TYPE: usize = 16;
 /// What is longer than this is no prefix.
 const PREFIX_BYTES_MAX: usize = 64;
-/// Prefixes that a core tells of, the largest: one turn adds up those of all cores.
+/// Number of prefixes that a core reports, largest first. The reports of all cores are merged in a
+/// single turn.
 const PREFIXES_REPORTED: usize = 128;
 /// Items of a slice.
 const ITEMS_AT_ONCE: usize = 512;
 /// How long a result serves, for each slice beyond the first.
 const REST_PER_SLICE: Duration = Duration::from_millis(2);
-/// A walk that nobody has continued for this long begins anew.
+/// A scan that has not advanced for this long starts over.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 
 /// One of the largest keys.
@@ -56,7 +60,7 @@ pub struct BigKeysReport {
     pub all: Usage,
     /// Those whose key has no prefix.
     pub unprefixed: Usage,
-    /// Those of each prefix for which there was room.
+    /// Usage by prefix, for as many prefixes as fit in the table.
     pub prefixes: HashMap<Box<[u8]>, Usage>,
     /// For each type its largest keys, the largest first.
     largest: [Vec<BigKey>; ValueType::ALL.len()],
@@ -130,7 +134,8 @@ impl BigKeysReport {
 #[derive(Debug, Default)]
 pub struct BigKeysScan {
     walk: Option<Walk>,
-    /// With the time before which a question must have been first put to be answered by it.
+    /// The last report and its expiry time: the report serves requests that were first made before
+    /// that time.
     last: Option<(Arc<BigKeysReport>, Instant)>,
 }
 
@@ -144,8 +149,8 @@ struct Walk {
 }
 
 impl BigKeysScan {
-    /// The survey for somebody who has first `asked` at that time, or `None` after a further slice of the walk:
-    /// then ask again.
+    /// Returns the report for a request first made at `asked`. Returns `None` after scanning one
+    /// more slice; the caller must then call again.
     pub fn ask(
         &mut self,
         engine: &Engine,

@@ -1,11 +1,13 @@
-//! Who waits for elements of a core's keys, and whose turn it is.
+//! Queues the clients that are blocked on a core's keys (BLPOP, XREAD BLOCK and similar commands),
+//! and decides which to wake.
 //!
-//! One client of a key has the turn at a time, the one that has waited longest. It tries to take elements, and then
-//! leaves the list or stays at its head; so clients get elements in the order in which they came. A turn that is not
-//! used passes to the next client. Those who read a stream take nothing from each other, and are all called;
-//! but of the consumers of a group only one, see [`lines`].
+//! One client per key is woken at a time: the client that has waited longest. That client tries to
+//! take elements, and then leaves the queue or stays at its head, so clients are served in arrival
+//! order. An unused wake-up passes to the next client. Stream readers do not compete for entries
+//! and are all woken, but only one consumer per group is: see [`lines`].
 //!
-//! In a cluster clients renew their places. Those of a node that has died or hangs are given up when that stops.
+//! In a cluster, clients renew their queue entries periodically. The entries of a dead or hung node
+//! expire when the renewals stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -24,9 +26,10 @@ pub const RENEW_EVERY: Duration = Duration::from_secs(1);
 const KEPT_FOR: Duration = Duration::from_secs(3);
 /// How long a client has the turn at most.
 const TURN: Duration = Duration::from_millis(500);
-/// How long nobody is called after a turn that was in vain, unless the key changes: this copy may be behind.
+/// Pause in wake-ups after a woken client found nothing, since this replica may be stale. A change
+/// of the key ends the pause.
 const REST: Duration = Duration::from_millis(20);
-/// With more elements than this, nobody is kept from them for the sake of others.
+/// If a key has more elements than this, none is reserved for clients that have waited longer.
 const RESERVED_MAX: usize = 64;
 /// In place of a type: for consumers behind the head of their line.
 const IN_LINE: u8 = u8::MAX;
@@ -52,7 +55,7 @@ pub struct BlockedClients {
 struct List {
     /// By the type that they wait for, each with the time of its last word.
     places: BTreeMap<(u8, Waiter), Instant>,
-    /// Until when nobody is called, and who has the turn meanwhile.
+    /// The time until which no further client is woken, and the currently woken client, if any.
     turn: Option<(Instant, Option<Waiter>)>,
     /// Readers of a stream that were not called since they came or it changed.
     readers: Vec<Waiter>,
@@ -155,7 +158,8 @@ impl BlockedClients {
         ahead.count() < count
     }
 
-    /// Calls those whose turn it is. Due after each of the other changes. Returns whether anybody waits for the key.
+    /// Wakes the clients that are next in line. Must be called after every other change. Returns
+    /// whether any client still waits for the key.
     pub fn call(
         &mut self,
         key: &KeyBuf,
@@ -199,8 +203,8 @@ impl BlockedClients {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// Ends the turn and the places of one key that have lasted too long, and returns that key. Whoever loses a
-    /// place so and is still there gets it back with its next word.
+    /// Expires one key's overdue wake-up and queue entries, and returns that key. A client that is
+    /// still alive regains its entry with its next message.
     pub fn take_due(&mut self, now: Instant) -> Option<KeyBuf> {
         self.next_due().filter(|at| *at <= now)?;
         let (_, key) = self.due.pop_first()?;
@@ -234,7 +238,7 @@ mod tests {
         Waiter { since: id, node, core: 0, id }
     }
 
-    /// Who is called at a time.
+    /// Returns the ids of the clients that are woken at time `millis`.
     fn called(lists: &mut BlockedClients, stock: Stock, millis: u64) -> Vec<u64> {
         let (now, mut ids) = (Instant::from_millis(millis), Vec::new());
         lists.take_due(now);

@@ -1,8 +1,9 @@
-//! Commands on channels, and messages on their way to subscribers of this core.
+//! Executes pub/sub commands (PUBLISH, SUBSCRIBE and their variants) and delivers messages to this
+//! core's subscribers.
 //!
-//! A message goes to the subscribers here at once, and to other cores if any of them may have some;
-//! their numbers come back like the parts of a command on several keys. What waits for a subscriber
-//! leaves between two answers, as far as there is room.
+//! A message is queued for local subscribers at once, and sent to each other core that may have
+//! subscribers. The receiver counts come back like the partial replies of a multi-key command.
+//! Queued messages are written between replies, as far as the output has space.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -31,7 +32,7 @@ impl Engine {
             .map(|kind| session.subscriber.map_or(0, |id| self.pubsub.count(id, kind)))
     }
 
-    /// Performs a command on channels that is part of no transaction, or says why that has to wait.
+    /// Executes a pub/sub command outside a transaction, or returns why the command has to wait.
     #[cold]
     #[inline(never)]
     pub(super) fn try_on_channel(
@@ -55,12 +56,13 @@ impl Engine {
         if self.execute_on_channel(session, command, reply_context, now, out, outbox) {
             return None;
         }
-        // Messages or answers before its own wait for the client to read.
+        // Earlier messages or replies are waiting for the client to read.
         let waits = session.has_messages || out.is_full();
         Some(if waits { Stop::HeldBack } else { Stop::QuantumUsed })
     }
 
-    /// Takes the connections that wait to publish. They are to be fed again when a link has room, or is gone.
+    /// Takes the connections that wait to publish. The caller must feed them again when a link has
+    /// capacity or closes.
     pub fn take_held_publishers(&mut self) -> BTreeSet<u32> {
         self.cluster_part
             .as_mut()
@@ -68,7 +70,7 @@ impl Engine {
             .unwrap_or_default()
     }
 
-    /// Performs a command on channels. False if it has to be called again in a later turn.
+    /// Executes a pub/sub command. Returns false if the call must be repeated in a later turn.
     #[cold]
     #[inline(never)]
     pub(super) fn execute_on_channel(
@@ -86,7 +88,7 @@ impl Engine {
         // What was published before comes before the end of the subscription.
         self.deliver(session, out);
         let is_publish = matches!(command, ChannelCommand::Publish { .. });
-        // But nothing comes between the answers of a transaction.
+        // However, no message may come between the replies of a transaction.
         if session.has_messages && !is_publish && !session.is_in_transaction() {
             return false;
         }
@@ -100,7 +102,8 @@ impl Engine {
                     coordinator.publish(publication, turn);
                 });
                 self.publish(session, form, publication, out, outbox);
-                // As since Redis 7.2, who has subscribed itself gets the message behind the answer.
+                // As in Redis 7.2 and later, a publisher that is also subscribed gets the message
+                // after the reply.
                 self.deliver(session, out);
                 return true;
             }
@@ -230,7 +233,7 @@ impl Engine {
         DataWriter(&mut receivers).integer(here.into());
         session.pipeline.push_part(part(0), &Response::Data(EncodedResp(&receivers)), out);
         let publication = Publication::new(kind, channel, message);
-        // Its bytes are shared until the last core has answered.
+        // The message's bytes are shared until the last core has responded.
         let allowed = Allowed { bytes: message.len() as u32, reserved: 0, alone: false };
         for (&core, number) in others.iter().zip(1..) {
             let reply_context = ReplyContext { form: part(number), key: &[], tail: &[] };
@@ -240,7 +243,8 @@ impl Engine {
         }
     }
 
-    /// Writes a push between two answers of a client of version 3. False if there is no room or no place for it now.
+    /// Writes a push between two replies to a RESP3 client. Returns false if the output is full or
+    /// no push may be inserted at this point.
     pub fn push(
         &self,
         session: &mut Session,
@@ -255,8 +259,8 @@ impl Engine {
         is_possible
     }
 
-    /// Writes a push behind the answers that are due. If the client `is_blocked`, as by BLPOP, it does not wait for
-    /// that answer, which may never come.
+    /// Writes a push after the pending replies. If the client `is_blocked`, as by BLPOP, the push
+    /// does not wait for that command's reply, which may never come.
     fn write_push(
         &self,
         session: &mut Session,
@@ -264,7 +268,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
         write: impl FnOnce(&mut dyn Output),
     ) {
-        // Such a command begins when all others are answered.
+        // A blocking command starts only after all earlier commands have their replies.
         match is_blocked && session.pipeline.len() == 1 {
             true => write(out),
             false => self.reply(&mut session.pipeline, out, write),
@@ -278,13 +282,14 @@ impl Engine {
             && session.pipeline.bytes_held() < self.config.pipeline_bytes_max
     }
 
-    /// Writes messages that wait for a connection to its output, as far as there is room. What is left
-    /// is to be tried again when something was sent or answered ([`Session::has_messages`]).
+    /// Writes a connection's queued messages to its output, as far as there is space. If messages
+    /// remain ([`Session::has_messages`]), call again after a send or a reply.
     pub fn deliver(&mut self, session: &mut Session, out: &mut impl BoundedOutput) {
         self.deliver_pushes(session, false, out);
     }
 
-    /// The same, also ahead of the answer for which a client `is_blocked`.
+    /// Like `deliver`, but if the client `is_blocked`, messages overtake the blocking command's
+    /// reply.
     pub fn deliver_pushes(
         &mut self,
         session: &mut Session,

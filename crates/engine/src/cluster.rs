@@ -1,10 +1,10 @@
-//! The engine in cluster mode: which requests its own shard answers at once, and which go to the
-//! core's coordinator.
+//! Cluster mode of the engine: serves a request from the local shard, or passes it to the core's
+//! replication coordinator.
 //!
-//! A key whose sole replica is this node is answered in place, as on a standalone node, except for
-//! the version, which the cluster assigns. Everything else goes to the coordinator and is answered
-//! later. Later answers are collected, so that the owner of the connections can distribute them
-//! while nothing of the engine is borrowed.
+//! A key whose sole replica is this node is served locally, as on a standalone node, except that
+//! the cluster assigns the version. All other requests go to the coordinator, which responds later.
+//! These responses are buffered, so that the owner of the connections can distribute them while the
+//! engine is not borrowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,15 +32,16 @@ use ringlane_types::program::Program;
 use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
 
-/// Capacity that the collected answers may retain between uses.
+/// Capacity that the response buffer may retain between uses.
 const REPLY_BYTES_KEPT: usize = 256 << 10;
 
-/// In place of a core, in the [`ClientRef`] under which a coordinator answers a transaction.
+/// Replaces the core number in the [`ClientRef`] under which a coordinator responds to a
+/// transaction.
 pub(super) const FOR_TRANSACTION: u32 = u32::MAX;
-/// The same for a census.
+/// The same for an ack count.
 const FOR_ACK_COUNT: u32 = u32::MAX - 1;
 
-/// Who waits for a census.
+/// Identifies the WAIT command that needs an ack count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckCountRequester {
     /// The core that has the client.
@@ -77,7 +78,7 @@ pub trait PeerOutbox {
         self.request_buffer(to, bytes)
     }
 
-    /// Whether a long answer to `to` can be built now.
+    /// Whether a long reply to `to` can be built now.
     fn takes_long_reply(&mut self, _to: Peer) -> bool {
         true
     }
@@ -107,16 +108,16 @@ pub(super) struct ClusterPart {
     /// What was flushed here, of which other nodes' cores must be notified before any further
     /// request.
     unannounced: Option<Box<Flushed>>,
-    /// The same, for the node's governor, which ensures that every node hears of it.
+    /// The same, for the cluster manager, which ensures that every node is notified.
     unreported: Option<Box<Flushed>>,
-    /// Connections whose next message waits for room on a link.
+    /// Connections whose next message waits for capacity on a link.
     pub(crate) held_publishers: BTreeSet<u32>,
 }
 
 /// What runs scripts, if anything does, and the number of this core.
 type CoreScripts = Option<(std::sync::Arc<crate::ScriptHost>, u32)>;
 
-/// Outgoing answers, as encoded by the codec.
+/// Outgoing responses, as encoded by the codec.
 #[derive(Default)]
 struct Replies {
     bytes: Vec<u8>,
@@ -228,9 +229,10 @@ impl ClusterPart {
 }
 
 impl Engine {
-    /// Whether a request that is passed on may take place after later ones for its key, unless they wait for
-    /// it: it may wait for room on a link, or follow its key to another node. With several copies the
-    /// coordinator keeps the order; with one, most requests never reach it.
+    /// Whether a forwarded request may execute after later requests for its key, unless those are
+    /// held back: the request may wait for link capacity, or follow its key to another node. With
+    /// several replicas the coordinator preserves the order; with one, most requests never reach
+    /// the coordinator.
     #[inline]
     pub(super) fn may_be_overtaken(&self) -> bool {
         self.cluster_part.as_ref().is_some_and(|part| part.coordinator.keeps_one_copy())
@@ -278,8 +280,8 @@ impl Engine {
         self.coordinator().map_or_else(ArrayVec::new, |coordinator| coordinator.points_of(keys))
     }
 
-    /// Starts a request to the replicas of a key, possibly including this node. The answer will be
-    /// among [`Engine::take_replies`].
+    /// Starts a request to the replicas of a key, possibly including this node.
+    /// [`Engine::take_replies`] delivers the response.
     #[inline(never)]
     pub(super) fn ask_replicas(
         &mut self,
@@ -425,8 +427,8 @@ impl Engine {
         call(coordinator, &mut Turn { now, store: &mut store, effects: &mut effects });
     }
 
-    /// Takes the collected answers, and the epoch up to which all data has arrived, if that has
-    /// changed.
+    /// Passes the buffered responses to `give`. Returns the epoch up to which all data has arrived,
+    /// if that epoch has changed.
     pub fn take_replies(&mut self, mut give: impl FnMut(ClientRef, &Response<'_>)) -> Option<u64> {
         let ResponseHooks { hides_cas, prefixes, .. } = &mut self.response_hooks;
         let replies = &mut self.cluster_part.as_mut()?.replies;
@@ -463,7 +465,7 @@ impl Engine {
         replies.settled.take()
     }
 
-    /// Takes the outcomes of censuses that were among the answers.
+    /// Takes the ack counts that were among the responses.
     #[inline]
     pub fn take_ack_counts(&mut self) -> Vec<(AckCountRequester, AckCount)> {
         let cluster_part = self.cluster_part.as_mut();
@@ -477,7 +479,7 @@ impl Engine {
         cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.publications))
     }
 
-    /// Takes what other nodes have told of clients that wait for elements.
+    /// Takes other nodes' notifications about blocked clients.
     #[inline]
     pub fn take_wait_notes(&mut self) -> Vec<WaitNote> {
         let cluster_part = self.cluster_part.as_mut();
@@ -491,7 +493,8 @@ impl Engine {
         (!invalidated.is_empty()).then(|| std::mem::take(invalidated))
     }
 
-    /// Has other nodes tell of their changes, as long as clients of this core keep values.
+    /// Asks other nodes to report their changes, as long as clients of this core use client-side
+    /// caching.
     #[inline]
     pub fn ask_for_changes(&mut self, now: Instant, links: &mut impl PeerOutbox) {
         if self.pubsub.trackers() > 0 {
@@ -501,7 +504,8 @@ impl Engine {
         }
     }
 
-    /// Shows the changes of the shard since the last time, and tells other nodes that want to hear of them.
+    /// Visits the shard's changes since the last call, and reports them to the nodes that have
+    /// asked for them.
     pub fn take_changes(
         &mut self,
         now: Instant,
@@ -522,7 +526,7 @@ impl Engine {
         });
     }
 
-    /// Whether there are collected answers.
+    /// Whether there are buffered responses.
     #[inline]
     pub fn has_replies(&self) -> bool {
         self.cluster_part.as_ref().is_some_and(|cluster_part| {

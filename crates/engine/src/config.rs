@@ -1,4 +1,4 @@
-//! What an engine is told at the start.
+//! Startup configuration of an engine.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,9 +21,9 @@ pub struct EngineConfig {
     pub shard: ShardConfig,
     /// TTL of items stored without one.
     pub default_ttl: Option<Duration>,
-    /// Maximum unanswered requests of one connection.
+    /// Maximum outstanding requests of one connection.
     pub pipeline_requests_max: usize,
-    /// Maximum bytes of answers that one connection's pipeline may hold and await in total. The
-    /// answer to its oldest request comes on top.
+    /// Maximum total bytes of replies that one connection's pipeline may hold or await, not
+    /// counting the reply to its oldest request.
     pub pipeline_bytes_max: usize,
 }

@@ -1,5 +1,7 @@
-//! Deferred requests of a connection: reads whose value exceeds the current allowance, and requests
-//! that must not overtake them.
+//! Defers a connection's reads whose value exceeds the reply limit, and the requests that must not
+//! overtake those reads.
+//!
+//! The *reply limit* is the largest reply that the connection can currently take.
 
 use super::cluster::ReplicaRequest;
 use super::{BoundedOutput, Engine, Outbox, ParsedRequest, Session};
@@ -13,8 +15,8 @@ use ringlane_types::codec;
 use ringlane_types::request::{ItemRef, NEEDS_SLICES, ReplyLimit, Request, Response, Value};
 use ringlane_types::time::Instant;
 
-/// Longest value that is copied to wait behind unanswered requests. A longer one of this core is
-/// read when its answer is due, so that it need not be copied at all.
+/// Longest value that is copied to wait for earlier replies. A longer value of this core is read
+/// when its reply is due, so that it need not be copied at all.
 pub(super) const COPIED_BYTES_MAX: u32 = (8 << 10) - 1;
 
 /// Number of keys of this core whose replicas are determined at a time.
@@ -22,14 +24,14 @@ const LOOKED_UP_MAX: u32 = 32;
 /// Work of the shard after which other connections have their turn.
 const WORK_MAX: u32 = 1024;
 
-/// Longest value that is copied if its answer is due but no item may be pinned because slow readers
-/// have too many pinned. A longer one waits for them.
+/// Longest value that is copied if its reply is due but no item may be pinned, because slow readers
+/// have pinned too many. A longer value waits for those readers.
 const COPIED_UNPINNED_BYTES_MAX: u32 = 64 << 10;
 
 /// Why requests remain deferred after [`Engine::resume`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
-    /// No reason, or answers and sends of the connection itself.
+    /// Nothing is deferred, or the requests wait for the connection's own replies and sends.
     Connection,
     /// Lack of connection memory.
     Capacity,
@@ -38,8 +40,9 @@ pub enum Awaited {
 }
 
 impl Engine {
-    /// Adds a request answered by another core or node to the pipeline, and sets its allowance if
-    /// its answer may hold a value. The returned number identifies it to [`Pipeline::complete`].
+    /// Adds a request that another core or node serves to the pipeline, and sets its reply limit if
+    /// the response may hold a value. The returned number identifies the request to
+    /// [`Pipeline::complete`].
     #[inline]
     pub(super) fn wait(
         &self,
@@ -67,8 +70,9 @@ impl Engine {
         )
     }
 
-    /// Performs a request that may have to wait for others of its connection, or passes it on. It `is_here`
-    /// if no other core or node takes part; `point` is the position of a key of this core on the ring.
+    /// Executes or forwards a request that may have to wait for other requests of its connection.
+    /// `is_here` means that no other core or node is involved; `point` is the ring position of a
+    /// key of this core.
     #[inline(always)]
     pub(super) fn execute_in_order(
         &mut self,
@@ -104,7 +108,7 @@ impl Engine {
         }
     }
 
-    /// Executes a request for a key with this node as the sole replica, whose answer cannot be
+    /// Executes a request for a key with this node as the sole replica, when the reply cannot be
     /// written at once, or not directly from the item.
     #[inline(never)]
     pub(super) fn execute_limited(
@@ -132,9 +136,10 @@ impl Engine {
         out.pin_values(&mut self.shard);
     }
 
-    /// Issues deferred requests as far as there is room for their answers: those of other cores and
-    /// nodes are sent, those of this one executed when they are due. Call it whenever something
-    /// arrived for the connection or was sent, and when a resource it waits for is available.
+    /// Issues deferred requests as far as there is capacity for their replies. Requests for other
+    /// cores and nodes are sent; local requests execute when they are due. Call this whenever the
+    /// connection has received or sent something, and when a resource that it waits for becomes
+    /// available.
     pub fn resume(
         &mut self,
         session: &mut Session,
@@ -262,8 +267,9 @@ impl Engine {
         })
     }
 
-    /// How long the answer to a deferred request may be that this core executes, if there is room for it:
-    /// connection memory for a copy, and none for a value that is sent from its item.
+    /// Returns the reply limit for a deferred request that this core executes, or `None` if
+    /// capacity is lacking. A copy needs connection memory; a value that is sent from its item
+    /// needs none.
     fn allow_here(
         &self,
         request: &mut Request<'_>,
@@ -284,8 +290,8 @@ impl Engine {
         fits.then_some(ReplyLimit(bytes))
     }
 
-    /// Executes a deferred request for a key with this node as the sole replica, whose answer is
-    /// due. It is deferred again if its value has become longer than its allowance.
+    /// Executes a deferred request whose reply is due, for a key with this node as the sole
+    /// replica. The request is deferred again if the value has outgrown the reply limit.
     fn execute_deferred(
         &mut self,
         sequence: u32,
@@ -351,7 +357,7 @@ pub(super) fn encoded(request: &Request<'_>) -> Vec<u8> {
     message
 }
 
-/// Writes an answer to `out`, or after all that are still due.
+/// Writes a reply to `out`, or queues it after the pending replies.
 #[inline]
 pub(super) fn write_reply(
     reply_context: &ReplyContext<'_>,

@@ -1,10 +1,10 @@
-//! The one path that executes a request for a key of this core, for any requester: a connection of
-//! this core, another core, or a connection whose request was deferred.
+//! The single execution path for requests on this core's keys, whether they come from a local
+//! connection, from another core, or were deferred.
 //!
-//! A key whose sole replica is this node, as for all keys on a standalone node, is answered in
-//! place. For any other the coordinator asks the replicas, and the answer comes later. The effects
-//! of options on answers are applied here ([`ResponseHooks`](crate::ResponseHooks)), or for later answers
-//! in [`Engine::take_replies`](crate::Engine::take_replies).
+//! A key whose sole replica is this node, like every key of a standalone node, is served locally.
+//! For any other key the coordinator queries the replicas, and the response comes later. Options
+//! that affect responses are applied here ([`ResponseHooks`](crate::ResponseHooks)), or for later
+//! responses in [`Engine::take_replies`](crate::Engine::take_replies).
 
 use arrayvec::ArrayVec;
 
@@ -19,9 +19,9 @@ use ringlane_types::time::Instant;
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is answered.
+    /// The response has been delivered.
     Ready,
-    /// Its answer will be among [`Engine::take_replies`].
+    /// [`Engine::take_replies`] will deliver the response.
     Pending,
 }
 
@@ -60,9 +60,9 @@ impl Engine {
         Outcome::Ready
     }
 
-    /// Executes a request for a key with this node as the sole replica. `reply` gets the response:
-    /// returning it would copy it, which takes longer than finding most items. It `is_finished` if no
-    /// option acts on answers.
+    /// Executes a request for a key with this node as the sole replica. The response is passed to
+    /// `reply`, because returning it would copy it, which takes longer than finding most items.
+    /// `is_finished` means that no option affects responses.
     #[inline]
     pub(super) fn execute_here<const IS_CLUSTERED: bool>(
         &mut self,
@@ -99,8 +99,9 @@ impl Engine {
         }
     }
 
-    /// Whether keys at `point` are answered from this core's shard at once, as all are without a
-    /// ring; otherwise other nodes participate, and answers are copies that come later.
+    /// Whether keys at `point` are served at once from this core's shard, as all keys are on a
+    /// standalone node. Otherwise other nodes participate, and responses are copies that come
+    /// later.
     #[inline]
     pub(super) fn is_sole_replica(&self, point: &Point) -> bool {
         self.cluster_part.as_ref().is_none_or(|cluster_part| cluster_part.is_sole_replica(*point))

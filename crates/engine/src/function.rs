@@ -1,4 +1,5 @@
-//! Functions that a core runs for itself, not because a request has just arrived.
+//! Key commands and hash-field expiry that a core runs on its own initiative, not for a newly
+//! arrived request.
 
 use super::Engine;
 use ringlane_types::call::{Arguments, Call, KeyCommand};

@@ -1,8 +1,9 @@
-//! Which keys the clients of this core ask for most, wherever these are kept.
+//! Samples requests to find the hot keys of this core's clients, whichever core or node owns those
+//! keys.
 //!
-//! One in some 128 requests is counted, so that the others cost next to nothing: a key that is asked for a
-//! thousand times a minute is seen eight times. The distance to the next one varies, lest a client with a
-//! rhythm of its own has the same key counted again and again.
+//! About one request in 128 is counted, so the others cost next to nothing: a key that is requested
+//! a thousand times a minute is seen eight times. The sampling interval varies, so that a periodic
+//! access pattern does not get the same key counted every time.
 
 use std::time::Duration;
 

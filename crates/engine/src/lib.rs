@@ -1,14 +1,14 @@
-//! The pure engine of one core: takes a connection's bytes, answers requests for its own shard, and
-//! routes the rest to the cores that must answer them.
+//! The I/O-free engine of one core: parses a connection's bytes, serves requests for its own shard,
+//! and routes the rest to the cores that own their keys.
 //!
-//! Requests are processed in small batches. While a batch is parsed, the index buckets of its keys
-//! are prefetched; before it is executed, the items are. Execution then runs strictly in request
-//! order, so batching changes the cost but never the answers.
+//! Requests are processed in small batches. The index buckets of a batch's keys are prefetched
+//! during parsing, and the items before execution. Execution then runs strictly in request order,
+//! so batching changes the cost but never the replies.
 //!
 //! Long values need not arrive whole: see `streaming`.
 //!
-//! The engine owns no socket and no io_uring: answers go to an [`Output`], requests for other cores
-//! to an [`Outbox`], and anything it cannot decide is returned as a [`Stop`].
+//! The engine owns no socket and no io_uring: replies go to an [`Output`], requests for other cores
+//! to an [`Outbox`], and anything that the engine cannot decide is returned as a [`Stop`].
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
@@ -101,12 +101,12 @@ pub use transaction::{PartialReply, Transaction, WaitAttempt};
 
 /// Accepts requests for other cores.
 pub trait Outbox: PeerOutbox {
-    /// Sends `request` with a consistency to core `core`; its answer comes back under `sequence` to
-    /// the connection being fed. Always accepted: one batch may exceed the limit of
-    /// [`Outbox::is_full`].
+    /// Sends `request` with a consistency level to core `core`. The response returns under
+    /// `sequence` to the connection being fed. The request is always accepted: one batch may exceed
+    /// the limit of [`Outbox::is_full`].
     fn send(&mut self, core: u32, sequence: u32, consistency: Consistency, request: &Request<'_>);
 
-    /// Identifies the client of the request with `sequence`, for answers from other nodes.
+    /// Identifies the client of the request with `sequence`, for responses from other nodes.
     fn requester(&self, sequence: u32) -> ClientRef {
         ClientRef { sequence, ..ClientRef::default() }
     }
@@ -136,8 +136,8 @@ pub trait Outbox: PeerOutbox {
     /// Whether connections should hold their input until other cores have taken some requests.
     fn is_full(&self) -> bool;
 
-    /// Reserves `bytes` of connection memory for an answer in transit to this connection. False if
-    /// there is not enough.
+    /// Reserves `bytes` of connection memory for a response in transit to this connection. Returns
+    /// false if there is not enough.
     #[inline]
     fn reserve(&mut self, _bytes: usize, _claim: Claim) -> bool {
         true
@@ -165,7 +165,7 @@ pub trait Outbox: PeerOutbox {
         false
     }
 
-    /// The connection has made these calls, which end when their answers leave.
+    /// Reports calls that the connection has made. Their timing ends when their replies are sent.
     #[inline]
     fn time(&mut self, _calls: &TimedCalls<'_>) {}
 }
@@ -175,9 +175,9 @@ pub trait Outbox: PeerOutbox {
 pub struct Session {
     /// Splits the bytes into requests.
     pub decoder: Decoder,
-    /// Answers awaiting other cores.
+    /// Replies that wait for other cores.
     pub pipeline: Pipeline,
-    /// Who has logged in last.
+    /// The user that logged in last.
     user: Option<Arc<User>>,
     /// What the next bytes belong to.
     upcoming: InputState,
@@ -202,7 +202,7 @@ enum InputState {
     Refused(u64),
     /// The value of a store.
     Value(Box<StreamingBody>),
-    /// A request, once this is answered.
+    /// A request, once this transaction's replies are written.
     Transaction(Box<Execution>),
     /// The same, while it is being worked on.
     InTransaction,
@@ -245,20 +245,21 @@ pub struct Engine {
     pub shard: Shard,
     /// Subscriptions of this core's connections, and messages for them.
     pub pubsub: PubSub,
-    /// Counts of requests by where they were answered.
+    /// Counts of requests by where they were served.
     pub traffic: Traffic,
     /// Counts of commands.
     pub commands: CommandStats,
     /// The keys that this core's connections ask for most.
     pub asked_keys: HotKeySampler,
-    /// The final stage of every answer.
+    /// The final stage of every response.
     pub response_hooks: ResponseHooks,
-    /// Subscribers are told of changed keys, if there are any.
+    /// Whether keyspace notifications are sent to subscribers, if there are any.
     pub reports_events: bool,
-    /// In a cluster a transaction on keys of several hash tags is performed tag by tag, and not refused.
+    /// Whether a cluster executes a transaction on several hash tags tag by tag, instead of
+    /// rejecting it.
     pub splits_transactions: bool,
-    /// Items that may still be evicted or moved to make room for long values. Unlimited at first;
-    /// the caller sets it for each turn.
+    /// Items that may still be evicted or moved to free memory for long values. Unlimited at first;
+    /// the caller sets the budget for each turn.
     pub eviction_budget: u32,
     /// Requests that users had no right to, for the caller to take.
     pub denials: Denials,
@@ -268,7 +269,7 @@ pub struct Engine {
     service: LoadingState,
     config: EngineConfig,
     transactions: Transactions,
-    /// Requests are not performed as they are.
+    /// Whether requests must be adjusted or checked before they execute.
     has_adjustments: bool,
     /// The additional state in cluster mode.
     cluster_part: Option<Box<cluster::ClusterPart>>,
@@ -307,8 +308,8 @@ impl Engine {
         &self.config
     }
 
-    /// Processes whole requests from `input` until it ends or something stops it, and writes the
-    /// answers that are due to `out`.
+    /// Processes complete requests from `input` until the input ends or processing must stop, and
+    /// writes the replies that are due to `out`.
     #[expect(clippy::too_many_lines, reason = "one arm per kind of step")]
     #[inline]
     pub fn feed<'b>(
@@ -469,7 +470,7 @@ impl Engine {
         self.shard.prefetch_items(hashes);
     }
 
-    /// Writes an answer that needs no shard after all that are still due.
+    /// Writes a reply that needs no shard, after all pending replies.
     pub fn reply<O: Output>(
         &self,
         pipeline: &mut Pipeline,

@@ -1,7 +1,8 @@
-//! What clients are told while a node loads its items: that it does, or, if it serves meanwhile, misses.
+//! Handles requests while a node loads its data: clients get a LOADING error, or misses if the node
+//! serves during the load.
 //!
-//! Like rights, this is checked on the core of the connection, and only on the way that adjusted requests take.
-//! Logins, statistics, settings and channels work as always.
+//! Like ACL permissions, this state is checked on the connection's core, and only on the path for
+//! adjusted requests. Logins, statistics, settings and pub/sub work as usual.
 
 use crate::{Batch, BoundedOutput, Engine, Session};
 use ringlane_protocol::resp::RespQuery;
@@ -15,7 +16,7 @@ pub(crate) const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in mem
 /// What a core does with requests for items.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LoadingState {
-    /// It performs them.
+    /// Requests execute normally.
     #[default]
     Full,
     /// The node loads, and its shards [hide](ringlane_shard::Shard::hide_loaded) what they have got so far. Only
@@ -37,7 +38,8 @@ impl Engine {
         self.record_adjustments();
     }
 
-    /// Answers what cannot be performed while the node loads, and leaves the rest in `batch` and `beyond`.
+    /// Rejects the requests that cannot execute while the node loads, and leaves the rest in
+    /// `batch` and `beyond`.
     pub(crate) fn refuse_while_loading<'b>(
         &mut self,
         session: &mut Session,
@@ -73,7 +75,7 @@ impl Engine {
             Some(Step::Admin { consumed, command, reply_context })
                 if lists_keys(&command) || refuses_all && changes_items(&command) =>
             {
-                // The requests before it are answered first.
+                // Earlier requests get their replies first.
                 self.authorize_rights(session, (batch, &mut None), now, out, outbox);
                 self.execute_among_locks(batch, session, now, out, outbox);
                 batch.clear();

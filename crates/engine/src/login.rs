@@ -1,4 +1,4 @@
-//! Who a session belongs to.
+//! Tracks the authenticated user of a session.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ impl Session {
         Self { decoder: Decoder::of(protocols, guarded), ..Self::default() }
     }
 
-    /// Lets the client in as `user`, which it has asked for by a command to be answered in this form.
+    /// Logs the client in as `user`. `form` is the reply form of the login command.
     pub fn admit(&mut self, user: Arc<User>, form: ReplyForm, client_name: Option<&[u8]>) {
         self.decoder.admit(user.clone(), form, client_name);
         self.user = Some(user);

@@ -1,9 +1,12 @@
-//! Lines about what this core's clients do, for those who watch on any core.
+//! Produces the output of Redis' MONITOR and memcached's `watch` for this core's clients; the
+//! watchers may be on any core.
 //!
-//! Everything about a request is told at the core of its connection: only there are its protocol, its user and
-//! the answers of other nodes known. A core has a [`Monitor`] only while somebody watches, and in it a [`Tap`]
-//! for each watcher. Filters come first, and a tap without room only counts, so a watcher that does not read
-//! costs less than one that does. Refused: having requests wait for a watcher.
+//! A request is reported on its connection's core, because only that core knows the protocol, the
+//! user and the responses of other nodes. A core has a [`Monitor`] only while there are watchers,
+//! with one [`Tap`] per watcher. Filters apply first, and a full tap only counts lines, so a
+//! watcher that does not read costs less than one that does.
+//!
+//! Rejected alternative: making requests wait for a slow watcher.
 
 use std::mem;
 use std::sync::Arc;
@@ -34,7 +37,7 @@ pub struct Tap {
     filter: Arc<WatchFilter>,
     lines: Vec<u8>,
     has_capacity: bool,
-    /// Lines that it has missed, and not been told of.
+    /// Skipped lines that have not been reported to the watcher yet.
     unreported: u64,
     /// Lines that it has missed since [`Tap::take`].
     skipped: u64,
@@ -65,7 +68,7 @@ pub struct WatchedClient {
     /// `HOST:PORT`, or `unix:PATH`.
     address: String,
     user: Option<Box<[u8]>>,
-    /// Its end has been told.
+    /// The closing of the connection has been reported.
     is_closed: bool,
 }
 
@@ -86,7 +89,7 @@ pub struct Monitor {
     taps: Vec<Tap>,
     /// By their slots; those that have done something since the first watcher came.
     clients: Vec<Option<Box<WatchedClient>>>,
-    /// The slot of the connection whose requests are being performed, if any.
+    /// The slot of the connection whose requests are executing, if any.
     pub(crate) current: Option<u32>,
     awaited: AwaitedReplies,
     databases: DatabaseMap,
@@ -140,8 +143,8 @@ impl Monitor {
         }
     }
 
-    /// The taps that get a line about the connection in `slot`, or about none, if their filters let it `pass`.
-    /// Those without room count it.
+    /// Selects the taps that get a line about the connection in `slot`, or about no connection, and
+    /// whose filters `pass`. A full tap counts the line as skipped.
     fn choose(
         &mut self,
         stream: Stream,
@@ -208,8 +211,8 @@ impl Engine {
         self.response_hooks.monitor.as_deref_mut()
     }
 
-    /// What is performed from now on is for the connection in `slot`, which the monitor has
-    /// [met](Monitor::meet), or for none of this core.
+    /// Attributes subsequent requests to the connection in `slot`, which the monitor must have
+    /// [met](Monitor::meet), or to no connection of this core.
     pub fn attribute_to(&mut self, slot: Option<u32>) {
         let databases = *self.databases();
         if let Some(monitor) = self.monitor() {

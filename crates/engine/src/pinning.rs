@@ -1,10 +1,11 @@
-//! Which core owns a key: that of its hash tag, or of its database if that is pinned.
+//! Maps a key to the core that owns it: by hash tag, or by database if the database is pinned to
+//! one core.
 //!
-//! All keys of a pinned database count as having one tag ([`Key::placed_as`]), so whatever holds for keys of one
-//! tag holds for them. Requests are parsed without a look at that, and corrected with the other adjustments: a node
-//! that pins nothing pays nothing.
+//! All keys of a pinned database count as having one hash tag ([`Key::placed_as`]), so they get
+//! every guarantee that keys of one tag have. Parsing ignores pinning, and the owner is corrected
+//! along with the other request adjustments, so a node that pins nothing pays nothing.
 //!
-//! A pinned database never changes places with another, so its number is the same to clients and to shards.
+//! A pinned database is never swapped, so clients and shards know it by the same number.
 
 use crate::{Batch, Engine};
 use ringlane_types::hash::core_of;

@@ -1,5 +1,5 @@
-//! `stats detail`: counts requests by the prefix of their key before the first `:`, or another
-//! byte.
+//! Implements memcached's `stats detail`: counts requests by key prefix, which ends at the first
+//! `:` or another configured delimiter.
 
 use ahash::HashMap;
 
@@ -21,7 +21,7 @@ pub struct PrefixCounters {
     on: bool,
     delimiter: u8,
     prefixes: HashMap<Box<[u8]>, PrefixCounts>,
-    /// The Unix second up to which the windows have moved on, once they were told the time.
+    /// The Unix second to which the windows have advanced; `None` until the time is first supplied.
     second: Option<u64>,
 }
 
@@ -162,7 +162,7 @@ impl PrefixCounters {
         self.prefixes.clear();
     }
 
-    /// The answer to `stats detail dump`, including `END`; prefixes in byte order.
+    /// The reply to `stats detail dump`, including `END`, with prefixes in byte order.
     pub fn dump(&self) -> Vec<u8> {
         let mut prefixes: Vec<_> = self.prefixes.iter().collect();
         prefixes.sort_unstable_by_key(|(prefix, _)| *prefix);

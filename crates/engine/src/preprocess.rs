@@ -1,5 +1,5 @@
-//! What a node changes of requests that have arrived: it gives items a TTL that are stored without one, and
-//! finds databases that have changed places or are pinned.
+//! Adjusts parsed requests before execution: applies the default TTL to items stored without one,
+//! and resolves swapped (SWAPDB) and pinned databases.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ impl Engine {
         self.record_adjustments();
     }
 
-    /// Looks whether there is anything to do about requests before they are performed.
+    /// Recomputes whether requests must be adjusted or checked before they execute.
     pub(crate) fn record_adjustments(&mut self) {
         self.has_adjustments = self.config.default_ttl.is_some()
             || self.checks_rights

@@ -1,4 +1,5 @@
-//! How far the engine got with a connection's input, and why it stopped.
+//! The result of feeding a connection's input to the engine: the bytes consumed, and the reason for
+//! stopping.
 
 use ringlane_protocol::{AdminCommand, ReplyContext};
 
@@ -7,25 +8,25 @@ use ringlane_protocol::{AdminCommand, ReplyContext};
 pub enum Stop<'b> {
     /// All whole requests have been processed; more input may contain more.
     NeedInput,
-    /// Output, pipeline or another core's inbox is at its limit. Feed the rest again once there is
-    /// room.
+    /// The output, the pipeline or another core's inbox is at its limit. Feed the rest again once
+    /// there is capacity.
     HeldBack,
     /// [`Session::quantum`](crate::Session::quantum) is used up. Feed the rest again after others had their turn.
     QuantumUsed,
-    /// [`Engine::eviction_budget`](crate::Engine::eviction_budget) is used up before there is room for a long value. Feed the rest
-    /// again in a later turn.
+    /// [`Engine::eviction_budget`](crate::Engine::eviction_budget) ran out before enough memory was
+    /// freed for a long value. Feed the rest again in a later turn.
     MakingSpace,
     /// [`Outbox::admits_value`](crate::Outbox::admits_value) has refused memory for a value of this many bytes. Release some and feed the rest
     /// again, or call [`Engine::refuse_value`](crate::Engine::refuse_value).
     LacksMemory(usize),
-    /// A command for the node. All earlier requests of the connection have been answered.
+    /// A command for the node. All earlier requests of the connection have their replies.
     Admin {
         /// The command.
         command: AdminCommand<'b>,
-        /// How to write its answer.
+        /// How to encode the reply.
         reply_context: ReplyContext<'b>,
     },
-    /// Close once all answers are sent.
+    /// Close the connection once all replies are sent.
     Close,
 }
 

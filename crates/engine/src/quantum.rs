@@ -1,4 +1,5 @@
-//! What work counts in requests, by which turns are measured.
+//! Converts work into request equivalents, the unit of a connection's quantum (its budget per
+//! event-loop turn).
 
 use crate::{ParsedRequest, Session};
 use ringlane_types::request::Operation;
@@ -8,7 +9,7 @@ pub const WORK_WEIGHT: u32 = 2;
 /// Bytes of input that count as one request, beside the requests in them: long keys and values are read,
 /// hashed and copied.
 const INPUT_BYTES: usize = 512;
-/// The same for answers that need no key, such as COMMAND's: they are composed and copied.
+/// The same for replies that need no key, such as COMMAND's: they are composed and copied.
 const REPLY_BYTES: usize = 16;
 
 /// What this many bytes of requests count besides the requests themselves.
@@ -22,7 +23,8 @@ pub(crate) fn of_words(bytes: usize) -> u32 {
     (bytes / WORD_BYTES) as u32
 }
 
-/// What a command without a key counts, besides the request, by its length and that of its answer.
+/// The extra cost of a keyless command, in requests, given the lengths of the command and its
+/// reply.
 pub(crate) fn of_reply(command_bytes: usize, reply_bytes: usize) -> u32 {
     1 + of_input(command_bytes) + (reply_bytes / REPLY_BYTES) as u32
 }
@@ -35,7 +37,7 @@ impl Session {
 }
 
 impl ParsedRequest<'_> {
-    /// Whether no other request is performed at once with it.
+    /// Whether the request may run long, and therefore ends its batch.
     #[inline]
     pub(crate) fn may_take_long(&self) -> bool {
         matches!(&self.request.operation, Operation::Call(call) if call.may_take_long())

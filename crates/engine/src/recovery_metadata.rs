@@ -1,4 +1,5 @@
-//! The [`RecoveryMetadata`] of a core's records as bytes, for whatever keeps them beyond the process.
+//! Encodes a core's [`RecoveryMetadata`] for snapshots, the write-ahead log and warm restarts, and
+//! applies it after loading.
 
 use crate::Engine;
 use crate::cluster::NoPeers;
@@ -41,8 +42,9 @@ impl Engine {
         recovery_metadata.map_or(now, |recovery_metadata| recovery_metadata.current_until)
     }
 
-    /// All has been loaded into a core of a cluster, and is of this provenance, to which is added what only the records
-    /// show. Without one they are dropped.
+    /// Finishes loading a core of a cluster node. `recovery_metadata` describes the loaded records,
+    /// and is extended with the facts that only the records reveal. Without recovery metadata the
+    /// records are dropped.
     pub fn restore(&mut self, recovery_metadata: Option<&mut RecoveryMetadata>, now: Instant) {
         match recovery_metadata {
             Some(it) => {

@@ -1,11 +1,13 @@
-//! The last thing that happens to every answer.
+//! Post-processes every response: hides disabled CAS tokens, counts key prefixes and notifies
+//! watchers.
 
 use crate::{Monitor, PrefixCounters};
 use ringlane_types::call::KeyCommand;
 use ringlane_types::request::{Operation, Request, Response};
 
-/// The final stage of every answer before it leaves the core that executed its request, for any
-/// requester. Answers that the coordinator gives later get the same in [`Engine::take_replies`](crate::Engine::take_replies).
+/// The final stage of every response before it leaves the core that executed the request, for any
+/// requester. The coordinator's later responses get the same treatment in
+/// [`Engine::take_replies`](crate::Engine::take_replies).
 #[derive(Default)]
 pub struct ResponseHooks {
     /// Counts by key prefix, once `stats detail` has been on.
@@ -17,13 +19,13 @@ pub struct ResponseHooks {
 }
 
 impl ResponseHooks {
-    /// Whether no option acts on answers.
+    /// Whether no option affects responses.
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
         !self.hides_cas && self.prefixes.is_none() && self.monitor.is_none()
     }
 
-    /// Counts the request and hides parts of its answer that are disabled.
+    /// Counts the request and hides the disabled parts of its response.
     #[inline]
     pub fn finish(&mut self, request: &Request<'_>, response: &mut Response<'_>) {
         if self.hides_cas {

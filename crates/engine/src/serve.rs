@@ -1,7 +1,7 @@
-//! Requests of other cores for keys of this one.
+//! Serves requests that other cores forward for this core's keys.
 //!
-//! They arrive as the codec encoded them, and are executed in batches like those of a connection:
-//! the data of all keys is prefetched before the first one is looked up.
+//! The requests arrive encoded by the codec and execute in batches, like a connection's requests:
+//! the data of all keys is prefetched before the first lookup.
 
 use arrayvec::ArrayVec;
 
@@ -16,7 +16,7 @@ use ringlane_types::time::Instant;
 /// A request of another core.
 #[derive(Clone, Copy, Debug)]
 pub struct CoreRequest<'b> {
-    /// The receiver of the answer.
+    /// The receiver of the response.
     pub requester: ClientRef,
     /// The consistency.
     pub consistency: Consistency,
@@ -25,10 +25,10 @@ pub struct CoreRequest<'b> {
 }
 
 impl Engine {
-    /// Executes the first of `requests`, as many as make a batch. Calls `reply` for each, in order,
-    /// with its response, or without if that will be among [`Engine::take_replies`]; it returns
-    /// whether to continue with the next. A response over the allowance includes the request. Returns
-    /// whether it stopped before one whose key belongs to a transaction.
+    /// Executes up to one batch of `requests`. Calls `reply` for each request in order, with the
+    /// response, or with `None` if [`Engine::take_replies`] will deliver it; `reply` returns
+    /// whether to continue. A response over the reply limit includes the request. Returns whether
+    /// execution stopped at a key that a transaction has locked.
     pub fn serve<'b>(
         &mut self,
         requests: impl Iterator<Item = CoreRequest<'b>>,
@@ -89,7 +89,7 @@ impl Engine {
             if is_followed {
                 self.shard.set_change_origin(recorded, asked.requester.number());
             }
-            // Requests answered by other nodes are counted with their answers.
+            // Requests that other nodes serve are counted when their responses arrive.
             self.traffic.served += u64::from(is_executed);
             if !goes_on {
                 break;

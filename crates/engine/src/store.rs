@@ -1,4 +1,5 @@
-//! The shard as the cluster's store: adapts one vocabulary to the other.
+//! Adapts the shard to the `ReplicaStore` interface, through which the cluster reads and writes
+//! records.
 
 use ringlane_cluster::delta::SentDelta;
 use ringlane_cluster::record::{Content, Form, Live, Record, RetentionTimes};
@@ -44,11 +45,11 @@ impl<'s> ShardStore<'s> {
         Self { shard }
     }
 
-    /// Like [`ReplicaStore::execute`], with an answer that borrows the shard: nothing is copied.
-    /// The hash must be that of the request's key under this node's seed.
+    /// Like [`ReplicaStore::execute`], but the response borrows the shard: nothing is copied. The
+    /// hash must be that of the request's key under this node's seed.
     ///
     /// A value that could not be staged is passed as a refused body, so that the item removed by
-    /// its refusal also gets `version`.
+    /// the refusal also gets `version`.
     #[inline]
     pub(crate) fn execute_local(
         self,

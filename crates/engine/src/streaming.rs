@@ -1,13 +1,13 @@
-//! Long values, received in pieces.
+//! Receives long values in pieces, without buffering the whole request first.
 //!
-//! The store takes its place in the pipeline as soon as its line or header has arrived, and its
-//! value goes where it will be needed. One for this core's shard goes into its item, once memory for
-//! all of it is allocated, which may take several turns; most of it can be received there directly.
-//! One for another core, or on a cluster node, is collected in a buffer that grows as its bytes
-//! arrive, and for which the caller must have memory. If it has none, the store is executed as
-//! refused, so that the old value is removed where a refusal removes it, and its data is dropped.
+//! The store takes its slot in the pipeline as soon as its line or header has arrived, and the
+//! value goes where it will be needed. A value for this core's shard goes into its item once all
+//! its memory is allocated, which may take several turns; most of the value can be received there
+//! directly. A value for another core, or on a cluster node, is collected in a buffer that grows as
+//! bytes arrive, and for which the caller must have memory. Without that memory the store executes
+//! as refused, which removes the old value where a refusal does so, and the data is discarded.
 //!
-//! In Redis' protocol options may follow the value: see `options`.
+//! In the Redis protocol, options may follow the value: see `options`.
 
 use std::mem;
 use std::ops::RangeInclusive;
@@ -176,7 +176,7 @@ impl Engine {
         let target = match is_here {
             true => {
                 let key_bytes = request.key.len();
-                // Options mostly bring a deadline, for which the item needs room.
+                // Options usually set an expiry time, for which the item needs space.
                 let deadline = if has_options { Deadline::from_millis(1) } else { store.deadline };
                 Target::Awaited(
                     Staging::new(key_bytes, store.flags, deadline, value_bytes)
@@ -206,8 +206,8 @@ impl Engine {
         }));
     }
 
-    /// Goes on with what comes before the next request: a transaction that is being answered, or a part
-    /// of `input` that is none. Returns why it stopped before the next request.
+    /// Continues with the work that precedes the next request: a transaction in progress, or a part
+    /// of `input` that is not a request. Returns the reason if it stopped before the next request.
     #[cold]
     pub(super) fn take_upcoming<'b>(
         &mut self,
@@ -320,7 +320,7 @@ impl Engine {
         made
     }
 
-    /// Answers a store for whose value the shard has no memory.
+    /// Rejects a store because the shard has no memory for its value.
     fn refuse_staged(
         &mut self,
         session: &mut Session,

@@ -1,8 +1,8 @@
-//! Tells a caller that has a clock which commands a connection has called, so that it can time them.
+//! Reports a connection's commands to the caller, which has a clock and measures their latency.
 //!
-//! It is told once for each command of a batch, not for each request. How often the first command was called
-//! follows from its counter, so the requests of a batch are looked at again only if they differ, and only
-//! until the others are found.
+//! Each distinct command of a batch is reported once, not once per request. The call count of the
+//! first command follows from its counter, so a batch is traversed again only if it mixes commands,
+//! and only until the other commands are found.
 
 use arrayvec::ArrayVec;
 
@@ -18,20 +18,22 @@ use ringlane_protocol::resp::RespQuery;
 pub struct TimedCalls<'k> {
     /// The command.
     pub command: CommandId,
-    /// How many; 0 for further keys of a call that has been told of, and for what is not to be timed.
+    /// The number of calls; 0 for further keys of a call that was already reported, and for calls
+    /// that are not timed.
     pub count: u32,
     /// The first key of the first one; empty if it has none.
     pub key: &'k [u8],
-    /// They are answered when [`Pipeline::replied`] has reached this.
+    /// The calls are complete when [`Pipeline::replied`] has reached this value.
     pub end: u32,
-    /// Whether their answers are not written yet.
+    /// Whether their replies are not written yet.
     pub are_pending: bool,
-    /// The connection makes no other call until this one is answered, whatever its pipeline says.
+    /// The connection makes no other call until this call has its reply, regardless of the
+    /// pipeline's state.
     pub is_continuation: bool,
 }
 
 impl<'k> TimedCalls<'k> {
-    /// Calls that are answered with all that is in `pipeline`.
+    /// Calls that are complete once every request in `pipeline` has its reply.
     #[inline]
     fn new(command: CommandId, count: u32, key: &'k [u8], pipeline: &Pipeline) -> Self {
         Self {
@@ -45,7 +47,7 @@ impl<'k> TimedCalls<'k> {
     }
 }
 
-/// Tells of one call that is answered with all that is in `pipeline`.
+/// Reports one call that is complete once every request in `pipeline` has its reply.
 #[inline]
 pub(super) fn report_call(
     command: CommandId,
@@ -56,8 +58,8 @@ pub(super) fn report_call(
     outbox.time(&TimedCalls::new(command, 1, key, pipeline));
 }
 
-/// Tells of a transaction, or of a `command` for the node, that is about to begin. A blocking command is
-/// meant to wait, so its time says nothing about the node.
+/// Reports a transaction, or a `command` for the node, that is about to start. A blocking command
+/// is not timed: it is meant to wait, so its latency says nothing about the node.
 #[inline]
 pub(super) fn report_single_call(
     command: Option<&AdminCommand<'_>>,
@@ -86,7 +88,7 @@ impl Engine {
         Some((command, self.commands.calls(command)))
     }
 
-    /// Tells of the calls of a batch that has been executed since [`Engine::before_batch`].
+    /// Reports the calls of a batch that has executed since [`Engine::before_batch`].
     #[inline]
     pub(super) fn report_batch(
         &self,
@@ -104,7 +106,7 @@ impl Engine {
     }
 }
 
-/// Tells of the commands of a batch other than `first`, which have `left` requests at most.
+/// Reports a batch's commands other than `first`. They account for at most `left` requests.
 #[inline(never)]
 fn report_others(
     first: CommandId,

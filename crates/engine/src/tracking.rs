@@ -1,7 +1,8 @@
-//! Client-side caching: clients that keep what they have read are told when that changes.
+//! Client-side caching (CLIENT TRACKING): sends invalidations to clients when keys that they have
+//! read change.
 //!
-//! A key is noted before it is read, and what has changed is told behind the answers that are due. So a
-//! client never keeps a value that has changed, though it may have to drop one that has not.
+//! A key is recorded before it is read, and invalidations are written after the pending replies. A
+//! client therefore never keeps a stale value, though it may have to drop a current one.
 
 use super::{Engine, ParsedRequest, Session};
 use ringlane_cluster::coordinator::ClientRef;
@@ -51,7 +52,7 @@ impl Engine {
         }
     }
 
-    /// Tells a connection of changes from now on, or of none. Returns the answer.
+    /// Turns tracking on or off for a connection. Returns the reply.
     pub fn choose_tracking(
         &mut self,
         session: &mut Session,
@@ -79,7 +80,7 @@ impl Engine {
         b"+OK\r\n"
     }
 
-    /// Whether a connection is told of changes.
+    /// Whether a connection has tracking on.
     #[inline]
     pub(super) fn is_tracking(&self, session: &Session) -> bool {
         session.subscriber.is_some_and(|id| self.pubsub.is_tracking(id))
@@ -108,7 +109,8 @@ impl Engine {
         }
     }
 
-    /// Tells a connection that it may not keep what it has just been answered of a key, which was not noted before.
+    /// Notifies a connection that it must not cache the value just returned for `key`, because the
+    /// key was not recorded before the read.
     pub fn decline_read(&mut self, session: &Session, key: &[u8]) {
         if let Some(id) = session.subscriber {
             self.pubsub.decline_to_track(id, key);

@@ -1,4 +1,4 @@
-//! How many requests a core has taken, and where they were answered.
+//! Counts a core's requests by where they were served.
 
 /// Requests of this core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -7,7 +7,7 @@ pub struct Traffic {
     pub taken: u64,
     /// Those of them that were forwarded to other cores.
     pub forwarded: u64,
-    /// Answered for other cores.
+    /// Served for other cores.
     pub served: u64,
     /// Of clients that have logged in, with refused ones and commands without a key.
     pub of_users: u64,

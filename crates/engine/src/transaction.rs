@@ -1,32 +1,37 @@
-//! Transactions: commands on any keys of a node that take place as one.
+//! Transactions (MULTI/EXEC and atomic multi-key commands): atomic execution of commands on any
+//! keys of a node.
 //!
-//! What a transaction will do is known before it begins, because no command of it sees the answer of
-//! another. So it travels: up over the cores that own its keys, each of which locks them, and down
-//! again, each of which performs its part and unlocks them.
+//! A transaction's requests are known before it starts, because no command sees the reply of
+//! another. The transaction therefore travels between the cores that own its keys. On the *way up*,
+//! in ascending core order, each core locks its keys. On the *way down*, each core executes its
+//! *part* (its share of the requests) and unlocks. The transaction then returns *home*, to the
+//! client's core.
 //!
 //! ```text
 //!            core 0      core 1      core 2
 //! locks      a   ->      b   ->      c
-//! performs   a   <-      b   <-      c           then home, to the core that has the client
+//! executes   a   <-      b   <-      c           then home, to the client's core
 //! ```
 //!
-//! - Readers see all changes or none: as long as some parts are to come, their keys are locked, for
+//! - Readers see all changes or none: the keys of parts that have yet to execute are locked, for
 //!   reads too.
-//! - There is no deadlock: who waits for a key waits for a transaction that has passed this
-//!   core, and so only for higher cores; of those that have not passed, one at a time takes locks.
-//! - What spoils a transaction (a watched key has changed, the answers are too long) is found on the way
-//!   up, when nothing has been done. A limit that is met later causes a `rollback`. Cores that have
-//!   written therefore keep their locks until the lowest is done, and unlock on a second way up.
+//! - There is no deadlock. A transaction waits only for transactions that have passed this core,
+//!   and thus only for higher cores. Of the transactions that have not passed, one at a time takes
+//!   locks.
+//! - Reasons to abort (a watched key has changed, the replies are too long) are detected on the way
+//!   up, before any change. A limit that is hit later causes a `rollback`. Cores that have written
+//!   therefore keep their locks until the lowest core is done, and unlock on a second way up.
 //!
-//! Everything is done in slices, so that long transactions hold up nobody but those who want their keys. A
-//! short one on keys of one core needs no locks: it is one slice.
+//! All work is done in slices, so a long transaction delays only the requests for its keys. A short
+//! transaction on one core's keys fits in one slice and needs no locks.
 //!
-//! RENAME and its like depend on values: `transfer` tells how they travel. `flush` is about FLUSHALL and SWAPDB,
-//! `script` about any of these among other commands, `clustered` about clusters, `continuation` about single commands that
-//! take long, `program` about commands on several collections.
+//! RENAME and similar commands depend on values: see `transfer`. `flush` covers FLUSHALL and
+//! SWAPDB, `script` any of these among other commands, `clustered` cluster mode, `continuation`
+//! long single commands, and `program` commands on several collections.
 //!
-//! Refused: always locking whole cores, which is simpler but lets two transactions never run side by side;
-//! collecting votes from all cores at once, which deadlocks or has to try again.
+//! Rejected alternatives: always locking whole cores, which is simpler but never lets two
+//! transactions run concurrently; and collecting votes from all cores at once, which deadlocks or
+//! has to retry.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -70,16 +75,16 @@ use messages::Messages;
 use script::{Script, Scripted};
 use transfer::Transfer;
 
-/// Requests up to which a part is performed at once, without locks if it is the only one.
+/// Maximum requests of a part that executes in one slice, without locks if it is the only part.
 const SLICE: usize = 512;
-/// Bytes of requests and answers up to which that is so.
+/// Maximum bytes of requests and replies of such a part.
 const SLICE_BYTES: usize = 256 << 10;
 const OWN: &str = "a request, encoded by a core of this process";
 
 /// A transaction on its way.
 #[derive(Debug)]
 pub struct Transaction {
-    /// Who gets the answers.
+    /// The client that gets the replies.
     pub client: ClientRef,
     /// What each core has to do, by ascending core.
     parts: Vec<Part>,
@@ -89,7 +94,7 @@ pub struct Transaction {
     /// Where the phase has come to in the requests of the part that is due, in bytes and in number.
     position: usize,
     number: usize,
-    /// Its requests are answered as they are in the shard, for WATCH.
+    /// The requests only inspect keys as they are in the shard, for WATCH or a transfer.
     is_inspection: bool,
     /// It is a single request of a pipeline.
     is_continuation: bool,
@@ -100,11 +105,11 @@ pub struct Transaction {
     consistency: Consistency,
     /// It is an attempt of the wait with this number.
     wait: Option<u64>,
-    /// The answer of that may come in parts.
+    /// The reply to the continuation may come in parts.
     takes_parts: bool,
     /// The journal has a part of its changes.
     is_open: bool,
-    /// The request that is due, if a part of it has been performed.
+    /// The state of the current request, if it has partly executed.
     unfinished: Option<Continuation>,
     /// What is done with their values, if anything.
     transfer: Option<Box<Transfer>>,
@@ -113,20 +118,21 @@ pub struct Transaction {
     /// The order of its requests, if that matters between cores.
     script: Option<Box<Script>>,
     verdict: Verdict,
-    /// Bytes that its answers may have, and what they are expected to have at most.
+    /// Bytes that the replies may have, and the estimated upper bound of their size.
     capacity: usize,
     expected_bytes: usize,
     /// Bytes that further replies may have if they exceed their estimate.
     reply_capacity: usize,
     /// The highest part that has executed but is still locked, since it may have to roll back.
     held_until: Option<usize>,
-    /// The room that it was started with.
+    /// The reply capacity with which the transaction was started.
     granted: usize,
     /// The most that it can be given.
     capacity_max: usize,
-    /// The response that tells why a cluster has not performed it, or may not have; encoded.
+    /// The encoded response that explains why the transaction failed, or why its outcome in a
+    /// cluster is unknown.
     failure: Vec<u8>,
-    /// What its requests so far mean for the answers of later ones.
+    /// The effect of the requests so far on the reply sizes of later requests.
     expected: ReplySizeEstimate,
 }
 
@@ -134,7 +140,8 @@ pub struct Transaction {
 #[derive(Debug, Default)]
 struct Part {
     core: u32,
-    /// What the first requests must find; those are not performed.
+    /// The states that the first requests must find. Those requests are conditions and do not
+    /// execute.
     watched: Vec<WatchedState>,
     requests: Messages,
     /// Some of them may go through a large collection.
@@ -148,7 +155,7 @@ struct Part {
     undo: UndoLog,
     /// In a cluster.
     asking: Asking,
-    /// Where its next answer begins that was not written yet.
+    /// Offset of the next response whose reply has not been written yet.
     read: usize,
 }
 
@@ -160,7 +167,7 @@ enum Phase {
     Reading,
     /// At the top: goes where its script leads.
     Following,
-    /// On its way down: performs the part that is due.
+    /// On the way down: executes the current part.
     Executing,
     /// On its way down: unlocks the keys of that part.
     Unlocking,
@@ -174,7 +181,7 @@ enum Verdict {
     Executed,
     /// Nothing was done: a watched key has changed.
     Changed,
-    /// Nothing was done: its answers may need this many bytes.
+    /// Nothing was done: the replies may need this many bytes.
     NeedsCapacity(usize),
     /// It was refused or rolled back, or its outcome in a cluster is unknown: see `failure`.
     Failed,
@@ -198,7 +205,8 @@ pub(crate) struct Transactions {
     locking: VecDeque<Box<Transaction>>,
     /// On their way down.
     executing: VecDeque<Box<Transaction>>,
-    /// One that has all keys has passed on its way up: until it comes back nobody takes locks.
+    /// A transaction on all keys has passed on its way up. No other transaction takes locks until
+    /// it returns.
     is_closed: bool,
     /// When flushes of databases are due. Only the first core has any.
     recorded_flushes: BTreeMap<Database, Instant>,
@@ -213,7 +221,7 @@ pub(crate) struct Transactions {
     /// On a node that runs scripts; and the cores that busy ones held when this turn began.
     pub(crate) scripts: Option<std::sync::Arc<crate::ScriptHost>>,
     pub(crate) busy_cores: u64,
-    /// Room for the responses that scripts get at once.
+    /// Reusable buffer for the responses to scripts that run without a transaction.
     script_message: Vec<u8>,
 }
 
@@ -326,7 +334,7 @@ impl Transaction {
         first
     }
 
-    /// The next answer of core `core`.
+    /// Returns the next response of core `core`.
     fn next_reply(&mut self, core: u32) -> Response<'_> {
         let part = self.part(core);
         let (message, next) = part.replies.at(part.read).expect("one for each request");
@@ -334,13 +342,13 @@ impl Transaction {
         codec::decode_response(message).expect(OWN)
     }
 
-    /// The answers of all parts.
+    /// Returns the responses of all parts.
     fn responses(&self) -> impl Iterator<Item = Response<'_>> {
         let replies = self.parts.iter().flat_map(|part| part.replies.iter());
         replies.map(|message| codec::decode_response(message).expect(OWN))
     }
 
-    /// Makes it ready to travel, with room for this many bytes of answers.
+    /// Prepares the transaction for dispatch, with `capacity` bytes for replies.
     fn start(&mut self, capacity: usize) {
         (self.due, self.phase, self.position, self.number) = (0, Phase::Locking, 0, 0);
         (self.verdict, self.capacity, self.expected_bytes) = (Verdict::Executed, capacity, 0);
@@ -354,7 +362,7 @@ impl Transaction {
         self.rewind();
     }
 
-    /// Whether it fits into one slice of one core, which nobody can interrupt.
+    /// Whether the transaction fits in one slice of one core, and so cannot be interrupted.
     fn is_short(&self) -> bool {
         !self.transfer.as_ref().is_some_and(|transfer| transfer.is_comparison())
             && self.script.is_none()
@@ -364,7 +372,8 @@ impl Transaction {
             && self.parts[0].requests.bytes() + self.granted <= SLICE_BYTES
     }
 
-    /// Whether it can be performed, as far as is known, and there is room for its answers.
+    /// Whether the transaction can execute, as far as is known, and its replies fit the granted
+    /// capacity.
     fn fits(&self) -> bool {
         self.verdict == Verdict::Executed && self.expected_bytes <= self.granted
     }
@@ -474,12 +483,12 @@ impl Engine {
             let yields = *budget == 0 || self.shard.snapshot_awaits_commit();
             if yields || self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding) {
                 self.transactions.locking.push_front(transaction);
-                // Whoever holds it back wakes the core.
+                // The component that holds the transaction back wakes the core later.
                 return yields;
             }
             match self.advance_as_change(&mut transaction, now, budget) {
                 Ok(core) => {
-                    // Nobody has waited for one that has come and gone at once.
+                    // No request has waited for a transaction that locked and finished in one step.
                     if transaction.is_done() && transaction.is_exclusive() {
                         self.transactions.locks.yields_turn();
                     }
@@ -498,7 +507,8 @@ impl Engine {
         false
     }
 
-    /// Performs a batch of requests while some keys of this core belong to transactions: those wait.
+    /// Executes a batch while transactions hold locks on this core. Requests for locked keys are
+    /// deferred.
     #[cold]
     #[inline(never)]
     pub(crate) fn execute_among_locks(

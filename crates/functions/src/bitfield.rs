@@ -1,7 +1,7 @@
-//! BITFIELD: numbers of any width at any bit of a value.
+//! BITFIELD: integers of any width at any bit offset of a value.
 //!
-//! All steps are read before one is performed, so that a faulty one changes nothing. The bytes from the
-//! first to the last that may change are copied, changed there, and written back as one part.
+//! All operations are parsed before any executes, so that an invalid operation changes nothing. The
+//! range of bytes that may change is copied, modified, and written back in one piece.
 
 use std::ops::Range;
 
@@ -29,7 +29,7 @@ struct Field {
     offset: usize,
 }
 
-/// What becomes of a result that its field has no room for.
+/// How a result that does not fit its field is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Overflow {
     Wrap,

@@ -1,4 +1,5 @@
-//! Functions on strings as arrays of bits. Bit 0 is the highest one of the first byte.
+//! Bitmap commands on strings: GETBIT, SETBIT, BITCOUNT, BITPOS and BITOP. Bit 0 is the most
+//! significant bit of the first byte.
 
 use super::strings::{clamped_range, overwritten, range};
 use super::{
@@ -65,7 +66,8 @@ pub(super) fn set_bit(
     Ok(overwritten_if_other(item, context, (at, &[byte]), new))
 }
 
-/// Like [`overwritten`], but bits that are as they should be are no change: nobody is told, and nothing counts.
+/// Like [`overwritten`], but writing identical bits is not a change: no client is notified, and no
+/// write is counted.
 pub(super) fn overwritten_if_other(
     item: Option<&Item<'_>>,
     context: &CallContext,
@@ -145,7 +147,8 @@ impl Bounds {
     }
 }
 
-/// What is wrong with the arguments of a call that counts or finds bits. That is told before the type of its key.
+/// Returns the error in the arguments of BITCOUNT or BITPOS, if any. This error takes precedence
+/// over WRONGTYPE.
 pub fn fault_of_bounds(call: &Call<'_>) -> Option<&'static str> {
     let (arguments, reply) = (&mut { call.arguments }, &mut DataWriter(&mut Vec::new()));
     match call.function {

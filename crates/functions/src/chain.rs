@@ -1,5 +1,8 @@
-//! What the [links](Link) of a chain do, whoever performs their requests: the cores of a node one after the other,
-//! or the coordinator of a cluster.
+//! Evaluates the [links](Link) of a chain: the dependent requests into which a command such as
+//! RENAME or MSETNX is split inside a transaction.
+//!
+//! The same logic applies whether a node's cores execute the requests in sequence or a cluster's
+//! coordinator does.
 
 use super::combine_bits;
 use ringlane_types::call::{Arguments, BitOperation, Call, KeyCommand};
@@ -8,7 +11,7 @@ use ringlane_types::request::{Body, Delete, Get, Operation, Request, Response, S
 use ringlane_types::time::Deadline;
 use ringlane_types::transaction::{Link, LinkKind};
 
-/// Performs a request, and shows its response.
+/// Executes a request, and passes its response to the callback.
 pub trait Execute: FnMut(&Request<'_>, &mut dyn FnMut(&Response<'_>)) {}
 
 impl<F: FnMut(&Request<'_>, &mut dyn FnMut(&Response<'_>))> Execute for F {}

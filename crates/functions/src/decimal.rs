@@ -1,7 +1,8 @@
-//! Sums of decimal numbers that come out as people expect: 0.1 and 0.2 are 0.3.
+//! Decimal addition for INCRBYFLOAT that gives the results people expect: 0.1 plus 0.2 is 0.3.
 //!
-//! Redis adds long doubles and writes 17 digits after the point. Here both numbers are whole multiples of
-//! 10^-17 where that is possible, which makes the sum exact; others are added as doubles.
+//! Redis adds long doubles and prints 17 decimal places. Here both operands are represented as
+//! integer multiples of 10^-17 where possible, which makes the sum exact; other numbers are added
+//! as doubles.
 
 use std::cmp::Ordering;
 

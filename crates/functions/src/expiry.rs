@@ -1,4 +1,4 @@
-//! Functions on deadlines.
+//! Commands that set or remove a key's expiry time: the EXPIRE family and PERSIST.
 
 use super::{CallContext, Change, Item, Outcome, next_integer};
 use ringlane_types::call::Arguments;

@@ -1,7 +1,8 @@
-//! HyperLogLog: about how many different elements there were, in a string of at most 12 KiB.
+//! HyperLogLog (PFADD, PFCOUNT): estimates the number of distinct elements, in a string of at most
+//! 12 KiB.
 //!
-//! The string has the format that Redis documents, and elements are hashed as there, so that a value can move between
-//! the two by GET and SET:
+//! The string format and the element hash are those of Redis, so GET and SET can move a value
+//! between the two servers:
 //!
 //! ```text
 //! "HYLL" | 0 dense, 1 sparse | 3 zeros | last count, little-endian; its top bit: outdated | 16,384 registers
@@ -9,7 +10,8 @@
 //! sparse   00xxxxxx: x + 1 zeros    01xxxxxx xxxxxxxx: x + 1 zeros    1vvvvvxx: x + 1 times v + 1
 //! ```
 //!
-//! Refused: storing the count when it is asked for, which would make PFCOUNT a write to be logged and replicated.
+//! Rejected alternative: caching the count on a read, which would make PFCOUNT a write that must be
+//! logged and replicated.
 
 use std::borrow::Cow;
 

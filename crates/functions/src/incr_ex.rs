@@ -1,4 +1,5 @@
-//! INCREX: adds to a number within bounds and sets its deadline, which makes a rate limiter of one command.
+//! INCREX: increments a number within bounds and sets its expiry time, which gives a rate limiter
+//! in one command.
 
 use std::cmp::Ordering;
 
@@ -105,8 +106,8 @@ impl<'b> Options<'b> {
     }
 }
 
-/// `[BYINT|BYFLOAT DELTA] [LBOUND NUMBER] [UBOUND NUMBER] [SATURATE] [PXAT MILLIS [ENX]|PERSIST]`: adds to a
-/// number; a missing one is 0. Answers the new number and what was added.
+/// `[BYINT|BYFLOAT DELTA] [LBOUND NUMBER] [UBOUND NUMBER] [SATURATE] [PXAT MILLIS [ENX]|PERSIST]`:
+/// adds to a number; a missing key counts as 0. Replies with the new number and the amount added.
 pub(super) fn incr_ex(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,

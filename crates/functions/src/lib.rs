@@ -1,9 +1,10 @@
-//! The bodies of functions: what commands compute from one value.
+//! Implements the key commands that compute on a single value: strings, counters, bitmaps,
+//! HyperLogLog and expiry.
 //!
-//! A function gets the item under its key, if there is one, and says what becomes of it and what is
-//! answered. It knows neither memory nor replicas: the shard applies the change, and so do the naive
-//! stores that the shard is compared with. Nothing here reads a clock or draws a number, so replicas
-//! that run a function on the same value agree.
+//! A command receives the item under its key, if any, and returns the change to make and the reply.
+//! Commands know nothing of memory or replicas: the shard applies the change, as do the naive model
+//! stores that the shard is tested against. No command reads a clock or draws a random number, so
+//! replicas that run a command on the same value agree.
 //!
 //! Semantics and error texts are those of Redis 7.
 //!
@@ -78,7 +79,7 @@ pub enum Change {
 /// What functions write; reused from call to call.
 #[derive(Debug, Default)]
 pub struct Scratch {
-    /// The answer, as [`EncodedResp`](ringlane_types::data::EncodedResp) is written.
+    /// The reply, in the format of [`EncodedResp`](ringlane_types::data::EncodedResp).
     pub reply: Vec<u8>,
     /// The new value, or a part of it.
     pub value: Vec<u8>,
@@ -121,10 +122,10 @@ const NOT_AN_INTEGER: Refusal = "ERR value is not an integer or out of range";
 const SYNTAX: Refusal = "ERR syntax error";
 const TOO_LONG: Refusal = limit_errors::LONG_VALUE;
 
-/// Runs a function. The answer, which may be an error, is in `scratch` afterwards.
+/// Runs a key command, and leaves the reply, which may be an error, in `scratch`.
 ///
 /// # Panics
-/// For [`KeyCommand::GetDel`]: its answer is the item itself, which a shard sends from where it is.
+/// For [`KeyCommand::GetDel`]: its reply is the item itself, which a shard sends in place.
 #[inline(always)]
 pub fn run(
     call: &Call<'_>,

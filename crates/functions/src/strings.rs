@@ -1,4 +1,5 @@
-//! Functions on strings and numbers.
+//! Commands on strings and numbers, such as SET with options, GETRANGE, SETRANGE, INCRBY and
+//! INCRBYFLOAT.
 
 use super::{
     CallContext, Change, Item, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX, TOO_LONG, decimal,
@@ -95,7 +96,8 @@ pub(super) fn get_range(
     Ok(Change::Nothing)
 }
 
-/// Most bytes of the answer to GETRANGE with these arguments, for a value of this length.
+/// Returns the maximum size of the reply to GETRANGE with these arguments, for a value of this
+/// length.
 pub fn range_reply_bytes(mut arguments: Arguments<'_>, length: usize) -> usize {
     /// Its length, and its end.
     const AROUND_BYTES: usize = 16;
@@ -295,7 +297,7 @@ pub(super) fn object(
     Ok(Change::Nothing)
 }
 
-/// The XXH3 hash of a value, by which clients tell whether they have it.
+/// Replies with the XXH3 hash of a value, which lets clients check whether their copy is current.
 pub(super) fn digest(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outcome {
     match item {
         None => reply.null(),

@@ -1,11 +1,13 @@
-//! The longest common subsequence of two values, for LCS.
+//! Computes the longest common subsequence of two values, for LCS.
 //!
-//! Let `L(i, j)` be the length of that of the first `i` bytes of one value and the first `j` of the other.
-//! From one `j` to the next it grows by 0 or 1, so that a row is a bit for each byte, of which a word is
-//! computed at a time (Hyyrö, *Bit-parallel LCS-length computation revisited*, 2004). All rows are kept: they
-//! show the way back, on which the bytes are found. Of several that are equally long it is that of Redis.
+//! Let `L(i, j)` be the LCS length of the first `i` bytes of one value and the first `j` bytes of
+//! the other. From one `j` to the next, `L` grows by 0 or 1, so a row needs one bit per byte and is
+//! computed a machine word at a time (Hyyrö, *Bit-parallel LCS-length computation revisited*,
+//! 2004). All rows are kept for the backtracking that recovers the bytes. Among equally long
+//! subsequences, the result is the one that Redis returns.
 //!
-//! Refused: the table of numbers that Redis computes, which takes thirty times as long.
+//! Rejected alternative: the table of integers that Redis computes, which takes thirty times as
+//! long.
 
 use ringlane_types::call::CommonForm;
 use ringlane_types::data::DataWriter;
@@ -159,7 +161,7 @@ mod tests {
     use ringlane_seeded::prelude::*;
     use ringlane_types::data::{DataItem, EncodedResp};
 
-    /// The answer of LCS as Redis computes it: a table of numbers, then the way back.
+    /// The reply of LCS as Redis computes it: a table of lengths, then backtracking.
     fn naive(first: &[u8], second: &[u8]) -> Vec<u8> {
         let mut table = vec![vec![0; second.len() + 1]; first.len() + 1];
         for (i, one) in first.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! One rule each, as Redis 7 answers them; `tests/server/redis_protocol.rs` asks it.
+//! Tests of the key commands, one Redis 7 rule each; `tests/server/redis_protocol.rs` checks
+//! against Redis itself.
 
 use super::*;
 use ringlane_types::call::{Arguments, BitOperation};
@@ -7,7 +8,7 @@ use ringlane_types::request::{Chained, Span};
 const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 const CONTEXT: CallContext = CallContext { now: NOW, value_bytes_max: 1000, default_ttl: None };
 
-/// What a function answers, and the value and deadline that it leaves.
+/// Returns a command's reply, and the value and expiry time that the command leaves.
 fn ran(
     function: KeyCommand,
     arguments: &str,

@@ -1,8 +1,9 @@
-//! A collection of any size stored under a key, a piece at a time: from another key (COPY, RENAME, MOVE), or from a
-//! dump (RESTORE).
+//! Stores a collection of any size under a key, piece by piece, from another key (COPY, RENAME,
+//! MOVE) or from a dump (RESTORE).
 //!
-//! What the target had goes before the first piece comes. If memory runs out then, the target is removed and the source
-//! stays. A dump is read through before that, so one that cannot be stored removes nothing.
+//! The target's old value is deleted before the first piece is stored. If memory runs out after
+//! that, the target is removed and the source stays. A dump is validated first, so a dump that
+//! cannot be stored removes nothing.
 
 use crate::options::is;
 use ringlane_collections::{adding_function, longest_dumped};
@@ -78,7 +79,7 @@ pub struct Copying {
 }
 
 impl Copying {
-    /// From one key to another. Clients are told `event`, by which the answer is chosen, too.
+    /// Copies from one key to another. `event` is the keyspace event, and also selects the reply.
     pub fn new(
         (source, target): (Key<'_>, Key<'_>),
         (moves, replaces): (bool, bool),
@@ -95,7 +96,8 @@ impl Copying {
         let mut copying = Self::to((key, None), Stage::Target, KeyEvent::Restore);
         let millis =
             arguments.next().and_then(integer).filter(|it| *it > 0).map(i64::cast_unsigned);
-        // Without them it has no type, which is told unless the key is taken.
+        // A dump without strings gets no collection type. That error is reported unless the key
+        // already exists.
         if let Some((strings @ [_, ..], Dumped::Collection(value_type))) =
             arguments.next().and_then(dump::read)
         {
@@ -203,7 +205,7 @@ impl Copying {
         }
     }
 
-    /// What follows the answer of a function.
+    /// Returns the stage that follows the reply of a key command.
     fn after_data(&mut self, mut data: EncodedResp<'_>) -> Stage {
         let evicted = |this: &mut Self| this.respond(&Response::OutOfMemory, Stage::Abandon);
         match (self.stage, { data }.next()) {

@@ -1,4 +1,5 @@
-//! GEOSEARCHSTORE, and GEORADIUS with STORE: the key that is searched answers with members and scores.
+//! GEOSEARCHSTORE, and GEORADIUS with STORE: searches the source key, and stores the returned
+//! members and scores in the target.
 
 use crate::options::{SYNTAX, word};
 use crate::reader::{Element, elements};

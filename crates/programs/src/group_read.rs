@@ -1,4 +1,4 @@
-//! XREADGROUP: what several streams have for a consumer of a group.
+//! XREADGROUP: reads entries from several streams for one consumer of a group.
 
 use crate::requester::{MALFORMED, Reply, Requester, Step, Stop, Work};
 use ringlane_types::call::KeyCommand;
@@ -6,7 +6,7 @@ use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::program::{EventOverride, ProgramCall, StreamReading};
 use ringlane_types::request::ReplyLimit;
 
-/// Bytes of an answer from which on further streams are left for the next command.
+/// Reply size at which the remaining streams are left for the next command.
 const REPLY_BYTES: usize = 128 << 10;
 
 /// XREADGROUP at work.
@@ -21,7 +21,7 @@ pub(crate) struct GroupRead {
     /// How many streams are known to have the group, and how many have been read.
     checked: usize,
     read: usize,
-    /// How many are in the answer, and their keys with their entries.
+    /// The number of streams in the reply, and their keys with their entries.
     found: usize,
     reply: Vec<u8>,
 }
@@ -48,7 +48,7 @@ impl GroupRead {
 
     fn ask(&self, requester: &mut Requester, stream: usize, count: usize) -> Step<Vec<u8>> {
         let ((key, id), millis) = (&self.streams[stream], requester.context.now.as_millis());
-        // Once entries are delivered it cannot begin anew with more room.
+        // Once entries are delivered, the command cannot restart with more capacity.
         let reply_limit = if self.found == 0 { requester.reply_limit() } else { ReplyLimit::FULL };
         let reply = requester.call_within(
             key,

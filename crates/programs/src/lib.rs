@@ -1,10 +1,11 @@
-//! Redis' commands on several collections, as [programs](ringlane_types::program).
+//! Implements Redis' commands on several collections as [programs](ringlane_types::program): state
+//! machines that issue single-key requests.
 //!
-//! They use nothing but the commands on one key that clients have, so they know nothing of how collections lie in
-//! memory. What is large is read and stored in batches; only an answer, and what SORT puts in order, is held as a
-//! whole, within the room that the driver grants.
+//! Programs use only single-key commands, so they know nothing of the memory layout of collections.
+//! Large inputs and results are read and stored in batches. Only a reply, and the elements that
+//! SORT orders, are held whole, within the capacity that the driver grants.
 //!
-//! Refused: bringing copies of all keys to one core, which takes as much memory again as they have.
+//! Rejected alternative: copying all keys to one core, which doubles their memory.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
@@ -33,11 +34,11 @@ mod target;
 pub use copying::Copying;
 use requester::{Step, Work};
 
-/// Most room for work that a program asks for among other commands. It is enough for any that stores, and for any
-/// answer of a usual length.
+/// Maximum working memory that a program requests when it runs among other commands. This suffices
+/// for any command that stores its result, and for any reply of usual length.
 const WORK_BYTES_MAX: usize = 2 << 20;
 
-/// The program for a command. Arguments that make no sense are its answer.
+/// Returns the program for a command. With invalid arguments, the program replies with an error.
 pub fn start(call: ProgramCall<'_>) -> Box<dyn Program> {
     if let ProgramKind::XRead | ProgramKind::XAwait = call.kind {
         let waits = call.kind == ProgramKind::XAwait;
@@ -52,7 +53,7 @@ pub fn start(call: ProgramCall<'_>) -> Box<dyn Program> {
 /// What must be known of that program before it runs.
 pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
     use ProgramKind::*;
-    /// An element of one byte in a table, and in an answer with its score.
+    /// Expansion factors of a one-byte element: in a table, and in a reply with its score.
     const HELD_TIMES: usize = 128;
     const REPLIED_TIMES: usize = 16;
     let has_patterns = call.patterns().next().is_some();

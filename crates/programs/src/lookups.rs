@@ -1,4 +1,4 @@
-//! The values that the patterns of SORT stand for, a batch at a time and core by core.
+//! Looks up the values that SORT's BY and GET patterns refer to, in batches and core by core.
 
 use std::collections::VecDeque;
 

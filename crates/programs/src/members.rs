@@ -1,6 +1,6 @@
-//! The members of a result while it is made, and the answer that they become.
+//! Accumulates the members of a set operation's result, and encodes them as a reply.
 //!
-//! They are kept in trees, which grow without pauses and need no secret for a hash.
+//! The members are kept in B-trees, which grow without pauses and need no hash secret.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,7 +13,7 @@ use ringlane_types::data::DataWriter;
 
 /// What a member takes in a tree beside its bytes.
 const MEMBER_BYTES: usize = 80;
-/// The least that it takes in an answer.
+/// The minimum overhead of a member in a reply.
 const REPLIED_BYTES: usize = 6;
 
 /// How the scores of one member in several sets become one.
@@ -40,7 +40,7 @@ pub(crate) fn or_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
-/// What is answered of the members.
+/// The form in which the reply lists the members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shown {
     Set,
@@ -52,7 +52,7 @@ pub(crate) enum Shown {
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     by_name: BTreeMap<Vec<u8>, f64>,
-    /// Those that are on their way into an answer.
+    /// The members that have been sorted by score for the reply.
     by_score: BTreeMap<(u64, Vec<u8>), f64>,
     /// Bytes of their names.
     name_bytes: usize,
@@ -73,7 +73,7 @@ impl Members {
         self.name_bytes + MEMBER_BYTES * self.count()
     }
 
-    /// Stops if they cannot become an answer.
+    /// Stops the step if the members cannot fit in a reply.
     pub(crate) fn check_capacity(&self, requester: &Requester) -> Step {
         let replied = self.name_bytes + REPLIED_BYTES * self.count();
         requester.hold_reply(replied, self.bytes() - self.name_bytes)
@@ -105,7 +105,7 @@ impl Members {
         batch
     }
 
-    /// Does a step towards the answer, with which it stops.
+    /// Processes one batch for the reply, and stops with the reply once it is complete.
     pub(crate) fn reply(&mut self, requester: &mut Requester, shown: Shown) -> Step {
         if self.reply.is_empty() {
             let count = self.count();

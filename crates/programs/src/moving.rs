@@ -1,6 +1,7 @@
-//! Commands that take elements: LMOVE, RPOPLPUSH, SMOVE, LMPOP, ZMPOP.
+//! Commands that move or pop elements across keys: LMOVE, RPOPLPUSH, SMOVE, LMPOP, ZMPOP.
 //!
-//! What is moved is added before it is removed. So a target of another type, or one without memory, loses nothing.
+//! An element is added to the target before it is removed from the source, so nothing is lost if
+//! the target has the wrong type or is out of memory.
 
 use crate::options::{NO_KEYS, SYNTAX, at_least, choice, is, keys, word};
 use crate::requester::{MALFORMED, Requester, Step, Stop, Work};

@@ -1,4 +1,4 @@
-//! Arguments that several commands have. The errors are Redis' words.
+//! Argument parsing that several commands share. The error texts are those of Redis.
 
 use crate::requester::{Step, Stop};
 use ringlane_types::call::{Arguments, integer};

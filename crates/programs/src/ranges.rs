@@ -1,4 +1,4 @@
-//! ZRANGESTORE. Whatever chooses its part is turned into ranks first, and those are copied.
+//! ZRANGESTORE: converts the requested range into ranks, and then copies those ranks.
 
 use std::ops::Range;
 

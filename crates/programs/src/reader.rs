@@ -1,4 +1,4 @@
-//! The elements of a collection, a batch at a time.
+//! Reads the elements of a collection in batches.
 
 use std::ops::Range;
 
@@ -53,7 +53,7 @@ impl Measuring {
     }
 }
 
-/// Reads a collection that nobody changes.
+/// Reads a collection that does not change in the meantime.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     key: Vec<u8>,
@@ -120,7 +120,8 @@ impl Reader {
                 }
             },
         );
-        // An answer above the longest item is an error. Any other failure comes again for one element.
+        // A reply above the maximum item size is an error, so retry with fewer elements. Any other
+        // failure recurs for a single element.
         if count > 1 && matches!(reply, Ok(Reply::TooLarge) | Err(Stop::Failed(_))) {
             self.width = count.div_ceil(4);
             return Ok(Vec::new());
@@ -164,7 +165,7 @@ impl Reader {
     }
 }
 
-/// The next elements of an answer, each perhaps with its score: at most `count`.
+/// Parses up to `count` elements from a reply, each with its score if it has one.
 pub(crate) fn elements(items: &mut EncodedResp<'_>, count: usize) -> Step<Vec<Element>> {
     let mut elements: Vec<Element> = Vec::new();
     while let Some(item) = { *items }.next() {

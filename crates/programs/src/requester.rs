@@ -1,7 +1,8 @@
-//! How the work of a command asks for requests.
+//! The interface through which a program's steps issue single-key requests.
 //!
-//! [`Requester::call`] and its like are called twice for each request: first they note it and stop the step, then they
-//! return its reply. So a step reads like code that waits, as long as it changes nothing before it asks.
+//! [`Requester::call`] and similar methods are called twice per request: the first call records the
+//! request and stops the step, and the second returns the reply. A step thus reads like blocking
+//! code, provided that it changes nothing before it issues the request.
 
 use std::borrow::Cow;
 use std::fmt::Debug;
@@ -17,7 +18,7 @@ const NO_SPACE: Stop = Stop::refused(
     "OOM the command needs more of --connection-memory: store its result, or ask for a part",
 );
 pub(crate) const LONG_REPLY: Stop = Stop::refused(limit_errors::LONG_RESULT);
-/// Of an answer that no shard gives. Another node may say anything.
+/// The error for a reply that no shard would give. Another node may send anything.
 pub(crate) const MALFORMED: Stop = Stop::refused("ERR a key has been answered for in a wrong form");
 
 /// Elements that are read, looked up or stored by one request.
@@ -44,15 +45,15 @@ pub(crate) trait Work: Debug + Send {
 pub(crate) enum Stop {
     /// It waits for a reply.
     Asked,
-    /// The command has this answer.
+    /// The command finishes with this reply.
     Reply(Vec<u8>),
     /// The same of an error.
     Refused(Cow<'static, str>),
     /// The same of a response, as the codec writes it.
     Failed(Vec<u8>),
-    /// It begins anew with more room.
+    /// The command restarts with more capacity.
     NeedsCapacity,
-    /// It begins anew, for a key has expired or been evicted while it was read.
+    /// The command restarts, because a key expired or was evicted while it was being read.
     Anew,
 }
 
@@ -81,7 +82,7 @@ impl Stop {
 /// What a request has brought, unless it has failed.
 #[derive(Debug)]
 pub(crate) enum Reply {
-    /// The answer of a function, or a value.
+    /// The reply of a key command, or a value.
     Bytes(Vec<u8>),
     Missing,
     WrongType,
@@ -89,7 +90,7 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
-    /// The answer of a function.
+    /// Returns the reply of a key command.
     pub(crate) fn data(self) -> Step<Vec<u8>> {
         match self {
             Self::Bytes(data) => Ok(data),
@@ -164,12 +165,13 @@ impl Requester {
         }
     }
 
-    /// Whether it can begin anew with more room.
+    /// Whether the command can restart with more capacity.
     pub(crate) fn may_grow(&self) -> bool {
         !self.has_changed && self.context.capacity < self.context.capacity_max
     }
 
-    /// Whether there is room for this many bytes. It stops for more if more can be had.
+    /// Whether `bytes` fit the capacity. If they do not and the capacity can grow, stops the step
+    /// to request more.
     pub(crate) fn fits(&self, bytes: usize) -> Step<bool> {
         let fits = bytes <= self.context.capacity;
         if !fits && self.may_grow() { Err(Stop::NeedsCapacity) } else { Ok(fits) }
@@ -180,7 +182,7 @@ impl Requester {
         if self.fits(bytes)? { Ok(()) } else { Err(NO_SPACE) }
     }
 
-    /// The same of an answer of this length, beside `other` bytes.
+    /// Like `hold`, for a reply of this length plus `other` bytes.
     pub(crate) fn hold_reply(&self, bytes: usize, other: usize) -> Step {
         if bytes > self.context.reply_bytes_max {
             Err(LONG_REPLY)
@@ -189,7 +191,8 @@ impl Requester {
         }
     }
 
-    /// Without more room to be had, one response is accepted whatever its length is.
+    /// Returns the reply limit for a request. If the capacity cannot grow, one response of any
+    /// length is accepted.
     pub(crate) fn reply_limit(&self) -> ReplyLimit {
         if self.may_grow() { ReplyLimit::of(self.context.capacity) } else { ReplyLimit::FULL }
     }
@@ -214,7 +217,7 @@ impl Requester {
         self.call_within(key, (function, self.reply_limit()), EventOverride::AsUsual, write)
     }
 
-    /// The same with an allowance of its own, and with what clients hear of it.
+    /// Like `call_with`, with an explicit reply limit and keyspace event.
     pub(crate) fn call_within(
         &mut self,
         key: &[u8],

@@ -1,4 +1,4 @@
-//! What all commands have in common: how they begin, begin anew, and end.
+//! The life cycle that the commands share: start, restart and completion.
 
 use std::mem;
 
@@ -11,11 +11,11 @@ use ringlane_types::program::{
 };
 use ringlane_types::request::Response;
 
-/// How many times as much room it asks for when it has too little.
+/// Factor by which a program grows its capacity when it has too little.
 const GROWTH: usize = 16;
 /// Work, in requests, from which on the driver hears of it.
 const REPORTED_WORK: usize = 32;
-/// How often it begins anew before it gives up on keys that keep vanishing.
+/// Number of restarts before a program gives up on keys that keep vanishing.
 const BEGINNINGS_MAX: u32 = 16;
 const VANISHING: Stop = Stop::refused("TRYAGAIN keys have vanished whenever they were read");
 

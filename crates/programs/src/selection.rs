@@ -1,7 +1,9 @@
-//! Sorting within a bound of memory: each pass over the elements keeps as many of the next ones as there is room for.
+//! Sorts in bounded memory, for SORT: each pass over the elements keeps as many of the next
+//! elements in order as fit.
 //!
-//! Mostly one pass does. A tree sorts them as they come, so no step takes long. Refused: merging sorted runs, which
-//! needs a place for all of them.
+//! One pass usually suffices. A tree sorts the elements as they arrive, so no step takes long.
+//!
+//! Rejected alternative: merging sorted runs, which needs storage for all of them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -91,7 +93,7 @@ impl Selection {
         requester.work += 2;
         self.bytes += entry.bytes();
         self.entries.insert(entry);
-        // The other half is for the answer.
+        // The other half of the capacity is for the reply.
         while self.count() > self.wanted || self.count() > 1 && !requester.fits(2 * self.bytes)? {
             self.left = self.entries.pop_last();
             self.bytes -= self.left.as_ref().map_or(0, Entry::bytes);

@@ -1,7 +1,9 @@
-//! Intersections, unions and differences of sets and sorted sets: answered, counted or stored.
+//! Intersections, unions and differences of sets and sorted sets (SINTER, ZUNION, SDIFF and so on),
+//! whose result is returned, counted or stored.
 //!
-//! An intersection reads its smallest source and looks each batch up in the others; a difference does that with its
-//! first one. A union reads all. What comes of it is gathered in memory, or, once that is much, in the target.
+//! An intersection reads its smallest source and looks each batch up in the other sources; a
+//! difference does the same with its first source. A union reads all sources. The result is
+//! accumulated in memory or, once it is large, in the target key.
 
 use std::borrow::Cow;
 use std::mem;

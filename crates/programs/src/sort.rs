@@ -1,7 +1,9 @@
 //! SORT and SORT_RO.
 //!
-//! Which keys their patterns make is known only when the elements are. So all keys that these could be are locked
-//! beforehand: see [`ProgramCall::reach`]. Refused: locking them as they turn up, which can deadlock.
+//! The keys that BY and GET patterns produce are known only once the elements are read, so all keys
+//! that the patterns could produce are locked in advance: see [`ProgramCall::reach`].
+//!
+//! Rejected alternative: locking the keys as they are discovered, which can deadlock.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -20,7 +22,7 @@ use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::{ProgramCall, ProgramKind};
 
 const NO_NUMBER: Stop = Stop::refused("ERR One or more scores can't be converted into double");
-/// The least that a value takes in an answer.
+/// The minimum size of a value in a reply.
 const REPLIED_BYTES: usize = 3;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,8 @@
-//! XREAD: what several streams have behind an id each.
+//! XREAD: reads the entries after a given id from each of several streams.
 //!
-//! As [`XAwait`](ringlane_types::program::ProgramKind::XAwait) it is the attempt of a client that waits. If it finds nothing,
-//! its answer is then a string: the arguments for the next attempt, with the id that each `$` has stood for.
+//! As [`XAwait`](ringlane_types::program::ProgramKind::XAwait), the program is one attempt of a
+//! blocked client. An attempt that finds nothing replies with a string: the arguments for the next
+//! attempt, with each `$` resolved to an id.
 
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
@@ -13,7 +14,7 @@ use ringlane_types::program::{
 use ringlane_types::request::{Operation, ReplyLimit, Response};
 use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
 
-/// Entries of each stream that a client gets at once who waits and names no count.
+/// Maximum entries per stream for a blocking read without COUNT.
 const AWAITED_MAX: u64 = 1000;
 
 const TOO_LONG: &str = limit_errors::LONG_STREAM_REPLY;
@@ -64,7 +65,7 @@ impl StreamRead {
         codec::append_response(&Response::Data(EncodedResp(&reply)), &mut self.failure);
     }
 
-    /// Makes the whole answer of what was found.
+    /// Builds the complete reply from the entries found.
     fn finish(&mut self) {
         let entries = std::mem::take(&mut self.reply);
         let mut reply = DataWriter(&mut self.reply);
@@ -126,7 +127,8 @@ impl Program for StreamRead {
 
     fn replied(&mut self, response: &Response<'_>) {
         let data = if let Response::Data(data) = response { *data } else { EncodedResp(b"") };
-        // Too long an answer. Who waits reads on from the last entry that it gets, and must not be stuck for good.
+        // The reply is too long, so fetch fewer entries. A blocking client resumes from the last
+        // entry it gets, and must not be stuck forever.
         if self.waits && data.is_error() && self.count > 1 {
             self.count = (self.count / 8).clamp(1, AWAITED_MAX);
             return;

@@ -1,8 +1,8 @@
-//! The key that gets a result, a batch at a time.
+//! Writes a command's result to its destination key in batches.
 //!
-//! Its old value goes when the first batch comes. If it is still being read then, the batches wait under a
-//! [staging key](ProgramCall::staging), in the memory of items, and are copied at the end. A result that does not
-//! get there whole is removed.
+//! The old value is deleted when the first batch arrives. If that value is still being read, the
+//! batches are collected under a [staging key](ProgramCall::staging), in item memory, and copied at
+//! the end. An incomplete result is removed.
 
 use std::mem;
 
@@ -103,11 +103,11 @@ impl Target {
         Ok(())
     }
 
-    /// Does a step towards the end, where it stops with the number of elements as the answer.
+    /// Executes one finishing step. The last step stops with the number of elements as the reply.
     pub(crate) fn finish(&mut self, requester: &mut Requester) -> Step {
         let evicted = || Stop::failed(&Response::OutOfMemory);
         if let Some(copying) = &mut self.copying {
-            // The old value may be gone, so it cannot begin anew.
+            // The old value may be gone, so the command cannot restart.
             return match copying.copy(requester) {
                 Err(Stop::Anew) => Err(evicted()),
                 Ok(false) if copying.target.count != self.count => Err(evicted()),

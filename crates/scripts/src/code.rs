@@ -1,4 +1,4 @@
-//! The text of a script or library, and what its first line says.
+//! The source of a Lua script or function library, and the parsing of its shebang line.
 
 use std::ffi::CStr;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! What an interpreter and its owner hand each other, and what a script's libraries remember.
+//! The state that a Lua interpreter shares with its owner, and the per-script state of the Lua
+//! libraries.
 //!
-//! All is in cells whose contents are taken out and put back, since a script may be paused at any moment.
+//! All state is in cells whose contents are taken out and put back, since a script may be paused at
+//! any moment.
 
 use std::cell::Cell;
 use std::fmt;
@@ -14,13 +16,13 @@ use crate::code::{Code, FunctionFacts};
 /// What an interpreter wants of its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// The answer to the command in the buffer, in its place.
+    /// The owner must replace the command in the buffer with its reply.
     Call,
     /// Whether the user may say the command in the buffer: a boolean or an error in its place.
     Check,
     /// Nothing: its slice is over.
     Pause,
-    /// Another job. The answer to the last one is in the buffer.
+    /// The interpreter is ready for another job. The buffer holds the last job's reply.
     Done,
 }
 
@@ -74,9 +76,9 @@ impl Default for JsonOptions {
 #[derive(Default)]
 pub(crate) struct Exchange {
     pub(crate) job: Cell<Option<Job>>,
-    /// Arguments, commands and answers, in Redis' protocol.
+    /// Arguments, commands and replies, in RESP.
     pub(crate) buffer: Cell<Vec<u8>>,
-    /// The script wants the answers of version 3.
+    /// The script wants RESP3 replies.
     pub(crate) version3: Cell<bool>,
     /// While a library is loaded, and until they are taken: its functions.
     pub(crate) registered: Cell<Vec<FunctionFacts>>,

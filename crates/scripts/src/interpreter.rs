@@ -1,4 +1,5 @@
-//! What runs on a fiber: one job after another, in a state that lives as long as it stays small.
+//! The interpreter's main loop on its fiber: runs job after job, and reuses the Lua state as long
+//! as that stays small.
 
 use ringlane_types::call::Arguments;
 
@@ -34,7 +35,7 @@ pub(crate) fn serve(meter: &Meter) {
             is_ready && work(lua, &job).is_ok()
         });
         if !is_sound {
-            // Whoever has interrupted it knows better.
+            // If the owner interrupted the script, the owner replaces this error with its own.
             let text = match meter.halted() {
                 Some(Halt::Instructions) => MANY_INSTRUCTIONS,
                 _ => MUCH_MEMORY,
@@ -55,7 +56,7 @@ pub(crate) fn serve(meter: &Meter) {
     }
 }
 
-/// Does a job and leaves its answer in the buffer. Fails if it is halted.
+/// Runs a job and leaves the reply in the buffer. Fails if the job is halted.
 fn work(lua: &mut Lua<'_>, Job { code, task }: &Job) -> Fallible {
     let handler = lua.push_kept(kept::HANDLER)?;
     let compiled = match push_compiled(lua, code) {
@@ -156,7 +157,7 @@ fn register(lua: &mut Lua<'_>) -> Fallible {
     lua.push_kept(kept::REGISTERED).map(drop)
 }
 
-/// Answers with the error at the top of the stack, between two texts.
+/// Replies with the error at the top of the stack, between `before` and `after`.
 fn reply_error(lua: &mut Lua<'_>, before: &str, after: &str) -> Fallible {
     let is_table = lua.type_of(lua.top()) == Type::Table;
     if is_table {

@@ -1,10 +1,12 @@
-//! Scripts and functions: Lua 5.1 in a sandbox, and the commands that load, list and run them.
+//! Redis scripts and functions: sandboxed Lua 5.1, and the commands that load, list and run the
+//! code (EVAL, FCALL, SCRIPT, FUNCTION).
 //!
-//! A [`ScriptRun`] is a state machine. It is given one of these commands, hands out the commands that the script
-//! calls, takes their answers, and ends with one answer. It never computes for long without saying so, whatever the
-//! script does. It knows no keys, cores or users: those are its owner's.
+//! A [`ScriptRun`] is a state machine. It takes one of these commands, yields the commands that the
+//! script calls, accepts their replies, and ends with one reply. A run never computes for long
+//! without yielding, whatever the script does. Keys, cores and users are the concern of its owner.
 //!
-//! [`Scripts`] is what all cores of a node share: the texts, and the scripts that take long.
+//! [`Scripts`] holds the state that all cores of a node share: the sources, and the long-running
+//! scripts.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 

@@ -1,6 +1,8 @@
-//! Changes of the libraries on their way to the disk. The node's *keeper* writes them all at once, as a dump.
+//! Tracks which changes to the function libraries are on disk. The node's *library writer* saves
+//! all libraries at once, as a dump.
 //!
-//! Refused: records in the log of writes, which is replayed core by core, and cut at each snapshot.
+//! Rejected alternative: records in the write-ahead log, which is replayed core by core and
+//! truncated at each snapshot.
 
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
@@ -12,13 +14,15 @@ use std::task::Waker;
 pub struct LibraryKeeping {
     library_writer: OnceLock<Waker>,
     latest: AtomicU64,
-    /// The last one that the keeper has tried to write, and the last one that is on the disk.
+    /// The last revision that the library writer has tried to write, and the last revision that is
+    /// on disk.
     tried: AtomicU64,
     written: AtomicU64,
 }
 
 impl LibraryKeeping {
-    /// Tells the keeper of a change that has been made. Returns its revision, unless there is no keeper.
+    /// Notifies the library writer of a completed change. Returns the change's revision, or `None`
+    /// if there is no writer.
     pub(crate) fn record_change(&self) -> Option<u64> {
         let library_writer = self.library_writer.get()?;
         let revision = self.latest.fetch_add(1, SeqCst) + 1;
@@ -26,20 +30,22 @@ impl LibraryKeeping {
         Some(revision)
     }
 
-    /// Whether a revision is on the disk, once the keeper has tried.
+    /// Whether a revision is on disk; `None` until the library writer has tried to write it.
     pub(crate) fn outcome(&self, revision: u64) -> Option<bool> {
         (self.tried.load(SeqCst) >= revision).then(|| self.written.load(SeqCst) >= revision)
     }
 
-    /// From now on a change of the libraries wakes `library_writer`, and is answered after [`LibraryKeeping::record_kept`].
+    /// Registers the library writer. Each later change of the libraries wakes `library_writer`, and
+    /// gets its reply only after [`LibraryKeeping::record_kept`].
     ///
     /// # Panics
-    /// If there is a keeper already.
+    /// If a library writer is already registered.
     pub fn keep_by(&self, library_writer: Waker) {
         self.library_writer.set(library_writer).expect("a node has one keeper");
     }
 
-    /// The latest revision, unless the keeper has tried it. A later [dump](crate::Scripts::dump) has it.
+    /// Returns the latest revision, unless the library writer has already tried it. Any later
+    /// [dump](crate::Scripts::dump) includes that revision.
     pub fn unkept_revision(&self) -> Option<u64> {
         Some(self.latest.load(SeqCst)).filter(|latest| *latest > self.tried.load(SeqCst))
     }

@@ -10,7 +10,7 @@ use crate::node::{Fate, Scripts};
 use crate::registry::{Library, Policy};
 
 pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
-/// What tells a dump of libraries from that of a value: its flags.
+/// The flags that distinguish a dump of libraries from a dump of a value.
 const DUMP_FLAGS: u32 = u32::from_be_bytes(*b"libs");
 
 /// The digest that a client names.
@@ -52,7 +52,7 @@ pub(crate) fn read_dump(mut arguments: Arguments<'_>) -> Result<(Arguments<'_>, 
 }
 
 impl Scripts {
-    /// What FUNCTION DUMP answers.
+    /// Returns the payload of FUNCTION DUMP.
     pub fn dump(&self) -> Vec<u8> {
         let mut texts = Vec::new();
         self.registry()
@@ -62,7 +62,8 @@ impl Scripts {
         dumped(&texts, DUMP_FLAGS)
     }
 
-    /// Performs such a command. The error is one for the client.
+    /// Executes a SCRIPT or FUNCTION subcommand that needs no interpreter. The error is meant for
+    /// the client.
     pub(crate) fn manage(
         &self,
         command: RespCommand,

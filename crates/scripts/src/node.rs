@@ -1,4 +1,5 @@
-//! What the cores of a node share. A script that is known to its core and ends soon only reads one counter here.
+//! The scripting state that all cores of a node share. A short script that its core has cached
+//! reads only one counter here.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -17,7 +18,7 @@ pub struct ScriptSettings {
     pub instructions_max: u64,
     /// A script that runs longer is ended.
     pub time_limit: Duration,
-    /// Tells the time since any fixed moment. Slices end by it.
+    /// Returns the time since an arbitrary fixed moment. This clock ends time slices.
     pub clock: fn() -> Duration,
     /// Of `math.random`.
     pub seed: u64,

@@ -1,4 +1,4 @@
-//! Numbers as text, in the forms that C gives them.
+//! Formats numbers as text the way C does.
 
 /// What `%.{digits}g` prints.
 pub(crate) fn general(number: f64, digits: usize) -> String {

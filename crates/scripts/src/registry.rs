@@ -1,7 +1,7 @@
-//! The scripts and libraries that a node knows.
+//! The registry of a node's scripts and function libraries.
 //!
-//! Scripts are a cache: the oldest are forgotten, and clients send them again when they hear NOSCRIPT. Libraries stay
-//! until they are deleted, so further ones are refused instead.
+//! Scripts are a cache: the oldest are evicted, and clients resend a script when they get NOSCRIPT.
+//! Libraries stay until they are deleted, so new libraries are rejected at the limit instead.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;

@@ -1,11 +1,11 @@
-//! Answers of commands as values of Lua, and values of Lua as answers.
+//! Converts command replies to Lua values, and Lua values to replies.
 
 use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 
 use crate::lua::{Fallible, Lua, Slot, Type};
 use crate::numbers;
 
-/// Deepest nesting of an answer, which ends that of a table that contains itself.
+/// Maximum nesting of a reply. The limit also ends the recursion for a table that contains itself.
 const DEPTH_MAX: usize = 1000;
 
 impl Lua<'_> {
@@ -38,7 +38,7 @@ impl Lua<'_> {
         Ok(table)
     }
 
-    /// Pushes the next answer of `data`, which may be of version 2 as well.
+    /// Pushes the next reply in `data`, which may be RESP2 or RESP3.
     pub(crate) fn push_reply(&mut self, data: &mut EncodedResp<'_>) -> Fallible<Slot> {
         if let [b'$' | b'*', b'-', b'1', b'\r', b'\n', rest @ ..] = data.0 {
             data.0 = rest;
@@ -85,7 +85,7 @@ pub(crate) fn write_line(out: &mut Vec<u8>, kind: u8, text: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes values as an answer.
+/// Encodes Lua values as a reply.
 pub(crate) struct ReplyWriter<'o> {
     pub(crate) out: &'o mut Vec<u8>,
     /// The client knows the types of version 3 that [`EncodedResp`] does not.

@@ -1,4 +1,5 @@
-//! One command about scripts after another, each from its arguments to its answer.
+//! `ScriptRun`, the state machine that executes scripting commands one at a time, from arguments to
+//! reply.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -35,19 +36,19 @@ const CHECKPOINT_REQUESTS: u32 = 8;
 const CALLS_PER_LOOK: u32 = 64;
 /// Scripts and functions that are remembered apart from the node's, and their bytes. Then all are forgotten.
 const KNOWN_MAX: (usize, usize) = (1024, 4 << 20);
-/// Room that the buffer keeps between commands.
+/// Capacity that the buffer retains between commands.
 const BUFFER_BYTES_KEPT: usize = 64 << 10;
 
 /// What a [`ScriptRun`] wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptStep {
-    /// The answer to the command in its buffer, in the place of that.
+    /// The owner must replace the command in the buffer with its reply.
     Call,
     /// Whether the user may give the command in its buffer: a boolean, or an error, in the place of that.
     Check,
     /// To go on in another turn.
     Pause,
-    /// Nothing more: its answer is in the buffer.
+    /// The run has finished, and its reply is in the buffer.
     Done,
 }
 
@@ -80,14 +81,14 @@ enum Stage {
         words: Vec<u8>,
     },
     Running,
-    /// The answer waits until this revision of the libraries is on the disk.
+    /// The reply waits until this revision of the libraries is on disk.
     Keeping(u64),
 }
 
 /// An interpreter, and the command that it works on.
 pub struct ScriptRun {
     node: Arc<Scripts>,
-    /// Arguments, commands and answers, in Redis' protocol.
+    /// Arguments, commands and replies, in RESP.
     pub buffer: Vec<u8>,
     /// The cores whose keys the script holds: see [`Scripts::busy_cores`].
     pub cores: u64,
@@ -101,7 +102,7 @@ pub struct ScriptRun {
     command: RespCommand,
     version3: bool,
     stage: Stage,
-    /// The name of the function and the number of its keys, for who asks what runs.
+    /// The function's name and number of keys, for reporting the running function.
     heading: Vec<u8>,
     may_write: bool,
     /// Its first write must not take memory.
@@ -171,7 +172,7 @@ impl ScriptRun {
         outcome.unwrap_or_else(|error| self.fail(&error));
     }
 
-    /// Whether it has no command that is still to be answered.
+    /// Whether no command is in progress.
     pub fn is_done(&self) -> bool {
         matches!(self.stage, Stage::Replied)
     }
@@ -181,14 +182,14 @@ impl ScriptRun {
         self.is_aborted
     }
 
-    /// Gives up the room that a long answer has needed.
+    /// Releases the buffer capacity that a long reply needed.
     pub fn shrink(&mut self) {
         if self.buffer.capacity() > BUFFER_BYTES_KEPT {
             self.buffer = Vec::new();
         }
     }
 
-    /// Whether the script wants the answers of version 3.
+    /// Whether the script wants RESP3 replies.
     pub fn wants_version3(&self) -> bool {
         self.fiber.as_ref().is_some_and(|fiber| fiber.exchange().version3.get())
     }
@@ -383,7 +384,8 @@ impl ScriptRun {
         }
         self.may_write = !flags.forbid_writes() && matches!(self.command, Eval | EvalSha | FCall);
         self.is_oom = self.node.is_oom.load(Relaxed) && !flags.need_no_memory();
-        // Without a first line that could have flags, only its commands tell whether it needs memory.
+        // A script without a shebang line has no flags, so only its commands reveal whether it
+        // needs memory.
         if self.is_oom && code.text.starts_with(b"#!") {
             return Err(OUT_OF_MEMORY.into());
         }
@@ -444,7 +446,7 @@ impl ScriptRun {
         Ok(())
     }
 
-    /// Holds back the answer to a change of the libraries, if that has to be on the disk first.
+    /// Delays the reply to a library change if the change must reach the disk first.
     fn keep_libraries(&mut self) {
         if let Some(revision) = self.node.keeping.record_change() {
             (self.stage, self.has_written) = (Stage::Keeping(revision), true);
@@ -513,11 +515,11 @@ impl ScriptRun {
 }
 
 impl Scripts {
-    /// Adds the libraries of a [dump](Scripts::dump), without pausing. They were accepted one by one, so it does not
-    /// matter how long they take together, or on a busy machine.
+    /// Adds the libraries of a [dump](Scripts::dump), without pausing. Each library was accepted
+    /// before, so it does not matter how long they take together, or on a busy machine.
     ///
     /// # Errors
-    /// What FUNCTION RESTORE would answer.
+    /// The error that FUNCTION RESTORE would return.
     pub fn restore(self: &Arc<Self>, dump: &[u8]) -> Result<(), String> {
         let (mut run, mut arguments) = (ScriptRun::new(Arc::clone(self)), Vec::new());
         run.is_patient = true;

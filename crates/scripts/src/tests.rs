@@ -38,7 +38,8 @@ fn begin(run: &mut ScriptRun, command: RespCommand, words: &[&[u8]]) {
     run.begin(command, Arguments(&list), true);
 }
 
-/// Runs to the end. A command of a script is answered with its last word, as it is if that begins with a type.
+/// Runs to completion. The reply to each command of the script is its last argument: verbatim if
+/// that is already RESP, else as a bulk string.
 fn finish(run: &mut ScriptRun) -> Vec<u8> {
     loop {
         match run.resume() {
@@ -58,7 +59,7 @@ fn finish(run: &mut ScriptRun) -> Vec<u8> {
     }
 }
 
-/// The answer to a command, with spaces for line breaks.
+/// Returns the reply to a command, with spaces in place of line breaks.
 fn ask(run: &mut ScriptRun, command: RespCommand, words: &[&str]) -> String {
     begin(run, command, &words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
     String::from_utf8_lossy(&finish(run)).replace("\r\n", " ").trim_end().into()

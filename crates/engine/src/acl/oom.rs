@@ -1,6 +1,8 @@
-//! What clients are told while `maxmemory` is less than any node needs: OOM, to all that may take more memory.
+//! Rejects commands that may allocate memory with an OOM error while `maxmemory` is below the
+//! minimum that a node needs.
 //!
-//! With any real limit it is the shard that refuses, when it finds no room. Then nothing is known beforehand.
+//! With a realistic limit, the shard rejects a write when allocation fails, which cannot be known
+//! in advance.
 
 use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT};
 use ringlane_protocol::resp::{OUT_OF_MEMORY, RespDecoder, TransactionCommand};
@@ -24,7 +26,7 @@ impl Engine {
         self.record_adjustments();
     }
 
-    /// Answers what may take more memory, and leaves the rest in `batch` and `beyond`.
+    /// Rejects the requests that may allocate memory, and leaves the rest in `batch` and `beyond`.
     pub(super) fn refuse_while_oom<'b>(
         &mut self,
         session: &mut Session,
@@ -34,7 +36,7 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) {
         let (count, work) = (batch.len() as u32, self.shard.work());
-        // One at a time, so that refusals have their places among the answers.
+        // One request at a time, so that errors keep their positions among the replies.
         for asked in batch.drain(..) {
             if may_grow(&asked) {
                 self.refuse_request(

@@ -1,7 +1,8 @@
-//! Consumers of one group of a stream stand in a line, and only its head is called.
+//! Queues the blocked XREADGROUP clients of each consumer group, so that only the head of a queue
+//! is woken.
 //!
-//! They all would get the same entries. So if the head finds nothing, nobody would; and when it leaves, for whatever
-//! reason, the next one looks.
+//! All consumers of a group would get the same entries, so if the head finds nothing, neither would
+//! the others. When the head leaves, for any reason, the next consumer tries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +34,8 @@ impl Lines {
         line.others.extend((line.head != waiter).then_some(waiter));
     }
 
-    /// Takes a client out of its line, if it has one. Returns who becomes the head by that.
+    /// Removes a client from its queue, if it is in one. Returns the new head if the head has
+    /// changed.
     pub(super) fn leave(&mut self, waiter: Waiter) -> Option<Waiter> {
         let group = self.groups.remove(&waiter)?;
         let line = self.by_group.get_mut(&group)?;

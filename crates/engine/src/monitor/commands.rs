@@ -1,7 +1,7 @@
-//! What MONITOR shows: commands of all protocols as they arrive.
+//! Produces MONITOR output: the commands of all protocols, as they arrive.
 //!
-//! Those of Redis are shown word for word. Of others there is the name and the key, and never a value:
-//! memcached's clients send their passwords as one.
+//! Redis commands appear with all their arguments. Other protocols' commands appear with name and
+//! key but never a value, because memcached clients send their passwords as values.
 
 use super::{Monitor, client, has_key};
 use crate::{Batch, Engine, ParsedRequest};
@@ -50,7 +50,8 @@ impl Engine {
         }
     }
 
-    /// Shows a command of Redis that its decoder has answered, unless that is a refusal.
+    /// Reports a Redis command to which the decoder itself has replied, unless the reply is an
+    /// error.
     #[inline]
     pub(crate) fn monitor_replied(
         &mut self,
@@ -73,7 +74,8 @@ impl Monitor {
         for ParsedRequest { request, reply_context, .. } in batch {
             match reply_context.form {
                 ReplyForm::Resp(_) if !is_call(&reply_context.form) => {}
-                // Room does not grow within a turn, so no later one needs its words either.
+                // Taps gain no capacity within a turn, so no later command needs its arguments
+                // either.
                 _ if !self.needs_commands() => {
                     self.choose(Stream::Commands, self.current, |_| true);
                 }
@@ -87,7 +89,8 @@ impl Monitor {
         }
     }
 
-    /// Whether anybody has room for a command, or must see it to know whether it misses it.
+    /// Whether any tap has capacity for a command, or must match the command to know whether it
+    /// counts as skipped.
     fn needs_commands(&self) -> bool {
         let mut taps = self.taps.iter().filter(|tap| tap.filter.has(Stream::Commands));
         taps.any(|tap| tap.has_capacity || tap.filter.pattern.is_some())

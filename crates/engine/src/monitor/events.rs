@@ -1,6 +1,8 @@
-//! What `watch` shows: requests with their outcomes, evictions, and connections.
+//! Produces the events of memcached's `watch`: requests with their outcomes, evictions, and
+//! connections.
 //!
-//! An answer of another core or node does not say what was asked, so that is kept here meanwhile.
+//! A response from another core or node does not repeat the request, so a summary of the request is
+//! kept here until the response arrives.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +17,8 @@ use ringlane_types::key::{Database, Key};
 use ringlane_types::request::{Body, Operation, Request, Response, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
-/// Bytes of requests that are kept until they are answered; further ones are skipped.
+/// Maximum bytes of requests that are kept until their responses arrive; further requests are
+/// skipped.
 const AWAITED_BYTES_MAX: usize = 2 << 20;
 /// What one takes besides its key.
 const AWAITED_BYTES: usize = 96;
@@ -132,7 +135,7 @@ fn status(response: &Response<'_>) -> &'static str {
 }
 
 impl Monitor {
-    /// A request has been performed on this core.
+    /// Reports a request that has executed on this core.
     #[cold]
     #[inline(never)]
     pub(crate) fn executed(&mut self, request: &Request<'_>, response: &Response<'_>) {
@@ -158,7 +161,7 @@ impl Monitor {
         let asking = Asking::of(&request.operation, self.databases.shown(request.database()));
         let (client, passes) = (Some(client(&self.clients, slot)), has_key(request.key));
         let wants = |tap: &super::Tap| tap.wants(asking.stream, client) && passes(&tap.filter);
-        // Only its answer says whether a deletion has a line at all.
+        // Only the response shows whether a deletion produces a line at all.
         let is_deletion = asking.stream == Stream::Deletions;
         if self.awaited.bytes < AWAITED_BYTES_MAX
             && self.taps.iter().any(|tap| (tap.has_capacity || is_deletion) && wants(tap))
@@ -171,7 +174,7 @@ impl Monitor {
         }
     }
 
-    /// Another core or node has answered request `sequence` of the connection in `slot`.
+    /// Reports another core's or node's response to request `sequence` of the connection in `slot`.
     #[cold]
     #[inline(never)]
     pub fn replied(&mut self, slot: u32, sequence: u32, response: &Response<'_>) {
@@ -219,12 +222,13 @@ impl Monitor {
         self.report(chosen);
     }
 
-    /// Whether anybody wants to hear of connections that open and close.
+    /// Whether any watcher wants connection events.
     pub fn shows_connections(&self) -> bool {
         self.taps.iter().any(|tap| tap.filter.has(Stream::Connections))
     }
 
-    /// The connection in `slot` has opened, or ends for a `reason`. Only its first one is told.
+    /// Reports that the connection in `slot` has opened, or is closing for a `reason`. Only the
+    /// first reason is reported.
     pub fn monitor_connection(&mut self, slot: u32, reason: Option<&str>) {
         let Some(Some(known)) = self.clients.get_mut(slot as usize) else { return };
         if known.is_closed {
@@ -245,7 +249,8 @@ impl Monitor {
 }
 
 impl Engine {
-    /// Request `sequence` of the connection that is being fed is to be answered by another core or node.
+    /// Records that another core or node will respond to request `sequence` of the connection being
+    /// fed.
     #[inline]
     pub(crate) fn record_awaited(&mut self, sequence: u32, request: &Request<'_>) {
         if let Some(monitor) = self.monitor() {

@@ -1,4 +1,4 @@
-//! The lines that watchers get, in memcached's form and in that of Redis.
+//! Formats the output lines of memcached's `watch` and Redis' MONITOR.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! Rules of the shard as the cluster's store, one test each.
+//! Tests of the shard as a replica store, one rule per test.
 
 use ringlane_types::hash::HashSecret;
 use std::rc::Rc;
@@ -190,7 +190,7 @@ fn whatever_removes_leaves_a_tombstone_of_the_version_given() {
         assert_eq!(bench.version("k"), Some(v(2)), "{operation:?}");
         assert_eq!(bench.value("k"), None, "{operation:?}");
         assert_eq!(bench.shard.gauges().tombstones, 1, "{operation:?}");
-        // The next call frees what the last answer may have shown.
+        // The next call frees the item that the last response may have borrowed.
         bench.run("other", v(3), Operation::Get(Get::default()));
         bench.shard.check_invariants();
     }

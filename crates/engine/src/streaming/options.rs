@@ -1,8 +1,8 @@
-//! Options that follow a long value, as in `SET key value EX 60`.
+//! Applies the options that follow a long value, as in `SET key value EX 60`.
 //!
-//! Most only say when the value expires or whether it is stored, and leave it where it was received. Those that
-//! need the old item make a function of the store. That gets a copy of the value, and is made like a read that had to
-//! be put off, since its answer may be long.
+//! Most options only set the expiry time or a condition, and leave the value where it was received.
+//! Options that need the old item turn the store into a key command. That command gets a copy of
+//! the value and is issued like a deferred read, since its reply may be long.
 
 use super::{OWN, StreamingBody, Target};
 use crate::defer::encoded;
@@ -16,7 +16,8 @@ use ringlane_types::request::{Chained, Operation, Request, Response, Value};
 use ringlane_types::time::Instant;
 
 impl Engine {
-    /// Does with a value what its options have made of its store, or answers with their refusal.
+    /// Executes the `operation` that the options have made of the store, or replies with their
+    /// error.
     pub(super) fn store_with_options(
         &mut self,
         session: &mut Session,

@@ -1,6 +1,8 @@
-//! An *attempt* of a client that waits for elements: its command without the waiting, as a transaction of its own.
+//! Runs an *attempt* of a blocked client (as in BLPOP): the non-blocking form of its command, as a
+//! transaction of its own.
 //!
-//! So it takes place as one, in slices if it is long, and in a cluster on a quorum of replicas.
+//! An attempt is therefore atomic, runs in slices if it is long, and in a cluster runs on a quorum
+//! of replicas.
 
 use super::{OWN, Transaction, Verdict};
 use crate::Engine;
@@ -56,10 +58,10 @@ impl Transaction {
         self.wait
     }
 
-    /// The response to an attempt that has come home.
+    /// Returns the response of a finished attempt.
     ///
     /// # Errors
-    /// The room that it needs: nothing was taken.
+    /// The reply capacity that the attempt needs. No element was taken.
     pub fn reply_to_attempt(&mut self) -> Result<Response<'_>, usize> {
         assert!(self.wait.is_some() && self.is_done());
         match self.verdict {

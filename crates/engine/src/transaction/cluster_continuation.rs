@@ -1,7 +1,8 @@
-//! A lone request in a cluster: nothing is locked, and the coordinator is asked once more, by a requester who has time.
+//! Runs a continuation (a long command that spans several turns) in a cluster.
 //!
-//! An empty part says that the command is still at work. It is asked for again from here, so the connection hears
-//! nothing before there is an answer.
+//! Nothing is locked: the request is sent to the coordinator again, with a reply limit that allows
+//! execution in slices. An empty partial reply means that the command is still running. This module
+//! then polls again, so the connection receives nothing until there is a reply.
 
 use super::fan_out::Halt;
 use super::messages::Messages;
@@ -18,16 +19,16 @@ use ringlane_types::time::Instant;
 /// It counts as this many requests: a part is as much work.
 const ASKED_REQUESTS: u32 = 256;
 
-/// What a lone request needs in a cluster.
+/// The state of a continuation in a cluster.
 #[derive(Debug, Default)]
 pub(super) struct ClusterContinuation {
     pub(super) consistency: Consistency,
-    /// The ticket for its answer, once it has taken place without one.
+    /// The ticket for fetching the reply, once the command has taken effect without returning one.
     later: Option<NextPart>,
 }
 
 impl Transaction {
-    /// The coordinator has answered a lone request.
+    /// Handles the coordinator's response to a continuation.
     pub(super) fn take_partial_reply(&mut self, response: &Response<'_>) {
         let part = if let Response::Data(data) = response { data.part() } else { None };
         if let Some((EncodedResp([]), Some(next))) = part {
@@ -51,7 +52,8 @@ impl Transaction {
 }
 
 impl Engine {
-    /// Asks the coordinator for the lone request with this `number`, unless that has its answer.
+    /// Sends the continuation with this `number` to the coordinator, unless it already has its
+    /// response.
     pub(super) fn ask_for_continuation(
         &mut self,
         (number, transaction): (u32, &Transaction),

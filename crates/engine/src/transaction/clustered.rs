@@ -1,10 +1,13 @@
-//! Transactions of a cluster: the core that owns the keys hands them to its coordinator, as one request.
+//! Transactions in a cluster: the core that owns the keys passes the transaction to its coordinator
+//! as one request.
 //!
-//! That takes keys of one hash tag, which have the same replicas. If the node is told to, a transaction on several is
-//! split: the commands of each tag take place as one, and beside those of the others. RENAME and its like are steps
-//! of the coordinator. BITOP reads its values first, and then stores under the condition that these have not changed.
+//! The keys must share a hash tag, so that they have the same replicas. With
+//! `--split-transactions`, a transaction on several tags is split: each tag's commands are atomic,
+//! and run concurrently with those of the other tags. RENAME and similar commands run as steps of
+//! the coordinator. BITOP reads its values first, and then stores the result on condition that the
+//! values have not changed.
 //!
-//! Refused: locks on other nodes, which may die with them.
+//! Rejected alternative: locks on other nodes, which may die while holding them.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -55,11 +58,11 @@ pub(crate) struct Replicating {
     last_number: u32,
 }
 
-/// What a part has asked its coordinator, and been told.
+/// A part's requests to its coordinator, and their results.
 #[derive(Debug, Default)]
 pub(super) struct Asking {
     tags: Vec<Tag>,
-    /// For each request but the conditions, the tag that answers it.
+    /// For each request except the conditions, the index of the tag that has its response.
     order: Vec<usize>,
     /// The tags before this one have been looked at on this trip.
     next: usize,
@@ -78,7 +81,8 @@ pub(super) struct Asking {
 #[derive(Debug, Default)]
 struct Tag {
     steps: Vec<u8>,
-    /// How many of them are answered, and how many are not.
+    /// The number of steps that are commands, which get a response, and the number of conditions,
+    /// which do not.
     commands: usize,
     conditions: usize,
     state: TagState,
@@ -88,13 +92,13 @@ struct Tag {
 enum TagState {
     #[default]
     Unasked,
-    /// Not performed: its answers need this many bytes.
+    /// Not executed: the replies need this many bytes.
     NeedsCapacity(usize),
-    /// Not performed: a condition does not hold.
+    /// Not executed: a condition does not hold.
     Changed,
-    /// Its answers.
+    /// The encoded responses.
     Executed(Vec<u8>),
-    /// The response that tells why there are none, encoded.
+    /// The encoded response that explains the failure.
     Failed(Vec<u8>),
 }
 
@@ -200,7 +204,7 @@ impl Replicating {
         self.ready.push_back(self.last_number);
     }
 
-    /// The coordinator has answered what it was asked under `requester`.
+    /// Handles the coordinator's response to the request that was sent under `requester`.
     pub(crate) fn replied(&mut self, requester: ClientRef, response: &Response<'_>) {
         let transaction = self.by_number.get_mut(&requester.connection).expect("it waits for this");
         if transaction.is_continuation {
@@ -222,7 +226,8 @@ impl Replicating {
 }
 
 impl Engine {
-    /// Ends a transaction that a cluster cannot perform. `may_split`: its commands are independent.
+    /// Fails a transaction that a cluster cannot execute, and returns whether it did. `may_split`
+    /// means that the commands are independent.
     pub(super) fn is_refused_by_cluster(
         &self,
         transaction: &mut Transaction,
@@ -318,7 +323,7 @@ impl Engine {
         }
     }
 
-    /// Hands over the next tags that are still to be performed. Returns for how many requests that counts.
+    /// Sends the next unexecuted tags to the coordinator. Returns the cost in requests.
     fn ask_coordinator(
         &mut self,
         number: u32,
@@ -363,8 +368,8 @@ impl Engine {
         spent
     }
 
-    /// All tags of the due part have been answered. Returns the core that the transaction goes to; `None` if it
-    /// has more to ask here.
+    /// Finishes the current part once all its tags have responses. Returns the transaction's next
+    /// core, or `None` if there is more to request here.
     fn end_part(&mut self, transaction: &mut Transaction) -> Option<u32> {
         let part = &mut transaction.parts[0];
         if transaction.may_split_by_key && part.asking.tags[0].state.is_too_large() {
@@ -395,7 +400,7 @@ impl Engine {
         Some(transaction.client.core)
     }
 
-    /// Puts the answers of all tags into the order of the requests.
+    /// Merges the responses of all tags into request order.
     fn take_replies_of_part(&mut self, transaction: &mut Transaction) {
         let part = &mut transaction.parts[transaction.due];
         let mut lists: Vec<Box<dyn Iterator<Item = Response<'_>>>> = Vec::new();
@@ -427,7 +432,7 @@ impl Engine {
 }
 
 impl Transaction {
-    /// Has it be answered with this error.
+    /// Fails the transaction with this error reply.
     pub(super) fn fail(&mut self, error: &[u8]) {
         (self.verdict, self.failure) =
             (Verdict::Failed, encoded(&Response::Data(EncodedResp(error))));
@@ -444,8 +449,8 @@ impl Transaction {
         self.parts.len() > 1 || self.parts[0].asking.tags.len() > 1
     }
 
-    /// Makes the verdict of what has come of the tags of the due part. If the transaction is split, others may have
-    /// been performed: a failure is then only that of its commands.
+    /// Derives the verdict from the results of the current part's tags. In a split transaction
+    /// other tags may have executed, so a failure affects only the commands of its own tag.
     fn judge_part(&mut self) {
         let is_split = self.is_split();
         for tag in &mut self.parts[self.due].asking.tags {
@@ -471,7 +476,7 @@ impl Transaction {
             }
         }
         if is_split {
-            // What has been performed must be answered.
+            // Commands that have executed must get their replies.
             self.expected_bytes = self.expected_bytes.min(self.capacity_max);
         }
     }

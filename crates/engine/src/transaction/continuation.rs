@@ -1,11 +1,12 @@
-//! A long command on a collection travels as a transaction of its own: its key is locked, so that it can be
-//! performed in slices and nobody sees a part of it.
+//! Runs a long command on a collection as a *continuation*: a transaction of its own that locks the
+//! key, so that the command can execute in slices and still be atomic.
 //!
-//! Only its shard can tell that it is long, and hands it back. It waits until it is the oldest of its connection,
-//! which therefore has one on its way at most. Unlike EXEC it keeps its place in the pipeline.
+//! Only the shard can detect that a command is long, and it hands the request back. The request
+//! then waits until it is the oldest of its connection, so a connection has at most one
+//! continuation in flight. Unlike EXEC, a continuation keeps its slot in the pipeline.
 //!
-//! A long answer comes back in parts. Each one leaves a request for the next in that place, which is sent off in the
-//! same way when the client has read enough.
+//! A long reply comes back in parts. Each part leaves a request for the next part in that slot,
+//! which is dispatched in the same way once the client has read enough.
 
 use super::{OWN, Transaction, Verdict, decoded};
 use crate::defer::encoded;
@@ -19,17 +20,17 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
 use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
 
-/// The room that is set aside for a part.
+/// Bytes reserved for one part of a reply.
 const PART_BYTES: u32 = 64 << 10;
 
-/// What a lone request brings home.
+/// The result that a continuation brings back to its connection.
 #[derive(Clone, Copy, Debug)]
 pub enum PartialReply<'a> {
     /// Its response, as if it came from another core.
     Whole(&'a Response<'a>),
     /// A part of that.
     Part(&'a ReplyPart<'a>),
-    /// The rest of its answer is lost, so its connection cannot go on.
+    /// The rest of the reply is lost, so the connection cannot continue.
     Broken,
 }
 
@@ -38,7 +39,8 @@ fn reads_on(request: &Request<'_>) -> bool {
 }
 
 impl Engine {
-    /// Sends off the oldest request of a connection, which needs slices. False if there is no room for it yet.
+    /// Dispatches a connection's oldest request as a continuation. Returns false if there is not
+    /// enough connection memory yet.
     #[cold]
     pub(crate) fn send_off_continuation(
         &mut self,
@@ -76,12 +78,13 @@ impl Engine {
 }
 
 impl Transaction {
-    /// Whether it is a single request, to be answered by [`Transaction::reply_continuation`].
+    /// Whether the transaction is a single request, whose reply comes from
+    /// [`Transaction::reply_continuation`].
     pub fn is_continuation(&self) -> bool {
         self.is_continuation
     }
 
-    /// Passes on the answer of one that has come home.
+    /// Passes the result of a finished continuation to `reply`.
     pub fn reply_continuation(
         &mut self,
         databases: DatabaseMap,

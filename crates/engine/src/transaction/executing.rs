@@ -1,4 +1,4 @@
-//! The requests of a transaction at one core, as many as a turn has time for.
+//! Executes a transaction's requests on one core, as many as the turn's budget allows.
 
 use super::messages::encoded;
 use super::{OWN, Part, Pause, Phase, Transaction, Verdict, decoded};
@@ -73,7 +73,7 @@ impl Engine {
         outcome
     }
 
-    /// Performs the requests of a part.
+    /// Executes the requests of a part.
     pub(super) fn execute_part(
         &mut self,
         transaction: &mut Transaction,
@@ -83,7 +83,7 @@ impl Engine {
         self.execute_until(transaction, usize::MAX, now, budget)
     }
 
-    /// Performs those before the one with the number `end`.
+    /// Executes the part's requests up to, but excluding, number `end`.
     pub(super) fn execute_until(
         &mut self,
         transaction: &mut Transaction,

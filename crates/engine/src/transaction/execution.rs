@@ -1,7 +1,8 @@
-//! The home of a transaction: what the connection has asked for is planned, sent off, and answered.
+//! Client side of MULTI/EXEC and other transactions: plans the commands, dispatches them and
+//! encodes the replies.
 //!
-//! The commands are decoded twice, to plan what they do and to write what came of them, so that nothing
-//! has to be kept for each. Everything in between happens elsewhere: see the [parent](super).
+//! The commands are decoded twice, once for planning and once for writing the replies, so that no
+//! state has to be kept per command. For locking and execution, see the [parent](super).
 
 use std::mem;
 
@@ -26,11 +27,11 @@ use ringlane_types::key::{Database, Key};
 use ringlane_types::request::{Get, ItemRef, Operation, Request, Value};
 use ringlane_types::time::{Deadline, Instant};
 
-/// Bytes of answers that a transaction may have without asking what it needs.
+/// Reply capacity, in bytes, that a transaction gets before its actual need is known.
 const CAPACITY_BYTES: usize = 32 << 10;
 /// The same when connection memory is scarce: as much as no connection has to account for.
 const CAPACITY_BYTES_MIN: usize = 8 << 10;
-/// How many times a transfer holds the values that it reads: as answers, as they are stored, and on their way.
+/// How many copies of its values a transfer holds: as responses, as store requests, and in transit.
 const TRANSFERRED_TIMES: usize = 3;
 /// How many times as long as its commands a transaction may be: short keys of DEL.
 const PLANNED_TIMES: usize = 4;
@@ -51,14 +52,14 @@ pub(crate) struct Execution {
     now: Instant,
     /// Its conditions are planned.
     has_conditions: bool,
-    /// A command that is planned looks at keys only when its answer is due.
+    /// An already planned command reads keys only when its reply is due.
     has_looked: bool,
-    /// The list of answers is begun.
+    /// The header of the reply array has been written.
     is_begun: bool,
-    /// How far the commands have been planned, or answered.
+    /// Offset in `commands` up to which planning, or replying, has progressed.
     position: usize,
     stage: Stage,
-    /// Bytes set aside for its answers.
+    /// Bytes reserved for the replies.
     reserved: usize,
 }
 
@@ -86,11 +87,11 @@ enum Purpose {
 enum Stage {
     /// It is being put together.
     Planning(Box<Transaction>),
-    /// It can begin when there is room for this many bytes of answers.
+    /// The transaction can start once this many bytes are available for its replies.
     AwaitingCapacity(Box<Transaction>, usize),
     /// It travels.
     Away,
-    /// Its answers are being written.
+    /// The replies are being written.
     Replying(Box<Transaction>),
 }
 
@@ -119,7 +120,7 @@ impl Session {
         self.execution().map(|execution| &execution.stage)
     }
 
-    /// Bytes held for a transaction, from MULTI until its last answer is written.
+    /// Bytes held for a transaction, from MULTI until its last reply is written.
     pub fn transaction_bytes(&self) -> usize {
         let collected = match &self.decoder {
             Decoder::Resp(decoder) => decoder.collected_bytes(),
@@ -128,19 +129,21 @@ impl Session {
         collected + self.execution().map_or(0, Execution::bytes)
     }
 
-    /// Forgets the commands since MULTI. The client is told with the next one, or by EXEC.
+    /// Discards the commands queued since MULTI. The client is notified in the reply to the next
+    /// command, or to EXEC.
     pub fn drop_transaction(&mut self) {
         resp(&mut self.decoder).drop_collected();
     }
 
-    /// Bytes set aside beyond the connection for answers that are on their way.
+    /// Bytes reserved outside the connection for responses in transit.
     #[inline]
     pub fn bytes_reserved(&self) -> usize {
         self.pipeline.bytes_reserved() + self.execution().map_or(0, |execution| execution.reserved)
     }
 
-    /// Whether a transaction has begun and is not wholly answered. Nothing may come between its elements, nor
-    /// may a client hear that a key has changed before it gets the value that was read after that.
+    /// Whether a transaction has started and its reply is incomplete. No push may come between the
+    /// reply's elements, and a client must not get a key's invalidation before a value that was
+    /// read after that change.
     pub(crate) fn is_in_transaction(&self) -> bool {
         matches!(self.upcoming, InputState::InTransaction | InputState::Transaction(_))
     }
@@ -151,7 +154,7 @@ impl Session {
         matches!(self.stage(), Some(Stage::Away))
     }
 
-    /// Forgets a transaction that is on its way: nobody will hear of it.
+    /// Abandons a transaction that is in flight, so that no reply is written for it.
     pub fn abandon_transaction(&mut self) {
         self.is_continuation_away = false;
         if self.is_transaction_away() {
@@ -159,7 +162,7 @@ impl Session {
         }
     }
 
-    /// Whether a transaction is to be answered.
+    /// Whether a transaction still awaits its reply.
     #[inline]
     pub fn has_transaction(&self) -> bool {
         self.execution().is_some()
@@ -188,7 +191,7 @@ impl Execution {
         assert!(transaction.is_done(), "it goes home last");
         self.stage = match transaction.verdict {
             Verdict::NeedsCapacity(bytes) if bytes <= transaction.capacity_max => {
-                // Whoever waits keeps nothing that others wait for.
+                // A waiting transaction must not hold memory that others wait for.
                 self.reserved = 0;
                 Stage::AwaitingCapacity(transaction, bytes)
             }
@@ -201,7 +204,7 @@ impl Execution {
     }
 }
 
-/// Most bytes of the answers of a transaction.
+/// Maximum total bytes of a transaction's replies.
 fn reply_bytes_max(context: &Context<'_>) -> usize {
     (4 * context.limits.transaction_bytes_max).max(2 * context.limits.item_bytes_max as usize)
 }
@@ -214,7 +217,8 @@ fn resp(decoder: &mut Decoder) -> &mut RespDecoder {
 }
 
 impl Engine {
-    /// Begins what a connection wants to have done as one. All earlier requests of it are answered.
+    /// Starts a connection's atomic command. All earlier requests of the connection must have their
+    /// replies.
     #[cold]
     pub(crate) fn begin_transaction<'b>(
         &mut self,
@@ -429,7 +433,8 @@ impl Engine {
         true
     }
 
-    /// Sends a transaction on its way, or performs it here and now. A `session` has its turn.
+    /// Dispatches a transaction, or executes it immediately on this core. `session` is given if the
+    /// connection is being fed.
     fn send_off(
         &mut self,
         execution: &mut Execution,
@@ -460,7 +465,7 @@ impl Engine {
         }
         let is_free = self.cluster_part.is_none() && self.transactions.are_none();
         if core == here && transaction.is_short() && is_free {
-            // Watchers are told with its answers, as of one that travels.
+            // Watchers are notified when the replies are written, as for a dispatched transaction.
             let client = self.monitor().and_then(|monitor| monitor.current.take());
             let home = self.advance_in_journal(&mut transaction, now, &mut { u32::MAX });
             self.attribute_to(client);
@@ -478,7 +483,7 @@ impl Engine {
     }
 }
 
-/// An output for a client that wants no answers.
+/// An output that discards everything, for a client that has turned replies off.
 struct NoReply;
 
 impl Output for NoReply {

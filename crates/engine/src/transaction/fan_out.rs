@@ -1,7 +1,9 @@
-//! A program of a cluster that only reads, on keys of several hash tags, or more than a coordinator can in one turn.
+//! Runs a read-only multi-key command in a cluster as separate reads, if its keys span hash tags or
+//! it is too large for a coordinator.
 //!
-//! It stays on the node of its client, and each of its requests is an ordinary read, asked by the core
-//! of that key. Nothing is locked: like MGET, it may see one key before a change and another one after it.
+//! The program stays on its client's node, and each request is an ordinary read, issued by the core
+//! that owns the key. Nothing is locked: like MGET, the command may see one key before a change and
+//! another key after it.
 
 use super::{Phase, Transaction, Verdict};
 use crate::Engine;

@@ -1,18 +1,21 @@
-//! Transactions that have every key of the node: flushes, and SWAPDB.
+//! Transactions on all keys of the node: flushes (FLUSHALL, FLUSHDB, `flush_all`) and SWAPDB.
 //!
-//! Such a one travels like any other, over all cores. On the way up it waits at each core until no transaction has
-//! keys there, and closes the core to further ones; on the way down each core is flushed and opened. So a
-//! transaction is done everywhere before the first core is flushed, or begins at a core that has been. The same
-//! holds for databases that change places.
+//! Such a transaction travels like any other, over all cores. On the way up it waits at each core
+//! until no transaction holds locks there, and closes the core to further transactions. On the way
+//! down each core is flushed and reopened. Any other transaction therefore finishes everywhere
+//! before the first core is flushed, or starts on a core that has been flushed. The same holds for
+//! SWAPDB.
 //!
-//! There is no deadlock, for it passes the cores in the order in which all do. Requests that are no
-//! transactions do not wait for it: they may find one core flushed before another. Of databases that change places
-//! a client finds all keys where they were, or all where they are: its own core knows.
+//! There is no deadlock, because cores are visited in the same order as by all transactions. Plain
+//! requests do not wait, and may find one core flushed before another. A client sees all keys of
+//! swapped databases in either the old or the new database, because the client's own core holds the
+//! mapping.
 //!
-//! A flush that is due later waits at the first core, which then sends it off.
+//! A delayed flush waits on the first core, which dispatches it when it is due.
 //!
-//! Refused: flushing all cores at once and marking what transactions carry, which has to decide for each one
-//! on which side of the flush it is, after some of its cores have decided.
+//! Rejected alternative: flushing all cores at once and marking the data that transactions carry.
+//! That requires ordering each transaction before or after the flush when some of its cores have
+//! already decided.
 
 use super::{Pause, Transaction};
 use crate::Engine;
@@ -38,7 +41,7 @@ pub(super) enum Begins {
     Forced,
     /// At this time: the client waits until that is noted.
     At(Instant),
-    /// At once, for this time was noted: nobody waits.
+    /// Immediately, because the recorded time has come. No client waits.
     AsRecorded,
 }
 
@@ -85,7 +88,7 @@ impl Transaction {
         self.on_all_keys.is_some()
     }
 
-    /// Whether nobody waits for its end.
+    /// Whether no client waits for the transaction to finish.
     pub(super) fn is_unasked(&self) -> bool {
         matches!(self.on_all_keys, Some(OnAllKeys::Flush(_, Begins::AsRecorded)))
     }

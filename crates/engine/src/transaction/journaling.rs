@@ -1,12 +1,13 @@
-//! What the journal needs to know of transactions: from when to when each is logged in part, and what those on all
-//! keys have made of the databases.
+//! Reports to the journal (the write-ahead log) when a transaction is only partly logged, and how
+//! flushes and SWAPDB have changed the databases.
 //!
-//! Replay ends where no transaction is logged in part. So that such positions come, whoever waits for one can hold
-//! back those that take locks: the others wait for nobody, and end. So none counts as logged in part on its way up,
-//! where all that it can cause is the expiry of a key, which stands for itself.
+//! Replay ends at a position where no transaction is partly logged. To make such positions occur, a
+//! caller that waits for one can hold back the transactions that are taking locks; all other
+//! transactions wait for nothing and finish. A transaction therefore never counts as partly logged
+//! on its way up, where it can only cause the expiry of a key, which is an independent change.
 //!
-//! While the journal cannot be written, a transaction that writes is refused on its way up, when nothing has been
-//! done. One that has passed is performed to its end.
+//! While the journal cannot be written, a writing transaction is rejected on its way up, before any
+//! change. A transaction that is past that point executes to its end.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Response;
 use ringlane_types::time::{Deadline, Instant};
 
-/// Less than the time for which a provenance vouches for later versions.
+/// Shorter than the time after its writing for which recovery metadata covers newer versions.
 const MARK_EVERY: Duration = Duration::from_secs(1);
 
 /// The state of a core that has a journal.
@@ -67,7 +68,7 @@ impl Engine {
             self.flush_now(are_due);
         }
         if self.cluster_part.is_none() {
-            // Marks from a time in a cluster must not vouch for what follows.
+            // Marks from an earlier run in a cluster must not apply to the records that follow.
             self.shard.mark_journal(&[]);
         }
         let (layout, has_new_layout) = (self.layout(), true);

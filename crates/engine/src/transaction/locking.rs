@@ -1,4 +1,4 @@
-//! The keys of a transaction at one core: locked and looked at on the way up, unlocked on the way down.
+//! Locks and checks a transaction's keys on one core before execution, and unlocks them afterwards.
 
 use super::{Pause, Transaction, Verdict, decoded};
 use crate::Engine;
@@ -7,7 +7,8 @@ use ringlane_types::time::Instant;
 use ringlane_types::transaction::{ReplySizeEstimate, SHORT_REPLY_BYTES, WatchedState};
 
 impl Engine {
-    /// Locks the keys of a part, compares the watched ones, and adds up how long the answers may be.
+    /// Locks the keys of a part, checks the watched keys, and estimates the maximum size of the
+    /// replies.
     pub(super) fn lock_part(
         &mut self,
         transaction: &mut Transaction,

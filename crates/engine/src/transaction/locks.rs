@@ -1,4 +1,4 @@
-//! Keys of this core that belong to a transaction until it is done with them.
+//! The lock table of a core: the keys that transactions hold until they finish.
 
 use std::collections::HashMap;
 
@@ -9,9 +9,9 @@ use ringlane_types::request::Request;
 /// The locked keys.
 pub(crate) struct Locks {
     owners: HashMap<KeyHash, ClientRef, ahash::RandomState>,
-    /// Who has all keys, also those that there are not yet.
+    /// The client that has locked all keys, including keys that do not exist yet.
     owner_of_all: Option<ClientRef>,
-    /// All keys were given back, and nobody has asked for them since.
+    /// The lock on all keys was released, and has not been requested since.
     owes_turn: bool,
     /// Collections that programs change piece by piece: the last [`PARTIAL_MAX`] of each owner.
     partial: Vec<(ClientRef, KeyHash)>,
@@ -49,12 +49,14 @@ impl Locks {
         self.owner_of_all == Some(owner) || self.owners.get(&hash) == Some(&owner)
     }
 
-    /// Locks a key for `owner`, who may have it already. False if it is another's.
+    /// Locks a key for `owner`, which may already hold it. Returns false if another owner holds the
+    /// key.
     pub(super) fn take(&mut self, hash: KeyHash, owner: ClientRef) -> bool {
         self.owner_of_all.is_none() && *self.owners.entry(hash).or_insert(owner) == owner
     }
 
-    /// Locks all keys for `owner`, who may have them already. False if any is another's.
+    /// Locks all keys for `owner`, which may already hold them. Returns false if another owner
+    /// holds any key.
     pub(super) fn take_all(&mut self, owner: ClientRef) -> bool {
         self.owners.is_empty() && *self.owner_of_all.get_or_insert(owner) == owner
     }
@@ -107,5 +109,5 @@ impl Locks {
 
 /// Collections that one command fills at a time: its target, and the key in which its result waits.
 const PARTIAL_MAX: usize = 2;
-/// Locks for which room is kept.
+/// Capacity that the lock table retains when it is empty.
 const KEPT: usize = 4096;

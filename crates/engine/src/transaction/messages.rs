@@ -1,4 +1,4 @@
-//! Messages as the codec writes them, back to back.
+//! A list of codec-encoded requests or responses, stored back to back in one buffer.
 
 use ringlane_types::codec;
 use ringlane_types::data::{DataWriter, EncodedResp};
@@ -34,7 +34,8 @@ impl Messages {
         self.push(bytes, |place| codec::encode_request(request, place));
     }
 
-    /// Appends an answer. One that there is no room for has done nothing, and is an error instead.
+    /// Appends a response. `ReplyTooLarge` means that the request had no effect, and is stored as
+    /// an error.
     pub(super) fn push_reply(&mut self, response: &Response<'_>) {
         let mut refusal = Vec::new();
         let response = match response {

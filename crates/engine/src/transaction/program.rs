@@ -1,13 +1,16 @@
-//! [Programs](ringlane_types::program) as legs of a [script](super::script): alone, or among the commands of EXEC.
+//! Runs [programs](ringlane_types::program) (multi-key commands as state machines) as legs of a
+//! transaction's [script](super::script), alone or within EXEC.
 //!
-//! The keys of a program are locked on the way up, by requests that are not performed: its *claims*. At the top the
-//! transaction goes wherever the program's next request leads. It waits for nobody meanwhile.
+//! A program's keys are locked on the way up by its *claims*: requests that are never executed.
+//! Once all locks are held, the transaction moves to the core of each request that the program
+//! issues, and waits for no other transaction.
 //!
-//! A program that is alone begins with little room, and goes home for more if it needs that before it has changed
-//! anything. Among other commands it cannot, so its room is estimated from the lengths of its keys.
+//! A program that runs alone starts with a small capacity, and returns to the client's core for
+//! more if it runs out before changing anything. Among other commands a program cannot restart, so
+//! its capacity is estimated from the sizes of its keys' values.
 //!
-//! In a cluster one on keys of one hash tag is a single request, which their coordinator runs. For others see
-//! [`fan_out`](super::fan_out).
+//! In a cluster, a program on keys of one hash tag is a single request, which the keys' coordinator
+//! runs. For other programs see [`fan_out`](super::fan_out).
 
 use std::collections::VecDeque;
 
@@ -43,17 +46,17 @@ const REQUESTS_AT_ONCE: u32 = 128;
 pub(super) struct Programs {
     running: Vec<Running>,
     replies: Messages,
-    /// Where the next answer begins that was not written yet.
+    /// Offset of the next response whose reply has not been written yet.
     read: usize,
     /// The only program is all that the transaction does.
     is_alone: bool,
     /// Its programs only read, and need not be atomic.
     may_fan_out: bool,
-    /// The cores whose next answers are those of programs that a coordinator has run.
+    /// The cores whose next responses belong to programs that a coordinator has run.
     coordinated: VecDeque<u32>,
 }
 
-/// A program, and what its requests need to be performed.
+/// A program, and the context in which its requests execute.
 #[derive(Debug)]
 struct Running {
     /// `None` once it is done.
@@ -63,7 +66,8 @@ struct Running {
     database: Database,
     /// How earlier commands of the transaction have exchanged databases.
     databases: DatabaseMap,
-    /// The request that it has asked for, encoded, and the core of that until it is performed.
+    /// The program's latest request, encoded, and the core that owns its key until the request has
+    /// executed.
     request: Vec<u8>,
     due: Option<(u32, EventOverride)>,
 }
@@ -114,7 +118,7 @@ impl Programs {
         running.due = None;
     }
 
-    /// Most bytes that the answer of the one with this number may have, once its keys are locked.
+    /// Returns the maximum reply size of program `number`. The program's keys must be locked.
     pub(super) fn estimate(
         &self,
         number: usize,
@@ -152,7 +156,7 @@ impl Transaction {
         (running.request, running.due) = (request, Some(due));
     }
 
-    /// The answer of its next program.
+    /// Returns the response of the next program.
     pub(super) fn next_program_reply(&mut self) -> Response<'_> {
         if let Some(core) = self.programs().coordinated.pop_front() {
             return self.next_reply(core);
@@ -390,7 +394,7 @@ impl Engine {
         1
     }
 
-    /// Performs the request of a program, or a slice of it. Returns for how many requests that counts.
+    /// Executes a program's request, or one slice of it. Returns the cost in requests.
     fn execute_parsed(
         &mut self,
         transaction: &mut Transaction,

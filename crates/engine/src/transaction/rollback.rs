@@ -1,8 +1,8 @@
-//! Rolls back a transaction that meets a [limit](ringlane_types::limit_errors) on a standalone node.
+//! Rolls back a transaction that hits a [limit](ringlane_types::limit_errors) on a standalone node.
 //!
 //! Each write first saves its key in the undo log of its core. No core unlocks before the last
-//! command has executed, and each commits or rolls back just before it unlocks. A flush cannot be
-//! undone, so it commits the commands before it.
+//! command has executed, and each core commits or rolls back just before it unlocks. A flush cannot
+//! be undone, so it commits the commands before it.
 
 use super::messages::encoded;
 use super::{Pause, Transaction, Verdict};

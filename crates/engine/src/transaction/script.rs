@@ -1,13 +1,17 @@
-//! Transactions whose commands depend on what earlier ones have left on other cores: those with RENAME or FLUSHALL.
+//! Orders the execution of transactions whose commands depend on earlier results on other cores, as
+//! with RENAME or FLUSHALL inside MULTI.
 //!
-//! Such a one locks its keys on the way up like any other. At the top it follows its *script*, from core to core in
-//! the order of its commands, and only then goes down to unlock. It waits for nobody meanwhile, so there is no new
-//! way to deadlock. Commands that do not depend on each other make up a *stage*, which visits each core once.
+//! Such a transaction locks its keys on the way up like any other. It then follows its *script* (an
+//! execution plan, not a Lua script) from core to core in command order, and only afterwards goes
+//! down to unlock. The transaction waits for no other in the meantime, so no new deadlock is
+//! possible. Independent commands form a *stage*, which visits each core once.
 //!
-//! One with a command on all keys locks all cores as a whole. Databases change places last, on the way down; until
-//! then its requests name them as they were at the beginning.
+//! A transaction with a command on all keys locks all cores entirely. Databases are swapped last,
+//! on the way down; until then, requests use the database numbers from the start of the
+//! transaction.
 //!
-//! Refused: sending the stages off from the connection, which may have to wait for its client with keys locked.
+//! Rejected alternative: dispatching the stages from the connection, which may have to wait for its
+//! client while keys are locked.
 
 use super::program::Programs;
 use super::{Part, Pause, Phase, SHORT_REPLY_BYTES, Transaction, Verdict, decoded, place_of};
@@ -26,7 +30,7 @@ const EXCLUSIVE_LEGS_MAX: usize = 1024;
 /// What a leg on all keys counts at each core, in requests.
 const ALL_KEYS_REQUESTS: u32 = 64;
 
-/// The order in which the requests of all parts are performed.
+/// The order in which the requests of all parts execute.
 #[derive(Debug, Default)]
 pub(super) struct Script {
     pub(super) legs: Vec<Leg>,
@@ -65,7 +69,8 @@ pub(super) enum Leg {
 /// What a part keeps for a script.
 #[derive(Debug, Default)]
 pub(super) struct Scripted {
-    /// By ascending number: the requests that are links, and what clients are told of their changes.
+    /// The requests that are links, by ascending number, each with the keyspace event for its
+    /// changes.
     links: Vec<(usize, Link, Option<KeyEvent>)>,
     /// For each request, the length of its key's value when that was locked.
     pub(super) held: Vec<u32>,
@@ -131,7 +136,8 @@ impl Script {
 }
 
 impl Transaction {
-    /// Has the requests that are added from now on be performed behind all others. Returns its script.
+    /// Starts a stage: requests added from here on execute after all earlier requests. Returns the
+    /// script.
     pub(super) fn begin_stage(&mut self) -> &mut Script {
         let script = self.script.get_or_insert_with(|| {
             let parts = self.parts.iter().filter(|part| part.requests.count() > part.watched.len());
@@ -198,7 +204,7 @@ impl Transaction {
         self.script.as_mut().and_then(|script| script.counts.pop()).expect("they were counted")
     }
 
-    /// Has its script begin anew.
+    /// Rewinds the script to its start.
     pub(super) fn rewind(&mut self) {
         let Some(script) = &mut self.script else { return };
         script.due = (0, 0);
@@ -207,8 +213,8 @@ impl Transaction {
         }
     }
 
-    /// Adds up how long the answers may be, once all keys are locked: a value may be read where it was moved to.
-    /// `most` is the length of the longest one.
+    /// Estimates the maximum size of the replies once all keys are locked, since a value may be
+    /// read under the key that it was moved to. `most` is the maximum length of a value.
     pub(super) fn estimate(&mut self, most: usize, budget: &mut u32) -> Result<(), Pause> {
         let is_top = self.due + 1 == self.parts.len() && self.verdict == Verdict::Executed;
         let Some(script) = self.script.as_mut().filter(|_| is_top) else { return Ok(()) };
@@ -302,7 +308,7 @@ impl Engine {
         }
     }
 
-    /// Performs the requests of this core's part up to number `end`.
+    /// Executes the requests of this core's part up to number `end`.
     fn execute_leg(
         &mut self,
         transaction: &mut Transaction,
@@ -320,7 +326,7 @@ impl Engine {
         outcome
     }
 
-    /// Performs a link of a script's chain. Returns for how many requests the bytes count that it has moved.
+    /// Executes a link of a script's chain. Returns the cost of the moved bytes, in requests.
     pub(super) fn execute_link(
         &mut self,
         script: &mut Script,

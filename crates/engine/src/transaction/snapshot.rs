@@ -1,5 +1,5 @@
-//! What a snapshot needs to know of transactions: which collections they are in the middle of changing, which
-//! databases have changed places, and which flushes are still to come.
+//! Gives snapshots the transaction state that they need: half-changed collections, swapped
+//! databases and pending delayed flushes.
 
 use super::decoded;
 use crate::Engine;
@@ -42,7 +42,7 @@ impl Engine {
         })
     }
 
-    /// Ends the snapshot, if there is one, and tells what belongs into its manifest.
+    /// Ends the snapshot, if there is one, and returns this core's summary for the manifest.
     pub fn end_save(&mut self) -> Option<CoreSummary> {
         let (until, horizon) = (self.transactions.saved_until.take(), self.shard.saved_horizon());
         let mut summary = self.shard.end_save()?;

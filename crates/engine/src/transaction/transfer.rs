@@ -1,9 +1,9 @@
-//! Transactions that store what comes of the values of some keys under another one: RENAME, COPY, BITOP. LCS
-//! returns it instead.
+//! *Transfers*: transactions that read source keys and store a result under a target key (RENAME,
+//! COPY, BITOP), or return the result (LCS).
 //!
-//! The values are read on the way up, when their keys are locked. At the top it is known what there is to
-//! store, and on the way down that is done. The core that stores comes first: if it has no memory, nothing
-//! is removed.
+//! The values are read on the way up, as their keys are locked. The result is computed once all
+//! keys are locked, and stored on the way down. The target's core goes first, so that nothing is
+//! removed if that core is out of memory.
 
 use std::mem;
 
@@ -28,7 +28,7 @@ use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::transaction::{Role, TransactionStep};
 
 const TARGET: &str = "what is stored has a target";
-/// Most bytes of answers that a comparison needs: longer values are not compared.
+/// Maximum bytes of responses that LCS needs: longer values are not compared.
 pub(super) const COMPARED_BYTES_MAX: usize =
     COMMON_STEPS_MAX + 2 * (KEY_BYTES_MAX + SHORT_REPLY_BYTES);
 /// Steps of a comparison that count as one request.
@@ -38,19 +38,20 @@ const STEPS_PER_REQUEST: usize = 128;
 #[derive(Debug)]
 pub(super) struct Transfer {
     kind: TransferKind,
-    /// What clients are told of the target.
+    /// The keyspace event for the target.
     pub(super) event: KeyEvent,
     target: Option<Target>,
     /// When it expires if it is a new value.
     deadline: Deadline,
-    /// The cores whose answers are the values, in order.
+    /// The cores whose responses are the source values, in order.
     sources: Vec<u32>,
     /// What BITOP has made of the first of them, and how many these are.
     combined: (Option<Vec<u8>>, usize),
     /// The target is looked at, behind all sources.
     is_planned: bool,
     outcome: TransferOutcome,
-    /// What answers it instead, encoded: a store that has failed, or what is stored nowhere.
+    /// An encoded response that replaces the outcome: a failed store, or a result that is not
+    /// stored.
     response: Option<Vec<u8>>,
     /// Nothing was done: the source is a collection that is too large to be copied at once.
     needs_pieces: bool,
@@ -88,7 +89,7 @@ impl Transfer {
         }
     }
 
-    /// What has come of it, or the response that answers it instead.
+    /// Returns the outcome, or the response that replaces it.
     pub(super) fn outcome(&self) -> Result<TransferOutcome, Response<'_>> {
         let response = self.response.as_deref();
         response.map_or(Ok(self.outcome), |it| Err(codec::decode_response(it).expect(OWN)))
@@ -111,7 +112,7 @@ impl Transfer {
     }
 }
 
-/// What clients are told of the target of a command.
+/// Returns the keyspace event for a command's target.
 pub(super) fn event_of(command: RespCommand) -> KeyEvent {
     match command {
         RespCommand::Rename | RespCommand::RenameNx => KeyEvent::RenameTo,
@@ -121,7 +122,8 @@ pub(super) fn event_of(command: RespCommand) -> KeyEvent {
     }
 }
 
-/// The answer of LCS, whose `values` are two if both are strings, and for how many requests it counts.
+/// Returns the reply of LCS and its cost in requests. `values` has two elements if both keys hold
+/// strings.
 pub(super) fn compared(form: CommonForm, values: &[Vec<u8>]) -> (Vec<u8>, u32) {
     let mut reply = Vec::new();
     let [first, second] = values else {
@@ -190,7 +192,7 @@ impl Transaction {
         Some(steps.map(|(role, request)| TransactionStep { role, request }).collect())
     }
 
-    /// Notes what has come of those steps, by the answer to the store.
+    /// Records the outcome of the copying steps, given the response to the store.
     pub(super) fn end_copying(&mut self, stored: Option<&Response<'_>>) {
         self.transfer.as_mut().expect("it has copied").outcome = match stored {
             None => TransferOutcome::NoSource,
@@ -204,7 +206,7 @@ impl Transaction {
         self.transfer.as_ref().is_some_and(|transfer| transfer.needs_pieces)
     }
 
-    /// Whether a transfer is answered by something else than its outcome.
+    /// Whether a response replaces the transfer's outcome.
     pub(super) fn has_response(&self) -> bool {
         self.transfer.as_ref().is_some_and(|transfer| transfer.response.is_some())
     }
@@ -292,7 +294,7 @@ impl Transaction {
         let [source] = transfer.sources[..] else { unreachable!("one value is stored as it is") };
         let target = transfer.target.as_ref().expect(TARGET);
         let has_value = matches!(self.next_reply(source), Response::Hit(_) | Response::WrongType);
-        // Either of both answers has brought something.
+        // The value is in one of two responses: the read above, or this copy.
         let Response::Data(copy) = self.next_reply(source) else { unreachable!("a function") };
         let copy = copy.0.to_vec();
         let is_taken = matches!(self.next_reply(target.core), Response::Hit(_));
@@ -335,7 +337,7 @@ impl Transaction {
     }
 }
 
-/// A value that came as a part of an answer.
+/// Returns the bytes of a value from a decoded response.
 fn whole(value: Value<'_>) -> &[u8] {
     match value {
         Value::Whole(bytes) => bytes,

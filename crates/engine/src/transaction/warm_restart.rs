@@ -1,7 +1,9 @@
-//! What a shard whose memory outlives the process needs to know of transactions.
+//! Keeps transactions atomic across a warm restart, and persists database swaps and delayed
+//! flushes.
 //!
-//! A transaction is one change of each of its cores, from when it locks keys there until it has unlocked them. So a
-//! core that has not done its whole part is dropped after a crash, and no old value stands beside a new one.
+//! On each core, a transaction counts as a single change from locking to unlocking. After a crash,
+//! a shard that had not finished its part is therefore discarded, and no old value survives next to
+//! a new one.
 
 use super::{Pause, Transaction};
 use crate::Engine;
@@ -10,7 +12,8 @@ use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
 
 impl Engine {
-    /// Takes what another process knew of the databases. Flushes that are due take place before anything is served.
+    /// Restores the database state that the previous process saved. Overdue flushes execute before
+    /// any request is served.
     pub fn take_notes(&mut self, notes: &DatabaseNotes, now: Instant) {
         let flushes =
             || Database::all().zip(notes.flush_due).filter_map(|(it, at)| Some((it, at?)));
@@ -27,7 +30,7 @@ impl Engine {
         self.keep_notes();
     }
 
-    /// Tells the shard what is known of the databases now.
+    /// Saves the current database mapping and delayed flushes in the shard.
     pub fn keep_notes(&mut self) {
         let recorded = &self.transactions.recorded_flushes;
         let due = |number: usize| recorded.get(&Database::from_bits(number as u8)).copied();

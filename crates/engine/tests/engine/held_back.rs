@@ -1,5 +1,5 @@
-//! Commands that have to wait, for earlier answers or for the client to read: they are the same when their turn
-//! has come.
+//! Tests that commands which are held back, by earlier replies or by a slow reader, behave the same
+//! once they execute.
 
 use ringlane_engine::BoundedOutput;
 use ringlane_testing::node::{HASH_SEED, NodeSettings, TestNode};

@@ -1,4 +1,4 @@
-//! Stores of Redis' protocol whose value is received apart: they do what they do when all arrives at once.
+//! Tests that Redis stores whose value is received in pieces behave like stores that arrive whole.
 
 use ringlane_protocol::Limits;
 use ringlane_seeded::prelude::*;

@@ -1,5 +1,5 @@
-//! Many clients of a node of three cores, without sockets: whatever order its cores and clients take turns
-//! in, each transaction takes place as one.
+//! Tests that transactions are atomic under any interleaving of many clients and three cores,
+//! without sockets.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -24,7 +24,7 @@ mod programs;
 mod scripts;
 
 const CORES: u32 = 3;
-/// Steps after which everybody must be done.
+/// Steps within which all clients must finish.
 const STEPS_MAX: usize = 2_000_000;
 
 /// About how many arrivals a lane is stuck for.
@@ -69,7 +69,7 @@ impl Outbox for Sent<'_> {
     }
 }
 
-/// An answer as far as these clients look at it.
+/// A reply, in as much detail as these clients need.
 #[derive(Clone, Debug, PartialEq)]
 enum Value {
     Nothing,
@@ -124,7 +124,8 @@ impl Value {
     }
 }
 
-/// What a client does: told the answers to its last commands, it returns the next ones. Done without any.
+/// A client's behaviour: takes the replies to its last commands and returns the next commands. An
+/// empty list ends the client.
 type Program = Box<dyn FnMut(Vec<Value>) -> Vec<String>>;
 
 struct Client {
@@ -196,7 +197,8 @@ impl Node {
         }
     }
 
-    /// A client reads its answers, sends what follows, and its core processes some of it.
+    /// Lets a client read its replies and send its next commands, and lets its core process some of
+    /// them.
     fn feed(&mut self, index: usize) {
         let quantum = 1 + self.below(8) as i32;
         let client = &mut self.clients[index];
@@ -308,7 +310,7 @@ impl Node {
         self.post(core, mail);
     }
 
-    /// Lets everybody act in any order until all clients are done.
+    /// Runs clients and cores in random order until all clients are done.
     fn run(&mut self) {
         for _ in 0..STEPS_MAX {
             match self.below(3) {
@@ -350,7 +352,7 @@ fn transaction(commands: &[String]) -> Vec<String> {
     all
 }
 
-/// The answers of the commands in a transaction, if it was performed.
+/// Returns the replies to a transaction's commands, if the transaction executed.
 fn executed(replies: Vec<Value>) -> Option<Vec<Value>> {
     match replies.into_iter().next_back() {
         Some(Value::List(list)) => Some(list),
@@ -481,7 +483,7 @@ fn mover_of_guests(mut seed: u64, mut rounds: u32) -> impl FnMut(Vec<Value>) -> 
     }
 }
 
-/// Counts the guests: nobody is on two places, or on none.
+/// Checks that every guest is in exactly one place.
 fn counter_of_guests(mut rounds: u32) -> impl FnMut(Vec<Value>) -> Vec<String> {
     move |replies| {
         if let Some(replies) = executed(replies) {

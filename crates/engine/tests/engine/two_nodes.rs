@@ -1,4 +1,4 @@
-//! Two nodes of one core each, without sockets: what a client of one reads of the other.
+//! Tests a client's access to remote keys in a cluster of two single-core nodes, without sockets.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -31,10 +31,10 @@ mod transactions;
 /// What one connection may hold and wait for.
 const PIPELINE_BYTES: usize = 8 << 10;
 const VALUE_BYTES_MAX: usize = 20_000;
-/// What is around a value in an answer, and in its request while that is put off.
+/// Overhead around a value in a reply, and in its request while the request is deferred.
 const AROUND_BYTES: usize = 200;
-/// What may be held for a client, besides answers and one request that has to wait behind them: one read
-/// may have all that the pipeline may hold, and those behind it as much together.
+/// Maximum bytes held for a client, besides replies and one request that waits for them. One read
+/// may use the pipeline's whole limit, and the later reads together as much again.
 const HELD_BYTES_MAX: usize = 2 * PIPELINE_BYTES + 64 * AROUND_BYTES;
 
 /// What a node has for the other one.
@@ -212,7 +212,7 @@ impl Pair {
     }
 }
 
-/// What a standalone node answers.
+/// Returns the replies of a standalone node.
 fn alone(input: &[u8]) -> Vec<u8> {
     let mut node = ringlane_testing::node::TestNode::new(NodeSettings::default());
     node.talk(input, &[], &[0]);
@@ -255,8 +255,9 @@ fn call((kind, key, bytes): (u8, u8, usize)) -> Vec<u8> {
     }
 }
 
-/// Plays `input` to a node of two, whose client reads when `turns` say so: it must answer as a standalone
-/// one, and hold little for the client beside the longest answer, which has `values`. Returns the answers.
+/// Feeds `input` to one of two nodes, whose client reads as `turns` dictates. The node must reply
+/// like a standalone node, and hold little for the client beyond the longest reply, which has
+/// `values` values. Returns the replies.
 fn replies_as_if_alone(
     replication: Replication,
     input: &[u8],
@@ -295,7 +296,7 @@ proptest! {
     ) {
         let stores: String = (0..).zip(&values).map(|(key, &bytes)| request((5, key, bytes))).collect();
         let rest: String = requests.into_iter().map(request).collect();
-        // After many short answers many requests are let go at once.
+        // After many short replies, many requests are issued at once.
         let input = "get none\r\n".repeat(400) + &stores + &rest;
         let replication = Replication::new(replicas, replicas, reads).expect("valid");
         replies_as_if_alone(replication, input.as_bytes(), &turns, 1)?;
@@ -342,7 +343,7 @@ fn an_answer_without_the_value_travels_without_it() {
 
 #[test]
 fn no_write_overtakes_a_read_that_waits_for_room_on_a_link() {
-    // With room for the longest value, so that the read has no allowance to exceed.
+    // The pipeline can hold the longest value, so the read has no reply limit to exceed.
     let mut pair = Pair::with_pipeline(Replication::new(1, 1, 1).expect("valid"), 64 << 20);
     let settle = |pair: &mut Pair| {
         for _ in 0..8 {
@@ -381,7 +382,7 @@ fn with_one_copy_a_request_waits_for_the_write_before_it() {
             [request((5, key, 1)), request((5, key, 2)), request((0, key, 0))].concat().into();
         pair.feed();
         while let Some((_, frame)) = pair.frames.front() {
-            // The first might be handed back in a new view, and the second be performed.
+            // Otherwise a new view might hand the first request back while the second executes.
             assert_eq!(ringlane_cluster::message::Messages::new(frame).count(), 1);
             forwarded += 1;
             pair.deliver();

@@ -1,4 +1,4 @@
-//! Runs programs on one shard, as a driver would.
+//! A test driver that runs programs on one shard.
 
 use std::rc::Rc;
 
@@ -14,7 +14,7 @@ const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 
 pub struct Bench {
     pub shard: Shard,
-    /// The room that a program begins with, and the most that it gets.
+    /// A program's initial and maximum capacity.
     pub capacity: (usize, usize),
     /// A key that vanishes before the request with this number.
     pub vanishing: Option<(usize, &'static str)>,
@@ -22,7 +22,7 @@ pub struct Bench {
     pub requests: usize,
 }
 
-/// The strings and numbers of an answer, without the lists around them.
+/// Flattens a response into its strings and numbers.
 fn flat(response: &Response<'_>) -> Vec<String> {
     let Response::Data(data) = *response else { return vec![format!("{response:?}")] };
     let word = |item| match item {

@@ -1,5 +1,5 @@
-//! Programs on a real shard, against what their commands do to maps in memory. With little room they take the ways
-//! that large collections take.
+//! Tests programs on a real shard against a model of in-memory maps. A small capacity forces the
+//! code paths of large collections.
 
 mod bench;
 
@@ -28,7 +28,7 @@ fn numbers(range: std::ops::Range<u32>) -> impl Iterator<Item = String> {
     range.map(|number| number.to_string())
 }
 
-/// Members and scores as ZRANGE answers them.
+/// Members and scores as ZRANGE returns them.
 fn ranked(scores: Scores) -> Vec<String> {
     let mut all: Vec<_> = scores.into_iter().map(|(name, score)| (score, name)).collect();
     all.sort();

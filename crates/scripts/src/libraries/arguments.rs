@@ -1,4 +1,4 @@
-//! Arguments and tables as the libraries want them.
+//! Argument checks and table helpers for the Lua libraries that are written in Rust.
 
 use std::borrow::Cow;
 

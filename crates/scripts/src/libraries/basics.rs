@@ -1,4 +1,5 @@
-//! Functions of Lua's own libraries whose originals overflow, loop without a hook, or share state between scripts.
+//! Replacements for Lua standard functions whose originals overflow, loop without reaching a hook,
+//! or share state between scripts.
 
 use std::ffi::CString;
 

@@ -1,4 +1,4 @@
-//! `bit`: operations on the lowest 32 bits of numbers, with signed results.
+//! The Lua `bit` library: operations on the low 32 bits of numbers, with signed results.
 
 use super::Functions;
 use crate::lua::{Fallible, Lua, Slot};

@@ -1,6 +1,6 @@
-//! `cjson`: its options, and values to JSON.
+//! The Lua `cjson` library: options and `cjson.encode`.
 //!
-//! Refused: `serde_json`, whose strings must be UTF-8, which those of Lua need not be.
+//! Rejected alternative: `serde_json`, whose strings must be UTF-8, while Lua strings need not be.
 
 use super::Functions;
 use super::arguments::bad;

@@ -1,4 +1,4 @@
-//! `cjson.decode`: JSON to values.
+//! `cjson.decode`: parses JSON into Lua values.
 
 use super::arguments::bad;
 use crate::exchange::JsonOptions;

@@ -1,4 +1,4 @@
-//! `cmsgpack`: values to MessagePack and back, without its extension types.
+//! The Lua `cmsgpack` library: converts values to and from MessagePack, without extension types.
 
 use super::Functions;
 use super::arguments::bad;

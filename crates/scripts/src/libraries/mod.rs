@@ -1,5 +1,7 @@
-//! What scripts can call. Of Lua's own libraries `sandbox.lua` keeps what is harmless; the rest is written here, in
-//! safe Rust that counts its steps.
+//! The libraries that are available to Lua scripts.
+//!
+//! `sandbox.lua` keeps the harmless parts of Lua's standard libraries. The rest is implemented
+//! here, in safe Rust that counts its steps.
 
 mod arguments;
 mod basics;

@@ -1,4 +1,4 @@
-//! Lua's patterns, matched by backtracking that counts its steps and has a bounded depth.
+//! Lua pattern matching, by backtracking that counts its steps and has a bounded depth.
 
 use std::ops::Range;
 

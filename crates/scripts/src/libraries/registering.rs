@@ -1,4 +1,4 @@
-//! `redis.register_function`, by which a library names its functions.
+//! `redis.register_function`, with which a function library registers its functions.
 
 use super::server::fail;
 use super::{Functions, kept};

@@ -1,4 +1,4 @@
-//! `redis`, also called `server`: commands, and what makes answers.
+//! The Lua `redis` library, also named `server`: command calls, and helpers that build replies.
 
 use ringlane_types::data::{DataWriter, EncodedResp};
 
@@ -36,7 +36,8 @@ fn raised(is_error: bool) -> Fallible<Slot> {
     if is_error { Err(Raised::Value) } else { Ok(1) }
 }
 
-/// Hands the arguments to the owner as a command, and pushes the answer. True if that is an error.
+/// Passes the arguments to the owner as a command, and pushes the reply. Returns true if the reply
+/// is an error.
 fn ask(lua: &mut Lua<'_>, event: Event) -> Fallible<bool> {
     let exchange = &lua.meter.exchange;
     let mut buffer = exchange.buffer.take();

@@ -1,4 +1,5 @@
-//! The functions of `string` whose originals can take any time without passing a hook.
+//! Replacements for the Lua `string` functions whose originals can run indefinitely without
+//! reaching a hook.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! `struct`: values to the bytes of C's structures and back, by a format.
+//! The Lua `struct` library: packs values into C structures and unpacks them, according to a format
+//! string.
 
 use super::Functions;
 use super::arguments::bad;

@@ -1,4 +1,4 @@
-//! The way out of a fiber, from any depth.
+//! Suspends a fiber from any call depth.
 
 #![allow(unsafe_code)]
 
@@ -9,7 +9,7 @@ use corosensei::Yielder;
 
 use crate::exchange::Event;
 
-/// The way from a fiber back to whoever has resumed it.
+/// The handle through which a fiber yields to the caller that resumed it.
 #[derive(Debug)]
 pub(super) struct Exit(pub(super) Cell<*const Yielder<(), Event>>);
 

@@ -1,4 +1,4 @@
-//! A function that runs on a stack of its own, and can be paused anywhere.
+//! A fiber (stackful coroutine): a function that runs on its own stack and can be paused anywhere.
 //!
 //! A paused fiber may travel between threads with its transaction, but it runs only on the thread
 //! that created it. The frames on its stack may therefore hold thread-local state.
@@ -71,8 +71,8 @@ pub(crate) struct Fiber {
 }
 
 impl Fiber {
-    /// One that will run `body`, which must return once it is [dismissed](Halt::Dismissed). `None` if the system has
-    /// no room for its stack.
+    /// Creates a fiber that will run `body`, which must return once it is
+    /// [dismissed](Halt::Dismissed). Returns `None` if the stack cannot be allocated.
     pub(crate) fn new(meter: Meter, body: fn(&Meter)) -> Option<Self> {
         let home = HOME.with(Arc::clone);
         let dropped = std::mem::take(&mut *home.0.lock().expect("a panic ends the process"));

@@ -1,8 +1,9 @@
-//! The memory, the instructions and the time that a script takes.
+//! Meters the memory, instructions and time that a Lua script uses.
 //!
-//! Whatever takes time passes a *checkpoint* now and then: instructions by Lua's hook, the compiler by its reader, the
-//! collector by the allocator, chains of colliding keys by `metering.h`, our libraries by counting their steps. There
-//! the clock is read and the fiber paused.
+//! All time-consuming work passes a *checkpoint* regularly: instructions through Lua's hook, the
+//! compiler through its reader, the garbage collector through the allocator, hash collision chains
+//! through `metering.h`, and the Rust libraries by counting their steps. A checkpoint reads the
+//! clock, and pauses the fiber if its slice is over.
 
 #![allow(unsafe_code)]
 
@@ -198,7 +199,8 @@ impl Meter {
 /// The thread must be of a state that was made with [`allocate`], whose meter outlives `'m`.
 pub(super) unsafe fn meter_of<'m>(thread: *mut ffi::lua_State) -> &'m Meter {
     let mut meter = ptr::null_mut();
-    // SAFETY: the caller vouches that `OwnedState::new` made the state, which gives it the meter as this argument.
+    // SAFETY: the caller guarantees that `OwnedState::new` created the state, which passes the
+    // meter as this argument.
     unsafe {
         ffi::lua_getallocf(thread, &mut meter);
         &*meter.cast()
@@ -210,15 +212,17 @@ pub(super) unsafe fn meter_of<'m>(thread: *mut ffi::lua_State) -> &'m Meter {
 /// # Safety
 /// As for [`meter_of`].
 pub(super) unsafe fn set_hook(thread: *mut ffi::lua_State, instructions: c_int) {
-    // SAFETY: the caller vouches for the thread. Lua only stores the hook, and allows that even in a signal handler.
+    // SAFETY: the caller guarantees that the thread is valid. Lua only stores the hook, and allows
+    // that even in a signal handler.
     unsafe { ffi::lua_sethook(thread, Some(hook), ffi::LUA_MASKCOUNT, instructions) };
 }
 
 /// # Safety
 /// Only Lua calls it.
 unsafe extern "C-unwind" fn hook(thread: *mut ffi::lua_State, _: *mut ffi::lua_Debug) {
-    // SAFETY: only `set_hook` installs this, whose caller vouches for the thread; coroutines inherit it within the same
-    // state. Lua has called, and this frame owns nothing, as `unwind` demands.
+    // SAFETY: only `set_hook` installs this hook, and its caller guarantees that the thread is
+    // valid; coroutines inherit the hook within the same state. Lua is the caller and this frame
+    // owns nothing, as `unwind` requires.
     unsafe {
         let meter = meter_of(thread);
         meter.steps.set(meter.steps.get() + ffi::lua_gethookcount(thread) as usize);
@@ -230,15 +234,17 @@ unsafe extern "C-unwind" fn hook(thread: *mut ffi::lua_State, _: *mut ffi::lua_D
     }
 }
 
-/// Raises the error of a script that is halted, and again at each instruction of whoever catches it. It is an error
-/// of memory, since only that passes by the handler of `xpcall`, which within a hook would run without hooks.
+/// Raises the error of a halted script, and raises it again at each instruction of any code that
+/// catches it. The error is a memory error, because only that kind bypasses the `xpcall` handler,
+/// which inside a hook would run with hooks disabled.
 ///
 /// # Safety
-/// As for [`meter_of`]. Lua must have called, no frame in between may own anything, and the meter must be halted
-/// and not native.
+/// As for [`meter_of`]. The call must originate from Lua, no frame in between may own anything, and
+/// the meter must be halted and not native.
 pub(super) unsafe fn unwind(thread: *mut ffi::lua_State) -> ! {
-    // SAFETY: Lua grants 20 slots to a hook and to a function of C, and `run` has emptied those of the latter. The
-    // caller vouches for the frames that Lua jumps over when `allocate` refuses.
+    // SAFETY: Lua grants 20 slots to a hook and to a C function, and `run` has emptied those of the
+    // latter. The caller guarantees that the frames which Lua jumps over when `allocate` fails own
+    // nothing.
     unsafe {
         set_hook(thread, 1);
         ffi::lua_createtable(thread, 0, 0);

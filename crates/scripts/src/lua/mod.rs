@@ -1,15 +1,16 @@
-//! Lua 5.1 behind a safe interface, on a stack of its own.
+//! A safe interface to Lua 5.1, which runs on its own stack.
 //!
-//! Lua cannot yield across `pcall` or a function of C. So it does not yield at all: it runs on a *fiber*, and the
-//! whole stack of that is put aside whenever the script waits for an answer or its slice of time is over, be it
-//! within the compiler, the collector or a pattern.
+//! Lua cannot yield across `pcall` or a C function, so Lua's yield is not used. Instead Lua runs on
+//! a *fiber*, whose whole stack is suspended whenever the script waits for a reply or its time
+//! slice ends, even inside the compiler, the garbage collector or a pattern match.
 //!
-//! Lua reports errors by `longjmp`, which must not pass frames of Rust that own anything. Therefore functions in
-//! Rust use only operations that cannot fail (`stack`), are never refused memory but find out afterwards (`meter`),
-//! and return their errors, which are raised when their frames are gone (`native`).
+//! Lua reports errors by `longjmp`, which must not cross Rust frames that own anything. Rust
+//! functions therefore use only operations that cannot fail (`stack`), are never denied memory but
+//! check the limit afterwards (`meter`), and return their errors, which are raised once their
+//! frames are gone (`native`).
 //!
-//! Refused: `mlua`'s own interface, which protects each operation by a call of its own, turns errors into objects
-//! that scripts do not expect, and does not let the allocator pause.
+//! Rejected alternative: `mlua`'s own interface, which wraps each operation in a protected call,
+//! turns errors into objects that scripts do not expect, and does not let the allocator pause.
 
 mod exit;
 mod fiber;

@@ -1,4 +1,5 @@
-//! Where Lua and Rust call each other: a state, functions in Rust, and calls of functions in Lua.
+//! The boundary between Lua and Rust: the Lua state, Rust functions that Lua calls, and calls to
+//! Lua functions.
 
 #![allow(unsafe_code)]
 
@@ -95,7 +96,8 @@ impl Lua<'_> {
         unsafe { ffi::lua_replace(self.thread, ffi::LUA_GLOBALSINDEX) };
     }
 
-    /// Pushes the function that `source` is the text of. Compiled code is refused: Lua does not verify it.
+    /// Compiles `source` and pushes the resulting function. Bytecode is rejected, because Lua does
+    /// not verify it.
     pub(crate) fn compile(&mut self, source: &[u8], name: &CStr) -> Fallible {
         if source.starts_with(b"\x1b") {
             self.push_bytes(b"compiled code cannot be loaded")?;
@@ -130,7 +132,7 @@ impl Lua<'_> {
         self.meter.is_native.set(false);
         let status = work(self.thread);
         self.meter.is_native.set(true);
-        // SAFETY: the caller of `Lua::of` vouches for the thread.
+        // SAFETY: the caller of `Lua::of` guarantees that the thread is valid.
         self.top = unsafe { ffi::lua_gettop(self.thread) };
         self.admit(0)?;
         if status == 0 { Ok(()) } else { Err(Raised::Value) }
@@ -146,7 +148,7 @@ impl Lua<'_> {
 
     /// Has the hook come at once, also in coroutines that are made until then.
     pub(crate) fn hasten_hook(&mut self) {
-        // SAFETY: the caller of `Lua::of` vouches that the thread belongs to the meter.
+        // SAFETY: the caller of `Lua::of` guarantees that the thread belongs to the meter.
         unsafe { meter::set_hook(self.thread, 1) };
     }
 
@@ -246,8 +248,8 @@ fn run(function: Native, mut lua: Lua<'_>) -> Ending {
         Err(Raised::Value) if lua.top() > 0 => return Ending::Value,
         Err(raised) => raised,
     };
-    // SAFETY: a `Raised` owns its text, so nothing is borrowed from the arguments. `trampoline` has vouched for the
-    // thread, whose 20 slots are free again.
+    // SAFETY: a `Raised` owns its text, so nothing is borrowed from the arguments. `trampoline`
+    // guarantees that the thread is valid, and its 20 slots are free again.
     let mut lua = unsafe {
         ffi::lua_settop(lua.thread, 0);
         Lua::of(lua.thread, lua.meter)

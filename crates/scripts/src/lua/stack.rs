@@ -1,9 +1,10 @@
-//! The stack of a call, with operations that cannot make Lua raise an error: none consults a metatable, and slots,
-//! types and room are checked here.
+//! Operations on the Lua stack that cannot raise a Lua error: none consults a metatable, and slots,
+//! types and stack capacity are checked here.
 //!
-//! The notes on safety leave out what holds for all of them. The caller of [`Lua::of`] vouches for the thread. Nothing
-//! fails for lack of memory: the meter is native whenever a [`Lua`] is used, by `trampoline` and `protected`, and
-//! `allocate` refuses nothing then.
+//! The safety comments omit two facts that hold for all of them. The caller of [`Lua::of`]
+//! guarantees that the thread is valid. No operation fails for lack of memory: `trampoline` and
+//! `protected` keep the meter native whenever a [`Lua`] is in use, and `allocate` denies nothing in
+//! that mode.
 
 #![allow(unsafe_code)]
 
@@ -75,9 +76,10 @@ pub(crate) struct Lua<'a> {
 
 impl<'a> Lua<'a> {
     /// # Safety
-    /// `thread` runs and belongs to `meter`, has room for 20 values, and is used by nothing else for `'a`.
+    /// `thread` is running, belongs to `meter`, has stack space for 20 values, and is used by
+    /// nothing else for `'a`.
     pub(super) unsafe fn of(thread: *mut ffi::lua_State, meter: &'a Meter) -> Self {
-        // SAFETY: the caller vouches for the thread.
+        // SAFETY: the caller guarantees that the thread is valid.
         let top = unsafe { ffi::lua_gettop(thread) };
         Self { thread, meter, top, arguments: top, floor: top, capacity: top + ffi::LUA_MINSTACK }
     }
@@ -113,7 +115,7 @@ impl<'a> Lua<'a> {
         Ok(())
     }
 
-    /// Makes room for `count` more values.
+    /// Reserves stack space for `count` more values.
     pub(crate) fn reserve(&mut self, count: Slot) -> Fallible {
         if count > self.capacity - self.top {
             // SAFETY: Lua refuses too great a count by its result, without raising an error.
@@ -214,7 +216,8 @@ impl<'a> Lua<'a> {
     /// The slot holds a string or a number, and stays as it is for `'s`.
     unsafe fn converted<'s>(&self, slot: Slot) -> &'s [u8] {
         let mut length = 0;
-        // SAFETY: the caller vouches for a string, which its slot keeps from the collector. Lua never moves one.
+        // SAFETY: the caller guarantees that the slot holds a string, which the slot keeps from
+        // being collected. Lua never moves a string.
         unsafe {
             let start = ffi::lua_tolstring(self.thread, slot, &mut length);
             slice::from_raw_parts(start.cast(), length)
@@ -263,13 +266,13 @@ impl<'a> Lua<'a> {
         self.push(|thread| unsafe { ffi::lua_pushlstring_(thread, start, bytes.len()) })
     }
 
-    /// Pushes an empty table with room for about this many elements.
+    /// Pushes an empty table with capacity for about this many elements.
     pub(crate) fn push_table(&mut self, elements: usize) -> Fallible<Slot> {
         // SAFETY: `push` reserves the slot.
         self.push(|thread| unsafe { ffi::lua_createtable(thread, elements.min(4096) as c_int, 0) })
     }
 
-    /// Pushes an empty table with room for one field.
+    /// Pushes an empty table with capacity for one field.
     pub(crate) fn push_record(&mut self) -> Fallible<Slot> {
         // SAFETY: `push` reserves the slot.
         self.push(|thread| unsafe { ffi::lua_createtable(thread, 0, 1) })
@@ -350,7 +353,7 @@ impl<'a> Lua<'a> {
     /// Pushes the metatable of a value, if it has one.
     pub(crate) fn push_metatable(&mut self, slot: Slot) -> Fallible<Option<Slot>> {
         self.reserve(1)?;
-        // SAFETY: `reserve` has made room, and `valid` checks the slot.
+        // SAFETY: `reserve` has ensured stack space, and `valid` checks the slot.
         let has_one = unsafe { ffi::lua_getmetatable(self.thread, self.valid(slot)) } != 0;
         self.top += Slot::from(has_one);
         Ok(has_one.then_some(self.top))
@@ -371,8 +374,9 @@ impl<'a> Lua<'a> {
         let (floor, key) = (self.floor, self.push_nil()?);
         self.floor = key;
         let mut outcome = Ok(());
-        // SAFETY: `reserve` has made room for key and value. `floor` keeps `visit` from replacing the key, so it is nil
-        // or the one that Lua gave last; that it is still in the table is what callers promise above.
+        // SAFETY: `reserve` has ensured stack space for key and value. `floor` keeps `visit` from
+        // replacing the key, so the key is nil or the last one that Lua returned. Callers promise
+        // above that the key is still in the table.
         while outcome.is_ok() && unsafe { ffi::lua_next(self.thread, table) } != 0 {
             self.top = key + 1;
             outcome = self.spend(1).and_then(|()| visit(self, key, key + 1));

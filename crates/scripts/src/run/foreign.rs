@@ -1,4 +1,4 @@
-//! Scripts and functions that another node has been asked to run. Their texts come with each call.
+//! Runs scripts and functions on behalf of another node, which sends the source with each call.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Ways out of the sandbox and around its limits, among them all that Redis has had.
+//! Tests sandbox escapes and ways around the limits, including all that Redis has had.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use super::{ask, eval, node, node_with, node_within};
 use crate::ScriptRun;
 use ringlane_protocol::resp::RespCommand::{FCall, FunctionLoad};
 
-/// Each script must answer something that contains its text, and leave an interpreter that works.
+/// Each script's reply must contain the expected text, and the interpreter must still work
+/// afterwards.
 fn reply(cases: &[(&str, &str)]) {
     for (script, expected) in cases {
         let is_endless = *expected == "--script-time-limit";

@@ -1,4 +1,5 @@
-//! Long searches and removals: what others see of a collection while its elements lag behind its version.
+//! Tests long searches and removals: how a collection appears to other requests while its elements
+//! lag behind its version.
 
 use super::*;
 use ringlane_cluster::delta::SentDelta;
@@ -36,7 +37,7 @@ impl Bench {
         self
     }
 
-    /// Asks as one who has time.
+    /// Executes a command for a requester that accepts execution in slices.
     fn ask(&mut self, version: Version, function: KeyCommand, list: &[u8]) -> Option<Vec<u8>> {
         let call =
             Call { function, arguments: Arguments(list), reply_limit: ReplyLimit::IN_SLICES };
@@ -46,7 +47,7 @@ impl Bench {
         if let Response::Data(data) = response { Some(data.0.to_vec()) } else { None }
     }
 
-    /// Begins a long command, and returns the arguments that ask for its answer.
+    /// Starts a long command, and returns the arguments that fetch its reply.
     fn begin(&mut self, function: KeyCommand, words: &[&str]) -> Vec<u8> {
         let reply = self.ask(nth(2), function, &list_of(words)).unwrap();
         assert!(self.store().is_busy(b"k".into()));

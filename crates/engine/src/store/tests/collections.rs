@@ -1,4 +1,5 @@
-//! Large collections between two stores that hash differently.
+//! Tests large collections in the replica store, including copies between two stores that hash
+//! differently.
 
 use super::*;
 use ringlane_types::call::{Arguments, Call, KeyCommand};

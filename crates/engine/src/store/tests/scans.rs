@@ -1,4 +1,4 @@
-//! Walks over a store that changes meanwhile.
+//! Tests scans of a store that changes during the scan.
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn a_scan_shows_once_all_that_stays_while_the_store_grows_and_moves() {
         assert!(shown <= 60, "{shown} at once");
         calls += 1;
         assert!(calls < 20_000, "it comes to an end");
-        // Splits buckets, reads what was old, and makes room into which pages are moved.
+        // Splits buckets, reads old items, and frees memory so that pages can be moved.
         for n in 0..40 {
             let key = format!("goes {}", calls * 40 + n);
             ShardStore::new(&mut bench.shard).forget(key.as_bytes().into(), v(1));

@@ -1,4 +1,4 @@
-//! CAS tokens that clients choose.
+//! Tests client-chosen CAS tokens.
 
 use super::*;
 

@@ -1,5 +1,7 @@
-//! RENAME, COPY and MOVE of a large collection. Only its shard can tell that it is one, so the command has been on its
-//! way as a transfer and has done nothing. It goes again as a program, which copies in pieces.
+//! Plans RENAME, COPY and MOVE of a large collection.
+//!
+//! Only the shard can detect that a collection is large, so the command has already run as a
+//! transfer, without effect. The command is dispatched again as a program, which copies in pieces.
 
 use super::{Execution, Purpose, Stage};
 use crate::transaction::Transaction;

@@ -1,9 +1,10 @@
-//! Commands between MULTI and EXEC that are no plain requests: how they are planned, and answered.
+//! Plans, and replies to, the commands between MULTI and EXEC that are not plain single-key
+//! requests.
 //!
-//! Those that depend on values become [chains](ringlane_types::transaction::Link), and those on all keys legs of a
-//! [script](super::super::script). Whatever else is for the node (INFO, CONFIG, KEYS) is performed when its answer is
-//! due, behind the commands on keys. So that none shows keys as a later command has left them, no write may follow
-//! one that looks at keys.
+//! Commands that depend on values become [chains](ringlane_types::transaction::Link), and commands
+//! on all keys become legs of a [script](super::super::script). Other node-level commands (INFO,
+//! CONFIG, KEYS) execute when their reply is due, after the commands on keys. No write may follow
+//! such a command if it reads keys, because the command would see that later write.
 
 use super::super::script::Leg;
 use super::super::transfer::{compared, event_of};
@@ -44,15 +45,15 @@ const TOO_MANY_LEGS: &str = "ERR too many commands depend on each other beside o
 #[derive(Clone, Copy)]
 pub(super) enum Dependent<'b> {
     Chain(Chained<'b>),
-    /// LCS: both values are read, and compared when the answer is due.
+    /// LCS: both values are read, and compared when the reply is due.
     Comparison(CommonForm, Arguments<'b>),
     Program(ProgramCall<'b>),
     Flush(Databases),
-    /// A flush that the node allows nobody.
+    /// A flush on a node that forbids flushes.
     ForbiddenFlush,
     Swap([Database; 2]),
     Count(Database),
-    /// It is performed when its answer is due.
+    /// The command executes when its reply is due.
     Later {
         looks_at_keys: bool,
     },
@@ -122,7 +123,7 @@ fn form_of(reply_context: &ReplyContext<'_>) -> RespForm {
 }
 
 impl Execution {
-    /// Adds nothing more: it is answered with this error.
+    /// Stops planning, and fails the transaction with this error.
     pub(super) fn refuse(&mut self, error: &str) {
         let Stage::Planning(transaction) = &mut self.stage else { unreachable!("it has begun") };
         transaction.fail(format!("-{error}\r\n").as_bytes());
@@ -131,7 +132,7 @@ impl Execution {
 }
 
 impl<'b> Dependent<'b> {
-    /// What a step is that names its keys, and is neither a request nor an answer.
+    /// Classifies a step that names its keys and is neither a request nor an immediate reply.
     fn on_keys(step: &Step<'b>) -> Option<Self> {
         Some(match *step {
             Step::Transaction { command, .. } => match command {
@@ -154,7 +155,7 @@ impl<'b> Dependent<'b> {
 }
 
 impl Engine {
-    /// What a step is that is neither a request nor an answer.
+    /// Classifies a step that is neither a request nor an immediate reply.
     pub(super) fn dependent<'b>(&self, step: &Step<'b>) -> Dependent<'b> {
         use RespQuery::*;
         if let Some(dependent) = Dependent::on_keys(step) {
@@ -241,7 +242,8 @@ impl Engine {
             let tag = request.full_key().tag(self.pinned);
             let before = last.replace((kind, tag));
             joins_tags |= before.is_some_and(|(_, other)| other != tag);
-            // Links of one kind can be performed in any order, but for those that look for the first element.
+            // Links of one kind can execute in any order, except pops, which look for the first
+            // element.
             if before.is_none_or(|(other, _)| other != kind || kind == LinkKind::Pop) {
                 transaction.begin_stage();
             }
@@ -254,7 +256,8 @@ impl Engine {
         transaction.begin_stage().joins_tags |= joins_tags;
     }
 
-    /// Answers such a command, unless it is performed [later](Dependent::Later).
+    /// Writes the reply to a dependent command, which must not be one that executes
+    /// [later](Dependent::Later).
     pub(super) fn reply_to_dependent(
         &mut self,
         (dependent, reply_context): (Dependent<'_>, &ReplyContext<'_>),
@@ -312,7 +315,8 @@ impl Engine {
         }
     }
 
-    /// Takes the answers of a chain. Returns the one that decides its command, encoded, and the key of that.
+    /// Consumes the responses of a chain. Returns the encoded response that decides the command,
+    /// and its key.
     fn decision_of<'b>(
         &self,
         chained: Chained<'b>,
@@ -331,12 +335,13 @@ impl Engine {
     }
 }
 
-/// Refuses a write if an earlier command looks at keys only when its answer is due.
+/// Rejects a write if an earlier command reads keys only when its reply is due.
 pub(super) fn check_write(has_looked: bool) -> Result<(), &'static str> {
     if has_looked { Err(WRITE_BEHIND_LOOK) } else { Ok(()) }
 }
 
-/// Writes the answer to a chain's command, or returns the response that answers it, encoded.
+/// Writes the reply to a chain's command to `bytes`, or returns the encoded response from which to
+/// build the reply.
 fn reply_to_chain(
     (pops, form): (bool, RespForm),
     decision: Option<(Vec<u8>, &[u8])>,

@@ -1,4 +1,5 @@
-//! What a connection has asked for becomes the requests of a transaction, as many as a turn has time for.
+//! Translates a connection's commands into the requests of a transaction, as many as the turn's
+//! budget allows.
 
 use super::super::{Transaction, Verdict};
 use super::dependent::{Dependent, check_write};
@@ -169,7 +170,7 @@ impl Engine {
             }
             Step::Incomplete => {
                 assert_eq!(*position, commands.len(), "collected as whole commands");
-                // What it chooses holds once it is performed.
+                // A SELECT in the transaction takes effect only once the transaction has executed.
                 decoder.select(*database);
                 return Ok(false);
             }

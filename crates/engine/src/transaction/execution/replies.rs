@@ -1,4 +1,4 @@
-//! The answers of a transaction that has come home.
+//! Writes the replies of a finished transaction to its connection.
 
 use std::ops::ControlFlow;
 
@@ -25,7 +25,8 @@ use ringlane_types::transaction::{WatchedState, seen_in};
 const NEVER_SEEN: WatchedState = WatchedState::Item(0, Deadline::from_millis(1));
 
 impl Engine {
-    /// Writes the only answer of a transaction, or begins the list of its answers. True if that was all.
+    /// Writes a transaction's only reply, or the header of its reply array. Returns true if the
+    /// reply is complete.
     fn reply_at_once(
         &mut self,
         execution: &mut Execution,
@@ -82,7 +83,7 @@ impl Engine {
         true
     }
 
-    /// Writes the answers of a transaction. Returns why it stopped before the last one.
+    /// Writes the replies of a transaction. Returns the reason if it stopped before the last reply.
     pub(super) fn write_replies<'b>(
         &mut self,
         execution: &mut Execution,
@@ -135,7 +136,8 @@ impl Engine {
         Some(Stop::QuantumUsed)
     }
 
-    /// Answers the next command of EXEC. Breaks behind the last one, or with why it has to stop.
+    /// Writes the reply to the next command of EXEC. Breaks after the last command, or with the
+    /// reason for stopping.
     fn reply_collected<'b>(
         &mut self,
         execution: &mut Execution,

@@ -1,7 +1,9 @@
-//! Scripts as [programs](ringlane_types::program): each command that one calls becomes requests on single keys.
+//! Runs Lua scripts as [programs](ringlane_types::program): each command that a script calls
+//! becomes single-key requests.
 //!
-//! Interpreters wait in a pool for each core, so that they stay in its caches. One that is at work belongs to its
-//! program and travels with it, but runs only on the core of its pool. Where a script runs is decided in `scripts`, beside this.
+//! Idle interpreters are pooled per core, so that they stay in that core's CPU caches. A busy
+//! interpreter belongs to its program and travels with it, but runs only on its pool's core. The
+//! sibling module `scripts` decides where a script runs.
 
 use std::sync::{Arc, Mutex};
 
@@ -38,7 +40,7 @@ pub struct ScriptHost {
 #[allow(clippy::vec_box, reason = "they are large, and taken out for every script")]
 struct Pool(Mutex<Vec<Box<Runner>>>);
 
-/// A command about scripts, and who gives it.
+/// A scripting command, and the context of the client that issued it.
 #[derive(Clone, Debug)]
 pub(crate) struct ScriptCall<A> {
     pub(crate) command: RespCommand,
@@ -62,7 +64,7 @@ impl ScriptHost {
         Self { scripts, limits, secret, pools: (0..core_count).map(|_| Pool::default()).collect() }
     }
 
-    /// Bytes that a script may hold, and that one of its commands may answer.
+    /// Maximum bytes of a script's memory, and of the reply to one of its commands.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.scripts.settings().memory_bytes
     }

@@ -1,11 +1,12 @@
-//! Where a script runs, and how it is answered.
+//! Decides where a Lua script (EVAL, FCALL) runs and what it locks, and writes its reply.
 //!
-//! A script has all keys of the cores of those that it declares; without any, all keys of the node. So it is a
-//! program that locks these cores as a whole.
+//! A script may access all keys of the cores that own its declared keys, or all keys of the node if
+//! it declares none. The script is therefore a program that locks those cores entirely.
 //!
-//! Most scripts have keys of one core and end within microseconds. If that core is the one of their connection they
-//! begin at once, without a transaction or a lock. Only one that turns out to be long becomes a transaction, with
-//! the lock that nobody else can have taken meanwhile.
+//! Most scripts use one core's keys and finish within microseconds. If that core is the
+//! connection's own, the script starts immediately, without a transaction or a lock. Only a script
+//! that turns out to be long becomes a transaction and takes the lock, which no other transaction
+//! can have taken in the meantime.
 //!
 //! In a cluster nothing is locked: a script is a step that the coordinator of its keys runs.
 
@@ -92,7 +93,7 @@ impl Engine {
         if self.cluster_part.is_some() {
             return self.plan_script_step(transaction, &host, &call);
         }
-        // Among other commands the room of one value is reserved for its reply.
+        // Among other commands, the maximum size of one value is reserved for the script's reply.
         self.plan_script_call(transaction, host, call, self.config.shard.item_bytes_max as usize);
         Ok(())
     }
@@ -141,7 +142,7 @@ impl Engine {
         self.plan_program(transaction, (program, needs), keys, database);
     }
 
-    /// Begins a command about scripts. All earlier requests of its connection are answered.
+    /// Starts a scripting command. All earlier requests of the connection must have their replies.
     pub(super) fn begin_script(
         &mut self,
         session: &mut Session,
@@ -288,7 +289,8 @@ impl Engine {
         }
     }
 
-    /// Runs a script and answers it. Fails if it goes on in other turns.
+    /// Runs a script and writes its reply. Returns `Err` if the script must continue in later
+    /// turns.
     fn run_at_once(
         &mut self,
         session: &mut Session,
@@ -338,8 +340,8 @@ impl Engine {
         outcome
     }
 
-    /// Performs a request, and returns for how many it counts; `message` is its response then. If it takes slices,
-    /// `message` is the request.
+    /// Executes a request, leaves the response in `message`, and returns the cost in requests. If
+    /// the request needs slices, returns `None` and leaves the request in `message`.
     fn execute_at_once(
         &mut self,
         (ask, owner): (Ask<'_>, ClientRef),
@@ -378,7 +380,7 @@ impl Engine {
         Some(3 + quantum::WORK_WEIGHT * work + quantum::of_input(2 * message.len()))
     }
 
-    /// Writes the answer of a script, and publishes its messages.
+    /// Writes a script's reply, and publishes its messages.
     pub(super) fn reply_to_script(
         &mut self,
         session: &mut Session,

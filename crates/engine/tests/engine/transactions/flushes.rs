@@ -1,4 +1,5 @@
-//! Flushes and exchanges of databases among transactions: each is wholly before one, or wholly behind it.
+//! Tests that every transaction executes entirely before or entirely after a concurrent flush or
+//! SWAPDB.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Commands on several collections, whose keys are on different cores, beside each other.
+//! Tests concurrent commands on several collections whose keys are on different cores.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::{CORES, NOW, Node, Value, executed, transaction};
 
 const ELEMENTS: i64 = 12;
 
-/// A client that gives the commands of each round, and has their answers checked.
+/// A client that sends each round's commands and checks their replies.
 fn client(
     mut rounds: u64,
     commands: impl Fn(u64) -> Vec<String>,

@@ -1,4 +1,4 @@
-//! Transactions with commands that depend on what others of them have left on other cores.
+//! Tests transactions whose commands depend on earlier commands' results on other cores.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,7 +10,8 @@ use super::{
     transaction,
 };
 
-/// A client that gives the `commands` of each of its `rounds` as a transaction, and has its answers checked.
+/// A client that sends the `commands` of each of its `rounds` as a transaction, and checks the
+/// replies.
 fn rounds(
     mut rounds: u64,
     mut commands: impl FnMut(u64) -> Vec<String>,
@@ -24,7 +25,7 @@ fn rounds(
     }
 }
 
-/// The answers to these commands, of a client that is alone and gives one after the other.
+/// Returns the replies that a single client gets when it sends these commands one at a time.
 fn reported(node: &mut Node, commands: Vec<String>) -> Vec<Value> {
     let all = Rc::new(RefCell::new(Vec::new()));
     let (mut commands, kept) = (commands.into_iter(), all.clone());
@@ -121,7 +122,8 @@ fn between_two_transactions_that_have_all_keys_a_turn_is_for_others() {
     assert_eq!(is_locked, [true, false, true, false]);
 }
 
-/// A command by what was drawn for it. Values are numbers, so that answers tell them apart, or long.
+/// Builds a command from random inputs. Values are either numbers, so that replies distinguish
+/// them, or long.
 fn command((kind, key, other, number): (u8, u8, u8, usize)) -> String {
     let (key, other, database) = (format!("key{key}"), format!("key{other}"), number % 3);
     match kind {

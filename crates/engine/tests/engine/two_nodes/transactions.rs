@@ -1,4 +1,4 @@
-//! Transactions of a cluster answer as those of a standalone node do, wherever their keys are.
+//! Tests that transactions in a cluster reply as on a standalone node, wherever their keys are.
 
 use super::*;
 
@@ -6,7 +6,7 @@ use super::*;
 const REPLICATIONS: [(u8, u8, u8); 3] = [(1, 1, 1), (2, 2, 1), (2, 1, 1)];
 
 impl Pair {
-    /// The answers to commands whose words have spaces between them.
+    /// Returns the replies to commands whose arguments are separated by spaces.
     fn ask(&mut self, commands: &[String]) -> String {
         self.pending = encoded(commands);
         for _ in 0..100_000 {

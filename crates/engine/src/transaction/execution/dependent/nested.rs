@@ -1,4 +1,5 @@
-//! Such commands within a script, where each is a program. None waits.
+//! Runs the multi-key and blocking commands that a Lua script calls, each as a program that never
+//! blocks.
 
 use std::collections::VecDeque;
 
@@ -17,7 +18,7 @@ use ringlane_types::program::{Ask, EventOverride, Program, ProgramContext, Progr
 use ringlane_types::request::{Request, Response};
 use ringlane_types::transaction::Link;
 
-/// The program that performs a step of a script's decoder, and the form of its answer.
+/// Returns the program that executes a step from a script's decoder, and the form of its reply.
 pub(crate) fn nested_program(
     step: &Step<'_>,
     decoder: &RespDecoder,
@@ -62,14 +63,14 @@ pub(crate) fn nested_program(
     Ok((Box::new(program), reply_context.form))
 }
 
-/// A chain as a program. A link cannot wait for a response, so it is followed anew whenever one has come, until it
-/// has all that it asks for.
+/// A chain as a program. A link cannot wait for a response, so the link is replayed after each
+/// response until all its requests have one.
 #[derive(Debug)]
 struct ChainProgram {
     /// Those that are still to be followed, with their requests.
     links: VecDeque<(Link, Vec<u8>)>,
     chain: Chain,
-    /// What the first of them has been answered so far, and what it has asked for last.
+    /// The responses that the first link has received so far, and its latest request.
     responses: Vec<Vec<u8>>,
     request: Vec<u8>,
     /// The response that decides the command, and its key.
@@ -77,7 +78,7 @@ struct ChainProgram {
     /// It has asked for a key that the script does not have.
     is_refused: bool,
     reported: EventOverride,
-    /// Whether it pops, and the form of its answer.
+    /// Whether the command pops, and the form of its reply.
     replying: (bool, RespForm),
     reply: Vec<u8>,
 }

@@ -1,7 +1,7 @@
-//! What clients of Redis are told while a script has held their keys for too long: BUSY.
+//! Replies BUSY to Redis clients while a script has held their keys for too long.
 //!
-//! Like rights, this is checked on the core of the connection, and only on the way that adjusted requests take.
-//! Other protocols have no word for it, so their requests wait.
+//! Like ACL permissions, this state is checked on the connection's core, and only on the path for
+//! adjusted requests. Other protocols have no such error, so their requests wait.
 
 use std::sync::Arc;
 
@@ -35,7 +35,8 @@ impl Engine {
         }
     }
 
-    /// Answers what would only wait for a busy script, and leaves the rest in `batch` and `beyond`.
+    /// Rejects the requests that would only wait for a busy script, and leaves the rest in `batch`
+    /// and `beyond`.
     pub(crate) fn refuse_while_busy<'b>(
         &mut self,
         session: &mut Session,

@@ -1,4 +1,5 @@
-//! The commands of a script: decoded as its user's, asked for key by key, and answered as a client would be.
+//! Executes the commands that a Lua script calls: decodes them as the script's user, issues one
+//! request per key, and encodes the replies as for a client.
 
 use std::mem;
 use std::sync::Arc;
@@ -26,11 +27,12 @@ use ringlane_types::time::Instant;
 
 /// Most messages of a script, and their bytes: they are published at once when it has ended.
 const MESSAGES_MAX: (usize, usize) = (256, 2 << 20);
-/// What an answer begins with if messages come with it: then their length, and they as commands.
+/// Prefix of a reply that carries published messages. The messages' length follows, then the
+/// messages as commands.
 const WITH_MESSAGES: u8 = b'>';
-/// An answer that there is always room for.
+/// Size of a reply that always fits.
 const SHORT_BYTES: usize = 256;
-/// Room that is kept between scripts.
+/// Buffer capacity that is retained between scripts.
 const KEPT_BYTES: usize = 64 << 10;
 /// How often the limits of a script are looked at while its commands take the time.
 const WATCH_PERIOD: Duration = Duration::from_millis(10);
@@ -44,15 +46,17 @@ pub(crate) struct Runner {
     run: ScriptRun,
     decoder: RespDecoder,
     scratch: Bump,
-    /// The command, and how far it is decoded. Its answer is written to the buffer of `run`.
+    /// The command, and the offset up to which it is decoded. The reply is written to the buffer of
+    /// `run`.
     command: Vec<u8>,
     position: usize,
-    /// The form of the answer that is due, and the time of its request.
+    /// The form of the pending reply, and the time of its request.
     form: ReplyForm,
     now: Instant,
     /// When its limits are looked at next.
     watch_at: Option<Instant>,
-    /// Adds up the answers for several keys, unless one is this error.
+    /// Merges the responses of a multi-key command. If one response is an error, `failure` holds it
+    /// and becomes the reply.
     parts: Pipeline,
     failure: Vec<u8>,
     /// The command is a program, which is at work unless it is done.
@@ -70,7 +74,8 @@ pub(crate) struct Runner {
     is_aborted: bool,
 }
 
-/// The PUBLISH commands of a script with one behind them that it was denied, and its answer.
+/// Splits a script's result into its PUBLISH commands, followed by the first denied command if any,
+/// and its reply.
 pub(crate) fn published_and_reply(data: EncodedResp<'_>) -> (&[u8], EncodedResp<'_>) {
     let split = || {
         let (length, rest) = data.0.strip_prefix(&[WITH_MESSAGES])?.split_first_chunk()?;
@@ -126,7 +131,7 @@ impl Runner {
         }
     }
 
-    /// Whether all that is left is to take its answer.
+    /// Whether the script has finished, so that only its reply remains to be taken.
     pub(crate) fn is_done(&self) -> bool {
         self.run.is_done()
     }
@@ -258,7 +263,7 @@ impl Runner {
                 } else {
                     self.messages.extend_from_slice(rest);
                     self.message_count += 1;
-                    // Nobody has got it yet.
+                    // The message has no receivers yet.
                     DataWriter(out).integer(0);
                 }
             }

@@ -1,12 +1,15 @@
-//! A script as a step of a transaction in a cluster, which the coordinator of its keys runs.
+//! Encodes a Lua script call as a step of a cluster transaction, which the coordinator of the
+//! script's keys runs.
 //!
-//! That may be on another node, which knows neither the script nor the user. So the step brings all it needs:
+//! The coordinator may be on another node, which knows neither the script nor the user, so the step
+//! is self-contained:
 //!
 //! ```text
 //! command  version  default TTL  rights  seed  text  digest or function  NUMKEYS  keys and arguments
 //! ```
 //!
-//! With the seed each run draws the same numbers, so keys that are named by chance are those that the trial has found.
+//! The seed makes every run draw the same random numbers, so randomly named keys are the same as in
+//! the trial run.
 
 use std::sync::Arc;
 use std::time::Duration;
