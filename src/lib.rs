@@ -1,8 +1,8 @@
 //! Ringlane: a distributed in-memory cache server for Linux.
 //!
 //! Each core runs one pinned executor that owns one shard. This crate is the I/O shell: sockets,
-//! clocks, threads and tasks. The logic is in the `ringlane-*` crates, which are internal; the
-//! paths exported here are the stable ones. `ARCHITECTURE.md` is the map.
+//! clocks, threads and tasks. The logic is in the `ringlane-*` crates, which are internal; only the
+//! paths exported here are stable. `ARCHITECTURE.md` gives an overview.
 
 #![deny(missing_docs, unreachable_pub)]
 

@@ -1,4 +1,4 @@
-//! A core's listeners on its net ring, and the pause of those that cannot accept.
+//! Accepts connections on a core's listeners, and pauses a listener that cannot accept.
 
 use std::io;
 use std::time::Duration;
@@ -36,7 +36,8 @@ impl Acceptors {
         }
     }
 
-    /// Who serves the connections of the listener with this number, and what it offers them.
+    /// Returns which cores serve the connections of this listener, and what the listener offers
+    /// them.
     pub(super) fn offer(&self, number: u32) -> (ListenerReach, ListenerKind) {
         let Listener { reach, kind, .. } = self.listeners[number as usize];
         (reach, kind)

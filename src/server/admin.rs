@@ -1,10 +1,11 @@
-//! The admin pages over HTTP: `/health`, `/metrics` for Prometheus, and each topic of `stats` as lines of
-//! text. [`reports`] has the pages of JSON, [`console`] the web page that shows them, and [`steering`] takes
-//! commands about the cluster.
+//! The HTTP admin port: `/health`, `/metrics` for Prometheus, and each `stats` topic as text.
 //!
-//! Served by the control executor through glommio's own sockets, so that a scrape never delays a
-//! client; the cores are queried for their statistics (see [`super::control_mesh`]). Everything
-//! is bounded: connections, the size of a request, and the time for each step.
+//! [`reports`] has the JSON endpoints, [`console`] the web page that displays them, and
+//! [`steering`] the cluster administration commands.
+//!
+//! The control executor serves the port through glommio's own sockets, so that a scrape never
+//! delays a client, and queries the cores for their statistics (see [`super::control_mesh`]). The
+//! number of connections, the size of a request and the time for each step are bounded.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
@@ -59,7 +60,7 @@ use stream::AdminStream;
 
 /// Connections waiting to be accepted.
 const BACKLOG: i32 = 64;
-/// Longest wait for a request's head, and for a client to receive its answer.
+/// Timeout for a request's headers to arrive, and for a client to receive its response.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Pause after accepting has failed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
@@ -135,7 +136,8 @@ struct Admin {
 struct Served {
     /// Its socket, for others to close it.
     socket: Rc<OwnedFd>,
-    /// When it last sent a whole request or received a whole answer; partial ones do not count.
+    /// When the client last sent a whole request or received a whole response; partial ones do not
+    /// count.
     since: Instant,
 }
 
@@ -185,7 +187,7 @@ impl Admin {
         }
     }
 
-    /// Answers requests until the client or an error ends the connection.
+    /// Serves requests until the client or an error ends the connection.
     async fn requests(&self, stream: &mut AdminStream, socket: &Rc<OwnedFd>) {
         let mut input = Vec::new();
         let Ok(address) = stream.socket.peer_addr().map(|peer| peer.ip()) else { return };
@@ -217,7 +219,7 @@ impl Admin {
         }
     }
 
-    /// Checks the host and the conditions of a request, and answers it.
+    /// Checks the host and the preconditions of a request, and responds to it.
     async fn reply(
         &self,
         request: &HttpRequest<'_>,
@@ -319,7 +321,7 @@ impl Admin {
             return health::loading(percent);
         }
         let members = self.node.members();
-        // Until the governor has told of its cluster, this node belongs to none.
+        // Until the cluster manager has reported a cluster, this node belongs to none.
         let members = members.as_deref().cloned().unwrap_or_default();
         let cluster =
             self.node.settings().cluster.as_ref().map(|cluster| (&members, cluster.replication));

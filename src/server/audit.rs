@@ -1,4 +1,4 @@
-//! The latest refusals of logins and commands, for `ACL LOG`. It names no keys and no passwords.
+//! Records the most recent denied logins and commands for `ACL LOG`, without keys or passwords.
 
 use std::collections::VecDeque;
 

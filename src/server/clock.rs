@@ -1,8 +1,8 @@
 //! The node's clock, which all of its threads share.
 //!
 //! The time starts at the system clock and advances with the monotonic clock. On a standalone node
-//! the first core adjusts it to follow the system clock. In a cluster the governor adjusts it to
-//! follow the cluster time, and it never goes back.
+//! the first core adjusts it to follow the system clock. In a cluster the cluster manager adjusts
+//! it to follow the cluster time, and it never goes back.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicI64, AtomicU64};

@@ -37,10 +37,10 @@ pub(super) struct Connection {
     pub session: Session,
     /// Unprocessed input: an incomplete request, or whole ones held back.
     pub pending: Pending,
-    /// Answers to be sent.
+    /// Replies to be sent.
     pub out: Outgoing,
-    /// Length of what is collected from all cores for an answer and still to be written to `out`, in
-    /// [`COLLECTED_UNIT`]s, rounded up: every connection has room for it.
+    /// Length of a reply collected from all cores that is still to be written to `out`. Counted in
+    /// [`COLLECTED_UNIT`]s, rounded up, because every connection stores this field.
     collected: u8,
     /// Its receive operation.
     pub receive: Receive,
@@ -55,7 +55,7 @@ pub(super) struct Connection {
     pub bulk: u8,
     /// Number of receives for which it is paced.
     paced: u8,
-    /// Turns for which its answers have waited for others of the same batch.
+    /// Turns for which its replies have waited for the rest of their batch.
     pub deferrals: u8,
     /// Its share of connection memory.
     pub charge: Charge,
@@ -122,7 +122,7 @@ impl Connection {
         &self.socket
     }
 
-    /// Whether more answers of the same batch are expected from other cores at any moment, so that
+    /// Whether more replies of the same batch are expected from other cores at any moment, so that
     /// one send can probably carry all of them.
     pub(super) fn should_defer_send(&mut self) -> bool {
         let waits = !self.session.pipeline.is_empty()
@@ -157,7 +157,7 @@ impl Connection {
             || self.lists.contains(List::Watching)
     }
 
-    /// Whether answers to requests that arrived with the current one are still to be sent.
+    /// Whether replies to requests that arrived with the current request are still to be sent.
     pub(super) fn has_replies(&self) -> bool {
         !self.out.output.is_empty()
     }
@@ -194,8 +194,9 @@ impl Connection {
         self.unread_bytes().saturating_add(received as u64)
     }
 
-    /// Whether nothing happens until the client sends more, of a line, of a transaction, or anything: not
-    /// for one that has yet to read, or whose upload has its room.
+    /// Whether the connection is idle until the client sends more: the rest of a line or
+    /// transaction, or a new request. False if the client has replies to read, or its upload has
+    /// been admitted.
     pub(super) fn waits_for_client(&self) -> bool {
         !self.is_stalled()
             && !self.session.is_receiving_value()
@@ -213,14 +214,15 @@ impl Connection {
         self.untaken_bytes() < missing as u64
     }
 
-    /// Whether the client has asked for nothing that is still to be done, but for answers.
+    /// Whether all of the client's input has been consumed, so that only replies may be
+    /// outstanding.
     pub(super) fn has_nothing_to_do(&self) -> bool {
         !self.session.is_receiving_value() && self.untaken_bytes() == 0
     }
 
-    /// Whether the next bytes of a long value can be received directly into a part of its item with
-    /// room for this many: not while some that came before them wait for their turn, nor while the
-    /// connection does, since it goes on with the item then.
+    /// Whether the next bytes of a long value can be received directly into a part of its item
+    /// whose capacity is within `bytes`. False while earlier bytes are still unprocessed, and while
+    /// the connection is stalled, since it continues with the item when it resumes.
     pub(super) fn may_fill(&self, bytes: RangeInclusive<usize>) -> bool {
         !self.is_stalled()
             && self.pending.is_empty()
@@ -250,7 +252,7 @@ impl Connection {
         self.out.bytes_pinned() + self.transport.bytes_pinned()
     }
 
-    /// Records how many bytes are collected from all cores for an answer and still to be written.
+    /// Records how many bytes of a reply collected from all cores are still to be written.
     pub(super) fn set_collected(&mut self, bytes: usize) {
         self.collected = u8::try_from(bytes.div_ceil(COLLECTED_UNIT)).unwrap_or(u8::MAX);
     }
@@ -261,8 +263,8 @@ impl Connection {
         self.session.decoder.is_unauthenticated() || self.transport.is_handshaking()
     }
 
-    /// Whether the client has never been more than a stranger. What it holds is so little that it counts for
-    /// nothing: a receive buffer of input, and a few answers.
+    /// Whether the client has never authenticated. Such a client holds too little memory to be
+    /// counted: one receive buffer of input, and a few replies.
     pub(super) fn is_new_unauthenticated(&self) -> bool {
         self.is_unauthenticated() && !self.session.has_ever_logged_in()
     }
@@ -348,11 +350,11 @@ impl Connection {
     }
 }
 
-/// Turns of a busy core for which answers may wait for others of the same batch.
+/// Turns of a busy core for which replies may wait for the rest of their batch.
 pub(super) const DEFERRALS_MAX: u8 = 8;
-/// Answers of this many bytes are sent without waiting.
+/// Replies of this many bytes are sent without waiting.
 const DEFERRED_BYTES_MAX: usize = 32 << 10;
-/// Bytes by which collected answers are counted.
+/// The unit, in bytes, in which collected replies are counted.
 const COLLECTED_UNIT: usize = 64 << 10;
 
 #[cfg(test)]

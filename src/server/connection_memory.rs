@@ -1,24 +1,25 @@
-//! Accounts for the memory that the connections of one core hold outside its shard, against its
+//! Accounts for the memory that one core's connections hold outside the shard, against the core's
 //! share of the node's limit.
 //!
-//! Unsent answers, values in transit from other cores or being received for them, and waiting input
-//! are not item memory, so `--memory` does not bound them; this does. The first few KiB of each
-//! connection are not counted: short answers are not affected.
+//! Unsent replies, values in transit from other cores, uploads (long values being received for
+//! other cores) and queued input are not item memory, so this account bounds them instead of
+//! `--memory`. The first few KiB of each connection are not counted, so short replies are
+//! unaffected.
 //!
-//! Held memory plus memory reserved for answers in transit stays below the share, except for one
-//! answer, upload or line at a time that is admitted although it does not fit, so that one longer than the
-//! whole share gets through, and stalled clients cannot block the others completely. Whoever had this
-//! exemption queues for it again. What clients have sent before they had to wait arrives in any case, and
-//! may take as much again; beyond that they are disconnected. The more is held, the less each connection may
-//! hold: see [`ConnectionMemory::pressure_level`]. If nothing else helps, `stalled` selects the connections to
-//! close.
+//! Held memory plus memory reserved for replies in transit stays below the share, with one
+//! *exemption*: one reply, upload or line at a time is admitted although it does not fit. Thus a
+//! transfer longer than the whole share gets through, and stalled clients cannot block the others
+//! completely. A connection that had the exemption must queue for it again. Input that clients sent
+//! before they were held back arrives regardless, and may take as much as the share again; beyond
+//! that, clients are disconnected. The more is held, the less each connection may hold: see
+//! [`ConnectionMemory::pressure_level`]. As a last resort, `stalled` selects connections to close.
 //!
-//! Not every use may exhaust it: see [`part`]. Large transfers cannot block small ones, and while long
-//! answers or uploads wait, the others keep to their part, so that neither keeps the other waiting. Only a
-//! few MiB of long answers are in transit at a time: more would only delay the short ones behind them.
+//! Each use is limited to a fraction of the share: see [`part`]. Large transfers cannot block small
+//! ones. While long replies wait, uploads keep to their own fraction, and vice versa, so that
+//! neither blocks the other. Only a few MiB of long replies are in transit at a time: more would
+//! only delay the short replies after them.
 //!
-//! An upload begins once there is room for all of it: half-finished ones that wait for each other would
-//! never end.
+//! An upload begins only when all of it fits, since half-finished uploads could deadlock.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -32,9 +33,9 @@ mod tests;
 
 /// Uncounted bytes per connection.
 pub(super) const UNCOUNTED_BYTES: usize = 8 << 10;
-/// Longest answer that may use the last eighth of the share.
+/// Longest reply that may use the last eighth of the share.
 const SHORT_BYTES: usize = 32 << 10;
-/// Maximum bytes of long answers in transit to one core.
+/// Maximum bytes of long replies in transit to one core.
 const UNDER_WAY_BYTES: usize = 4 << 20;
 /// Minimum peak, and time below it, after which returning memory pays off.
 const MUCH_BYTES: usize = 1 << 20;
@@ -44,21 +45,21 @@ const PENDING_BYTES_MAX: usize = 64 << 10;
 
 /// How much of the share each use may take, in 32nds.
 mod part {
-    /// Everything but short answers: incomplete lines, transactions and collected answers.
+    /// Everything except short replies: incomplete lines, transactions and collected replies.
     pub(super) const HELD: usize = 31;
-    /// Uploads and long answers together. The rest is for answers of a few KiB.
+    /// Uploads and long replies together. The rest is for replies of a few KiB.
     pub(super) const LONG: usize = 28;
     /// Uploads.
     pub(super) const UPLOADS: usize = 24;
-    /// Uploads while long answers wait.
+    /// Uploads while long replies wait.
     pub(super) const UPLOADS_BESIDE_REPLIES: usize = 12;
-    /// Long answers while uploads wait.
+    /// Long replies while uploads wait.
     pub(super) const REPLIES_BESIDE_UPLOADS: usize = 16;
-    /// Answers that are allowed more than they may need.
+    /// Replies that reserve more than they may need.
     pub(super) const GENEROUS: usize = 16;
-    /// Of what clients sent before they had to wait, so much keeps nobody else waiting.
+    /// Input sent before its client was held back. This much does not delay other clients.
     pub(super) const QUEUED: usize = 8;
-    /// Everything. Whoever sends more is disconnected.
+    /// Everything. A client that sends more is disconnected.
     pub(super) const ALL: usize = 64;
 
     const _: () = assert!(UPLOADS_BESIDE_REPLIES + REPLIES_BESIDE_UPLOADS <= LONG);
@@ -70,7 +71,7 @@ mod part {
 pub(super) struct ConnectionMemory {
     /// Limit of held and reserved bytes.
     share: usize,
-    /// Configured limit of unsent answer bytes per connection.
+    /// Configured limit of unsent reply bytes per connection.
     output_bytes_max: usize,
     held: Cell<usize>,
     reserved: Cell<usize>,
@@ -78,16 +79,17 @@ pub(super) struct ConnectionMemory {
     uploads: Cell<usize>,
     /// Bytes that clients had sent before they had to wait.
     queued: Cell<usize>,
-    /// Who waits.
+    /// The kinds of transfer that wait for memory.
     waiters: Cell<Waiters>,
     peak: Cell<usize>,
     pressure_level: Cell<u32>,
-    /// The connection whose answer was admitted although it did not fit, and what it holds or may get.
+    /// The connection whose reply was admitted although it did not fit, and the bytes that it holds
+    /// or has reserved.
     exempt: Cell<Option<u32>>,
     exempt_bytes: Cell<usize>,
     /// The connection whose turn it is among those that wait.
     turn: Cell<Option<u32>>,
-    /// The connection whose answer was admitted although too many were in transit.
+    /// The connection whose reply was admitted although too many were in transit.
     first: Cell<Option<u32>>,
     /// Peak since [`ConnectionMemory::should_trim`] was last called, and when usage was last high.
     recent_peak: Cell<usize>,
@@ -122,11 +124,11 @@ impl Charge {
 /// What a connection holds, and what is on its way to it, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Holding {
-    /// Held, but for what follows.
+    /// Bytes held, excluding the fields below.
     pub bytes: usize,
     /// What the next receive may add to a long line: many may go on before it shows what that takes.
     pub next: usize,
-    /// To come of answers from other cores.
+    /// Bytes reserved for replies from other cores.
     pub reserved: usize,
     /// Held or to come of an upload.
     pub upload: usize,
@@ -137,7 +139,7 @@ pub(super) struct Holding {
 /// Whether connections wait for memory, by what for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Waiters {
-    /// Long answers.
+    /// Long replies.
     pub replies: bool,
     /// Uploads.
     pub uploads: bool,
@@ -189,7 +191,7 @@ impl ConnectionMemory {
         self.pressure_level.get()
     }
 
-    /// Unsent answer bytes of one connection beyond which it gets no more answers for now.
+    /// Unsent reply bytes beyond which a connection temporarily gets no further replies.
     #[inline]
     pub(super) fn output_bytes_max(&self) -> usize {
         self.output_bytes_max >> self.pressure_level.get()
@@ -205,7 +207,7 @@ impl ConnectionMemory {
         self.has_capacity(bytes) || self.exempt.get() == Some(index) || self.exempts(index)
     }
 
-    /// Whether `bytes` more may be held of an answer that is collected. If not, it is refused.
+    /// Whether a collected reply may hold `bytes` more. If not, the reply is refused.
     pub(super) fn admits_collected(&self, bytes: usize) -> bool {
         let admits = self.has_capacity(bytes);
         self.wanted.set(self.wanted.get() || !admits);
@@ -217,8 +219,8 @@ impl ConnectionMemory {
         self.total_held() + bytes <= self.part(part::HELD)
     }
 
-    /// Whether connection `index` may receive a value of `bytes` bytes. One at a time gets through
-    /// although there is no room.
+    /// Whether connection `index` may receive a value of `bytes` bytes. One value at a time is
+    /// admitted although it does not fit.
     pub(super) fn admits_upload(&self, index: u32, charge: &mut Charge, bytes: usize) -> bool {
         let more = bytes.saturating_sub(charge.upload as usize);
         if more == 0 {
@@ -241,8 +243,8 @@ impl ConnectionMemory {
         admits
     }
 
-    /// The upload of connection `index` has left it as a whole. The next one is admitted anew, and waits if
-    /// others do.
+    /// Records that connection `index` has handed off its whole upload. Its next upload needs a new
+    /// admission, and waits if others are waiting.
     pub(super) fn end_upload(&self, index: u32, charge: &mut Charge) {
         self.uploads.set(self.uploads.get() - charge.upload as usize);
         charge.upload = 0;
@@ -259,7 +261,7 @@ impl ConnectionMemory {
         self.held.get() + self.reserved.get() + self.uploads.get() + queued
     }
 
-    /// Records who waits.
+    /// Records which kinds of transfer wait for memory.
     #[inline]
     pub(super) fn set_waiters(&self, waiters: Waiters) {
         self.waiters.set(waiters);
@@ -277,13 +279,13 @@ impl ConnectionMemory {
         self.turn.set(index);
     }
 
-    /// Whether `bytes` more may be held of what clients have sent before they had to wait. Whoever may exceed
-    /// the share does so at nobody else's expense.
+    /// Whether `bytes` more may be held of input that clients sent before they were held back. The
+    /// exempt connection's bytes do not count against other connections.
     pub(super) fn admits_excess(&self, bytes: usize) -> bool {
         self.total_held() + bytes <= self.part(part::ALL) + self.exempt_bytes.get()
     }
 
-    /// Reserves `bytes` for an answer in transit to connection `index`, if there is room.
+    /// Reserves `bytes` for a reply in transit to connection `index`, if they fit.
     #[inline]
     pub(super) fn reserve(
         &self,
@@ -310,12 +312,12 @@ impl ConnectionMemory {
                 used <= self.part(part::GENEROUS) && under_way <= UNDER_WAY_BYTES / 2
             }
             Claim::Usual => used <= most && (is_short || under_way <= UNDER_WAY_BYTES),
-            // Whoever is beyond the share must not keep short answers from all others meanwhile.
+            // The exempt connection must not block the short replies of all other connections.
             Claim::Known if is_short => {
                 used <= self.part(part::ALL) + self.exempt_bytes.get() || self.exempts(index)
             }
             Claim::Known if used > most => self.exempts(index),
-            // Whoever may exceed the share waits for nobody, since others may wait for that.
+            // The exempt connection never waits, since other connections may be waiting for it.
             Claim::Known => {
                 under_way <= UNDER_WAY_BYTES
                     || self.exempt.get() == Some(index)
@@ -331,8 +333,8 @@ impl ConnectionMemory {
         fits
     }
 
-    /// Whether connection `index` may exceed the share. If others wait it has to be its turn, even for the
-    /// next answer of the one that may already.
+    /// Whether connection `index` may exceed the share. If other connections wait, it must be this
+    /// connection's turn, even for the next reply of a connection that is already exempt.
     #[cold]
     fn exempts(&self, index: u32) -> bool {
         let others_wait = self.waiters.get() != Waiters::default();
@@ -342,8 +344,9 @@ impl ConnectionMemory {
             self.exempt.set(Some(index));
         } else {
             self.wanted.set(true);
-            // Whoever is first may have it: those that are said to wait may be gone. Whoever has it goes on
-            // when it is its turn, and may hold all that could be released.
+            // A free exemption goes to the first in the queue: the recorded waiters may be gone. An
+            // exempt connection continues in its turn, and may hold all the memory that could be
+            // released.
             let is_held_by_another = self.exempt.get().is_some_and(|other| other != index);
             self.freed.set(self.freed.get() || !is_held_by_another);
         }
@@ -356,8 +359,8 @@ impl ConnectionMemory {
         self.freed.set(true);
     }
 
-    /// Whether connection `index` is the one whose long answer is admitted although many are in
-    /// transit.
+    /// Whether connection `index` is the single connection whose long reply is admitted although
+    /// many are in transit.
     fn goes_first(&self, index: u32) -> bool {
         let first = self.first.get().unwrap_or(index);
         self.first.set(Some(first));
@@ -381,7 +384,8 @@ impl ConnectionMemory {
         }
     }
 
-    /// Whoever `goes_on` with a long line keeps an exemption, however little it holds yet.
+    /// A connection that `goes_on` with a long line keeps its exemption, however little it holds so
+    /// far.
     fn change(&self, index: u32, before: Charge, now: Charge, goes_on: bool) {
         let held = self.held.get() - before.held as usize + now.held as usize;
         self.held.set(held);
@@ -460,7 +464,7 @@ impl ConnectionMemory {
         self.freed.get()
     }
 
-    /// Bytes to release until there is some room again.
+    /// Bytes to release until some capacity is free again.
     pub(super) fn excess(&self) -> usize {
         self.used().saturating_sub(self.part(part::LONG))
     }

@@ -1,4 +1,4 @@
-//! The open connections of a core, by slot.
+//! The table of a core's open connections, indexed by slot.
 
 use super::connection::Connection;
 use ringlane_sys::net_ring::Token;

@@ -1,7 +1,7 @@
-//! The control executor: unpinned, for work that must not share a core's turns.
+//! The control executor: an unpinned thread for work that must stay out of the cores' event loops.
 //!
-//! It serves the admin pages and represents the node in its cluster. It stops after the cores, so
-//! that `/health` reports until the end that the node is stopping.
+//! The executor serves the admin port and represents the node in its cluster. It stops after the
+//! cores, so that `/health` reports until the end that the node is stopping.
 
 use std::cell::OnceCell;
 use std::io;
@@ -54,7 +54,7 @@ async fn run(
         let cluster = cluster.clone();
         glommio::spawn_local(async move {
             if let Some(driver) = started.await {
-                // The node may have been told to leave meanwhile.
+                // The node may have been asked to leave in the meantime.
                 driver.on_wake();
                 let _ = cluster.set(driver);
             }
@@ -97,7 +97,7 @@ async fn start_cluster(
     mesh.until(|| is_loaded() || node.is_leaving()).await;
     let address = if is_loaded() { names::own_address(&node, &mesh, config).await } else { None };
     let Some(advertised) = address else {
-        // Nobody knows of this node, so there is nothing to leave.
+        // No other node knows this node, so there is no cluster to leave.
         node.stop();
         return None;
     };

@@ -1,7 +1,8 @@
-//! The control executor's end of the mesh.
+//! The control executor's end of the mesh, the queues between cores.
 //!
-//! It sends to the cores and hears from them by the same lanes as they among each other. Its tasks wait
-//! for replies, for what the cores report, and for the node to stop; whoever rings its bell wakes them.
+//! The control executor exchanges messages with the cores through the same kind of lane that the
+//! cores use among themselves. Its tasks wait for replies, for events from the cores, and for the
+//! node to stop; ringing its doorbell wakes them.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -47,7 +48,8 @@ pub(super) enum StatsRequest {
     Connections,
     /// Those of each core, and what CLIENT LIST says of about [`CLIENTS_MAX`] connections.
     Clients,
-    /// Only the survey of each core's keys, first asked for at this time, or a further slice of it.
+    /// Only each core's big-keys scan, first requested at this time, or a further slice of that
+    /// scan.
     Survey(Instant),
     /// Only each core's requests by prefix.
     Prefixes,
@@ -62,7 +64,7 @@ pub(super) struct CoreReport {
     pub connections: Vec<ConnectionStats>,
     /// A line for each of its first clients, if requested.
     pub clients: Vec<String>,
-    /// The survey of its keys, if requested and ended.
+    /// The result of its big-keys scan, if requested and finished.
     pub survey: Option<Arc<BigKeysReport>>,
     /// Its requests by prefix, if requested.
     pub prefixes: PrefixCounters,
@@ -71,7 +73,7 @@ pub(super) struct CoreReport {
 /// Statistics on their way.
 #[derive(Default)]
 struct Collection {
-    /// Tells its replies from late ones to an earlier request.
+    /// Distinguishes replies to this request from late replies to an earlier request.
     number: u32,
     reports: Vec<CoreReport>,
     /// Replies that each core still owes.
@@ -145,8 +147,8 @@ impl ControlMesh {
         self.news.notify(usize::MAX);
     }
 
-    /// Waits for a condition. Whoever changes it rings the control executor's bell, or calls
-    /// [`ControlMesh::notify`].
+    /// Waits for a condition. Code that changes the condition must ring the control executor's
+    /// doorbell, or call [`ControlMesh::notify`].
     pub(super) async fn until(&self, is_so: impl Fn() -> bool) {
         while !is_so() {
             self.news.listen().await;

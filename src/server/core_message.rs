@@ -1,8 +1,9 @@
-//! Messages between cores other than requests for items, and between them and the control executor.
+//! The messages, other than item requests, that cores exchange with each other and with the control
+//! executor.
 //!
-//! A node command is executed by the core whose client sent it: it queries every core including
-//! itself, collects the replies and answers once all have arrived. The connection's later input
-//! waits, so a client sees its commands executed in order.
+//! A node command (a command about the whole node, such as INFO) is executed by its client's core.
+//! That core queries every core including itself, collects the results, and replies once all have
+//! arrived. The connection's later input waits, so a client's commands execute in order.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use ringlane_types::channel::{ChannelKind, Publication};
 use ringlane_types::key::{Database, Databases, KeyBuf};
 use ringlane_types::time::Instant;
 
-/// The receiver of an answer: a connection of the requesting core and its request.
+/// The destination of a response: a connection of the requesting core, and its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyTo {
     /// The connection.
@@ -70,13 +71,14 @@ pub enum CoreMessage {
     Connection(OwnedFd, ListenerKind, Option<Box<super::quota::QuotaShare>>),
     /// A connection of the admin port, which has counted it, on behalf of the user with this name, if there are users.
     Errand(OwnedFd, ListenerKind, Option<Box<[u8]>>),
-    /// A query, to be answered by [`CoreMessage::Reply`] with the same number.
+    /// A query. The receiver returns a [`CoreMessage::Reply`] with the same number.
     Query(u32, CoreQuery),
     /// The reply to a query of the receiver.
     Reply(u32, CoreReply),
-    /// Commands that take place as one: the receiver does its part, or gets the answers.
+    /// Commands that execute atomically: the receiver runs its part, or gets the responses.
     Transaction(Box<Transaction>),
-    /// Messages for subscribers of the receiver, each with who receives the count, if anyone.
+    /// Messages for the receiver's subscribers, each with the destination of the subscriber count,
+    /// if any.
     Publications(Vec<(Option<ReplyTo>, Publication)>),
     /// How many subscribers messages of the receiver's clients have had.
     Receivers(Vec<(ReplyTo, u32)>),
@@ -84,26 +86,26 @@ pub enum CoreMessage {
     Changes(ChangedKeys),
     /// Clients that keep values are to forget all; these databases were flushed, if any.
     Flushed(Databases),
-    /// What a client that keeps values has another connection be told.
+    /// A push that a tracking client has redirected to another connection.
     Redirected {
         /// Its id, unless it need not hear that the other one has left.
         from: Option<i64>,
         /// The other one.
         to: Recipient,
-        /// What that is told.
+        /// The encoded push.
         push: Box<[u8]>,
     },
     /// About clients that wait for an element.
     Wait(WaitMessage),
     /// About the replicas of a key that a client has written.
     Census(CensusMessage),
-    /// What the control executor tells a core about the cluster.
+    /// A cluster command from the control executor to a core.
     Command(CoreCommand),
     /// What a core reports to the control executor about the cluster.
     Event(CoreEvent),
 }
 
-/// What the core of a client that waits for replicas and the owner of a key tell each other.
+/// Messages between the core of a client blocked in WAIT and the core that owns a key.
 #[derive(Clone, Debug)]
 pub enum CensusMessage {
     /// Count the replicas of this key.
@@ -112,7 +114,7 @@ pub enum CensusMessage {
     Counted(AckCountRequester, AckCount),
 }
 
-/// What the core of a client that waits for an element, its home, and the owners of keys tell each other.
+/// Messages between a blocked client's core (its home) and the cores that own its keys.
 #[derive(Clone, Debug)]
 pub enum WaitMessage {
     /// Take an element of a key for a client.
@@ -123,21 +125,21 @@ pub enum WaitMessage {
         function: KeyCommand,
         /// The key.
         key: KeyBuf,
-        /// The longest answer that the client has room for.
+        /// The largest reply that the client can take now.
         allowance: ringlane_types::request::ReplyLimit,
     },
-    /// There is an element, which stays: the client needs more room.
+    /// An element exists but was not popped, because it exceeds the client's reply limit.
     OverAllowance {
         /// The client.
         id: u64,
-        /// The length of the answer.
+        /// The length of the reply.
         bytes: u32,
     },
-    /// The answer for the client, if there was an element.
+    /// The reply for the client, if there was an element.
     Popped {
         /// The client.
         id: u64,
-        /// The answer.
+        /// The reply.
         element: Option<Vec<u8>>,
     },
     /// About its place in a list.
@@ -156,7 +158,7 @@ pub enum CoreQuery {
     },
     /// Its counters by key prefix.
     Prefixes,
-    /// The survey of its keys, for somebody who first asked at this time.
+    /// Its big-keys scan, first requested at this time.
     Survey(Instant),
     /// Start or stop counting by prefix.
     CountPrefixes(bool),
@@ -301,9 +303,9 @@ pub struct ItemsQuery {
 /// Some of what a core lists.
 #[derive(Debug)]
 pub struct Slice {
-    /// A part of the answer.
+    /// A part of the reply.
     pub bytes: Vec<u8>,
-    /// How many things it tells of.
+    /// The number of entries in this part.
     pub count: usize,
     /// Position to continue from, unless those were all.
     pub next: Option<u64>,
@@ -318,7 +320,8 @@ pub enum CoreReply {
     Version(Version),
     /// Its statistics.
     Stats(Box<CoreStats>),
-    /// The survey of its keys; `None` if its walk has gone a slice further, and it is to be asked again.
+    /// The result of its big-keys scan; `None` if the scan has only advanced by a slice and the
+    /// query must be repeated.
     Survey(Option<Arc<BigKeysReport>>),
     /// Some of its connections, and the slot to continue from unless those were all.
     Connections {

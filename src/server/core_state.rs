@@ -1,9 +1,9 @@
-//! The state of a core besides its rings: engine, connections, and the lists by which a turn finds
+//! The state of a core apart from its io_uring: the engine, the connections, and the lists of
 //! connections that need work.
 //!
-//! It is separate from the rings so that bytes borrowed from the net ring can be processed in
-//! place. Input goes through the engine here, answers of other cores come back here, uploads start
-//! and end here; the worker performs the resulting sends, receives and sleep.
+//! The state is separate from the rings so that bytes borrowed from the net ring can be processed
+//! in place. This module feeds input to the engine, receives responses from other cores, and starts
+//! and ends uploads. The worker carries out the resulting sends, receives and sleep.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -78,11 +78,11 @@ const QUANTUM: i32 = 1024;
 const QUANTUM_MIN: i32 = 128;
 /// Requests after which a turn is long: further requests of connections wait for the next one.
 pub(super) const TURN_REQUESTS: i32 = 4096;
-/// Items evicted or moved per turn to make room for long values; each costs about half a
+/// Items evicted or moved per turn to make space for long values; each costs about half a
 /// microsecond.
 const EVICTIONS_PER_TURN: u32 = 512;
-/// How many requests a node command counts as, for the turn and for the connection, since all cores have to
-/// answer it.
+/// How many requests a node command counts as, for the turn and for the connection, since it
+/// involves all cores.
 const COMMAND_REQUESTS: i32 = 512;
 /// How many bytes of input count as one request: of a value, which is copied, and of an incomplete
 /// line, which is also scanned.
@@ -120,9 +120,9 @@ pub(super) struct CoreState {
     node_commands: NodeCommands,
     /// Messages of other cores' clients that are still to be queued for subscribers here.
     publications: Publications,
-    /// Keys that have changed, of which clients of this core are still to be told.
+    /// Changed keys that are still to be reported to this core's clients.
     changes: VecDeque<ChangedKeys>,
-    /// Requests wait until subscribers of some core have been told of enough changes.
+    /// Requests wait until some core has reduced its backlog of keyspace notifications.
     is_held_back: bool,
     /// Whether other cores know that this one cannot keep up.
     is_behind: bool,
@@ -132,26 +132,26 @@ pub(super) struct CoreState {
     peak_bytes: u64,
     /// Clients that wait for replicas.
     replica_waits: ReplicaWaits,
-    /// What clients are told of changes of the cluster.
+    /// Notifications to clients about cluster changes.
     maintenance_notifications: MaintenanceNotifications,
     /// Clients that are sent what others do.
     watching: MonitorClients,
-    /// Answers of a command for tests.
+    /// Delayed replies of a test-only command.
     #[cfg(test)]
     later: commands::later::Later,
     /// Finds the largest keys when it is asked.
     survey: BigKeysScan,
     /// The outcomes of commands in the last minutes.
     history: OutcomeHistory,
-    /// Failures among the answers of other nodes, until they are counted.
+    /// Failures among the responses from other nodes, until they are counted.
     late_failures: Vec<Failure>,
     /// Measures some of the commands.
     sampler: Sampler,
-    /// Times all calls, from their arrival until their answers leave.
+    /// Times all calls, from their arrival until their replies are sent.
     stopwatch: Stopwatch,
     /// Times its turns.
     pub(super) turns: TurnTimes,
-    /// When the answers of this turn leave, once the first one does.
+    /// When this turn's replies are sent; set by the first reply.
     hand_over: Option<HandOver>,
     /// Entries that this turn has added to the slow log.
     slow_entries: u32,
@@ -180,7 +180,7 @@ pub(super) struct CoreState {
     pub(super) eof_probes: EofProbeQueue,
     pub(super) spare_outputs: Vec<Vec<u8>>,
     pub(super) poll_policy: PollPolicy,
-    /// Figures of its links and its net ring at the last heartbeat.
+    /// Statistics of its links and its net ring at the last heartbeat.
     pub(super) edge_stats: EdgeStats,
 }
 
@@ -340,8 +340,8 @@ impl CoreState {
         self.waiting.has_backlog = true;
     }
 
-    /// Whether `bytes` more may wait for a connection. It has sent them before it could know, so there is room
-    /// for much.
+    /// Whether `bytes` more input may be queued for a connection. The client sent them before it
+    /// could notice any backpressure, so the limit is generous.
     fn admits_input(&self, index: u32, bytes: usize) -> bool {
         let connection = self.connections.get(index).expect("it has sent something");
         let waiting_bytes = connection.pending.len() + bytes;
@@ -356,7 +356,8 @@ impl CoreState {
         self.mark_dirty(index);
     }
 
-    /// Has a connection in the middle of a long line wait if there is no room for more of it.
+    /// Holds back a connection in the middle of a long line if there is no memory for more of the
+    /// line.
     #[inline]
     pub(super) fn hold_back_line(&mut self, index: u32) {
         let connection = self.connections.at(index);
@@ -396,7 +397,7 @@ impl CoreState {
         self.mark_dirty(index);
     }
 
-    /// Answers or forwards the requests in `input`. Returns the number of consumed bytes.
+    /// Executes or forwards the requests in `input`. Returns the number of consumed bytes.
     fn process(&mut self, index: u32, input: &[u8], outbound: &mut Outbound<'_>) -> usize {
         let (limits, scratch) = (self.limits.clone(), self.scratch.clone());
         let secret = self.engine.config().hash_secret.clone();
@@ -427,7 +428,8 @@ impl CoreState {
                 }
                 Stop::HeldBack => {
                     connection.input.hold_back();
-                    // Its own limits end with an answer or send of this connection.
+                    // A connection held back by its own limits is resumed by its next reply or
+                    // send.
                     if outbound.mesh.is_full() || self.engine.is_saturated() {
                         self.list(index);
                     }
@@ -520,7 +522,7 @@ impl CoreState {
         }
     }
 
-    /// Closes idle connections: those that send nothing, or read none of their answers.
+    /// Closes idle connections: those that send nothing, or read none of their replies.
     pub(super) fn close_idle(&mut self) {
         let Some(timeout) = self.settings.idle_timeout else { return };
         if self.awake_for() <= timeout {
@@ -539,7 +541,7 @@ impl CoreState {
         }
     }
 
-    /// Closes all connections, after their answers unless `hurry`.
+    /// Closes all connections, after sending their replies unless `hurry` is set.
     pub(super) fn close_all(&mut self, hurry: bool) {
         for index in 0..self.connections.slots() {
             if let Some(connection) = self.connections.get_mut(index) {

@@ -1,18 +1,17 @@
-//! Ends of connections that their receive misses.
+//! Detects closed connections whose end of stream the multishot receive has missed.
 //!
-//! A multishot receive waits until its socket wakes it. If the last bytes and the end of the stream are
-//! there when the kernel arms the receive, both are one event: the bytes are received, and since
-//! nothing more will come, nobody ever reports the end. Before Linux 7.0 the same happened at any time.
-//! Such a connection would stay open until the process ends, and whoever wants to could open as many
-//! as are allowed.
+//! A multishot receive waits until its socket wakes it. If the last bytes and the end of the stream
+//! are both present when the kernel arms the receive, they form one event: the bytes are received,
+//! and the end is never reported. Before Linux 7.0 this can happen at any time. Such a connection
+//! would stay open until the process ends, and a client could use up the connection limit that way.
 //!
-//! So each connection that has received something is looked at once, when it has been quiet for a
-//! moment: one system call for many of them. Where the stream has ended the receive is cancelled, and
-//! the next one finds the end. Refused: a second operation per connection that waits for its end, which
-//! all connections would pay for.
+//! So each connection that has received data is probed once, after it has been quiet for a moment,
+//! with one system call for many connections. If the stream has ended, the receive is cancelled,
+//! and the next receive finds the end. Rejected alternative: a second operation per connection that
+//! waits for the end, which would cost every connection.
 //!
-//! A connection without a receive, since it has to wait, is looked at as long as that lasts: if its client
-//! has left, it must not keep its slot and its place in a queue.
+//! A held-back connection has no receive, and is probed for as long as it waits: if its client has
+//! left, it must not keep its slot and its place in a queue.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -34,7 +33,7 @@ const LOOKS_MAX: usize = 1024;
 pub(super) struct MissedEnds {
     /// Their receive is to be cancelled: the next one finds the end.
     pub(super) cancelled: Vec<Token>,
-    /// Nobody is there any more to read an answer, or to complete a request.
+    /// Connections whose client is no longer there to read a reply or to complete a request.
     pub(super) gone: Vec<Token>,
 }
 
@@ -94,7 +93,7 @@ impl EofProbeQueue {
         let mut quiet = Vec::new();
         for _ in 0..self.0.len().min(LOOKS_MAX) {
             let Some(index) = self.0.pop_front() else { break };
-            // The slot may have another user by now, who is listed apart.
+            // The slot may have been reused by another connection, which has its own entry.
             let connection = connections.get_mut(index);
             let Some(connection) = connection.filter(|it| it.lists.contains(List::EofProbeQueue))
             else {
@@ -157,7 +156,7 @@ mod tests {
             eof_probes.record(table.at(index));
         }
         assert_eq!(eof_probes.0.len(), 4, "each is listed once");
-        // Unread bytes before the end hide it from nobody.
+        // Unread bytes do not hide the end of the stream.
         peers[1].write_all(b"get a").expect("a socket");
         peers.truncate(1);
         let mut at = |table: &mut ConnectionTable, now| {
@@ -185,7 +184,7 @@ mod tests {
         };
         assert_eq!(at(&mut table, start.after(QUIET)), [0; 0]);
         peers.remove(1);
-        // Whoever only says that it will send no more still reads.
+        // A client that has only shut down its sending side still reads.
         peers[0].shutdown(std::net::Shutdown::Write).expect("a socket");
         assert_eq!(at(&mut table, start.after(2 * QUIET)), [1]);
         table.remove(1);

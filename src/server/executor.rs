@@ -1,9 +1,10 @@
-//! glommio's executors, set up so that they never sleep while a task could run.
+//! Configures glommio's executors so that they never sleep while a task is runnable.
 //!
-//! glommio 0.9 arms a preemption timer before it runs its tasks. If that has fired before the first of them runs,
-//! it takes the round for an empty one and sleeps until its next I/O, which on a core never comes. Losing the CPU
-//! for 100 ms at that moment is enough: SIGSTOP, a throttled container, a paused virtual machine. So the timer is
-//! set to a time that no pause lasts, and tasks that could keep an executor busy call [`take_turns`] instead.
+//! glommio 0.9 arms a preemption timer before it runs its tasks. If the timer fires before the
+//! first task runs, glommio treats the round as empty and sleeps until its next I/O, which on a
+//! core never comes. Losing the CPU for 100 ms at that moment is enough: SIGSTOP, a throttled
+//! container, a paused virtual machine. So the timer is set longer than any pause, and tasks that
+//! could keep an executor busy call [`take_turns`] instead.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! A flush on a full disk, where the write-ahead log cannot record it.
+//! Executes a flush on a full disk, where the write-ahead log cannot record it.
 //!
-//! A flush that leaves no items makes all earlier data obsolete. The core that receives one notes
-//! the log's position and executes it. The snapshot thread then deletes the snapshots and the log
-//! up to that position, which needs no space, and the log restarts with what follows.
+//! A flush that leaves no items makes all earlier data obsolete. The core that receives such a
+//! flush records the log's position and executes the flush. The snapshot thread then deletes the
+//! snapshots and the log up to that position, which needs no space, and the log restarts with the
+//! later records.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};

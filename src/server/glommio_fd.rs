@@ -1,4 +1,4 @@
-//! Passes descriptors to glommio, whose types can only be built from raw ones.
+//! Passes file descriptors to glommio, whose types can only be built from raw descriptors.
 #![allow(unsafe_code)]
 
 use std::io;

@@ -1,7 +1,7 @@
-//! Sends that wait for the log of writes, under `--fsync always`.
+//! Holds sends until the write-ahead log is synced, under `--fsync always`.
 //!
-//! What is held counts as being sent, so a connection or link has one send here at most, and the limits on what it
-//! may have in flight and collect meanwhile apply as they do to a slow network.
+//! A held send counts as in flight. So a connection or link has at most one send here, and its
+//! limits on in-flight and buffered output apply as on a slow network.
 
 use std::collections::VecDeque;
 

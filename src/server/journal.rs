@@ -1,8 +1,9 @@
-//! The thread that writes the log, and what the keeper of snapshots has to do with it.
+//! The thread that writes the write-ahead log, and the snapshot writer's handle to it.
 //!
-//! While the disk fails, the writer tries the same bytes again and again, and cores refuse writes. A node of a cluster
-//! stops instead: the others answer for it, which they would not as long as it is alive.
-//! For the same reason, a cluster node that starts on a full disk waits for space before it joins.
+//! While the disk fails, the thread keeps retrying the same bytes, and cores refuse writes. A
+//! cluster node stops instead, so that the other nodes serve its keys, which they would not do
+//! while it is alive. For the same reason, a cluster node that starts on a full disk waits for
+//! space before it joins.
 
 use std::io;
 use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
@@ -187,7 +188,8 @@ impl JournalHandle {
     fn run(&self) {
         self.shared.writer.get_or_init(std::thread::current);
         let (mut is_holding, mut whole_at) = (false, Instant::now());
-        // Transactions that overlap without end would keep everything from counting, and answers from leaving.
+        // Endlessly overlapping transactions would keep all writes from becoming durable, and
+        // replies from being sent.
         let fsync = self.shared.config.fsync;
         let patience = if fsync == Fsync::Always { Duration::ZERO } else { WRITE_EVERY };
         while !self.node.has_ended() {
@@ -254,7 +256,7 @@ impl JournalHandle {
                 break Ok(is_whole);
             }
             self.hold(&mut is_holding, true);
-            // Answers may wait for an earlier position.
+            // Replies may be waiting for an earlier position.
             let is_owed = writing.writer.whole() > writing.writer.synced();
             let syncs = is_owed && self.shared.config.fsync == Fsync::Always;
             if let Err(error) = self.write(&mut writing, syncs) {
@@ -284,7 +286,7 @@ impl JournalHandle {
         Ok(())
     }
 
-    /// Writes what was taken, and tells the cores how that has ended.
+    /// Writes the collected records, and reports the outcome to the cores.
     fn write(&self, writing: &mut Writing, syncs: bool) -> io::Result<()> {
         let (begun, writer) = (Instant::now(), &mut writing.writer);
         let is_needed = syncs && writer.unsynced_bytes() > 0;

@@ -1,14 +1,15 @@
-//! A core's links to the cores of other nodes, on its net ring beside the clients.
+//! A core's links: TCP connections to the cores of other nodes, on the same net ring as its
+//! clients.
 //!
-//! A turn's messages for a peer are collected in one buffer and leave as one frame with one send;
-//! while that is in flight the next frame is collected. Long messages leave in pieces beside it:
-//! [`flow`](ringlane_cluster::flow) decides what leaves when. Frames that arrive whole in a receive
-//! buffer are opened in place, others are reassembled first. After warm-up short messages cause no
+//! A turn's messages for a peer are collected in one buffer and sent as one frame; the next frame
+//! is collected while that send is in flight. Long messages are sent in pieces alongside, as
+//! scheduled by [`flow`](ringlane_cluster::flow). Frames that arrive whole in a receive buffer are
+//! opened in place; others are reassembled first. After warm-up, short messages cause no
 //! allocation: two buffers are swapped.
 //!
-//! The bytes queued for a peer are bounded: beyond, there is no room for requests, and the caller
-//! holds them until [`LinkTable::next_nonfull`] names the peer. A failed link is reported and
-//! dropped; the dialler re-establishes it.
+//! The bytes queued for a peer are bounded. At the limit the link accepts no requests, and the
+//! caller holds them until [`LinkTable::next_nonfull`] returns the peer. A failed link is reported
+//! and dropped; the dialler re-establishes it.
 
 use std::collections::{HashMap, VecDeque};
 use std::mem;
@@ -45,8 +46,8 @@ const TIMED_EVERY: u32 = 32;
 /// Bounds of a core's links.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LinkSettings {
-    /// Bytes queued or in flight to one peer, beyond which there is no room: for short requests,
-    /// long ones and long answers each.
+    /// Maximum bytes queued or in flight to one peer, separately for short requests, long requests
+    /// and long responses.
     pub queue_bytes_max: usize,
     /// Longest accepted message; the start of a longer one closes the link.
     pub message_bytes_max: usize,
@@ -79,7 +80,7 @@ pub(super) struct LostLink {
 #[derive(Debug)]
 pub(super) struct LinkTable {
     settings: LinkSettings,
-    /// For those who cannot go by the time of the turn.
+    /// For uses where the turn's cached time is not precise enough.
     clock: Clock,
     slots: Vec<Slot>,
     free: Vec<u32>,
@@ -93,9 +94,9 @@ pub(super) struct LinkTable {
     long_bytes: usize,
     arrivals: Arrivals<u32>,
     events: VecDeque<LinkEvent>,
-    /// Links that have denied a caller room.
+    /// Links that have refused a caller because they were full.
     refused: Vec<u32>,
-    /// Peers that have room again.
+    /// Peers that have capacity again.
     nonfull: VecDeque<Peer>,
     lost: Vec<LostLink>,
     /// Peers that sent forged, replayed or oversized frames, to be reported.
@@ -129,7 +130,7 @@ struct Link {
     long_bytes: usize,
     /// An incomplete frame.
     gathered: Vec<u8>,
-    /// A caller was denied room.
+    /// A caller was refused because the link was full.
     refused: bool,
     receiving: bool,
     in_flight: bool,
@@ -311,10 +312,10 @@ impl LinkTable {
         PeerBuffer::Open(link.sending.capacity())
     }
 
-    /// Whether a long answer to `peer` can be built now. If not, [`LinkTable::next_nonfull`] will
-    /// name the peer.
+    /// Whether a long response to `peer` can be built now. If not, [`LinkTable::next_nonfull`] will
+    /// return the peer later.
     pub(super) fn takes_long_reply(&mut self, peer: Peer) -> bool {
-        // Without a link the answer is lost and need not wait.
+        // Without a link the response is lost and need not wait.
         let Some(index) = self.find(peer) else { return true };
         let left = self.bytes_left();
         let link = self.slots[index as usize].link.as_deref_mut().expect("listed links exist");
@@ -340,7 +341,7 @@ impl LinkTable {
         self.settings.bytes_max.saturating_sub(self.long_bytes)
     }
 
-    /// A peer that has room again after a caller was denied it.
+    /// Returns a peer whose link refused a caller and has capacity again.
     pub(super) fn next_nonfull(&mut self) -> Option<Peer> {
         self.nonfull.pop_front()
     }
@@ -454,7 +455,7 @@ impl LinkTable {
         self.report_writable_peers();
     }
 
-    /// Names those peers for whom there was no room and is again.
+    /// Lists the peers whose links were full and have capacity again.
     fn report_writable_peers(&mut self) {
         if self.refused.is_empty() {
             return;
@@ -470,7 +471,7 @@ impl LinkTable {
         });
     }
 
-    /// Tells the peer what it may send of `class`, if it is time to.
+    /// Grants the peer credit to send messages of `class`, if a grant is due.
     fn give_credit(&mut self, index: u32, class: Class) {
         let refused = class == Class::Forward && self.arrivals.refuses_forwards();
         let link = self.link(index);

@@ -1,9 +1,9 @@
-//! Writes the log without ever blocking the thread that logs.
+//! Writes the server log without ever blocking the thread that logs.
 //!
-//! stderr may be a full pipe: a write would then block a core, or the executor that gossips, until
-//! the other members consider the node dead. So lines go into a bounded buffer and a dedicated
-//! thread writes them. A line that finds no room is dropped and counted, and the next one written
-//! reports the count.
+//! stderr may be a full pipe. A write would then block a core, or the executor that runs gossip,
+//! until the other members consider the node dead. So lines go into a bounded buffer and a
+//! dedicated thread writes them. A line that does not fit is dropped and counted, and the next
+//! written line reports the count.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -179,7 +179,7 @@ mod tests {
 
     use super::*;
 
-    /// A reader that takes what it is given when it is told to.
+    /// A log consumer that accepts output only when the test signals it.
     struct Gate {
         open: mpsc::Receiver<()>,
         written: mpsc::Sender<Vec<u8>>,

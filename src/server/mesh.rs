@@ -1,17 +1,20 @@
-//! The mesh between cores: carries requests to the owner of a key and answers back, in batches.
+//! The mesh: the queues that carry requests to the core that owns a key, and responses back, in
+//! batches.
 //!
 //! A core collects messages for each other core in a buffer and passes the whole buffer once per
-//! turn, so that each message is written once and read in place, and the cost of atomics and cache
-//! line transfers is paid per turn. Buffers are returned and reused. Refused: a byte ring, which
-//! copies each message twice more, and needs a special case for messages larger than the ring.
+//! turn. So each message is written once and read in place, and the cost of atomics and cache line
+//! transfers is paid per turn. Buffers are returned and reused. Rejected alternative: a byte ring,
+//! which copies each message twice more, and needs a special case for messages larger than the
+//! ring.
 //!
-//! Requests and answers travel separately so that two cores full of requests for each other can
-//! still answer: answers are always accepted, requests only if there is room for their answer.
+//! Requests and responses travel separately, so that two cores full of requests for each other can
+//! still respond. Responses are always accepted; a request is accepted only if there is capacity
+//! for its response.
 //!
 //! A core that publishes to a sleeping core wakes it with a message from net ring to net ring,
 //! which is submitted with the turn's sends and costs no extra system call; a running core is never
-//! disturbed. The control executor takes part in messages too, but has no net ring: it rings the core's
-//! doorbell, an eventfd that the core's ring watches, and is woken by one of its own.
+//! disturbed. The control executor exchanges messages too, but has no net ring: it rings the core's
+//! doorbell, an eventfd that the core's ring watches, and is woken by a doorbell of its own.
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
@@ -48,8 +51,8 @@ pub struct Mesh {
     interests: Arc<[Interest]>,
     sleepers: Vec<RawFd>,
     full: bool,
-    /// Bytes that this turn, which ends with [`Mesh::publish`], may still serve for other cores,
-    /// and accept of their answers.
+    /// Remaining byte budgets of this turn, which ends with [`Mesh::publish`]: for serving other
+    /// cores, and for accepting their responses.
     serve_bytes_left: usize,
     take_bytes_left: usize,
     core: u32,
@@ -120,10 +123,11 @@ pub fn build(
     (meshes, of_control)
 }
 
-/// Maximum bytes of requests and answers that a turn serves for other cores, and of answers that it
-/// accepts: copying them takes a good part of a millisecond. The rest waits for the next turn.
+/// Maximum bytes of requests and responses that a turn serves for other cores, and of responses
+/// that it accepts: copying them takes a good part of a millisecond. The rest waits for the next
+/// turn.
 const TURN_BYTES: usize = 256 << 10;
-/// An answer counts as this many bytes at least: this many are copied in the time that it takes.
+/// A response counts as at least this many bytes: handling it takes as long as copying this many.
 const REPLY_BYTES_MIN: usize = 128;
 /// Maximum requests of other cores per turn, including the work of their evictions and moves.
 const REQUESTS_PER_TURN: usize = 2048;
@@ -184,8 +188,8 @@ impl Mesh {
         self.interests[core as usize].wants(slot)
     }
 
-    /// Whether core `core` has clients that are told of changes of keys; subscribers only if there are `events`
-    /// for them.
+    /// Whether core `core` has clients that are notified of key changes. Subscribers count only if
+    /// `events` are enabled.
     pub fn wants_changes(&self, core: u32, events: bool) -> bool {
         self.interests[core as usize].wants_changes(events)
     }
@@ -196,7 +200,7 @@ impl Mesh {
         self.interests.iter().any(|interest| interest.wants_changes(events))
     }
 
-    /// Whether some core cannot keep up with telling its subscribers of changes.
+    /// Whether some core cannot keep up with its keyspace notifications.
     pub fn is_behind(&self) -> bool {
         self.interests.iter().any(Interest::is_behind)
     }
@@ -216,7 +220,7 @@ impl Mesh {
     }
 
     /// Publishes the messages collected since the last call; [`Mesh::next_sleeper`] lists the cores
-    /// to wake. Returns whether some had to stay for lack of room.
+    /// to wake. Returns whether some messages remain because a queue was full.
     pub fn publish(&mut self) -> bool {
         let mut behind = false;
         self.full = false;
@@ -235,8 +239,8 @@ impl Mesh {
                 || lane.is_behind();
             self.full |= peer.requests_out.staged_bytes() > self.staged_bytes_max;
         }
-        // What has no room there waits without keeping this core awake: the control executor tells when
-        // it has taken something.
+        // Messages that do not fit wait without keeping this core awake: the control executor
+        // signals when it has consumed some.
         if self.control_lane().publish() {
             self.doorbells[self.peers.len()].ring();
         }
@@ -260,9 +264,9 @@ impl Mesh {
             || !self.own.is_empty()
     }
 
-    /// Executes requests of other cores, as far as there is room for the answers, up to the turn's
-    /// limit. Answers of other nodes come later, through [`Mesh::reply`]. Returns the number of
-    /// requests.
+    /// Executes requests of other cores, while there is capacity for the responses, up to the
+    /// turn's limit. Responses from other nodes follow later, through [`Mesh::reply`]. Returns the
+    /// number of requests.
     pub fn serve(
         &mut self,
         engine: &mut Engine,
@@ -280,7 +284,7 @@ impl Mesh {
                 && !engine.is_saturated()
                 && requests_in.take()
             {
-                // Whoever asks may have begun to be told of changes just before.
+                // The requester may have enabled change notifications just before.
                 let events = engine.reports_events;
                 if !engine.shard.is_followed()
                     && self.interests.iter().any(|interest| interest.wants_changes(events))
@@ -309,12 +313,12 @@ impl Mesh {
         served
     }
 
-    /// Collects an answer for a core whose request was not answered at once.
+    /// Queues a response for a core whose request did not complete at once.
     pub fn reply(&mut self, core: u32, to: ReplyTo, response: &Response<'_>) {
         stage(&mut self.peer(core).replies_out, to, response);
     }
 
-    /// Delivers the answers of other cores, up to the turn's limit. Returns their number.
+    /// Delivers the responses from other cores, up to the turn's limit. Returns their number.
     pub fn replies(&mut self, mut take: impl FnMut(ReplyTo, &Response<'_>)) -> usize {
         let mut taken = 0;
         let left = &mut self.take_bytes_left;
@@ -360,7 +364,7 @@ impl Mesh {
         lane.as_mut().expect("the control executor is no core")
     }
 
-    /// Sends a message to the subscribers of core `core`, which tells `to` their number.
+    /// Sends a message to the subscribers of core `core`, which reports their number to `to`.
     pub fn publish_to(&mut self, core: u32, to: Option<ReplyTo>, publication: Publication) {
         let staged = self.waiting_messages(core);
         match staged.back_mut() {
@@ -369,8 +373,8 @@ impl Mesh {
         }
     }
 
-    /// Has the clients of core `core` be told of a change; with too many, that all keys have changed, unless
-    /// there are subscribers that have to hear of every one.
+    /// Notifies the clients of core `core` of a change. Too many changes collapse into "all keys
+    /// have changed", unless that core has subscribers, which must receive every change.
     pub fn notify_change(&mut self, core: u32, changed: &ChangedKey<'_>) {
         let has_listeners = self.interests[core as usize].has_listeners();
         let staged = self.waiting_messages(core);
@@ -388,14 +392,14 @@ impl Mesh {
         }
     }
 
-    /// Has the clients of core `core` be told that any key may have changed.
+    /// Notifies the clients of core `core` that any key may have changed.
     pub fn notify_all_changed(&mut self, core: u32) {
         let mut keys = ChangedKeys::default();
         keys.push_all();
         self.waiting_messages(core).push_back(CoreMessage::Changes(keys));
     }
 
-    /// Tells a connection of core `core` how many subscribers its message has had here.
+    /// Reports to a connection of core `core` how many subscribers its message has reached here.
     pub fn report_receivers(&mut self, core: u32, to: ReplyTo, receivers: u32) {
         let staged = self.waiting_messages(core);
         match staged.back_mut() {
@@ -412,7 +416,7 @@ fn is_turn_short(served: usize, engine: &Engine, work: u32) -> bool {
     served + (WORK_WEIGHT * work) as usize <= REQUESTS_PER_TURN
 }
 
-/// Collects an answer; returns its length in bytes.
+/// Queues a response and returns its length in bytes.
 #[inline]
 fn stage(replies_out: &mut Sender, to: ReplyTo, response: &Response<'_>) -> usize {
     let bytes = codec::encoded_response_bytes(response);

@@ -1,4 +1,5 @@
-//! The I/O shell around the pure crates: executors, sockets, clock, signals. Nowhere else.
+//! The server's I/O shell around the pure crates, and the only home of its executors, sockets,
+//! clock and signal handling.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;

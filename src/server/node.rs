@@ -61,7 +61,7 @@ pub struct Node {
     pub(super) recovered: Recovered,
     /// The stored data that it could not use.
     pub(super) stored: StoredData,
-    /// Its log of writes, if it has one.
+    /// The node's write-ahead log, if it has one.
     pub(super) journal: Option<Arc<SharedJournal>>,
     /// Its scripts and functions, if it runs any.
     pub(super) scripts: Option<Arc<ringlane_scripts::Scripts>>,
@@ -77,21 +77,21 @@ pub struct Node {
     pub(super) watchers: Watchers,
     knobs: Mutex<MemcachedKnobs>,
     log_limiter: Mutex<LogLimiter>,
-    /// Who may log in; `None` if nobody has to.
+    /// The users that may log in; `None` if no login is required.
     logins: Option<Mutex<Logins>>,
     /// Wakes the thread that verifies passwords.
     pub verification_wanted: Condvar,
     /// Counts changes of users and verified passwords.
     user_news: AtomicU64,
     audit: Mutex<AuditLog>,
-    /// Copied when it changes while somebody reads it, so that no core waits for a reader.
+    /// Copied on write while it has a reader, so that no core waits for a reader.
     slow_log: Mutex<Arc<SlowLog>>,
     /// Its threshold, which every turn reads.
     slow_micros: AtomicU64,
     stalls: Mutex<StallHistory>,
     /// The members of the cluster, as last published by the control executor.
     members: Mutex<Option<Arc<ClusterView>>>,
-    /// What clients of Redis' cluster mode are told of them.
+    /// The slot map of the members, for Redis Cluster clients.
     slot_map: Mutex<Option<Arc<SlotMap>>>,
     verbosity: AtomicU32,
     /// Wrong logins and refused requests on the admin port that no core has counted yet.
@@ -105,7 +105,8 @@ pub struct Node {
     hurried: AtomicBool,
     stopping: AtomicBool,
     stopping_since_millis: AtomicU64,
-    /// Its cores go on, even without clients, until other nodes have been told that it stops.
+    /// The cores keep running, even without clients, until other nodes have been notified that this
+    /// node stops.
     owes_goodbye: AtomicBool,
     ended: AtomicBool,
     superseded_by: OnceLock<SocketAddr>,
@@ -251,7 +252,7 @@ impl Node {
         line: fmt::Arguments<'_>,
     ) {
         let now = self.clock.now();
-        // A line below the log level does not use up the allowance.
+        // A line below the log level does not count against the rate limit.
         if log::log_enabled!(level) && self.log_limiter().admits(kind, source, now) {
             let fields =
                 fields.iter().map(|(name, value)| (*name, Value::from_dyn_display(*value)));
@@ -274,12 +275,12 @@ impl Node {
         self.log_limiter.lock().expect("a panic ends the process")
     }
 
-    /// Who may log in; `None` if nobody has to.
+    /// The users that may log in; `None` if no login is required.
     pub fn logins(&self) -> Option<MutexGuard<'_, Logins>> {
         self.logins.as_ref().map(|logins| logins.lock().expect("a panic ends the process"))
     }
 
-    /// Tells all cores that users have changed, or a password has been verified.
+    /// Notifies all cores that users have changed, or a password has been verified.
     pub fn announce_user_news(&self) {
         self.user_news.fetch_add(1, Ordering::SeqCst);
         self.doorbells.iter().for_each(Doorbell::ring);
@@ -330,7 +331,8 @@ impl Node {
         source: Option<IpAddr>,
         why: LoginRefusal,
     ) {
-        // Only the name of a user is kept: somebody may have put the password in its place.
+        // Only the name of an existing user is recorded: a client may have sent its password as the
+        // name.
         let is_known = self.logins().is_some_and(|it| it.users().named(name).is_some());
         let user = if is_known { name.into() } else { Box::default() };
         self.audit().record(
@@ -364,7 +366,7 @@ impl Node {
         self.members.lock().expect("a panic ends the process").clone()
     }
 
-    /// What clients of Redis' cluster mode are told; `None` without a cluster, or such clients.
+    /// The slot map for Redis Cluster clients; `None` without a cluster, or without such clients.
     pub fn slot_map(&self) -> Option<Arc<SlotMap>> {
         self.slot_map.lock().expect("a panic ends the process").clone()
     }
@@ -391,13 +393,13 @@ impl Node {
         log::set_max_level(shown);
     }
 
-    /// What subscribers are told of changed keys, as Redis does.
+    /// The enabled classes of keyspace notifications, as in Redis.
     #[inline]
     pub fn keyspace_events(&self) -> KeyspaceEvents {
         KeyspaceEvents::from_bits(self.keyspace_events.load(Ordering::Relaxed))
     }
 
-    /// Whether subscribers are told of changed keys at all.
+    /// Whether subscribers are notified of any key changes.
     #[inline]
     pub fn reports_events(&self) -> bool {
         self.keyspace_events().are_enabled() || self.config.notifications.change_channel.is_some()
@@ -420,7 +422,7 @@ impl Node {
         self.control_bell().ring();
     }
 
-    /// Whether the node leaves and nobody has told it to stop since.
+    /// Whether the node is leaving and has not been asked to stop since.
     pub fn is_draining(&self) -> bool {
         self.draining.load(Ordering::SeqCst)
     }
@@ -451,7 +453,7 @@ impl Node {
         self.leaving.load(Ordering::SeqCst) || self.is_stopping()
     }
 
-    /// Tells all cores to stop.
+    /// Signals all cores to stop.
     pub fn stop(&self) {
         if !self.stopping.swap(true, Ordering::SeqCst) {
             let now = self.clock.uptime().as_millis() as u64;
@@ -460,7 +462,7 @@ impl Node {
         self.doorbells.iter().for_each(Doorbell::ring);
     }
 
-    /// Notes whether other nodes are still to be told that this one stops.
+    /// Records whether other nodes are still to be notified that this node stops.
     pub fn set_owes_goodbye(&self, owes: bool) {
         self.owes_goodbye.store(owes, Ordering::SeqCst);
         self.doorbells.iter().for_each(Doorbell::ring);

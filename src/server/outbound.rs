@@ -1,4 +1,4 @@
-//! The ways out of a core: to other cores over the mesh, to other nodes over links.
+//! A core's outgoing paths: the mesh to other cores, and the links to other nodes.
 
 use super::connection_memory::{Charge, ConnectionMemory, UNCOUNTED_BYTES};
 use super::core_message::{CoreMessage, ReplyTo};

@@ -1,7 +1,7 @@
-//! A file at a well-known path that shows that this node runs: its pid file, its unix socket.
+//! A file at a well-known path that belongs to the running node: its pid file or its unix socket.
 //!
-//! It is removed when the node stops, but only if it is still the node's own: a successor started
-//! meanwhile may have replaced it.
+//! The file is removed when the node stops, but only if it is still the node's own: a successor
+//! started meanwhile may have replaced it.
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;

@@ -1,4 +1,4 @@
-//! Unprocessed input of one connection.
+//! Buffers the unprocessed input of one connection.
 //!
 //! Consumed bytes are only counted, and their memory is reclaimed once they exceed the rest: a
 //! client may send megabytes at once that are consumed piece by piece, and moving the rest forward

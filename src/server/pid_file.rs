@@ -1,9 +1,9 @@
-//! The file with the process id (`--pid-file`).
+//! Writes the pid file (`--pid-file`).
 //!
-//! It is written under a temporary name and then linked into place in one step, so that readers
-//! never see half of it and no symbolic link redirects the write. The process that wrote it holds a
-//! lock on it: an unlocked file is left over from a dead process, whatever number it holds, and is
-//! replaced. A file that holds anything other than a process id is not touched.
+//! The file is written under a temporary name and then linked into place atomically, so that
+//! readers never see a partial file and no symbolic link redirects the write. The writing process
+//! holds a lock on the file: an unlocked file is left over from a dead process, whatever number it
+//! holds, and is replaced. A file that holds anything other than a process id is not touched.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};

@@ -91,9 +91,11 @@ impl Activity {
     }
 }
 
-/// Recent share of arrivals soon enough that polling would have caught them. Refused: the average
-/// time between arrivals, in which one long pause outweighs many short ones, and a sleeping core
-/// sees longer ones: it never resumed polling on a machine where other work caused pauses.
+/// Recent share of arrivals that came soon enough for polling to catch them.
+///
+/// Rejected alternative: the average time between arrivals. One long pause outweighs many short
+/// ones, and a sleeping core sees longer pauses, so a core never resumed polling on a machine where
+/// other work caused pauses.
 #[derive(Default)]
 struct HitRate {
     /// In 256ths.

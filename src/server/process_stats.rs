@@ -19,13 +19,14 @@ pub(super) fn read(uptime: Duration) -> ProcessStats {
     }
 }
 
-/// The same with the figures that may need the disk, which no core waits for.
+/// Also reads the statistics that may need disk access, for which no core may wait.
 pub(super) fn read_with_files(node: &Node) -> ProcessStats {
     let set_aside_bytes = node.stored.sets().iter().map(|set| set.bytes).sum();
     ProcessStats { set_aside_bytes, ..read(node.clock.uptime()) }
 }
 
-/// The kernel answers from counters, without a look at the pages. `None` without `/proc` or a free descriptor.
+/// The kernel reports these values from counters, without walking the pages. `None` without `/proc`
+/// or a free descriptor.
 fn resident() -> Option<Resident> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let bytes = |name: &str| {

@@ -1,4 +1,5 @@
-//! The `ringlane` program around the server: its log, the startup checks and its exit code.
+//! Runs the server as the `ringlane` executable: sets up logging, runs the startup checks and
+//! chooses the exit code.
 
 use std::error::Error;
 use std::io::{IsTerminal, Write};

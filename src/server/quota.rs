@@ -1,7 +1,8 @@
-//! What an address or a user has in use on all cores of a node.
+//! Tracks the quota usage of each client address and user across all cores of a node.
 //!
-//! Only connections with a quota touch these counters, so the others share nothing. Refused: an equal part of
-//! the quota for each core, since a client does not choose the cores of its connections.
+//! Only connections with a quota touch these counters, so other connections share nothing. Rejected
+//! alternative: an equal part of the quota for each core, since a client does not choose the cores
+//! of its connections.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -20,11 +21,11 @@ const DEBT_MAX: Duration = Duration::from_secs(60);
 const OWNERS_KEPT: usize = 64;
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// Who has a quota.
+/// The address or user to which a quota applies.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) enum Owner {
     Address(IpAddr),
-    /// A name and its rate: with another rate the user begins anew.
+    /// A user name and its rate limit: a changed rate starts a fresh account.
     User(Box<[u8]>, Option<NonZeroU32>),
 }
 

@@ -1,7 +1,7 @@
-//! Which connections a core has to look at, and for what.
+//! The ready lists: the connections on which a core has work to do, by kind of work.
 //!
-//! Nothing visits all connections: each event lists the one it concerns, once, and the end of the turn
-//! works through the lists.
+//! A turn never visits all connections. Each event lists its connection, once, and the end of the
+//! turn processes the lists.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,7 @@ pub(super) struct ReadyLists {
     pub(super) dirty: Vec<u32>,
     /// Those of them that must wait for the next turn.
     pub(super) postponed: Vec<u32>,
-    /// Those whose answers wait for others of the same batch, still on other cores.
+    /// Connections whose replies wait for the rest of their batch, which is still on other cores.
     pub(super) deferred: Vec<u32>,
     /// Those whose receive has ended, for lack of buffers or because it is time for the next one.
     pub(super) starved: Vec<u32>,

@@ -1,7 +1,9 @@
-//! What the cores of a cluster's node have loaded, until it joins its cluster.
+//! Holds the recovery metadata of the data that a cluster node has loaded, until the node joins its
+//! cluster.
 //!
-//! Whatever loads records (a snapshot, the log, memory that has survived) notes their provenance here. Each core then
-//! takes it over, and when the last one has, the cluster driver starts and hands it to the governor.
+//! Recovery metadata says which cluster the data belongs to and how current it is. Each loader
+//! (snapshot, write-ahead log, warm restart) records it here. Each core then adopts it, and after
+//! the last core the cluster driver starts and hands it to the cluster manager.
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -10,7 +12,7 @@ use ringlane_engine::Engine;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::Reader;
 
-/// The provenance of all that a node has loaded.
+/// The recovery metadata of all data that a node has loaded.
 #[derive(Debug, Default)]
 pub(super) struct Recovered(Mutex<State>);
 
@@ -47,13 +49,15 @@ impl Recovered {
         self.state().is_partial = true;
     }
 
-    /// Records of this provenance are lost, and nothing as new will be loaded.
+    /// Records that data with this recovery metadata is lost, and that nothing equally recent will
+    /// be loaded.
     pub(super) fn note_lost(&self, recovery_metadata: RecoveryMetadata) {
         self.state().lost = Some(recovery_metadata);
     }
 
-    /// The log has been replayed behind what was loaded, and these `marks` take the place of its provenance. It lacks
-    /// the tombstones that that lacked, and those before `horizon`.
+    /// Replaces the recovery metadata with `marks` after the log has been replayed on top of the
+    /// loaded data. The result lacks the tombstones that the loaded data lacked, and those before
+    /// `horizon`.
     pub(super) fn renew<'m>(&self, marks: impl Iterator<Item = &'m Vec<u8>>, horizon: Instant) {
         let before = std::mem::take(&mut *self.state()).recovery_metadata;
         marks.for_each(|mark| self.add(mark));
@@ -71,7 +75,8 @@ impl Recovered {
         state.fault.or(is_unknown.then_some("the cluster that it belongs to is unknown"))
     }
 
-    /// Hands a core the provenance of what it has loaded. It drops that if it cannot be used.
+    /// Hands a core the recovery metadata of its loaded data. The core drops the data if it is
+    /// unusable.
     pub(super) fn finish(&self, engine: &mut Engine, now: Instant) {
         let mut state = self.state();
         let State { recovery_metadata, fault, is_partial, lost, cores_done } = &mut *state;
@@ -115,7 +120,7 @@ impl Recovered {
         self.state().cores_done == core_count
     }
 
-    /// The provenance of what the cores hold, once they have finished.
+    /// Takes the recovery metadata of the cores' data, once the cores have finished loading.
     pub(super) fn take(&self) -> Option<RecoveryMetadata> {
         self.state().recovery_metadata.take()
     }

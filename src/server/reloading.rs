@@ -1,4 +1,5 @@
-//! Work that takes too long for a core: reading settings, users and certificates again, verifying passwords.
+//! Background threads for work that is too slow for a core: reloading settings, users and
+//! certificates, and verifying passwords.
 
 use std::io;
 use std::path::Path;
@@ -14,8 +15,8 @@ use ringlane_sys::users_file::{read_users, verifies};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;
 
-/// Has the files read again, by threads of their own: a file system can take long to answer, and
-/// whoever delivers signals must hear the next one.
+/// Reloads the files on dedicated threads: a file system can be slow to respond, and the signal
+/// thread must be ready for the next signal.
 #[derive(Debug)]
 pub(super) struct Reloading {
     users: SyncSender<()>,
@@ -82,7 +83,7 @@ impl Node {
         }
     }
 
-    /// Reads the TLS files whenever they change or somebody asks for it, forever.
+    /// Reloads the TLS files whenever they change or a reload is requested, forever.
     fn poll_certificates(&self) {
         let Some(tls) = &self.tls else { return };
         loop {
@@ -115,8 +116,8 @@ impl Node {
         Some((file.path.as_deref()?, &file.users))
     }
 
-    /// Reads the file of users when somebody asks for it, or when it has changed and then stayed as it is for a
-    /// while: half a file would close the connections of the other half.
+    /// Reloads the users file on request, or when it has changed and then stayed unchanged for a
+    /// while: a half-written file would close the connections of the missing users.
     fn poll_users(&self, requests: &Receiver<()>) {
         let Some((path, users)) = self.users_file() else { return };
         let (mut read, mut seen, mut listed) = (None, stamp(path), users.clone());

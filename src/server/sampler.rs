@@ -1,6 +1,8 @@
-//! Measures how long commands take: a batch of input now and then, whose time its commands share.
+//! Samples command execution time: occasionally times one batch of input, and divides the time
+//! among its commands.
 //!
-//! Refused: every so manieth batch, since on a node with little to do rare commands would never be measured.
+//! Rejected alternative: sampling every Nth batch, since rare commands would never be measured on a
+//! lightly loaded node.
 
 use std::time::{self, Duration};
 

@@ -1,6 +1,8 @@
-//! What scripts need of the world: a clock, a seed, and a file beside the snapshots for the libraries of functions.
+//! Provides Lua scripts with a clock and a seed, and persists the FUNCTION libraries in a file
+//! beside the snapshots.
 //!
-//! That file is written with each snapshot. A node with a log of writes also has a thread write it after each change.
+//! The file is written with each snapshot. On a node with a write-ahead log, a thread also writes
+//! it after each change.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -14,7 +16,7 @@ use std::time::Instant;
 use ringlane_config::Config;
 use ringlane_scripts::{ScriptSettings, Scripts};
 
-/// It holds what FUNCTION DUMP answers.
+/// The file that holds the payload of FUNCTION DUMP.
 pub(super) const LIBRARIES: &str = "libraries";
 
 /// The scripts of a node that runs any.
@@ -84,7 +86,7 @@ pub(super) fn keep(scripts: &Arc<Scripts>, config: &Config) -> Result<(), String
 
 /// Writes the libraries to the directory of snapshots, in place of those that are there.
 pub(super) fn save(scripts: &Scripts, directory: &Path) -> io::Result<()> {
-    // Whoever writes last must have dumped last.
+    // The last thread to write must be the last to have dumped.
     static WRITING: Mutex<()> = Mutex::new(());
     let _alone = WRITING.lock().expect("a panic ends the process");
     let unfinished = directory.join(LIBRARIES).with_extension("new");

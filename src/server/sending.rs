@@ -1,4 +1,5 @@
-//! The end of a core's turn: sends what is due, arms receives, closes what is finished.
+//! The end of a core's event-loop iteration: sends due replies, arms receives and closes finished
+//! connections.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -11,31 +12,35 @@ use super::held_sends::HeldSends;
 use ringlane_sys::net_ring::{NetRing, SEND_BYTES_MAX, SendBuffer, SendOutcome, Token};
 use ringlane_types::time::Instant;
 
-/// Answers longer than this often do not fit into the socket buffer. They leave after the others.
+/// Replies longer than this often do not fit into the socket buffer. They are sent after the
+/// others.
 const SENT_AT_ONCE_BYTES_MAX: usize = 64 << 10;
 /// Maximum bytes sent per turn: the kernel copies them before it does anything else, at a few
 /// gigabytes per second. The rest is sent in the next turns.
 const TURN_SEND_BYTES: usize = 1 << 20;
-/// The same while clients get short answers, which wait for it. Turns that send less cost more CPU.
+/// The same limit while clients get short replies, which wait for the copying. Turns that send less
+/// cost more CPU.
 const TURN_SEND_BYTES_BESIDE_SHORT: usize = 256 << 10;
-/// For so long after a short answer another one is expected.
+/// For this long after a short reply, another short reply is expected.
 const SHORT_EXPECTED: Duration = Duration::from_millis(100);
-/// Answers up to this length are exempt from that limit.
+/// Replies up to this length are exempt from the limit per turn.
 const SENT_IN_ANY_TURN_BYTES: usize = 4 << 10;
-/// How long a turn closes connections: each takes from several microseconds to a good part of a
-/// millisecond, as much as there is to free, and whoever has many can end all of them at once.
+/// Time per turn for closing connections. A close takes from several microseconds to a good part of
+/// a millisecond, depending on how much there is to free, and a client with many connections can
+/// end all of them at once.
 const CLOSING_PER_TURN: Duration = Duration::from_micros(200);
-/// Sends that have waited for the log of writes and start in one turn: the kernel takes some microseconds for each.
+/// Maximum sends started per turn after waiting for the write-ahead log: the kernel takes some
+/// microseconds for each.
 const RELEASED_PER_TURN: usize = 64;
 
-/// Sends the answers of a core's connections.
+/// Sends the replies of a core's connections.
 pub(super) struct Sending {
     /// Long outputs, and their next byte: they leave in several sends, each after the short ones of
     /// its turn.
     long: VecDeque<(Token, SendBuffer, usize)>,
     /// Bytes that this turn may still send.
     bytes_left: usize,
-    /// When the last answer that is not long was sent.
+    /// When the last short reply was sent.
     short_sent: Instant,
     held: HeldSends,
     /// Longer outputs are not sent at once. It is 0 while sends are held, so the usual way has no question more.
@@ -74,9 +79,9 @@ impl Sending {
             SendOutcome::Failed(_) => connection.life.advance(Life::Aborted),
         }
         connection.out.sent();
-        // A client that waited long for an answer, or took long to read it, has only now become
-        // idle. Not recorded as an arrival, since the poll policy counts connections with arrivals
-        // per millisecond.
+        // A client that waited long for a reply, or took long to read it, has only now become idle.
+        // Not recorded as an arrival, since the poll policy counts connections with arrivals per
+        // millisecond.
         if now.since(connection.last_active) >= Duration::from_secs(1) {
             connection.last_active = now;
         }
@@ -162,8 +167,8 @@ impl Sending {
         self.send_long(core, net);
     }
 
-    /// Starts sends that have waited for no more than `synced` of the log of writes. Those of this turn wait `until` a
-    /// position, if any.
+    /// Starts the held sends whose position in the write-ahead log is at most `synced`. This turn's
+    /// sends wait for position `until`, if it is set.
     pub(super) fn release(
         &mut self,
         synced: u64,
@@ -205,7 +210,8 @@ impl Sending {
         }
     }
 
-    /// Sends what a connection's layer makes of its answers. If that is nothing the layer is broken. False if it is held.
+    /// Passes a connection's replies through its layer and sends the result. An empty result means
+    /// that the layer is broken. False if the send is held.
     #[cold]
     fn start_through_layer(&mut self, core: &mut CoreState, index: u32, net: &mut NetRing) -> bool {
         let connection = core.connections.at(index);

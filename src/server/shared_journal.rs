@@ -1,11 +1,13 @@
-//! The log of writes: what the cores share with the thread that writes it.
+//! The state of the write-ahead log that the cores share with its writer thread.
 //!
-//! A core hands over the records of each turn through a lane of its own, and takes no lock and touches no disk for it.
-//! The writer takes all that waits, writes it with one call and syncs it with another, so the longer a sync takes, the
-//! more writes share it. `journal.rs` is that thread's side; what a core does is in `worker/journaling.rs`, the replay
-//! in `snapshots/replaying.rs`.
+//! A core hands over the records of each turn through a lane of its own, without taking a lock or
+//! touching the disk. The writer takes all queued records, writes them with one call and syncs them
+//! with another, so the longer a sync takes, the more writes share it (group commit). The writer's
+//! side is in `journal.rs`, a core's side in `worker/journaling.rs`, and the replay in
+//! `snapshots/replaying.rs`.
 //!
-//! Neither waits for the other. Whoever is about to sleep says so and looks once more, and the other one wakes it.
+//! Neither side waits for the other. A thread that is about to sleep announces it and checks once
+//! more, and the other side wakes it.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, fence};

@@ -1,5 +1,6 @@
-//! How anybody in a node asks for a snapshot and learns what has become of it, without waiting for the disk: the
-//! lock is held only to read or change a few numbers.
+//! Lets any thread of a node request a snapshot and read the outcome, without waiting for the disk.
+//!
+//! The lock is held only to read or change a few numbers.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Condvar, Mutex, MutexGuard};
@@ -10,13 +11,13 @@ use ringlane_metrics::stats::persistence::SnapshotStatus;
 #[derive(Debug, Default)]
 pub(super) struct SharedSnapshots {
     state: Mutex<State>,
-    /// Wakes the keeper.
+    /// Wakes the snapshot writer.
     pub(super) wanted: Condvar,
     /// Clients have written too many keys to go on while a snapshot is loaded.
     pub(super) is_overrun: AtomicBool,
 }
 
-/// What the keeper changes as it goes.
+/// The state that the snapshot writer updates as it works.
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) status: SnapshotStatus,
@@ -51,7 +52,8 @@ impl SharedSnapshots {
         state.is_wanted || state.begun > state.ended
     }
 
-    /// Asks for one, after that which is under way. All who ask meanwhile share it.
+    /// Requests a snapshot, to start after any snapshot in progress. All requests made in the
+    /// meantime share the new snapshot.
     pub(super) fn request(&self) -> SaveTicket {
         let mut state = self.state();
         state.is_wanted = true;

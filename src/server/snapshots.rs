@@ -1,11 +1,14 @@
-//! Snapshots of a node: loaded before it serves, taken while it does and when it has stopped.
+//! Loads a snapshot before the node serves, and takes snapshots while it serves and when it has
+//! stopped.
 //!
-//! No core touches the disk. One thread, the keeper, decides when a snapshot is due, gives the cores their orders and
-//! writes the batches of records that they hand it; threads that read and route records feed them at the start.
-//! `directory` knows the files, `loading` and `saving` are the keeper's side, `core` is that of a core.
+//! No core touches the disk. One thread, the snapshot writer, decides when a snapshot is due,
+//! instructs the cores and writes the batches of records that they hand over. At startup, other
+//! threads read records and route them to the cores. `directory` manages the files, `loading` and
+//! `saving` are the snapshot writer's side, and `core` is a core's side.
 //!
-//! Refused: a fork, which doubles the memory that is written to meanwhile and stops all cores for its page tables;
-//! writes through each core's own ring, which would put checksums and compression into its turns.
+//! Rejected alternatives: a fork, which doubles the memory that is modified meanwhile and stops all
+//! cores to copy the page tables; writes through each core's own ring, which would put checksums
+//! and compression into the core's turns.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -46,10 +49,11 @@ use self::core::Order;
 use retention::Retention;
 use saving::Unsaved;
 
-/// How soon the keeper notices that the node stops.
+/// How soon the snapshot writer notices that the node is stopping.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// The keeper of a node's snapshots. Cores wait for it before they serve, and before they end.
+/// The thread that loads and writes a node's snapshots. Cores wait for it before they serve, and
+/// before they exit.
 pub(super) struct SnapshotWriter {
     config: SnapshotConfig,
     directory: SnapshotDirectory,
@@ -62,16 +66,18 @@ pub(super) struct SnapshotWriter {
     orders: Vec<Sender<Order>>,
     /// Has no messages: it ends when all cores have stopped serving.
     serving: Receiver<()>,
-    /// On a node that logs its writes: where, until the log has been replayed; then who writes it.
+    /// With a write-ahead log: the log's directory until the log has been replayed, and then its
+    /// writer.
     journal_directory: Option<JournalDirectory>,
     journal: Option<Arc<JournalHandle>>,
 }
 
 impl SnapshotWriter {
-    /// The keeper of a node that takes snapshots, with its directory, and the part of each core.
+    /// Opens the snapshot directory, if the node takes snapshots. Returns the snapshot writer and
+    /// each core's part.
     ///
     /// # Errors
-    /// A sentence that says why it cannot be used.
+    /// A message that says why the directory cannot be used.
     pub(super) fn open(config: &Config) -> Result<(Option<Self>, IntoIter<CoreSnapshots>), String> {
         let cores = config.core_count();
         let journal_directory =
@@ -182,8 +188,8 @@ impl SnapshotWriter {
         false
     }
 
-    /// Records limits that have risen, so that the next start can tell a lower limit from ordinary
-    /// eviction.
+    /// Records limits that have risen, so that the next start can distinguish a lower limit from
+    /// ordinary eviction.
     fn record_limits(&mut self, node: &Node) {
         let limits = self.limits.max_each(verdict::limits(&node.settings()));
         if std::mem::replace(&mut self.limits, limits) != limits
@@ -194,7 +200,8 @@ impl SnapshotWriter {
         }
     }
 
-    /// Takes a snapshot, and tells those who wait for it. One that gives way to the last one is no failure.
+    /// Takes a snapshot, and publishes the outcome to its requesters. A snapshot that is superseded
+    /// by the final snapshot is not a failure.
     fn attempt(&mut self, node: &Node, is_final: bool) -> Result<(), String> {
         let mut state = shared(node).state();
         (state.is_wanted, state.begun) = (false, state.begun + 1);

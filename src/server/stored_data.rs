@@ -1,5 +1,5 @@
-//! What happens to stored data that the node cannot use: the node refuses to run, or it sets the
-//! files aside and reports them until the operator removes them.
+//! Handles stored data that the node cannot use: the node either refuses to run, or sets the files
+//! aside and reports them until the operator removes them.
 
 use std::io;
 use std::path::{Path, PathBuf};

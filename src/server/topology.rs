@@ -1,4 +1,4 @@
-//! The description of this node and its cluster in HELLO.
+//! Builds the topology of this node and its cluster for the compact protocol's HELLO reply.
 
 use super::node::Node;
 use ringlane_cluster::link::ClientEndpoint;

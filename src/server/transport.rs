@@ -1,11 +1,11 @@
-//! What stands between the bytes on a connection's socket and those of its protocol.
+//! The transport of a connection: plain, or a layer such as TLS between the socket and the
+//! protocol.
 //!
-//! On a plain connection that is nothing: requests are parsed where they were received, and long values
-//! are sent from where they lie. Otherwise a [`Layer`], such as one that encrypts, transforms the bytes in both
-//! directions.
+//! On a plain connection, requests are parsed in the receive buffer, and long values are sent
+//! directly from their items. Otherwise a [`Layer`] transforms the bytes in both directions.
 //!
-//! Refused: a layer for plain connections, too, whose bytes it would copy; and a type parameter of the
-//! connection, which would double the code of a core.
+//! Rejected alternatives: a layer for plain connections too, which would copy their bytes; a type
+//! parameter on the connection, which would double the code of a core.
 
 use std::mem;
 
@@ -19,8 +19,8 @@ mod scrambler;
 #[cfg(test)]
 mod tests;
 
-/// Maximum bytes of answers that pass through a layer at once: what transforming them takes holds up the
-/// other connections.
+/// Maximum reply bytes that pass through a layer at once: transforming them delays the other
+/// connections.
 const PASSED_BYTES_MAX: usize = 256 << 10;
 
 /// What a connection has below its protocol.
@@ -32,14 +32,14 @@ pub(super) enum Transport {
     Layered(Box<Layered>),
 }
 
-/// A layer, and the answers that pass through it.
+/// A layer, and the replies that are passing through it.
 #[derive(Debug)]
 pub(super) struct Layered {
     pub(super) layer: Box<dyn Layer>,
     replies: SendBuffer,
     /// How many of their bytes have passed.
     passed_bytes: usize,
-    /// It was told that the connection closes.
+    /// The layer has been notified that the connection is closing.
     has_ended: bool,
 }
 
@@ -83,7 +83,7 @@ impl Transport {
         }
     }
 
-    /// Whether a layer has something to send besides new answers.
+    /// Whether a layer has something to send besides new replies.
     #[inline]
     pub(super) fn has_output(&self) -> bool {
         match self {
@@ -118,7 +118,8 @@ impl Transport {
         }
     }
 
-    /// The answers that have not wholly passed, of a connection that ends.
+    /// Returns the replies of a closing connection that have not passed through the layer
+    /// completely.
     pub(super) fn into_replies(self) -> Option<SendBuffer> {
         match self {
             Self::Plain => None,
@@ -132,8 +133,9 @@ impl Layered {
         self.replies.len() - self.passed_bytes
     }
 
-    /// Appends what is due to `wire`. If all earlier answers have passed, those that `take` gives come next.
-    /// Returns answers that have wholly passed, to be released.
+    /// Appends the pending output to `wire`. If all earlier replies have passed through the layer,
+    /// `take` supplies the next replies. Returns the replies that have passed completely, for the
+    /// caller to release.
     pub(super) fn pass(
         &mut self,
         take: impl FnOnce() -> SendBuffer,
@@ -155,7 +157,8 @@ impl Layered {
         Some(mem::take(&mut self.replies))
     }
 
-    /// Tells the layer that the connection closes. True if it has a last word, to be sent first.
+    /// Notifies the layer that the connection is closing. True if the layer has final bytes to send
+    /// first.
     pub(super) fn end(&mut self) -> bool {
         if mem::replace(&mut self.has_ended, true) {
             return false;

@@ -1,10 +1,11 @@
-//! The unix socket for clients (`--unix-socket`), and what may already exist at its path.
+//! Opens the unix socket for clients (`--unix-socket`), and handles a file that already exists at
+//! its path.
 //!
-//! A socket file outlives its process; one without a listener is replaced, one with a listener
-//! never. The kernel destroys the rings of a killed process only after the process has ended, and
-//! until then its socket still accepts: startup waits a moment for that (see [`super::preflight`]).
-//! A lock on the directory makes checking and replacing one step for processes that start at the
-//! same time.
+//! A socket file outlives its process. A socket without a listener is replaced; a socket with a
+//! listener never is. The kernel destroys the rings of a killed process only after the process has
+//! ended, and until then its socket still accepts, so startup waits a moment (see
+//! [`super::preflight`]). A lock on the directory makes the check and the replacement atomic for
+//! processes that start at the same time.
 
 use std::fs::{self, File};
 use std::io;
@@ -43,7 +44,7 @@ pub(super) fn occupant(path: &Path) -> Occupant {
         Ok(there) if !there.file_type().is_socket() => return Occupant::NoSocket,
         Ok(_) => {}
     }
-    // Non-blocking: a stopped listener with a full backlog would never answer.
+    // Non-blocking: a stopped listener with a full backlog would never respond.
     let connect = || {
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
@@ -134,7 +135,7 @@ mod tests {
         let scratch = TestDirectory::new("unix-socket-full");
         let path = scratch.path("r.sock");
         let (_socket, _owned) = listen(&at(&path), 1).expect("nobody listens");
-        // Each look leaves a connection that nobody accepts.
+        // Each probe leaves a connection that is never accepted.
         assert!((0..5).all(|_| occupant(&path) == Occupant::Living));
         let path = scratch.path("datagrams");
         let _datagrams = UnixDatagram::bind(&path).expect("a socket");

@@ -1,10 +1,12 @@
-//! Decides whether a core sleeps until several requests have arrived, rather than the first.
+//! Decides whether a core sleeps until several requests have arrived, rather than waking for the
+//! first.
 //!
-//! A core that is far from saturated is woken for nearly every request, and wakes its client for every answer.
-//! Handling a few together saves both, and delays the first of them. So a core waits only for as many as have
-//! lately arrived in half of `--gather`, and only for a small part of its active connections: the others may
-//! be waiting for these answers. It does not wait while it works with other cores or nodes, since a request
-//! would wait at each hop.
+//! A core that is far from saturated is woken for nearly every request, and wakes its client for
+//! every reply. Handling a few requests together saves both wakeups, but delays the first request.
+//! So a core waits only for as many requests as have recently arrived in half of `--gather`, and
+//! only for a small part of its active connections: the others may be waiting for these replies. A
+//! core does not wait while it works with other cores or nodes, since a request would wait at each
+//! hop.
 
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ pub(super) struct Effort {
     pub(super) at: Instant,
     /// Its CPU time.
     pub(super) busy: Duration,
-    /// Requests that it has sent to other cores, or answered for them.
+    /// Requests that the core has sent to other cores, or served for them.
     pub(super) shared_requests: u64,
 }
 

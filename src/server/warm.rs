@@ -1,11 +1,13 @@
-//! Warm restart: the shards of a node lie in one file of memory, which the next process maps and goes on with.
+//! Warm restart: a node's shards live in one memory file, which the next process maps and continues
+//! to use.
 //!
-//! Before the cores start, the file that the last process has left is judged by its header
-//! ([`MemoryHeader::judge`]): its items stay where they are, are stored anew in another file (`reinserting`), or are
-//! `unusable`. Then each core looks at its own part (`core`); what makes a part usable is the shard's business. `holder`
-//! knows who keeps the file, `marks` whether it is stale.
+//! Before the cores start, the header of the previous process's file decides
+//! ([`MemoryHeader::judge`]) whether the items stay in place, are copied into a new file
+//! (`reinserting`), or are `unusable`. Then each core checks its own part (`core`); the shard
+//! decides whether a part is usable. `holder` keeps the file between processes, and `marks` detects
+//! a stale file.
 //!
-//! Refused: a file for each core, of which some could be older than others.
+//! Rejected alternative: a file per core, since some files could be older than others.
 
 use std::fs::File;
 use std::io;
@@ -54,7 +56,7 @@ pub(super) struct Beginning {
     pub(super) hash_seed: u64,
     /// Likewise.
     pub(super) hash_secret: HashSecret,
-    /// Its lasting memory, if it has any.
+    /// The node's persistent memory, if it has any.
     pub(super) memory: Option<Arc<WarmMemory>>,
     /// The part of each core.
     pub(super) cores: IntoIter<CoreMemory>,
@@ -79,7 +81,7 @@ pub(super) fn begin(
 ) -> Result<Beginning, String> {
     let mark = RunMark { lineage: ringlane_sys::random::random_seed(), run: 0 };
     let Some(warm) = &config.warm else {
-        // It would be stale by the time that anybody wants it.
+        // The memory would be stale by the time a later process wants it.
         mapping::passed_descriptor(holder::DESCRIPTOR_NAME)
             .into_iter()
             .for_each(MemoryFile::discard);
@@ -168,8 +170,9 @@ impl Mapped {
         }
     }
 
-    /// Leaves the memory to the next process should this one end while it takes over, if that is likely to succeed.
-    /// Otherwise the cores that begin anew would pass for the node's items, or in a cluster for cores without deletions.
+    /// Keeps the header valid for the next process in case this process dies during the takeover,
+    /// if the takeover is likely to succeed. Otherwise clears it: cores that restart empty would
+    /// pass for the node's data or, in a cluster, for cores without deletions.
     fn renew_header(&mut self, needs_all: bool) {
         if self.is_of_use(needs_all) {
             let header = self.header.encode();
@@ -327,7 +330,8 @@ fn replace(holder: &Holder, header: MemoryHeader) -> Result<Mapped, String> {
 /// For each core, the records that are converted from an old memory.
 type Batches = Vec<Receiver<Vec<u8>>>;
 
-/// Creates a new memory, and has the items of the old one sent to its cores if there is room for both.
+/// Creates a new memory file and sends the old file's items to the cores, if there is space for
+/// both files.
 fn reinsert(
     config: &Config,
     holder: &Holder,

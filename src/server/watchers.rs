@@ -1,8 +1,9 @@
-//! The clients that watch the node, and the lines that wait for each.
+//! The node-wide registry of `watch` and MONITOR clients, with the lines queued for each.
 //!
-//! A core hands over the lines of a turn in one piece before that turn's answers leave, so what one client does
-//! after another has been answered is shown after it. Refused: messages of the mesh, of which a turn takes
-//! only a few, so that those of node commands would wait behind them.
+//! A core hands over the lines of a turn in one piece before it sends that turn's replies. So a
+//! command that is sent after another command's reply also appears after that command. Rejected
+//! alternative: mesh messages. A turn handles only a few of those, so the messages of node commands
+//! would queue behind the lines.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

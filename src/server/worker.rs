@@ -1,10 +1,10 @@
-//! A core's loop: one turn after the other, and sleep when idle.
+//! A core's event loop: runs one turn (iteration) after another, and sleeps when idle.
 //!
-//! A turn reads the clock, handles events of the net ring and messages of other cores, expires
-//! a bounded number of items, publishes messages to other cores and submits one send per
-//! connection, all with one system call. Polling before sleep must pay off: it halves the latency
-//! of a single connection but only burns CPU with fifty, so a core polls while few connections are
-//! active and most arrivals come before the polling would end.
+//! A turn reads the clock, handles net ring events and messages from other cores, expires a bounded
+//! number of items, publishes messages to other cores and submits one send per connection, all with
+//! one system call. Polling before sleep must pay off: it halves the latency of a single connection
+//! but only burns CPU with fifty, so a core polls while few connections are active and most
+//! arrivals come before the polling would end.
 
 use std::mem;
 use std::os::fd::OwnedFd;
@@ -52,8 +52,9 @@ const COORDINATION_MILLIS: u32 = 25;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Maximum items expired, moved or reclaimed per turn.
 const MAINTENANCE_PER_TURN: u32 = 64;
-/// The same while the memory is being lowered, besides one for each event of the turn. That goes on for seconds,
-/// and with full slices clients that wait for each answer would get fewer turns than they have requests.
+/// The same limit while the memory limit is being lowered, plus one per event of the turn. Lowering
+/// takes seconds, and with full slices, clients that wait for each reply would get fewer turns than
+/// they have requests.
 const LOWERING_PER_TURN: u32 = 4;
 /// Maximum node command messages, and connections from other cores, handled per turn: some make a
 /// core list all its items.
@@ -73,7 +74,7 @@ pub(super) struct Worker {
     core: CoreState,
     /// Its cluster I/O, on a cluster node.
     cluster: Option<Box<CoreCluster>>,
-    /// Its end of the log of writes, if there is one.
+    /// The core's end of the write-ahead log, if there is one.
     journal: Option<journaling::CoreJournal>,
     acceptors: Acceptors,
     events: Vec<NetEvent>,
@@ -158,7 +159,7 @@ impl Worker {
         self.core.node.doorbells[self.doorbell].set_ring(self.net.fd());
         self.acceptors.start(&mut self.net);
         loop {
-            // Worth a system call or two only while somebody wants to know.
+            // The measurement costs a system call or two, so it runs only with debug logging.
             let is_measured = log::max_level() >= log::LevelFilter::Debug;
             let begun = is_measured.then(|| self.core.poll_policy.busy());
             let outlook = self.turn();
@@ -261,7 +262,7 @@ impl Worker {
         self.core.engine.sweep_fields(self.core.now) || has_more
     }
 
-    /// Takes the answers of other cores and performs their requests. False if there were none.
+    /// Takes the responses of other cores and executes their requests. False if there were none.
     #[inline]
     fn serve_cores(&mut self) -> bool {
         let core = &mut self.core;
@@ -303,7 +304,8 @@ impl Worker {
         more
     }
 
-    /// Holds the clients that were active in this turn to their limits, before their answers leave.
+    /// Enforces the limits of the clients that were active in this turn, before their replies are
+    /// sent.
     fn enforce_limits(&mut self) {
         if self.core.node.config.auth_file.is_some() {
             self.core.check_unauthenticated_clients();
@@ -539,8 +541,8 @@ impl Worker {
         core.ready_lists.resume_receives(&mut core.connections, TURN_INPUT_BYTES);
     }
 
-    /// Shuts down: accepts nothing, answers received requests, closes. True once everything is
-    /// done.
+    /// Shuts down: stops accepting, replies to received requests, and closes connections. True once
+    /// everything is done.
     fn wind_down(&mut self) -> bool {
         self.core.close_all(self.core.node.stopping_for() > Duration::from_secs(3));
         self.sending.send(&mut self.core, &mut self.net);

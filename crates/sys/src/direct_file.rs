@@ -1,9 +1,10 @@
-//! Files that are written and read past the page cache.
+//! Reads and writes files with direct I/O, bypassing the page cache.
 //!
-//! Through the cache, the kernel finds a page for every 4 KiB and copies into it. That keeps the writing thread on a
-//! CPU for whole time slices, which a core or a client then waits for, and takes as much memory again as the items
-//! have. With direct I/O the thread works for some tens of microseconds and then sleeps until the disk is done.
-//! Where the file system has no direct I/O, the kernel is told to forget what has been written.
+//! With buffered I/O the kernel allocates a page for every 4 KiB and copies into it. That keeps the
+//! writing thread on a CPU for whole time slices, delaying a core or a client, and uses as much
+//! memory again as the items do. With direct I/O the thread works for some tens of microseconds and
+//! then sleeps until the disk is done. If the file system lacks direct I/O, the kernel is advised
+//! to drop the written pages from the cache.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -18,7 +19,8 @@ const WRITE_BYTES: usize = 256 << 10;
 /// Bytes of a read, and how many of them are ahead of their reader.
 const READ_BYTES: usize = 1 << 20;
 const READS_AHEAD: usize = 4;
-/// Without direct I/O: after so many bytes the kernel is told to write and forget them.
+/// Without direct I/O, the kernel is asked to write out and drop the cached pages after this many
+/// bytes.
 const CACHED_BYTES: u64 = 8 << 20;
 
 /// A new file that is written from its beginning to its end.

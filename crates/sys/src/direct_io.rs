@@ -1,4 +1,4 @@
-//! What it takes to write and read past the page cache.
+//! Primitives for direct I/O: aligned buffers and the `O_DIRECT` flag.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,4 @@
-//! A directory that one process has to itself.
+//! Lock files that give one process exclusive use of a directory.
 
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io;

@@ -1,4 +1,4 @@
-//! Wakes a sleeping core.
+//! The doorbell, an eventfd that wakes a sleeping core.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,8 +1,8 @@
-//! What the host provides: CPUs, memory, limits. Read once at startup, then plain data.
+//! Detects the host's CPUs, memory and resource limits, once at startup.
 //!
-//! [`HostFacts`] is passed to the resolution of defaults, which can thus be tested without a host.
-//! Control groups of both versions are understood: a container's own limit counts, not the machine
-//! it runs on.
+//! [`HostFacts`] is plain data that is passed to the resolution of defaults, which can thus be
+//! tested without a host. Both cgroup v1 and v2 are supported: a container's own limit applies, not
+//! that of its machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};

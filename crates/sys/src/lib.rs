@@ -1,5 +1,5 @@
-//! System calls and files: io_uring, memory mappings, facts about the host, and the data
-//! directories. The server and the command-line tools share them.
+//! System calls and files for the server and the command-line tools: io_uring, memory mappings,
+//! host detection and the data directories.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 

@@ -1,4 +1,4 @@
-//! The directory of the log.
+//! Manages the directory of the write-ahead log.
 //!
 //! ```text
 //! log-lock           locked by the node that uses the directory
@@ -6,10 +6,11 @@
 //! log-flushed        exists while a flush deletes all segments and snapshots
 //! ```
 //!
-//! Nothing else in it is touched, so it can hold the snapshots too.
+//! No other file is touched, so the directory can hold the snapshots too.
 //!
-//! Of a long write the whole pages go past the page cache, which would cost more CPU than all the rest of the log.
-//! Its two ends, and short writes, go through it, so a segment needs no padding.
+//! The whole pages of a long write bypass the page cache, which would cost more CPU than all the
+//! rest of the log. The two ends of a long write, and short writes, go through the cache, so a
+//! segment needs no padding.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufReader, Read, Seek};
@@ -201,7 +202,7 @@ impl JournalDisk for JournalDirectory {
     fn sync(&mut self, segment: u64) -> io::Result<()> {
         let file = self.file(segment)?;
         file.sync_data()?;
-        // Nobody reads it before the next start, and the memory is better left to items.
+        // The segment is not read before the next start, and the memory is better left to items.
         forget_cached(file);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A mapped file of memory, and the descriptor of one that systemd has passed.
+//! Maps the memory file for warm restarts, and receives its descriptor from systemd.
 
 #![allow(unsafe_code)]
 
@@ -63,10 +63,11 @@ impl MemoryFile {
             libc::MAP_FAILED => Err(io::Error::last_os_error()),
             start => Ok(start.cast::<u8>()),
         };
-        // SAFETY: the first call reserves addresses that nothing uses, and the second replaces a part of them. They are
-        // never unmapped, and any bytes are valid. Nobody else writes to the file or shortens it: only this user may
-        // open it, and its directory's lock or systemd lets one process have it at a time. This
-        // process shortens it only after the region has dropped its reference to the mapping.
+        // SAFETY: the first call reserves unused addresses, and the second replaces a part of them.
+        // They are never unmapped, and any bytes are valid. No other process writes to the file or
+        // truncates it: only this user may open it, and its directory's lock or systemd gives it to
+        // one process at a time. This process truncates it only after the region has dropped its
+        // reference to the mapping.
         let memory = unsafe {
             let capacity = checked(libc::mmap(
                 std::ptr::null_mut(),

@@ -1,19 +1,21 @@
-//! A core's own io_uring for client and peer sockets.
+//! The net ring: a core's dedicated io_uring for client and peer sockets.
 //!
-//! glommio runs the core, but client bytes do not pass through its sockets: a plain receive, send
-//! and poll per request costs twice the CPU of memcached. This ring exploits the server's access
-//! pattern: one multishot accept per listener, one multishot receive per
-//! connection, received bytes in buffers the kernel picks from a shared ring, one send per
-//! connection and turn. DEFER_TASKRUN keeps all completion work inside our own `io_uring_enter`,
-//! so a busy core takes no interrupts and a turn costs one system call.
+//! glommio runs the core, but client bytes do not pass through glommio's sockets: a plain receive,
+//! send and poll per request costs twice the CPU of memcached. This ring exploits the server's
+//! access pattern: one multishot accept per listener, one multishot receive per connection, receive
+//! buffers that the kernel picks from a shared ring, and one send per connection and turn
+//! (event-loop iteration). DEFER_TASKRUN keeps all completion work inside the core's own
+//! `io_uring_enter`, so a busy core takes no interrupts and a turn costs one system call.
 //!
-//! Most sends find room in the socket and are done before that call sleeps. They use MSG_DONTWAIT
+//! Most sends fit into the socket buffer and finish before that call sleeps. They use MSG_DONTWAIT
 //! with CQE_SKIP_SUCCESS, so they neither end the sleep they were submitted with nor need another
-//! turn: no completion means sent, once it is certain that none will come, see `Queue::all_reported`.
+//! turn. A send has succeeded once it is certain that no completion will arrive; see
+//! `Queue::all_reported`.
 //!
-//! A completion applies to the operation that it names, including its generation. One that names
-//! none in flight is ignored and counted. If the kernel has no room for completions it keeps them
-//! and sets a flag; they are reaped before more is submitted, so that nothing waits for itself.
+//! A completion applies to the operation that its user data identifies, including the generation. A
+//! completion that matches no operation in flight is ignored and counted. If the completion queue
+//! overflows, the kernel keeps the completions and sets a flag; they are reaped before more is
+//! submitted, to avoid a deadlock.
 //!
 //! The ring owns every byte the kernel may touch: a send takes its buffer and returns it with the
 //! completion, so no caller can free or change memory in flight. Therefore this file may use
@@ -96,8 +98,8 @@ pub struct NetRing {
     stale: u64,
 }
 
-/// Maximum bytes of one send. The kernel copies them in one go, as far as the socket has room, and
-/// the core does nothing else meanwhile.
+/// Maximum bytes of one send. The kernel copies as many as fit into the socket buffer in one go,
+/// and the core does nothing else meanwhile.
 pub const SEND_BYTES_MAX: usize = 512 << 10;
 
 impl NetRing {
@@ -231,10 +233,10 @@ impl NetRing {
         unsafe { self.push(&entry) }
     }
 
-    /// Receives from `socket` until `place` is full, the stream ends or an error.
+    /// Receives from `socket` until `place` is full, the stream ends or an error occurs.
     ///
     /// # Safety
-    /// Nobody reads, writes or frees the place until [`NetEvent::ReceivedInto`] arrives.
+    /// `place` must not be read, written or freed until [`NetEvent::ReceivedInto`] arrives.
     pub unsafe fn recv_into(&mut self, socket: RawFd, token: Token, place: &mut [u8]) {
         let entry = opcode::Recv::new(Fd(socket), place.as_mut_ptr(), place.len() as u32)
             .flags(libc::MSG_WAITALL)
@@ -257,8 +259,9 @@ impl NetRing {
         unsafe { self.push(&entry) }
     }
 
-    /// Sends as much of `output` as there is room for; its pinned values are not included. It comes
-    /// back with [`NetEvent::Sent`], but unless it fails that does not end a sleep.
+    /// Sends as much of `output` as fits into the socket buffer, excluding pinned values. The
+    /// buffer is returned with [`NetEvent::Sent`], but that event ends a sleep only if the send
+    /// fails.
     pub fn send_at_once(&mut self, socket: RawFd, token: Token, output: SendBuffer) {
         // With the last flag a partial send counts as a failure, so that it completes.
         const FLAGS: i32 = libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT | libc::MSG_WAITALL;

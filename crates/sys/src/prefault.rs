@@ -1,10 +1,11 @@
 //! Prefaults the next piece of a shard's memory before the shard needs it.
 //!
-//! The kernel allocates and zeroes memory at its first touch. For a huge page that took 5 ms on a
-//! virtual machine whose host had to provide it first (0.1 ms otherwise), and the core that touches
-//! it serves no request meanwhile: one request in a hundred waited while a node filled up. So an
-//! unpinned thread touches memory slightly ahead of each growing shard. Memory touched needlessly
-//! is returned once the shard has stopped growing, and what lies beyond a lowered limit a page at a time.
+//! The kernel allocates and zeroes memory on first touch. For a huge page that took 5 ms on a
+//! virtual machine whose host had to provide the page first (0.1 ms otherwise), and the faulting
+//! core serves no request meanwhile: one request in a hundred waited while a node filled up. So an
+//! unpinned thread touches memory slightly ahead of each growing shard. Needlessly touched memory
+//! is returned once the shard has stopped growing. Memory beyond a lowered limit is returned a page
+//! at a time.
 #![allow(unsafe_code)]
 
 use std::io;

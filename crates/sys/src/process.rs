@@ -1,4 +1,5 @@
-//! Facts about this process from the kernel.
+//! Queries and tunes this process: CPU times, socket byte counts, core dumps, huge pages, the
+//! descriptor table and the allocator.
 #![allow(unsafe_code)]
 
 use std::ffi::CString;
@@ -81,11 +82,11 @@ pub fn prefer_huge_pages(memory: &mut [u8]) {
     }
 }
 
-/// Has the kernel make room for `count` descriptors now, as far as the process may have as many.
+/// Grows the kernel's descriptor table to `count` entries in advance, within the process's limit.
 ///
-/// Its table doubles when it is full, and if the process has several threads the kernel waits until
-/// none of them can be reading the old one. The core that accepted the 257th connection stood still
-/// for 10 to 50 ms, and so did the one that accepted the 513th.
+/// The table doubles when it is full, and in a multi-threaded process the kernel then waits until
+/// no thread can be reading the old table. The cores that accepted the 257th and the 513th
+/// connection each stalled for 10 to 50 ms.
 pub fn reserve_descriptors(any: impl AsFd, count: u64) {
     let highest = i32::try_from(count.saturating_sub(1)).unwrap_or(i32::MAX);
     // Closed at once: the table does not shrink.
@@ -99,13 +100,14 @@ const LONG_BUFFER_BYTES: i32 = 256 << 10;
 #[cfg(target_env = "gnu")]
 const FREE_BYTES_KEPT: i32 = 2 << 20;
 
-/// Has the allocator give each long buffer back to the kernel as soon as it is freed.
+/// Makes the allocator return each large buffer to the kernel as soon as it is freed.
 ///
-/// Left to itself, it does so until the first one is freed. Later ones lie among the short ones, and
-/// where one was, the next finds no room if something short has come in between: while many clients
-/// with long values came and went, the process held a quarter more than was in use.
+/// By default the allocator does so only until the first large buffer is freed. Later ones are
+/// placed among the small allocations, which fragment the gaps that they leave: while many clients
+/// with long values came and went, the process held a quarter more memory than was in use.
 pub fn keep_long_buffers_apart() {
-    // SAFETY: both only set figures of the allocator. If it refuses, it goes on as by default.
+    // SAFETY: both calls only set allocator parameters. If the allocator rejects them, it keeps its
+    // defaults.
     #[cfg(target_env = "gnu")]
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, LONG_BUFFER_BYTES);

@@ -1,11 +1,11 @@
-//! Files with secrets: keys, and users with their passwords.
+//! Reads files that hold secrets (keys, or users and their passwords) and checks their permissions.
 //!
-//! Anyone who can read one can act as a node or a user, and anyone who can write it decides who can. So it is
-//! refused, as ssh refuses a private key, unless it belongs to the node's user or to root and is
-//! closed to others. A file owned by root may be group-readable: that is how a node without root
-//! privileges gets access.
+//! Read access to such a file is enough to act as a node or a user, and write access decides which
+//! nodes and users are accepted. So the file is refused, as ssh refuses a private key, unless it
+//! belongs to the node's user or to root and is closed to others. A file owned by root may be
+//! group-readable, which gives access to a node without root privileges.
 //!
-//! Only a regular file will do: a pipe can keep its reader waiting forever.
+//! Only regular files are accepted: a pipe can block its reader forever.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
@@ -59,7 +59,7 @@ pub fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
     Ok(key.to_vec().into())
 }
 
-/// As [`read`], for the public half of a secret: anybody may read the file.
+/// Like [`read`], for the public half of a secret: the file may be world-readable.
 pub fn read_public(path: &Path, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
     let (file, there) = open(path)?;
     contents(file, &there, bytes_max)
@@ -95,7 +95,7 @@ pub fn as_text(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
 }
 
 fn open(path: &Path) -> Result<(File, Metadata), String> {
-    // Opening a pipe would wait for somebody who writes to it.
+    // Opening a pipe would block until it has a writer.
     let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
     let file = file.map_err(unreadable)?;
     // From the open file: the path may name another one by now.
@@ -117,7 +117,7 @@ fn unreadable(error: io::Error) -> String {
     format!("cannot be read ({error}): give a readable file")
 }
 
-/// Who besides the node can access a secret.
+/// The accounts besides the node's own that can access a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Exposure {
     /// Its owner, neither the node's user nor root.
@@ -141,8 +141,8 @@ impl Exposure {
     }
 }
 
-/// Who else can access a file with these permission bits and this owner, if the node runs as user
-/// `me`.
+/// Returns which other accounts can access a file with these permission bits and this owner, if the
+/// node runs as user `me`.
 fn exposure(mode: u32, owner: u32, me: u32) -> Option<Exposure> {
     const ROOT: u32 = 0;
     const GROUP_READS: u32 = 0o040;

@@ -1,4 +1,4 @@
-//! Stored data that a node could not use, kept for the operator.
+//! Preserves stored data that a node could not use, for the operator to inspect.
 //!
 //! ```text
 //! set-aside/0000000001/    the files under their original names, and `reason`
@@ -78,7 +78,7 @@ pub fn preserve(
             copy(file, &target)?;
         }
     }
-    // A full disk may have room for the links only. The reason is also logged.
+    // A full disk may have space only for the links. The reason is also logged.
     let _ = create(&unfinished.join("reason")).and_then(|mut file| writeln!(file, "{reason}"));
     parents.push(unfinished.clone());
     parents.dedup();

@@ -1,4 +1,6 @@
-//! A snapshot that no node has taken: one that is imported or merged. It has a single file of records.
+//! Builds a snapshot outside a running node, for imports and merges.
+//!
+//! Such a snapshot has a single file of records.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,15 +1,16 @@
-//! The directory of snapshots.
+//! Manages the snapshot directory.
 //!
 //! ```text
 //! lock                          locked by the node that uses the directory
-//! seed                          of the hash that gives keys their cores
+//! seed                          seed of the hash that assigns keys to cores
 //! limits                        the memory, item size and databases with which the data was written
-//! snapshot-0000000007/          a whole one: manifest, core-0, core-1, ...; the highest number is the newest
-//! unfinished/                   one that is being written or removed
+//! snapshot-0000000007/          a complete snapshot: manifest, core-0, core-1, ...; the highest number is the newest
+//! unfinished/                   a snapshot that is being written or removed
 //! ```
 //!
-//! A snapshot gets its name after all its files are on the disk, and loses it before the first one goes, so a crash
-//! at any moment leaves only whole ones under such names. Nothing else in the directory is touched.
+//! A snapshot gets its numbered name after all its files are on disk, and loses the name before the
+//! first file is deleted. So a crash at any moment leaves only complete snapshots under such names.
+//! Nothing else in the directory is touched.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
@@ -129,11 +130,11 @@ impl Generation {
         matches!(manifest, Ok(Err(SnapshotFault::OtherVersion(_))))
     }
 
-    /// Shows each record in the file of `core` with the number of those before it, while `goes_on`, which is told
-    /// the bytes of each batch.
+    /// Calls `visit` with the index and content of each record in the file of `core`. After each
+    /// batch, `goes_on` gets the batch's size in bytes and returns whether to continue.
     ///
     /// # Errors
-    /// A sentence that names the file and its fault. What was shown must then not be used.
+    /// A message that names the file and its fault. The visited records must then be discarded.
     pub fn read(
         &self,
         manifest: &SnapshotManifest,

@@ -1,4 +1,5 @@
-//! The file of users, in memcached's form or as TOML, and the Argon2 hashes (RFC 9106) of their passwords.
+//! Parses the users file, in memcached's format or as TOML, and creates and verifies Argon2
+//! password hashes (RFC 9106).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -94,7 +95,7 @@ pub fn parse_toml(bytes: &[u8]) -> Result<Users, String> {
 
 fn is_hash(text: &str) -> bool {
     PasswordHash::new(text).is_ok_and(|hash| {
-        // Any stranger can have it computed.
+        // Any unauthenticated client can make the node compute this hash.
         let is_affordable = |cost: Params| cost.m_cost() <= 1 << 20 && cost.t_cost() <= 16;
         let is_argon2 = Algorithm::try_from(hash.algorithm).is_ok();
         is_argon2 && hash.hash.is_some() && Params::try_from(&hash).is_ok_and(is_affordable)

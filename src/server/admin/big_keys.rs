@@ -1,6 +1,8 @@
-//! `/bigkeys` and `/prefixes`: the cores are asked until their walks have ended.
+//! The `/bigkeys` and `/prefixes` endpoints, which query the cores until their key scans have
+//! finished.
 //!
-//! Each round is a collection of its own, so that other pages get their turn between two slices.
+//! Each round is a separate statistics request, so that other endpoints are served between two
+//! slices of a scan.
 
 use super::Admin;
 use super::reports::json_response;

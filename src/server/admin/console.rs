@@ -1,8 +1,12 @@
-//! The web console: the files of one page, which shows the pages of JSON (`docs/monitoring.md`).
+//! Serves the static files of the web console, a single page that displays the JSON endpoints
+//! (`docs/monitoring.md`).
 //!
-//! They are served as they are written, without a build step, and to anybody: they hold no data, and it is the page
-//! that asks for the login. Refused: a session with a cookie. It could outlive its user, and browsers would send it
-//! for other sites. The page keeps the password in its memory and sends it with each request, as any client does.
+//! The files need no build step and are served without authentication: they hold no data, and the
+//! page itself asks for the login. The page keeps the password in memory and sends it with each
+//! request, as any client does.
+//!
+//! Rejected alternative: a session cookie. A session could outlive its user, and browsers would
+//! send the cookie on behalf of other sites.
 
 use ringlane_admin::http::{HttpResponse, HttpStatus};
 

@@ -1,8 +1,11 @@
-//! `POST /flush` removes all items, and `POST /flush?db=N` those of one database: Redis' `FLUSHALL` and `FLUSHDB` on
-//! an [errand](super::internal_client), so rights, `--disable-flush-all` and the way to other nodes are theirs.
+//! The `/flush` endpoint: `POST /flush` removes all items, and `POST /flush?db=N` the items of one
+//! database.
 //!
-//! Web pages may not ask for it, as they may not steer a cluster. Browsers name the origin of every POST, also of one
-//! to the page's own, so this stops a page whose name is pointed at the node as well.
+//! The endpoint runs `FLUSHALL` or `FLUSHDB` on an [internal client](super::internal_client), so
+//! permissions, `--disable-flush-all` and propagation to other nodes work as for those commands.
+//!
+//! Requests from web pages are refused, as they are for cluster administration. Browsers send
+//! `Origin` with every POST, even a same-origin one, so this also stops DNS rebinding.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Samples the statistics for the console's plots and for the totals of the cluster.
+//! Samples the statistics for the console's plots and for the cluster-wide totals.
 
 use super::Admin;
 use crate::server::control_mesh::StatsRequest;

@@ -1,8 +1,9 @@
-//! Commands that the admin port has a core perform for a user, over a connection of its own.
+//! The internal client through which the admin port executes Redis commands on behalf of a user.
 //!
-//! A core gets one end of a pair of sockets and serves it like a client that has logged in. So rights, quotas, the
-//! audit log and the way to other cores and nodes are those of every client. Refused: a way to the items for the
-//! admin port alone, which would have to repeat all of that.
+//! A core gets one end of a socket pair and serves it like an authenticated client. So permissions,
+//! quotas, the audit log and routing to other cores and nodes work as for every client. Rejected
+//! alternative: a separate path from the admin port to the items, which would have to duplicate all
+//! of that.
 
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::Ordering;
@@ -19,18 +20,18 @@ use ringlane_protocol::resp::{RedisReply, RespValue, Unread};
 use ringlane_types::data::DataWriter;
 use ringlane_types::users::User;
 
-/// Longest answer in bytes; a longer one ends the errand.
+/// Maximum reply length in bytes; a longer reply ends the internal client.
 const REPLY_BYTES_MAX: usize = 256 << 10;
 
 /// A connection to a core, logged in as a user. Dropping it closes it.
 pub(super) struct InternalClient(TcpStream);
 
 impl Admin {
-    /// Opens a connection for `user`, which counts against the node's limit and the user's quota. `None` on a
-    /// node without users.
+    /// Opens a connection for `user`, which is `None` on a node without users. The connection
+    /// counts against the node's limit and the user's quota.
     ///
     /// # Errors
-    /// The refusal, if there is no room for it.
+    /// The error response, if the node cannot take another connection.
     pub(super) fn internal_client(
         &self,
         user: Option<&User>,
@@ -56,10 +57,10 @@ impl Admin {
     }
 }
 
-/// The outcome of what is asked on an errand.
+/// Awaits a request on an internal client, with a timeout.
 ///
 /// # Errors
-/// Its refusal, or one for taking too long.
+/// The request's error response, or an error response for the timeout.
 pub(super) async fn in_time<T>(
     asking: impl Future<Output = Result<T, HttpResponse>>,
 ) -> Result<T, HttpResponse> {
@@ -68,10 +69,11 @@ pub(super) async fn in_time<T>(
 }
 
 impl InternalClient {
-    /// Has a new errand use a database. The first one is not asked for, since that takes a right of its own.
+    /// Selects the database of a new internal client. Database 0 is not selected explicitly, since
+    /// SELECT needs a permission of its own.
     ///
     /// # Errors
-    /// The refusal.
+    /// The error response.
     pub(super) async fn select(&mut self, database: u8) -> Result<(), HttpResponse> {
         if database != 0 {
             self.ask(&[b"SELECT", database.to_string().as_bytes()]).await?;
@@ -79,7 +81,7 @@ impl InternalClient {
         Ok(())
     }
 
-    /// The answer to a command of Redis.
+    /// Sends a Redis command and returns its reply.
     ///
     /// # Errors
     /// The refusal: 403 if the user lacks a right, 400 for a wrong argument, 503 for any other failure.

@@ -1,9 +1,12 @@
-//! The key browser: `/keys` lists keys, `/key` shows or deletes one. Each is a few commands of an [`InternalClient`], so a
-//! user can do here exactly what it can do on a client port.
+//! The key browser of the admin port: `/keys` lists keys, and `/key` returns or deletes a key.
 //!
-//! A node without users has none. Its admin port may be open to more people than its client ports are, and to any
-//! web page whose name its author points at the node (DNS rebinding). With users, such a page has no password; and a
-//! page that would borrow the password or certificate which a browser remembers (CSRF) fails [`check_sender`].
+//! Each endpoint runs a few commands on an [`InternalClient`], so a user has exactly the same
+//! permissions as on a client port.
+//!
+//! A node without users has no key browser. Its admin port may be open to more people than its
+//! client ports are, and to any web page whose author points its host name at the node (DNS
+//! rebinding). On a node with users, such a page lacks the password, and a page that relies on a
+//! password or certificate remembered by the browser (CSRF) fails [`check_sender`].
 
 use base64ct::{Base64, Encoding};
 use serde_json::{Value, json};
@@ -51,10 +54,10 @@ pub(super) fn check_sender(request: &HttpRequest<'_>) -> Result<(), HttpResponse
 }
 
 impl Admin {
-    /// Answers a request of the key browser.
+    /// Serves a key browser request.
     ///
     /// # Errors
-    /// The refusal.
+    /// The error response.
     pub(super) async fn browse(
         &self,
         page: KeyPage,

@@ -1,6 +1,7 @@
-//! Who may use the admin port of a node with users: those who could ask for the same on a client port.
+//! Authentication and authorization on the admin port: a user needs the same permissions as for the
+//! equivalent command on a client port.
 //!
-//! Each request says who makes it, so there is no session that could outlive its user.
+//! Each request carries its own credentials, so there is no session that could outlive its user.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use ringlane_types::command::CommandSpec;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::{Credentials, Denial, LoginRefusal, User};
 
-/// What its connection tells about a client.
+/// The facts about a client that are known from its connection.
 pub(super) struct Visitor<'c> {
     pub(super) address: IpAddr,
     /// Whether it runs on this machine.
@@ -64,7 +65,8 @@ impl Admin {
             }
             None => visitor.names.iter().find_map(certified).ok_or(help),
         };
-        // Browsers answer Basic with a dialog of their own, and remember the password until they are closed.
+        // Browsers react to Basic with their own login dialog, and remember the password until they
+        // are closed.
         let scheme = if request.is_from_console { "Bearer" } else { "Basic" };
         user.map(Some).map_err(|why| HttpResponse::text(HttpStatus::Unauthorized(scheme), why))
     }

@@ -1,7 +1,8 @@
-//! JSON endpoints for the console and for scripts. `docs/reference/metrics.md` lists their fields.
+//! JSON endpoints for the console and for scripts.
 //!
-//! They compute nothing: each gives another shape to what `stats`, `CLIENT LIST` or `ringlane check` says, under the
-//! same names, so that a figure added there appears here.
+//! `docs/reference/metrics.md` lists their fields. The endpoints compute nothing: each reformats
+//! the output of `stats`, `CLIENT LIST` or `ringlane check` under the same names, so a statistic
+//! added there also appears here.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use ringlane_types::users::User;
 
 /// Places of the circle whose first replica `/cluster/distribution` names, for a picture of it.
 const OWNER_SAMPLES: u32 = 720;
-/// Fields that are text even if somebody has chosen digits for them.
+/// Fields that remain strings even if their value consists of digits.
 const TEXT_FIELDS: [&str; 8] =
     ["key", "name", "user", "lib-name", "lib-ver", "zone", "node_id", "cluster_name"];
 
@@ -86,8 +87,9 @@ impl Admin {
         }))
     }
 
-    /// Whether the node is healthy and, in a cluster, has once held all the data that it should: for whoever
-    /// restarts one node after the other. Later changes of the ring do not count, since they concern all at once.
+    /// Reports whether the node is healthy and, in a cluster, has at some point held all its
+    /// assigned data. This is meant for rolling restarts. Later ring changes are ignored, since
+    /// they affect all nodes at once.
     pub(super) fn ready(&self) -> HttpResponse {
         let has_data = self.node.config.cluster.is_none()
             || self.node.members().is_some_and(|view| view.is_filled);

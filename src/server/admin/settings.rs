@@ -1,7 +1,8 @@
-//! `/config`: the settings as they are now, and `PATCH` to change some.
+//! The `/config` endpoint: returns the current settings, and changes them on `PATCH`.
 //!
-//! A change needs the right to CONFIG SET. A node without users takes changes from its own machine only, since its
-//! admin port may be open to more people than its client ports are; and none takes them from a web page.
+//! A change needs the permission for CONFIG SET. A node without users accepts changes only from its
+//! own machine, since its admin port may be open to more people than its client ports are. No node
+//! accepts changes from a web page.
 
 use serde_json::{Map, Value, json};
 
@@ -49,10 +50,10 @@ impl Admin {
         json!({ "settings": describe::lines(&config).into_iter().map(row).collect::<Value>() })
     }
 
-    /// Changes settings, and tells which have changed.
+    /// Changes settings, and reports which ones have changed.
     ///
     /// # Errors
-    /// The refusal; then none has.
+    /// The error response; no setting has changed then.
     pub(super) async fn change(
         &self,
         request: &HttpRequest<'_>,
@@ -79,7 +80,7 @@ impl Admin {
         let mut changes =
             self.node.change_settings(&wanted, &by).map_err(|why| bad_request(&why))?;
         changes.extend(agreed);
-        // A core that has answered follows them. One that is late will.
+        // A core that has replied has applied the settings. A late core will apply them too.
         let _ = self.collect(StatsRequest::Totals).await;
         let row =
             |SettingChange { name, old, new }| json!({ "name": name, "old": old, "new": new });

@@ -1,6 +1,8 @@
-//! `/snapshot`: GET tells of the node's snapshots; POST takes one, and does the same when it is on the disk.
+//! The `/snapshot` endpoint: GET reports the node's snapshots, and POST takes a snapshot and
+//! returns the same report once it is on disk.
 //!
-//! It is taken for a user who may SAVE; on a node without users, for clients on its own machine. Never for a web page.
+//! POST needs the permission for SAVE or, on a node without users, a client on the same machine. A
+//! POST from a web page is always refused.
 
 use std::time::Duration;
 
@@ -17,10 +19,10 @@ use ringlane_protocol::resp::RespCommand;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 impl Admin {
-    /// Answers a request for `/snapshot`.
+    /// Serves a request for `/snapshot`.
     ///
     /// # Errors
-    /// The refusal.
+    /// The error response.
     pub(super) async fn snapshot(
         &self,
         request: &HttpRequest<'_>,

@@ -1,9 +1,10 @@
-//! Commands of operators: `POST /cluster/...`. Who may give them depends on the cluster's key.
+//! Authorizes and dispatches the cluster administration commands, `POST /cluster/...`.
 //!
-//! Where there is one, a command must prove that its sender has it ([`SteeringRequest::verified`]), even on this
-//! machine, which may have other users. Otherwise anyone may join the cluster, and commands come from this
-//! machine, and from a user who may shut the node down.
-//! Web pages may give none, since browsers send requests wherever a page wants.
+//! If the cluster has a key, a command must prove that its sender holds the key
+//! ([`SteeringRequest::verified`]), even on this machine, which may have other users. Without a key
+//! any node may join the cluster, and a command must come from this machine and from a user with
+//! permission to shut the node down. Commands from web pages are refused, since browsers send
+//! requests wherever a page wants.
 
 use std::net::IpAddr;
 

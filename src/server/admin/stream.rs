@@ -48,7 +48,7 @@ impl AdminStream {
         self.socket.write_all(&wire).await
     }
 
-    /// Tells an encrypted client that nothing was cut off.
+    /// Signals a clean close to a TLS client, so that the client knows that nothing was truncated.
     pub(super) async fn finish(&mut self) -> io::Result<()> {
         self.tls.iter_mut().for_each(Layer::end);
         self.send(b"").await

@@ -1,8 +1,10 @@
-//! A core's part of the cluster I/O: the control executor's commands and its links, driven by the worker.
+//! A core's share of the cluster I/O: commands from the control executor, and the core's links to
+//! other nodes.
 //!
-//! In each turn the worker takes the news first, passes link events to [`CoreCluster::handle`] as
-//! they arrive, and ends with [`CoreCluster::flush`]. The core's coordinator receives the news and
-//! the frames, and collects messages in [`LinkTable::buffer_for`].
+//! In each turn the worker first applies the control executor's updates, then passes link events to
+//! [`CoreCluster::handle`] as they arrive, and ends with [`CoreCluster::flush`]. The core's
+//! coordinator (its replication logic) receives the updates and the frames, and collects outgoing
+//! messages in [`LinkTable::buffer_for`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,7 +31,7 @@ use ringlane_sys::net_ring::{NetEvent, NetRing};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
-/// Room in a frame for an item's framing and for small messages beside it.
+/// Extra space in a frame for an item's framing and for small messages beside it.
 const AROUND_BYTES: u64 = 64 << 10;
 
 /// A key with this many times the requests that make it hot is worth further nodes.
@@ -40,7 +42,7 @@ const STAYS_HOT: u32 = 60;
 enum CoreUpdate {
     /// A link was established or lost.
     Link(LinkEvent),
-    /// A notice of the governor to all cores.
+    /// A notice from the cluster manager to all cores.
     Notice(ManagerNotice),
 }
 
@@ -51,7 +53,7 @@ pub(crate) struct CoreCluster {
     /// The links.
     pub links: LinkTable,
     commands: VecDeque<CoreCommand>,
-    /// When the governor next hears of hot keys and lost tombstones.
+    /// When hot keys and lost tombstones are next reported to the cluster manager.
     report_at: Instant,
     /// What it has last heard of the latter.
     horizon: Instant,
@@ -113,8 +115,8 @@ impl CoreCluster {
         any
     }
 
-    /// Runs the coordinator's due work, and distributes answers of other nodes. True if there were
-    /// any.
+    /// Runs the coordinator's due work, and distributes responses from other nodes. True if there
+    /// were any.
     pub(in crate::server) fn coordinate(&mut self, core: &mut CoreState, mesh: &mut Mesh) -> bool {
         let now = core.now;
         if core.engine.next_deadline().is_some_and(|at| at <= now) && !core.is_log_overrun {
@@ -152,9 +154,10 @@ impl CoreCluster {
         });
     }
 
-    /// Tells the governor what it has to know of this core's keys, once a second.
+    /// Reports the state of this core's keys to the cluster manager, once a second.
     pub(in crate::server) fn report_keys(&mut self, core: &CoreState, mesh: &mut Mesh) {
-        // Tombstones that find no room while they are loaded are old ones: the provenance accounts for them.
+        // Tombstones that do not fit during loading are old: the recovery metadata accounts for
+        // them.
         if core.now < self.report_at || core.engine.service() != LoadingState::Full {
             return;
         }

@@ -1,8 +1,10 @@
-//! The cluster driver on the control executor: gossip, dialling, answering, and the governor.
+//! The cluster driver on the control executor: runs gossip, dials and accepts peer connections, and
+//! drives the cluster manager.
 //!
 //! Several tasks, each waiting for one thing (a datagram, a connection, the nearest deadline, the
-//! bell), share one state that is borrowed only between two awaits. The governor's effects are
-//! performed at once; datagrams for which the kernel has no room are dropped, as on the network.
+//! doorbell), share one state that is borrowed only between two awaits. The cluster manager's
+//! effects are executed at once. A datagram that does not fit into the socket buffer is dropped, as
+//! on the network.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -229,7 +231,7 @@ impl ClusterDriver {
         Arc::new(Party { affiliation, ..Party::clone(&self.party.borrow()) })
     }
 
-    /// Passes an event to the governor and performs its effects.
+    /// Passes an event to the cluster manager and executes the resulting effects.
     pub(crate) fn event(self: &Rc<Self>, event: ManagerEvent<'_>) {
         let clocks = self.node.clock.reading();
         let now = clocks.time;
@@ -389,7 +391,7 @@ impl ClusterDriver {
         true
     }
 
-    /// Performs the handshake with an incoming connection from `host`.
+    /// Runs the handshake on an incoming connection from `host`.
     async fn reply(self: Rc<Self>, stream: TcpStream, host: IpAddr) {
         let party = self.party();
         // The key is not enough, because several clusters may share it.
@@ -421,7 +423,7 @@ impl ClusterDriver {
         self.node.set_members(ClusterView { gossip: *gossip, ..view }, slot_map);
     }
 
-    /// Ticks the governor and dials when their deadlines are due.
+    /// Ticks the cluster manager and dials peers when their deadlines are due.
     async fn run_deadlines(self: Rc<Self>, deadline_moves: LocalReceiver<()>) {
         loop {
             self.publish_members();

@@ -1,4 +1,4 @@
-//! Handshakes over real connections, within a time limit.
+//! Runs the handshake between nodes over real connections, with a timeout.
 
 use std::fmt;
 use std::io;
@@ -91,7 +91,7 @@ pub(crate) async fn dial(
     .await
 }
 
-/// Whether the host at `address` refuses connections there. No answer counts as no.
+/// Whether the host refuses connections to `address`. A timeout does not count as a refusal.
 pub(crate) async fn is_connection_refused(address: SocketAddr) -> bool {
     let connected = TcpStream::connect_timeout(address, HANDSHAKE_TIMEOUT).await;
     connected.is_err_and(|error| EstablishError::Connection(error.into()).is_refusal())

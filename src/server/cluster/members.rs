@@ -1,7 +1,8 @@
-//! The members and their client addresses, compiled for the cores.
+//! Builds the cores' view of the cluster members and their client addresses.
 //!
-//! Gossip and the roster name the members; a node announces its client address and cores in
-//! handshakes rather than in gossip, whose datagrams are short and repeat everything to all nodes.
+//! Gossip and the roster (the agreed membership) list the members. A node announces its client
+//! address and cores in handshakes rather than in gossip, whose datagrams are short and repeat
+//! everything to all nodes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,8 +19,9 @@ use ringlane_metrics::stats::slot_map::SlotMap;
 use ringlane_metrics::stats::{ClusterView, RingNodeView};
 use ringlane_ring::NODES_MAX;
 
-/// The members as seen by the governor of node `me`. A node may shake hands before gossip reports
-/// it, so the `handshake_facts` are retained; beyond the size of a ring only those of members are.
+/// Returns the members as seen by the cluster manager of node `me`. A node may complete a handshake
+/// before gossip reports it, so `handshake_facts` are retained. Once they exceed the maximum ring
+/// size, only the members' entries are kept.
 pub(super) fn view(
     manager: &ClusterManager,
     me: &Party,
@@ -62,7 +64,8 @@ pub(super) fn view(
     }
 }
 
-/// What clients of Redis' cluster mode are told of `view`, if `node` takes any and there is a cluster.
+/// Returns the slot map of `view` for Redis Cluster clients, if `node` accepts such clients and
+/// there is a cluster.
 pub(super) fn slot_map(
     node: &Node,
     manager: &ClusterManager,

@@ -1,15 +1,15 @@
-//! I/O of the cluster: sockets, clocks and randomness for the decisions of `ringlane-cluster`.
+//! Cluster I/O: provides sockets, clocks and randomness to the logic in `ringlane-cluster`.
 //!
 //! ```text
 //! control executor                                   each core
-//!   gossip      UDP datagrams  <-> governor            links  frames <-> coordinator
+//!   gossip      UDP datagrams  <-> cluster manager     links  frames <-> coordinator
 //!   dialler     connects       --- handshake ---.
 //!   listener    accepts        --- handshake ---+--> commands: ready links, views, liveness
-//!   node links  frames         <-> governor     <--- events: lost links, what is settled
+//!   node links  frames         <-> cluster manager <--- events: lost links, what is settled
 //! ```
 //!
-//! The control executor establishes connections and performs handshakes, since waiting there delays
-//! no client; afterwards a connection lives on the net ring of its core.
+//! The control executor establishes connections and runs the handshakes, since waiting there delays
+//! no client. An established connection then moves to the net ring of its core.
 
 pub(super) mod core;
 pub(super) mod driver;

@@ -1,7 +1,8 @@
 //! Links between control executors, for messages between nodes rather than cores.
 //!
-//! They carry little traffic, so they are plain tasks over glommio's sockets: one reads, one writes
-//! from a bounded queue. A message without a link or room is dropped; its senders expect that.
+//! These links carry little traffic, so each is a pair of plain tasks over a glommio socket: one
+//! task reads, the other writes from a bounded queue. A message is dropped if there is no link or
+//! the queue is full; senders expect such losses.
 
 use std::cell::Cell;
 use std::io;
@@ -24,7 +25,7 @@ const FRAMES_MAX: usize = 1024;
 /// Bytes read at a time.
 const READ_BYTES: usize = 16 << 10;
 
-/// A link to another node's governor. It closes when dropped.
+/// A link to another node's cluster manager. The link closes when dropped.
 pub(super) struct NodeLink {
     /// The boot of the node it reaches.
     pub boot: Boot,
@@ -83,7 +84,7 @@ impl NodeLink {
         })
     }
 
-    /// Sends a frame with this body if there is room. True if it was queued.
+    /// Queues a frame with this body unless the queue is full. True if the frame was queued.
     pub(super) fn send(&mut self, body: &[u8]) -> bool {
         let waiting = self.waiting_bytes.get();
         if waiting >= self.waiting_bytes_max

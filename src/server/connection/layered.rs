@@ -1,4 +1,4 @@
-//! A connection's way out through its layer, if it has one.
+//! Passes a connection's output through its transport layer, such as TLS, if it has one.
 
 use std::mem;
 
@@ -7,8 +7,8 @@ use crate::server::transport::Transport;
 use ringlane_sys::net_ring::SendBuffer;
 
 impl Connection {
-    /// Takes what is due through the layer, to be sent, in `wire`. Also returns answers that have wholly
-    /// passed, to be released.
+    /// Passes the pending output through the layer into `wire`, ready to be sent. Also returns the
+    /// replies that have passed completely, for the caller to release.
     #[cold]
     pub(crate) fn take_through_layer(
         &mut self,
@@ -18,7 +18,7 @@ impl Connection {
             unreachable!("asked for connections with a layer")
         };
         let passed = layered.pass(|| self.out.take(), &mut wire);
-        // What was answered meanwhile passes later.
+        // Replies written in the meantime pass through the layer later.
         let wire = SendBuffer { buffer: wire, ..SendBuffer::default() };
         let later = mem::replace(&mut self.out.output, wire);
         let wire = self.out.take_to_send();
@@ -26,7 +26,8 @@ impl Connection {
         (wire, passed)
     }
 
-    /// Tells the layer of a connection that is finished. True if it has a last word, to be sent first.
+    /// Notifies the layer that the connection is finished. True if the layer has final bytes to
+    /// send before the close.
     #[inline]
     pub(crate) fn has_last_word(&mut self) -> bool {
         match &mut self.transport {

@@ -19,7 +19,8 @@ pub(crate) struct Outgoing {
     is_sending: bool,
     /// Number of completed sends; wraps.
     sends: u8,
-    /// Length of pinned values being sent in [`PINNED_UNIT`]s, rounded up: every connection has room for it.
+    /// Length of the pinned values being sent. Counted in [`PINNED_UNIT`]s, rounded up, because
+    /// every connection stores this field.
     sending_pinned: u16,
     /// Bytes being sent, excluding pinned values.
     sending_bytes: u32,

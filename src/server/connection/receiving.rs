@@ -1,4 +1,5 @@
-//! How a connection receives: anything into provided buffers, or a long value into its item.
+//! Chooses how a connection receives: into io_uring's provided buffers or, for a long value,
+//! directly into its item.
 
 #![allow(unsafe_code)]
 

@@ -1,7 +1,8 @@
-//! What a connection is doing: its receives, its input, its life, and the lists on which it is.
+//! The state machines of a connection: its receive operation, input handling, lifecycle and list
+//! membership.
 //!
-//! Each is one value with few transitions, which assert what must hold. Refused: a flag for each
-//! circumstance, most of whose combinations nobody has thought of.
+//! Each state is one value with few transitions, which assert their preconditions. Rejected
+//! alternative: a flag per condition, which allows many combinations that were never considered.
 
 /// The receive operation that the kernel has for a connection: one at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,9 +82,10 @@ pub(crate) enum Input {
     /// They are processed at once.
     #[default]
     Flowing,
-    /// They wait until answers are sent, other cores have room, or others had their turn.
+    /// The bytes wait until replies are sent, other cores have capacity, or other connections have
+    /// had their turn.
     HeldBack,
-    /// They wait for the answer to a node command.
+    /// The bytes wait for the reply to a node command.
     AwaitingNode,
 }
 
@@ -107,8 +109,8 @@ impl Input {
         *self = Input::AwaitingNode;
     }
 
-    /// The node command is answered, if there was one: its later input waits for its turn. True if
-    /// there was one.
+    /// Ends the pending node command, if any; later input then waits for its turn. True if a
+    /// command was pending.
     pub(crate) fn end_command(&mut self) -> bool {
         let was_awaiting = *self == Input::AwaitingNode;
         if was_awaiting {
@@ -124,9 +126,9 @@ pub(crate) enum Life {
     /// The client may send.
     #[default]
     Open,
-    /// The client will send no more. What it has sent is processed and answered.
+    /// The client will send no more. The requests that it has sent still get their replies.
     HalfClosed,
-    /// Closes once all due answers are sent. Further input is ignored.
+    /// Closes once all due replies are sent. Further input is ignored.
     Draining,
     /// Closes at once: nothing can be sent any more.
     Aborted,
@@ -162,7 +164,7 @@ pub(crate) enum List {
     Paced = 128,
     /// Its upload waits for connection memory.
     AwaitingUploadCapacity = 256,
-    /// Has logged out, and may stay no longer than others who have yet to log in.
+    /// Has logged out, and is subject to the same login timeout as a new client.
     LoggedOut = 512,
     /// Waits for an element, perhaps forever.
     Blocked = 1024,
@@ -170,7 +172,7 @@ pub(crate) enum List {
     Metered = 2048,
     /// Waits because its user is above its rate.
     Throttled = 4096,
-    /// Its send waits for the log of writes.
+    /// Its send waits for a sync of the write-ahead log.
     AwaitingSync = 8192,
     /// Is sent what other clients do.
     Watching = 32768,

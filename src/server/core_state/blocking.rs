@@ -1,9 +1,11 @@
-//! Clients that wait for elements: BLPOP and its like.
+//! Blocking commands: BLPOP and the other commands that wait for elements.
 //!
-//! The client's core, its *home*, tries to take some, in a *round* over its keys. If none has any, the client is
-//! listed at their owners; in a cluster at the nodes that coordinate their writes. An owner whose key has got
-//! elements calls the one who has waited longest, and that home makes another round. So elements are only taken for
-//! a client that is still there, and by a request like any other: no list holds one, and none is lost with a node.
+//! The client's core, its *home*, tries to pop from each key in a *round*. If no key has an
+//! element, the client is registered with the cores that own the keys; in a cluster, with the nodes
+//! that coordinate their writes. When a key gets elements, its owner wakes the longest-waiting
+//! client, whose home runs another round. So elements are popped only for a client that is still
+//! connected, and by an ordinary request: no wait queue holds an element, and no element is lost
+//! with a node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -45,7 +47,7 @@ const NO_MEMORY: &[u8] = b"-OOM clients wait for too many keys: raise --connecti
 pub(super) const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 const WRONG_TYPE: &[u8] = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
 
-/// Clients that wait, and who waits for keys of this core.
+/// This core's blocked clients, and the clients blocked on this core's keys.
 #[derive(Default)]
 pub(super) struct Waits {
     clients: BTreeMap<u64, Waiting>,
@@ -63,7 +65,7 @@ pub(super) struct Waits {
     postponed: Vec<WaitMessage>,
     /// Attempts that have come home in this turn.
     attempts: VecDeque<Box<Transaction>>,
-    /// What other nodes are told at its end.
+    /// Notes to send to other nodes at the end of the turn.
     notes: Vec<(Peer, WaitNote)>,
 }
 
@@ -171,7 +173,7 @@ struct Waiting {
     renewals: u32,
     /// The last key of the attempt that is under way.
     asked: Option<usize>,
-    /// The longest answer that it has room for.
+    /// The largest reply that the client can take now.
     reply_limit: ReplyLimit,
     /// Some key has got elements since the first one was asked.
     has_news: bool,
@@ -308,7 +310,7 @@ impl CoreState {
         has_more || !self.waits.postponed.is_empty()
     }
 
-    /// Whether there is room by now for a client that waits to take a long element.
+    /// Whether memory has become available for a blocked client that waits to pop a long element.
     #[inline]
     pub(super) fn has_capacity_for_element(&self) -> bool {
         self.waits
@@ -340,7 +342,7 @@ impl CoreState {
         }
     }
 
-    /// Ends a wait with this answer, or with nothing.
+    /// Ends a wait with this reply, or with a null reply.
     fn end_wait(&mut self, id: u64, reply: Option<&[u8]>, mesh: &mut Mesh) {
         let is_error = self.waits.clients[&id].is_unblocked == Some(true);
         let reply = reply.or(is_error.then_some(UNBLOCKED));
@@ -383,7 +385,7 @@ impl CoreState {
     fn record_keys_of_wait(&mut self, client: &Waiting, has_reply: bool) {
         let Some(connection) = self.connections.named(client.token) else { return };
         let session = &mut connection.session;
-        // Pushes overtake its answer, so one about these keys could have come too early.
+        // Pushes overtake the reply, so an invalidation of these keys could have arrived too early.
         if client.is_tracked {
             client.keys.iter().for_each(|key| self.engine.decline_read(session, &key.bytes));
         }

@@ -1,4 +1,4 @@
-//! What a core does when the node's time steps.
+//! Adjusts a core's timers when the node's clock jumps.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Commands for the whole node: queries every core, collects the replies, answers the client.
+//! Executes commands about the whole node, such as INFO and `stats`: queries every core, combines
+//! the results and replies to the client.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -97,7 +98,7 @@ impl PendingCommand {
 
 /// How the replies of the cores are combined.
 enum Gather {
-    /// Answer with this once all have confirmed.
+    /// Sends this reply once all cores have confirmed.
     Acknowledge(AdminReply),
     Flush(cluster_flush::ClusterFlush),
     Stats(Topic),
@@ -131,7 +132,7 @@ enum Gather {
 }
 
 impl Gather {
-    /// Whether every core has to tell all of its statistics.
+    /// Whether every core has to report all of its statistics.
     fn collects_statistics(&self) -> bool {
         matches!(
             self,
@@ -190,7 +191,7 @@ impl CoreState {
         self.carry_out(index, plan, reply_context, mesh);
     }
 
-    /// Answers a command by its plan, or begins what that takes.
+    /// Carries out a command's plan: replies at once, or starts the work that the reply needs.
     fn carry_out(
         &mut self,
         index: u32,
@@ -287,9 +288,10 @@ impl CoreState {
         }
     }
 
-    /// Answers a command about this core.
+    /// Responds to a query about this core.
     pub(in crate::server) fn reply_to_query(&mut self, query: CoreQuery) -> CoreReply {
-        // Whoever has changed a setting and then hears from a core knows that it is in effect there.
+        // After a settings change, a core's reply guarantees that the change is in effect on that
+        // core.
         self.poll_settings();
         match query {
             CoreQuery::FollowSettings => CoreReply::Done,
@@ -539,7 +541,7 @@ impl CoreState {
         });
     }
 
-    /// Writes the answer of a node command and resumes the connection.
+    /// Writes the reply of a node command and resumes the connection.
     pub(super) fn finish(
         &mut self,
         token: Token,

@@ -1,4 +1,5 @@
-//! Connections whose bytes pass through a layer, and their turns for its expensive steps.
+//! Drives connections that have a transport layer, such as TLS, and limits the layers' expensive
+//! steps per turn.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -85,7 +86,8 @@ impl CoreState {
         self.begin_as(index, established.user_names.iter().map(String::as_bytes));
     }
 
-    /// Logs in a client that has asked nothing yet, as the first user who has one of the names that it has proved.
+    /// Logs in a client before its first request, as the first user that matches one of the
+    /// client's verified names.
     pub(in crate::server) fn begin_as<'n>(
         &mut self,
         index: u32,
@@ -127,7 +129,7 @@ impl CoreState {
                 break;
             }
             let Some(index) = self.layers.postponed.pop_front() else { break };
-            // The slot may have another user by now, who is listed apart.
+            // The slot may have been reused by another connection, which has its own entry.
             if let Some(connection) = self.connections.get_mut(index)
                 && connection.lists.contains(List::AwaitingStep)
             {

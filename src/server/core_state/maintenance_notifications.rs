@@ -1,10 +1,13 @@
-//! Clients that have asked for it (CLIENT MAINT_NOTIFICATIONS) hear of changes of the cluster before these cost them
-//! a request: `MOVING` when this node leaves, and at a port for Redis' cluster mode `SMIGRATED` when slots have
-//! another node.
+//! CLIENT MAINT_NOTIFICATIONS: notifies clients of cluster changes before those changes cost them a
+//! request.
 //!
-//! News is rare and connections are many, so no list of listeners is kept: a core walks over its connections, a part
-//! in each turn. One that cannot take a push just then, in the middle of an answer or with its output full, is
-//! tried again at the next heartbeat and gets what is the latest then.
+//! `MOVING` is pushed when this node leaves. On a Redis Cluster port, `SMIGRATED` is pushed when
+//! slots move to another node.
+//!
+//! Notifications are rare and connections are many, so there is no list of listeners: a core scans
+//! its connections, some in each turn. A connection that cannot take a push at that moment, because
+//! it is in the middle of a reply or its output is full, is retried at the next heartbeat and gets
+//! the latest notification then.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -22,7 +25,7 @@ use ringlane_protocol::resp::MovingEndpoint;
 const SLOTS_PER_TURN: u32 = 512;
 const BYTES_PER_TURN: usize = 256 << 10;
 
-/// What this core tells its clients, and how far that has come.
+/// The notifications for this core's clients, and the progress of their delivery.
 #[derive(Default)]
 pub(super) struct MaintenanceNotifications {
     /// The epoch of the latest move of slots, and its push.
@@ -34,7 +37,7 @@ pub(super) struct MaintenanceNotifications {
     is_for_others: bool,
     /// The slot at which it goes on.
     next: Option<u32>,
-    /// Slots of connections that are still to be told.
+    /// Slots of connections that are still to be notified.
     late: BTreeSet<u32>,
 }
 
@@ -49,7 +52,7 @@ impl CoreState {
         }
         if node.is_leaving()
             && let Some((view, cluster)) = node.members().zip(node.config.cluster.as_ref())
-            // Anew each time: members may die before the last client has come.
+            // Recomputed each time: members may fail before the last client has connected.
             && news.successors.replace(successors(&view, &cluster.node_id)).is_none()
         {
             (news.is_for_others, news.next) = (true, Some(0));
@@ -61,14 +64,15 @@ impl CoreState {
         self.maintenance_notifications.late = late;
     }
 
-    /// A client has just asked to be told: it is, if this node is leaving already.
+    /// Handles a client that has just enabled notifications: queues one if this node is already
+    /// leaving.
     pub(super) fn record_listener(&mut self, index: u32) {
         if self.maintenance_notifications.successors.is_some() && !self.shows_redis_cluster(index) {
             self.maintenance_notifications.late.insert(index);
         }
     }
 
-    /// Tells some more clients. Returns whether others are left.
+    /// Notifies some more clients. Returns whether others are left.
     #[inline]
     pub(in crate::server) fn announce(&mut self) -> bool {
         self.maintenance_notifications.next.is_some_and(|from| self.announce_from(from))
@@ -104,7 +108,8 @@ impl CoreState {
         })
     }
 
-    /// Tells a connection the latest news, if it wants any. Returns the bytes written; `None` if it has to wait.
+    /// Pushes the latest notification to a connection that has enabled them. Returns the bytes
+    /// written, or `None` if the push has to wait.
     fn announce_to(&mut self, index: u32) -> Option<usize> {
         let Some(push) = self.news_for(index) else { return Some(0) };
         let connection = self.connections.at(index);

@@ -1,7 +1,7 @@
-//! Messages of channels on their way between cores, and to the subscribers of this one.
+//! Carries pub/sub messages between cores, and delivers them to this core's subscribers.
 //!
-//! The engine knows who has subscribed and what waits for whom; here its messages are carried, and
-//! those who read too slowly are closed.
+//! The engine tracks the subscriptions and each subscriber's backlog. This module moves the
+//! messages, and disconnects subscribers that read too slowly.
 
 use std::collections::VecDeque;
 
@@ -25,14 +25,14 @@ const QUEUED_PER_TURN: u32 = 4096;
 /// could not be sent in a turn either.
 const DELIVERIES_PER_TURN: usize = 2048;
 const DELIVERED_BYTES: usize = 256 << 10;
-/// Publications that may wait for their turn. Clients of this node leave only so many unanswered; those of
-/// other nodes do not wait, and what is beyond is dropped.
+/// Maximum queued publications. Local clients can have only a bounded number in flight. Publishers
+/// on other nodes do not wait, so their excess is dropped.
 const PUBLICATIONS_MAX: usize = 64 << 10;
 /// The same of their bytes, which the cores share.
 const PUBLICATION_BYTES_MAX: usize = 32 << 20;
 
-/// Publications of other cores that are still to be queued here, and who is told the number of their
-/// subscribers: nobody if they come from another node.
+/// Publications from other cores that are still to be queued for subscribers here, each with the
+/// requester that gets the subscriber count. A publication from another node has no requester.
 #[derive(Default)]
 pub(super) struct Publications {
     waiting: VecDeque<(Requester, Publication)>,
@@ -96,7 +96,7 @@ impl CoreState {
         }
     }
 
-    /// Has those try again who wait for room on a link to publish.
+    /// Retries the publishers that wait for capacity on a link.
     pub(in crate::server) fn release_publishers(&mut self) {
         for index in self.engine.take_held_publishers() {
             if let Some(connection) = self.connections.get_mut(index) {
@@ -152,8 +152,8 @@ impl CoreState {
             || !self.changes.is_empty()
     }
 
-    /// Writes messages that wait for a connection to its output, as far as there is room. Returns their
-    /// bytes.
+    /// Writes a connection's queued messages to its output, as far as they fit. Returns the bytes
+    /// written.
     fn deliver(&mut self, index: u32) -> usize {
         let connection = self.connections.at(index);
         // One that is about to end would never have sent all that is due.
@@ -169,7 +169,7 @@ impl CoreState {
         bytes
     }
 
-    /// Continues with what waits for a connection, after a send or an answer has made room.
+    /// Delivers more of a connection's queued messages, after a send or a reply has freed capacity.
     #[inline]
     pub(super) fn deliver_rest(&mut self, index: u32) {
         if self.connections.get(index).is_some_and(|connection| connection.session.has_messages) {

@@ -1,9 +1,10 @@
-//! What clients are told of changed keys: those that keep values, and those that have subscribed to changes.
+//! Delivers key changes to clients: invalidations for CLIENT TRACKING, and keyspace notifications.
 //!
-//! Each core notes what changes in its shard and tells the cores whose clients want to know. Who keeps a value
-//! may be told too much, so a core that cannot keep up tells that everything has changed. Subscribers are to
-//! hear of each change: until they have, requests of all clients wait, as they do in Redis while it writes its
-//! notifications. Should any be lost all the same, those who listen are closed.
+//! Each core records the changes in its shard and sends them to the cores that have interested
+//! clients. Extra invalidations are harmless, so a core that cannot keep up invalidates all keys.
+//! Subscribers must receive every change, so the requests of all clients wait for the delivery, as
+//! they do while Redis writes its notifications. If notifications are lost all the same, their
+//! subscribers are disconnected.
 
 use std::fmt::Write;
 
@@ -26,12 +27,12 @@ use ringlane_types::log_limiter::LogKind;
 
 /// Lists of changed keys that may wait for their turn, per core. With more, all keys are taken to have changed.
 const LISTS_MAX: usize = 32;
-/// Lists from which on requests of clients wait, if somebody listens.
+/// Number of queued lists at which client requests are held back, if there are subscribers.
 const LISTS_BEHIND: usize = 4;
 
 impl CoreState {
-    /// Follows the shard's changes while a client of any core is told of them. Done before requests are read,
-    /// because their clients may know that somebody listens.
+    /// Tracks the shard's changes while any core has an interested client. Runs before requests are
+    /// read, because their clients may already know of a listener.
     #[inline]
     pub(in crate::server) fn track_changes(&mut self, mesh: &Mesh) {
         let events = self.node.reports_events();
@@ -48,13 +49,13 @@ impl CoreState {
         }
     }
 
-    /// Whether requests wait for subscribers to be told of changes.
+    /// Whether requests are held back until keyspace notifications are delivered.
     #[inline]
     pub(in crate::server) fn is_held_back(&self) -> bool {
         self.is_held_back
     }
 
-    /// Has the clients of all cores be told what has changed here.
+    /// Sends this shard's changes to the interested clients of all cores.
     #[inline]
     pub(in crate::server) fn notify_changes(
         &mut self,
@@ -66,7 +67,8 @@ impl CoreState {
         }
     }
 
-    /// Has other nodes tell what changes there, and passes that on to the clients of all cores that keep values.
+    /// Requests invalidations from other nodes, and forwards them to all cores that have tracking
+    /// clients.
     #[inline]
     pub(in crate::server) fn track_other_nodes(&mut self, mesh: &mut Mesh, links: &mut LinkTable) {
         self.engine.ask_for_changes(self.now, links);
@@ -105,14 +107,15 @@ impl CoreState {
                 flushed = gone.iter().map(|it| databases.shown(it)).fold(flushed, Databases::with);
             }
         });
-        // The first core is flushed last. Until then clients can read old values there, whatever their own cores
-        // have told them. In a cluster cores are flushed in any order.
+        // The first core is flushed last. Until then clients can read old values there, whatever
+        // invalidations their own cores have sent. In a cluster, cores are flushed in any order.
         if flushed != Databases::NONE && (here == 0 || is_clustered) {
             cores.iter().for_each(|core| mesh.send(*core, CoreMessage::Flushed(flushed)));
         }
     }
 
-    /// Has clients forget all values, and tells subscribers which databases were flushed.
+    /// Invalidates all keys for tracking clients, and notifies subscribers of the flushed
+    /// databases.
     pub(super) fn notify_flush(&mut self, flushed: Databases) {
         let pubsub = &mut self.engine.pubsub;
         pubsub.invalidate_all();
@@ -123,7 +126,7 @@ impl CoreState {
         }
     }
 
-    /// Takes keys that have changed, of which clients are to be told.
+    /// Queues changed keys for delivery to clients.
     pub(super) fn take_changed_keys(&mut self, mut keys: ChangedKeys) {
         if self.changes.len() >= LISTS_MAX * self.core_count() as usize {
             self.changes.clear();
@@ -132,7 +135,7 @@ impl CoreState {
         self.changes.push_back(keys);
     }
 
-    /// Tells clients of changed keys, for as long as `budget` requests take.
+    /// Notifies clients of changed keys, for about the time of `budget` requests.
     pub(super) fn notify_keys(&mut self, budget: u32, mesh: &Mesh) {
         let (node, mut reported) = (self.node.clone(), 0);
         let announcer = Announcer {
@@ -173,7 +176,7 @@ impl CoreState {
     }
 }
 
-/// What is told to subscribers.
+/// The parameters for building keyspace notifications.
 struct Announcer<'s> {
     settings: &'s Notifications,
     events: KeyspaceEvents,

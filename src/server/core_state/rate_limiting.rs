@@ -1,7 +1,7 @@
-//! Holds connections to the quotas of their address and their user.
+//! Enforces the per-address and per-user quotas on connections.
 //!
-//! Requests beyond a quota wait instead of being refused: every client copes with that, in every protocol.
-//! The meters are kept beside the connections, most of which have none.
+//! Requests beyond a quota are delayed, not refused, since every client copes with a delay, in
+//! every protocol. The meters are stored outside the connections, most of which have none.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -132,8 +132,8 @@ impl RateLimiters {
             && self.throttled.insert((meter.due, index))
     }
 
-    /// How many more requests a connection may have in flight. One that waits for no answer may have one, so
-    /// that whoever waits is woken by an answer of its own.
+    /// How many more requests a connection may have in flight. A connection with no outstanding
+    /// reply may always have one, so that every waiting connection is woken by a reply of its own.
     fn capacity(&mut self, connection: &mut Connection) -> u32 {
         let (Some(max), Some(address)) = (self.limits.requests, &mut self.of(connection).address)
         else {

@@ -1,7 +1,8 @@
-//! Clients that wait until enough replicas hold what they have written: WAIT.
+//! The WAIT command: blocks a client until enough replicas hold its writes.
 //!
-//! The client's core has the owner of each key take a [census](AckCount), and asks again, less and less often, about
-//! those that too few hold. The answer is the smallest count, less one: Redis does not count the master.
+//! The client's core asks the owner of each written key for an [ack count](AckCount), and asks
+//! again, at growing intervals, for keys with too few replicas. The reply is the smallest count
+//! minus one, since Redis does not count the master.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +34,7 @@ pub(super) struct ReplicaQuery {
     keys: Vec<KeyBuf>,
     /// How many replicas are to hold each of them.
     wanted: u8,
-    /// When it is told how many do, if they are fewer.
+    /// The timeout, at which the client gets the count even if it is too low.
     until: Option<Instant>,
 }
 
@@ -58,10 +59,10 @@ struct Waiting {
     query: ReplicaQuery,
     /// What is known of each key.
     counted: Vec<AckCount>,
-    /// How many answers are still to come.
+    /// The number of outstanding ack counts.
     asked: usize,
     since: Instant,
-    /// When it asks again; `None` until the first answers are there.
+    /// When to ask again; `None` until the first ack counts have arrived.
     ask_at: Option<Instant>,
 }
 
@@ -72,7 +73,8 @@ impl Waiting {
 }
 
 impl CoreState {
-    /// What WAIT of the connection in slot `index` waits for, or else its answer.
+    /// Returns the condition for a WAIT of the connection in slot `index`, or else the immediate
+    /// reply.
     pub(super) fn replica_query(
         &mut self,
         index: u32,
@@ -89,14 +91,15 @@ impl CoreState {
             None => DataWriter(&mut reply).error(&format!(
                 "ERR WAIT knows only of writes whose keys have at most {WRITTEN_BYTES_KEPT} bytes"
             )),
-            // As in Redis, whoever is there has all of no writes.
+            // As in Redis, if the client has written nothing, every live replica counts.
             Some(keys) if keys.is_empty() => {
                 let view = self.node.members().unwrap_or_default();
                 let alive = view.ring_nodes.iter().filter(|it| it.health == Health::Alive).count();
                 DataWriter(&mut reply).integer(alive.clamp(1, copies.into()) as i64 - 1);
             }
             Some(keys) => {
-                // More than there are would never come. For none, the client is told how many there are.
+                // More replicas than exist would never acknowledge. For 0, the client gets the
+                // current count.
                 let wanted =
                     if others == 0 { copies } else { others.saturating_add(1).min(copies) };
                 let patience = Duration::from_millis(if others == 0 { 0 } else { millis });
@@ -146,7 +149,7 @@ impl CoreState {
         *asked
     }
 
-    /// Begins a census of a key of this core, or notes the outcome of one.
+    /// Starts an ack count for a key of this core, or records the result of an ack count.
     pub(in crate::server) fn on_ack_count(
         &mut self,
         message: CensusMessage,
@@ -181,7 +184,8 @@ impl CoreState {
     pub(in crate::server) fn review_replica_waits(&mut self, mesh: &mut Mesh) {
         let (mut over, mut due) = (Vec::new(), Vec::new());
         for (&id, client) in &self.replica_waits.clients {
-            // A count of nothing would only say that the first answers take longer than the client's patience.
+            // A count of 0 would only mean that the first ack counts take longer than the client's
+            // timeout.
             let Some(ask_at) = client.ask_at else { continue };
             let has_left =
                 self.connections.named(client.token).is_none_or(|it| it.life > Life::Open);

@@ -1,4 +1,4 @@
-//! Answers of other cores and nodes, on their way to the clients of this core.
+//! Delivers responses from other cores and nodes to this core's clients.
 
 use super::{CoreState, Waiting};
 use crate::server::connection_table::ConnectionTable;
@@ -15,7 +15,7 @@ use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 impl CoreState {
-    /// Handles an answer of another core.
+    /// Handles a response from another core.
     pub(in crate::server) fn complete(&mut self, to: ReplyTo, response: &Response<'_>) {
         let Self { connections, spare_outputs, ready_lists, waiting, now, .. } = self;
         visit(self.engine.monitor(), connections, to, response);
@@ -47,8 +47,8 @@ impl CoreState {
         ready_lists.mark_dirty(connection);
     }
 
-    /// Distributes the answers of other nodes among the cores whose clients have asked. Returns the epoch
-    /// for which all data assigned to this core has arrived, if it has just now.
+    /// Distributes responses from other nodes to the cores of the requesting clients. Returns an
+    /// epoch if all data assigned to this core in that epoch has just arrived.
     pub(in crate::server) fn distribute_replies(&mut self, mesh: &mut Mesh) -> Option<u64> {
         let Self { engine, connections, spare_outputs, ready_lists, waiting, now, .. } = self;
         let own = engine.config().core;
@@ -79,7 +79,7 @@ impl CoreState {
     }
 }
 
-/// Tells watchers, if there are any, of an answer for one of `connections`.
+/// Reports a response for one of `connections` to the watchers, if there are any.
 #[inline]
 fn visit(
     monitor: Option<&mut Monitor>,
@@ -94,8 +94,8 @@ fn visit(
     }
 }
 
-/// Handles an answer for one of `connections`, if it is still open. Returns the failure that it is, if
-/// it is one.
+/// Handles a response for one of `connections`, if the connection is still open. Returns the
+/// response's failure, if any.
 fn complete(
     connections: &mut ConnectionTable,
     spare_outputs: &mut Vec<Vec<u8>>,

@@ -1,4 +1,4 @@
-//! A core follows the settings of its node.
+//! Applies changes of the node's settings to a core.
 
 use std::rc::Rc;
 

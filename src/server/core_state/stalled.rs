@@ -1,11 +1,12 @@
-//! Selects the connections to close when connection memory is used up and others need some.
+//! Selects the connections to close when connection memory is exhausted and other connections need
+//! some.
 //!
-//! A slow client holds the data being sent to it for an unknown time. As long as there is memory
-//! for all, that is fine. When there is not, connections that hold some but make hardly any progress
-//! are closed, longest stalled first, until there is a little room again. Hardly any: in a second, less
-//! than would have them done within ten.
+//! A slow client holds the data being sent to it for an unknown time, which is harmless while there
+//! is memory for all. Otherwise, connections that hold memory but make hardly any progress are
+//! closed, longest stalled first, until a little memory is free again. Progress is too slow if the
+//! pace of one second would not finish the transfer within ten.
 //!
-//! The share of the shard that values may pin while they are sent is used up, and freed, in the same way.
+//! The same applies to the share of the shard that values may pin while they are sent.
 
 use std::collections::HashMap;
 use std::os::fd::AsFd;
@@ -82,7 +83,7 @@ impl CoreState {
         stalled.sort_unstable_by_key(|&(since, index)| {
             (!privileged.contains(&Some(index)), since, index)
         });
-        // Whoever waits does so for at least one of them.
+        // While any connection waits for memory, the shortage is at least one byte.
         let mut shortage = self.memory.shortage().max(usize::from(is_wanted && !lacks_pins));
         let mut closed = 0;
         for (_, index) in stalled {
@@ -158,7 +159,8 @@ fn progress(connection: &Connection) -> Option<Progress> {
     let is_incomplete = !connection.pending.is_empty()
         || connection.session.transaction_bytes() > 0
         || connection.transport.unread_bytes() > 0;
-    // Whoever sends faster than its rate allows, or behind a blocking command, has chosen to wait.
+    // A client that exceeds its rate limit, or sends more after a blocking command, has chosen to
+    // wait.
     let has_chosen =
         [List::Throttled, List::Blocked].into_iter().any(|list| connection.lists.contains(list));
     let is_free = !connection.is_stalled() || has_chosen;

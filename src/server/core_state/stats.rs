@@ -1,4 +1,4 @@
-//! The statistics of a core.
+//! Gathers the statistics of one core.
 
 use super::CoreState;
 use ringlane_metrics::stats::{CoreClusterStats, CoreStats, LinkCounters};

@@ -1,4 +1,5 @@
-//! Tells the core's stopwatch when bytes arrive and when answers leave, and the node what was slow.
+//! Measures request latency from the arrival of the bytes to the send of the reply, and adds slow
+//! requests to the slow log.
 
 use super::CoreState;
 use super::commands::clients::addresses;
@@ -23,8 +24,8 @@ impl CoreState {
         }
     }
 
-    /// All answers that are written for a connection have been handed to the net ring: `sent_bytes`, which is 0
-    /// for a client that wants none.
+    /// Records that all replies written for a connection have been handed to the net ring.
+    /// `sent_bytes` is their length, or 0 for a client that wants no replies.
     #[inline]
     pub(in crate::server) fn time_replies(&mut self, index: u32, sent_bytes: usize) {
         while let Some(connection) = self.connections.get(index)
@@ -47,7 +48,7 @@ impl CoreState {
     #[cold]
     fn log_slow(&mut self, index: u32, mut calls: SlowCalls, sent_bytes: usize) {
         let connection = self.connections.at(index);
-        // Whoever has not logged in must not push out the entries of those who have.
+        // Unauthenticated clients must not push out the entries of authenticated clients.
         if self.slow_entries == SLOW_ENTRIES_PER_TURN || connection.is_unauthenticated() {
             return;
         }

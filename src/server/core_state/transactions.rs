@@ -1,6 +1,6 @@
-//! Transactions on their way between cores.
+//! Carries transactions between cores, and returns their results to the requesting connection.
 //!
-//! The engine knows what to do with one; here they are carried, and handed to the connection that asked.
+//! The engine executes them.
 
 use super::{CoreState, LONG_LINE_BYTES};
 use crate::server::connection_memory::UNCOUNTED_BYTES;
@@ -44,7 +44,7 @@ impl CoreState {
             self.counters.cmd_flush += flushes as u64;
             self.node.set_flushed_at(self.now);
         }
-        // Whoever has left meanwhile gets no answer.
+        // A client that has disconnected in the meantime gets no reply.
         if let Some(connection) = self.connection(token)
             && connection.session.is_transaction_away()
         {

@@ -1,4 +1,4 @@
-//! Reads the clocks for the core's [`TurnTimer`], and tells the node of stalls.
+//! Times a core's event-loop iterations with its [`TurnTimer`], and reports stalls to the node.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Clients that log in, and those that do not.
+//! Limits the number, lifetime and memory of unauthenticated clients.
 //!
-//! A stranger is a connection that may only finish its TLS handshake, or log in. It has some seconds for that, and of all the
-//! connections of a node strangers have half at most: a flood of them closes the oldest of them, so that users
-//! still get in.
+//! An unauthenticated client may only finish its TLS handshake or log in, and has some seconds to
+//! do so. Such clients get at most half of a node's connections: a flood of them closes the oldest,
+//! so that users can still connect.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,10 +15,11 @@ use crate::server::connection_memory::UNCOUNTED_BYTES;
 use ringlane_sys::net_ring::Token;
 use ringlane_types::time::Instant;
 
-/// How long a stranger may stay.
+/// How long a client may stay unauthenticated.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of answers that may wait for a stranger: what no connection is charged for.
+/// Maximum unsent reply bytes of an unauthenticated client: the amount for which no connection is
+/// charged.
 const REPLY_BYTES_MAX: usize = UNCOUNTED_BYTES;
 
 /// The connections of a core that had to log in, with the time since when, in that order. Some have done it,
@@ -38,7 +39,8 @@ impl CoreState {
             (&mut self.unauthenticated, self.settings.strangers_max());
         queue.push_back((token, self.now));
         *added += 1;
-        // Not for each new one: if the queue is full again so soon, nearly all in it are strangers.
+        // Not for every new client: if the queue is full again so soon, nearly all its entries are
+        // unauthenticated.
         if queue.len() > max && *added > max / 16 {
             queue.retain(|(token, _)| {
                 self.connections.named(*token).is_some_and(|it| it.is_unauthenticated())
@@ -60,10 +62,12 @@ impl CoreState {
         }
     }
 
-    /// Looks at the strangers that said something in this turn. Those for which too many answers wait are closed,
-    /// and those whose line is too long: many of them could use up what users need.
-    /// Refused: having them wait, since what they send would wait with them. Those that have just logged out
-    /// have as long as new ones from now on.
+    /// Checks the unauthenticated clients that sent input in this turn. A client with too many
+    /// unsent replies or too long a line is closed, since many such clients could exhaust the
+    /// memory that users need. A client that has just logged out gets a fresh login timeout.
+    ///
+    /// Rejected alternative: holding these clients back, since their input would then be queued
+    /// too.
     pub(in crate::server) fn check_unauthenticated_clients(&mut self) {
         for at in 0..self.ready_lists.dirty.len() {
             let Some(connection) = self.connections.get_mut(self.ready_lists.dirty[at]) else {

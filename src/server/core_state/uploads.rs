@@ -1,8 +1,9 @@
-//! Uploads: long values for other cores or nodes, which connections collect in buffers.
+//! Limits the memory of uploads: long values that a connection buffers for another core or node.
 //!
-//! They count against connection memory, each from its beginning and as a whole. When that is used up, a
-//! stalled upload is refused in favour of one that makes progress, as if its core had no memory. If there is
-//! none, the latter waits: one at a time may exceed the limit, so that the longest gets through, too.
+//! An upload counts against connection memory in full from its start. When that memory is
+//! exhausted, a stalled upload is refused, as if its core were out of memory, in favour of an
+//! upload that makes progress. If no upload is stalled, the new upload waits. One upload at a time
+//! may exceed the limit, so that even the longest value gets through.
 
 use std::time::Duration;
 

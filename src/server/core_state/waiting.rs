@@ -1,11 +1,13 @@
-//! Connections that wait: for their turn, for connection memory, or for shard memory.
+//! Queues and resumes connections that wait for their turn, for connection memory, or for shard
+//! memory.
 //!
-//! Each turn resumes as many of them as it has time for; the others come first in the next one.
+//! Each turn resumes as many connections as it has time for; the others come first in the next
+//! turn.
 //!
-//! A thousand clients may have asked and fallen silent, and each of them keeps its connection memory for a
-//! second before it is closed: whoever comes then must not be behind them all. For long answers see
-//! [`capacity_queue`]. Of uploads and long lines, the one that has waited longest and the one that came last take
-//! turns.
+//! A thousand clients may have sent a request and fallen silent, and each keeps its connection
+//! memory for a second before it is closed. A new client must not queue after all of them. For long
+//! replies see [`capacity_queue`]. Among uploads and long lines, the oldest and the newest waiter
+//! alternate.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -24,8 +26,8 @@ use ringlane_types::time::Instant;
 
 mod capacity_queue;
 
-/// A client that has sent and received this much together goes on reading, as far as one can tell. The kernel
-/// takes less for one that does not.
+/// A client that has sent and received this much in total is assumed to keep reading. The kernel
+/// accepts less for a client that does not read.
 const PROVEN_BYTES: u64 = 256 << 10;
 
 /// The waiting connections of a core, by what they wait for.
@@ -33,15 +35,17 @@ const PROVEN_BYTES: u64 = 256 << 10;
 pub(super) struct Waiting {
     /// Those that may be able to continue, because what they waited for is or may be available.
     ready: Vec<u32>,
-    /// The same, who have asked for little: they come first, since others may have asked for much.
+    /// Ready connections that have requested little. They come first, since the others may have
+    /// requested much.
     modest: Vec<u32>,
-    /// Those waiting for connection memory for an answer.
+    /// Connections that wait for connection memory for a reply.
     for_capacity: CapacityQueue,
     /// Those waiting for shard memory for a long value, in order.
     for_items: VecDeque<u32>,
     /// Those whose upload or long line waits for connection memory, in order.
     for_upload_capacity: VecDeque<u32>,
-    /// Whose turn it is when memory was freed: neither answers nor uploads always come first.
+    /// Whether uploads go first when memory is next freed: neither replies nor uploads always have
+    /// priority.
     uploads_first: bool,
     /// Whether it is the turn of the last one among uploads and long lines, not of the first.
     last_upload_first: bool,
@@ -74,7 +78,7 @@ impl Waiting {
         }
     }
 
-    /// Who waits for connection memory.
+    /// Returns which kinds of transfer wait for connection memory.
     #[inline]
     fn waiters(&self) -> Waiters {
         Waiters {
@@ -111,8 +115,8 @@ impl CoreState {
         self.paused_until = self.paused_until.max(end);
     }
 
-    /// For how long clients have been able to go on since they were last paused. Whoever is closed for doing
-    /// nothing must have had that time.
+    /// The time since clients were last paused. A client may be closed for inactivity only if it
+    /// has had that time to act.
     pub(super) fn awake_for(&self) -> Duration {
         self.now.since(self.paused_until)
     }
@@ -168,7 +172,7 @@ impl CoreState {
                 self.admit_uploads(outbound);
             }
             self.memory.set_waiters(self.waiting.waiters());
-            // Whoever has just got it may have nothing more to say, either.
+            // The connection that has just got the exemption may have no further input either.
             self.pass_on_exemption();
         }
         self.make_space(outbound);
@@ -192,8 +196,9 @@ impl CoreState {
         self.waiting.ready = ready;
     }
 
-    /// Has whoever may exceed the share let others go first while it waits for its client. When too much is
-    /// held for that, it forgets its transaction: what it watches, and the commands since MULTI.
+    /// Passes the exemption on while the exempt connection waits for its client. If too much memory
+    /// is held for that, the connection's transaction is dropped instead: its watched keys, and the
+    /// commands since MULTI.
     fn pass_on_exemption(&mut self) {
         if self.has_waiting()
             && let [Some(index), _] = self.memory.privileged()
@@ -278,7 +283,7 @@ impl CoreState {
         let awaited = self.resume(index, outbound);
         self.memory.set_turn(None);
         if awaited == Awaited::Capacity {
-            // Others of its requests may have been answered.
+            // Other requests of this connection may have got their replies.
             if self.connection_at(index).has_output() {
                 self.mark_dirty(index);
             }
@@ -361,7 +366,7 @@ impl CoreState {
             Awaited::Connection => {}
             Awaited::Capacity => {
                 if connection.lists.enter(List::AwaitingCapacity) {
-                    // What was reserved for an answer that turned out to be longer is free again.
+                    // Releases the reservation of a reply that turned out to be longer.
                     let holding = connection.holding();
                     memory.reconcile(index, &mut connection.charge, holding);
                     let standing = standing(connection);

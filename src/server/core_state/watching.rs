@@ -1,4 +1,5 @@
-//! `watch` and MONITOR: carries the engine's lines to the watchers of all cores, and writes those of this one.
+//! `watch` and MONITOR: sends the engine's monitor lines to the watchers on all cores, and writes
+//! them out to this core's watchers.
 
 use std::io::Write;
 use std::mem;
@@ -68,7 +69,8 @@ impl CoreState {
         }
     }
 
-    /// Learns who watches. Done before requests are read, because their clients may know that somebody does.
+    /// Updates the list of watchers. Runs before requests are read, because their clients may
+    /// already know of a watcher.
     #[inline]
     pub(in crate::server) fn poll_watchers(&mut self) {
         let revision = self.node.watchers.revision();
@@ -91,7 +93,8 @@ impl CoreState {
         }
     }
 
-    /// What the engine performs from now on is for this connection, or for none of this core.
+    /// Attributes the commands that the engine executes next to this connection, or to no
+    /// connection of this core.
     #[inline]
     pub(super) fn attribute_to(&mut self, index: Option<u32>) {
         if self.engine.monitor().is_some() {
@@ -116,7 +119,7 @@ impl CoreState {
         });
     }
 
-    /// Tells watchers that a connection has opened, or ends for a `reason`.
+    /// Notifies watchers that a connection has opened, or is closing for a `reason`.
     pub(in crate::server) fn monitor_connection(&mut self, index: u32, reason: Option<&str>) {
         if self.engine.monitor().is_some_and(|monitor| monitor.shows_connections()) {
             self.introduce(index);
@@ -124,7 +127,7 @@ impl CoreState {
         }
     }
 
-    /// Tells watchers that a connection is finished.
+    /// Notifies watchers that a connection has closed.
     pub(in crate::server) fn monitor_disconnect(&mut self, index: u32) {
         let reason = match self.connections.at(index).life {
             _ if self.node.is_stopping() => "shutdown",

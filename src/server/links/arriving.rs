@@ -1,4 +1,4 @@
-//! What arrives on a link: frames, whole or in parts, and what they carry.
+//! The receiving side of a link to another node: reassembles frames and extracts their messages.
 
 use std::mem;
 

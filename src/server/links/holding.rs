@@ -1,4 +1,5 @@
-//! Links and the log of writes: frames wait for its syncs, and nothing is received while its queue is full.
+//! Couples links to the write-ahead log: frames wait for the log's syncs, and nothing is received
+//! while the log's queue is full.
 
 use std::os::fd::AsRawFd;
 

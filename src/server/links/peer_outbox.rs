@@ -1,4 +1,4 @@
-//! Links as the engine sees them: room for messages to other nodes.
+//! Implements the engine's `PeerOutbox` on the links: buffers for messages to other nodes.
 
 use super::LinkTable;
 use ringlane_cluster::flow::Class;

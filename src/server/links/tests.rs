@@ -176,8 +176,8 @@ fn long_and_many_frames_arrive_in_order_through_small_buffers() {
     assert_eq!(sides[1].messages(), expected);
 }
 
-/// Says requests of `bytes` until there is no room, and counts them. Nobody turns the other side;
-/// the kernel's buffers fill up.
+/// Sends requests of `bytes` bytes until the link is full, and returns their number. The other side
+/// is not run, so the kernel's buffers fill up.
 fn say_until_full(side: &mut Side, peer: Peer, bytes: usize) -> usize {
     let mut said = 0;
     while let PeerBuffer::Open(capacity) = side.links.request_buffer(peer, Class::Request, bytes) {

@@ -1,4 +1,4 @@
-//! The former names of [`Mesh`]'s methods, which released programs may call.
+//! Deprecated aliases of [`Mesh`]'s methods, which released programs may call.
 
 use ringlane_pubsub::ChangedKey;
 use ringlane_types::request::Response;

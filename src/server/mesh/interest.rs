@@ -1,7 +1,8 @@
-//! Which messages of channels each core wants, for all cores to read.
+//! A per-core bitmap of the pub/sub channels that the core has subscribers for, readable by all
+//! cores.
 //!
-//! One bit for each slot of [`ringlane_pubsub::slot_of`]. A core sets its bits before its clients are
-//! told that they have subscribed, so who publishes after that sees them.
+//! There is one bit for each slot of [`ringlane_pubsub::slot_of`]. A core sets its bits before it
+//! confirms a subscription, so any later publisher sees them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -34,8 +35,8 @@ impl Interest {
         self.has(slot) || self.has(PATTERNS_SLOT)
     }
 
-    /// Whether it has clients that are told of changes of keys: those that keep values, and subscribers if
-    /// there are `events` for them.
+    /// Whether the core has clients that are notified of key changes: tracking clients, and
+    /// subscribers if `events` are enabled.
     #[inline]
     pub(super) fn wants_changes(&self, events: bool) -> bool {
         self.has(TRACKERS_SLOT) || (events && self.has(LISTENERS_SLOT))
@@ -47,7 +48,7 @@ impl Interest {
         self.has(LISTENERS_SLOT)
     }
 
-    /// Whether it cannot keep up with telling them.
+    /// Whether the core cannot keep up with notifying its subscribers.
     #[inline]
     pub(super) fn is_behind(&self) -> bool {
         self.has(BEHIND_SLOT)

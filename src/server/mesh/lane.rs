@@ -1,4 +1,5 @@
-//! One direction between two cores: messages are collected in buffers, which are passed whole.
+//! A lane: the one-way queue between two cores, which collects messages in buffers and passes each
+//! buffer whole.
 
 use std::time::Instant;
 
@@ -31,7 +32,7 @@ const TIMED_EVERY: u32 = 32;
 /// | --- | --- | --- | --- |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
-    /// The receiver of the answer.
+    /// The destination of the response.
     pub to: ReplyTo,
     /// The consistency of a request.
     pub consistency: Consistency,
@@ -186,7 +187,7 @@ impl Sender {
         let (place, body) = self.staged.extend(HEAD_BYTES + bytes).split_at_mut(HEAD_BYTES);
         place.copy_from_slice(&head.encode(bytes));
         encode(body);
-        // Retry only after as much more: there may be no room.
+        // Retry only after as many bytes again: the lane may be full.
         if self.staged.len() / FULL_BYTES > start / FULL_BYTES {
             self.hand_over();
         }
@@ -198,8 +199,8 @@ impl Sender {
         self.staged.len()
     }
 
-    /// Passes the rest, if there is room. True if any buffer was passed since the last call: then
-    /// the receiver must be awake.
+    /// Passes the remaining messages, unless the lane is full. True if any buffer was passed since
+    /// the last call: the receiver must then be awake.
     pub(super) fn publish(&mut self) -> bool {
         if !self.staged.is_empty() {
             self.hand_over();
@@ -207,7 +208,7 @@ impl Sender {
         std::mem::take(&mut self.handed_over)
     }
 
-    /// Passes the collected messages, if there is room.
+    /// Passes the collected messages, unless the lane is full.
     #[inline(never)]
     fn hand_over(&mut self) {
         while let Ok(mut buffer) = self.returned.pop() {

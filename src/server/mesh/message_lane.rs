@@ -1,9 +1,10 @@
-//! A lane for messages between two executors, in both directions.
+//! A two-way queue for messages between two executors.
 //!
-//! What does not fit waits at the sender, in order. The queue there needs no limit of its own: each kind
-//! of message has one by those who send it. A connection is handed over once, and has at most one node
-//! command or transaction under way; clients leave a bounded number of messages to channels unanswered,
-//! and those of other nodes are dropped if too many wait; links and notices are as many as nodes.
+//! Messages that do not fit wait at the sender, in order. That backlog needs no limit of its own,
+//! since the senders bound each kind of message. A connection is handed over once, and has at most
+//! one node command or transaction in flight. A client has a bounded number of publications in
+//! flight, and publications from other nodes are dropped if too many wait. Links and notices are
+//! bounded by the number of nodes.
 
 use std::collections::VecDeque;
 
@@ -20,7 +21,7 @@ pub struct MessageLane {
     outgoing: Producer<CoreMessage>,
     waiting: VecDeque<CoreMessage>,
     incoming: Consumer<CoreMessage>,
-    /// The other end may have messages waiting, for which there is room again.
+    /// The other end may have a backlog, and the queue has space for it again.
     has_made_space: bool,
 }
 
@@ -41,8 +42,8 @@ impl MessageLane {
         &mut self.waiting
     }
 
-    /// Sends what waits, as far as there is room. True if the other end has reason to look: messages have
-    /// arrived there, or its own may go on.
+    /// Sends as much of the backlog as fits. True if the other end must poll: messages have arrived
+    /// there, or its own backlog can proceed.
     #[inline]
     pub fn publish(&mut self) -> bool {
         let mut has_news = std::mem::take(&mut self.has_made_space);
@@ -56,7 +57,7 @@ impl MessageLane {
         has_news
     }
 
-    /// Whether messages wait for room.
+    /// Whether messages are waiting for space in the queue.
     #[inline]
     pub fn is_behind(&self) -> bool {
         !self.waiting.is_empty()
@@ -101,7 +102,7 @@ mod tests {
         while near.publish() {
             assert!(far.has_arrivals());
             taken.extend(numbers(&mut far));
-            // The sender learns that there is room exactly if it may be waiting for it.
+            // The sender is notified of free space exactly when it may be waiting for some.
             assert_eq!(far.publish(), taken.len() % MESSAGES == 0);
         }
         assert_eq!(taken, sent);

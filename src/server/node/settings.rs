@@ -1,7 +1,8 @@
-//! The settings as they are now, and the one way to change them.
+//! The node's current settings, and the only way to change them at run time.
 //!
-//! A change replaces the whole [`Config`] and counts up; each core compares that count once a turn, and then takes
-//! what concerns it. So the request path reads no setting that another thread writes.
+//! A change replaces the whole [`Config`] and increments a counter. Each core checks the counter
+//! once per turn, and then applies the settings that concern it. So the request path reads no
+//! setting that another thread writes.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};

@@ -1,5 +1,7 @@
-//! A core's part in snapshots: it turns items into batches of records, a slice in each turn, as far as the keeper
-//! has room for them. While it serves it waits for nothing. The other direction is in `loading`.
+//! A core's side of taking a snapshot: serializes items into batches of records, a slice per turn,
+//! while the snapshot writer has capacity.
+//!
+//! A core that is serving never waits for the writer. The other direction is in `loading`.
 
 use std::mem;
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -18,12 +20,13 @@ pub(super) use journal_start::JournalStart;
 
 /// Length from which on a batch is handed over.
 const BATCH_BYTES: usize = 256 << 10;
-/// Batches of a core that the keeper may have at a time.
+/// Batches of one core that the snapshot writer may hold at a time.
 const BATCHES_AWAY: usize = 3;
-/// Bytes of deletions that may wait for the keeper. With more the snapshot is given up.
+/// Bytes of deletions that may wait for the snapshot writer. Beyond that, the snapshot is
+/// abandoned.
 const DELETION_BYTES_MAX: usize = 16 << 20;
 
-/// What the keeper tells a core.
+/// An instruction from the snapshot writer to a core.
 pub(super) enum Order {
     /// Load these batches until their senders are gone, then report.
     Load(Receiver<Vec<u8>>, Sender<LoadTally>, Box<LoadTerms>),
@@ -54,7 +57,7 @@ pub(super) struct LoadTerms {
     pub(super) chosen: Instant,
 }
 
-/// What a core hands the keeper during a snapshot.
+/// A message from a core to the snapshot writer during a snapshot.
 pub(super) enum Handover {
     /// It has begun, when it had counted this many changes. Later ones may be missing.
     Begun(u64),
@@ -108,7 +111,8 @@ impl CoreSnapshots {
 
     /// Takes part in the last snapshot, when the core has stopped serving.
     pub(in crate::server) fn finish(mut self, engine: &mut Engine, node: &Node) {
-        // A load is given up: the keeper sees that the node stops, and saves nothing.
+        // A load in progress is abandoned: the snapshot writer sees that the node is stopping, and
+        // saves nothing.
         (self.serves, self.load) = (None, None);
         while let Ok(order) = self.orders.recv() {
             self.obey(order, engine, node.clock.now());
@@ -167,7 +171,7 @@ impl CoreSnapshots {
         engine.end_save();
     }
 
-    /// Adds the deletions of this turn, whether or not the keeper has room.
+    /// Adds the deletions of this turn, whether or not the snapshot writer has capacity.
     fn record_deletions(&mut self, engine: &mut Engine, now: Instant) {
         let Some(save) = &mut self.save else { return };
         let before = save.batch.len();

@@ -1,7 +1,9 @@
-//! The keeper loads a snapshot: some threads read its files and send each record to the core that owns its key now.
+//! Loads a snapshot: several threads read its files and send each record to the core that currently
+//! owns its key.
 //!
-//! Files are checked while they are loaded, since nothing of them is served before the end. If one is faulty, the cores drop
-//! all that they have got, and the snapshot before it is tried.
+//! Files are verified while they are loaded, since none of their data is served before the end. If
+//! a file is faulty, the cores drop everything that they have received, and the previous snapshot
+//! is tried.
 
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -123,7 +125,7 @@ impl SnapshotWriter {
         })
     }
 
-    /// Has all files read and the cores load their records, and tells of the progress meanwhile.
+    /// Reads all files, feeds their records to the cores, and reports the progress meanwhile.
     fn feed_cores(&self, reading: &Reading<'_>, chosen: WallTime) -> Result<LoadTally, String> {
         let files = &reading.manifest.files;
         let next_version = files.iter().map(|file| file.summary.next_version).max().unwrap_or(0);
@@ -215,7 +217,7 @@ impl Reading<'_> {
                 LoadVerdict::NoSpace(database) => {
                     let is_item = record.item.is_some_and(|item| item.is_first);
                     self.left_out.fetch_add(is_item.into(), Relaxed);
-                    // It may begin a collection anew, of which parts were taken.
+                    // The record may restart a collection of which parts were already loaded.
                     record = SavedRecord::deletion(Key { database, ..record.key });
                 }
             }

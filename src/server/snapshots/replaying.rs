@@ -1,5 +1,5 @@
-//! The keeper and the log of writes: it replays the log behind the snapshot that it has loaded, and has each new
-//! snapshot take the place of a part of it.
+//! Replays the write-ahead log on top of the loaded snapshot, and prunes the part of the log that
+//! each new snapshot covers.
 
 use std::io;
 use std::mem;

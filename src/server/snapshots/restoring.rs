@@ -1,5 +1,7 @@
-//! The order of a start from disk: load the snapshot, replay the log, judge what is missing, and
-//! only then write. A refused start therefore changes no stored data.
+//! Sequences a start from disk: loads the snapshot, replays the write-ahead log, checks for missing
+//! data, and only then writes.
+//!
+//! A refused start therefore changes no stored data.
 
 use std::sync::Arc;
 

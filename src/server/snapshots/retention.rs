@@ -1,5 +1,7 @@
-//! Decides which snapshots may be deleted. Only those that the node has loaded or written whole,
-//! and their readable predecessors, count toward `--snapshot-keep`. Any other is set aside first.
+//! Decides which snapshots may be deleted.
+//!
+//! Only snapshots that the node has loaded or written completely, and their readable predecessors,
+//! count toward `--snapshot-keep`. Any other snapshot is set aside first.
 
 use std::path::Path;
 

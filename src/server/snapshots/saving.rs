@@ -1,7 +1,8 @@
-//! The keeper takes a snapshot: it writes what the cores hand over, at a limited rate, and hands their batches back.
+//! Takes a snapshot: writes the cores' batches of records at a limited rate, and returns the
+//! buffers to the cores.
 //!
-//! Cores go on noting deletions until the last of them has passed all its keys, so that a key that is gone by then
-//! is gone from the snapshot, whichever core had it.
+//! Cores keep recording deletions until the last core has scanned all its keys, so that a key
+//! deleted by then is absent from the snapshot, whichever core owned it.
 
 use std::io;
 use std::sync::mpsc;

@@ -20,7 +20,7 @@ pub(super) enum Cause {
     Skipped,
     /// The limits are lower than those with which it was written.
     LowerLimits,
-    /// There was no room, although the limits are not known to be lower.
+    /// The data did not fit, although the limits are not known to be lower.
     NoSpace,
     /// The node is expected to run without it.
     Unwanted,

@@ -1,8 +1,8 @@
-//! A layer for tests: it uses every feature of a layer, and hides nothing.
+//! A transport layer for tests, which exercises every feature of a layer but provides no secrecy.
 //!
-//! All bytes are flipped and travel in records of odd lengths: length, kind, payload. Two hellos go each way
-//! before anything else, each an expensive step for the server. Now and then the server has something to
-//! say without being asked, and it says goodbye.
+//! All bytes are flipped and travel in records of odd lengths: length, kind, payload. The handshake
+//! is two hellos in each direction, each an expensive step for the server. The server occasionally
+//! sends unsolicited records, and sends a goodbye on close.
 
 use std::mem;
 

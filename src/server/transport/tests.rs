@@ -1,4 +1,5 @@
-//! Real cores whose connections have a layer: what clients are told is the same.
+//! Tests on real cores that connections with a transport layer get the same replies as plain
+//! connections.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

@@ -1,4 +1,5 @@
-//! A core moves into its part of the memory, and the cores agree on what the node has before any of them serves.
+//! A core's side of a warm restart: each core takes over its part of the memory, and all cores
+//! agree on the outcome before any of them serves.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
@@ -18,7 +19,7 @@ use ringlane_sys::mapping::MappedFile;
 use ringlane_sys::prefault::{self, Prefaulter};
 use ringlane_types::time::Instant as WallTime;
 
-/// The lasting memory of a node.
+/// A node's persistent memory, which survives a warm restart.
 pub(in crate::server) struct WarmMemory {
     pub(super) holder: Holder,
     /// This process.
@@ -103,7 +104,8 @@ impl WarmMemory {
         }
     }
 
-    /// The provenance of what is left to a cluster's node that has lost some cores, or all.
+    /// The recovery metadata of the data that remains on a cluster node that has lost some or all
+    /// of its cores' shards.
     fn remaining(&self, node: &Node) -> Option<RecoveryMetadata> {
         let Tally { lost_cores, lost_tombstone, .. } = self.state().tally;
         let mut recovery_metadata = self.recovery_metadata.clone().filter(|_| lost_cores > 0)?;
@@ -254,7 +256,8 @@ impl CoreMemory {
             remaining.into_iter().for_each(|lost| node.recovered.note_lost(lost));
             engine.forget_loaded();
         }
-        // The header vouches for the notes and the provenance too.
+        // A sealed header also guarantees the `DatabaseNotes` and the recovery metadata, so all
+        // cores must have stored them first.
         shared.all_cores.wait();
         if is_leader {
             shared.state().tally.left_out += shared.read.left_out.load(Ordering::Relaxed);

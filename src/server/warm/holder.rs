@@ -1,4 +1,4 @@
-//! Who holds the file of memory between two processes: a directory, or systemd.
+//! Keeps the warm-restart memory file between two processes, either in a directory or with systemd.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
@@ -52,7 +52,8 @@ impl Holder {
         Ok(holder)
     }
 
-    /// Fails as [`Self::take`] would, but creates no directory. The holder is only for its room.
+    /// Fails as [`Self::take`] would, but creates no directory. The returned holder serves only to
+    /// query the free space.
     pub(super) fn probe(place: &MemoryPlace) -> Result<Self, String> {
         let MemoryPlace::Directory(path) = place else { return Self::take(place) };
         let existing = nearest_writable(path).map_err(|error| unusable(path, &error))?;
@@ -187,7 +188,7 @@ fn lock(path: &Path) -> Result<File, String> {
     }
 }
 
-/// Tells systemd something about the descriptor, as `sd_pid_notify_with_fds` does.
+/// Sends systemd a notification about the descriptor, as `sd_pid_notify_with_fds` does.
 fn notify(address: &SockAddr, order: &str, file: Option<&File>) -> io::Result<()> {
     let (text, mut control) = (format!("{order}\nFDNAME={DESCRIPTOR_NAME}"), Vec::new());
     if let Some(file) = file {

@@ -1,5 +1,7 @@
-//! Each process signs the directories of its snapshots and its log, also one without lasting memory. So the next one
-//! can tell that somebody has served since its memory was last used.
+//! Detects stale warm-restart memory through marks in the snapshot and log directories.
+//!
+//! Every process writes its mark there, even a process without persistent memory. So the next
+//! process can detect that another process has served since the memory was last used.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;

@@ -1,8 +1,9 @@
-//! A thread reads the items of an old memory and sends each to the core that owns its key now.
+//! Converts warm-restart memory to a new layout: a thread reads the old items and sends each to the
+//! core that currently owns its key.
 //!
-//! It gives each page back to the kernel when it has read it, so that the two memories together take little more
-//! than one. Only long values and large collections are there twice for a while.
-//! If the items may not fit, the old memory stays intact until all of them have.
+//! The thread returns each page to the kernel after reading it, so that the two memory files
+//! together take little more than one. Only long values and large collections exist twice for a
+//! while. If the items may not fit, the old memory stays intact until all of them are stored.
 
 use std::io;
 use std::mem;

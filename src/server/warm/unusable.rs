@@ -1,7 +1,8 @@
-//! Warm-restart memory that the node cannot take over whole.
+//! Handles warm-restart memory that the node cannot take over completely.
 //!
-//! Memory that is set aside occupies RAM, so the node does that only with `--allow-partial-load`.
-//! Otherwise it refuses to start, unless the items are also on disk or a cache has outlived them.
+//! Memory that is set aside occupies RAM, so the node sets it aside only with
+//! `--allow-partial-load`. Otherwise the node refuses to start, unless the items are also on disk,
+//! or they are stale and the eviction policy may evict any key.
 
 use super::holder::Holder;
 use super::marks;

@@ -1,12 +1,12 @@
-//! What a core does between two turns when it has no work: it polls, or sleeps.
+//! Waits for work between two event-loop iterations of an idle core, by polling or sleeping.
 
 use std::time::Duration;
 
 use super::Worker;
 use ringlane_sys::net_ring::WaitLimit;
 
-/// How long an idle core waits for other cores to complete a batch of answers before it sends the
-/// available ones. About one turn of a busy core: one send instead of two.
+/// How long an idle core waits for other cores to complete a batch of replies before it sends the
+/// available replies. About one turn of a busy core: one send instead of two.
 const DEFERRAL: Duration = Duration::from_micros(200);
 
 impl Worker {

@@ -1,14 +1,18 @@
-//! A core's part in the log of writes: it hands over the records of each turn, and never waits for the disk.
+//! A core's side of the write-ahead log: hands over the records of each turn, and never waits for
+//! the disk.
 //!
-//! Under `--fsync always` whatever a turn has for clients or other nodes is held until all changes so far are synced,
-//! whichever core has made them, while the core goes on with further requests. Messages to other cores are never held.
-//! They leave after the hand-over, so the core that turns one into an answer finds the change among those so far.
+//! Under `--fsync always`, a turn's output to clients and other nodes is held until all changes so
+//! far, from any core, are synced. The core continues with further requests meanwhile. Messages to
+//! other cores are never held. They are sent after the hand-over, so when a core turns such a
+//! message into a reply, the change is already among the changes so far.
 //!
-//! While the queue is full, all cores let requests wait where they are, and go on with the rest of their turns. If it
-//! grows further, transactions and requests of other cores wait as well: the writer needs neither to empty it.
+//! While the log's queue is full, all cores pause client requests and continue with the rest of
+//! their turns. If the queue grows further, transactions and requests from other cores wait as
+//! well: the writer needs neither to empty the queue.
 //!
-//! Refused: holding only the answers that tell of a change which is not synced, for which every read would have to
-//! look up its key among those changes, and every message between cores carry a position.
+//! Rejected alternative: holding only the replies that reveal an unsynced change. Every read would
+//! have to look up its key among those changes, and every message between cores would have to carry
+//! a log position.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
@@ -29,7 +33,8 @@ pub(super) struct CoreJournal {
     lane: JournalLane,
     /// Requests wait until then. Each turn that finds the queue full puts it off.
     paused_until: Instant,
-    /// No connection is left that could be told of a change up to this position, which was not synced.
+    /// No remaining connection could get a reply that reveals an unsynced change up to this
+    /// position.
     given_up: u64,
     /// The databases last published as holding items: all, while the log is writable.
     occupied: Databases,
@@ -49,7 +54,8 @@ impl CoreJournal {
         }
     }
 
-    /// Tells the core what the journal demands of this turn. A node of a cluster refuses nothing: it stops.
+    /// Applies the journal's state to the core for this turn. A cluster node refuses no writes: it
+    /// stops instead.
     pub(super) fn instruct(&mut self, core: &mut CoreState) {
         let refuses = self.shared.is_failing() && core.node.config.cluster.is_none();
         core.engine.heed_journal(refuses, self.shared.is_holding());
@@ -132,7 +138,8 @@ impl Worker {
     }
 }
 
-/// Closes the connections that have answers to come: their clients cannot be told what has become of them.
+/// Closes the connections with outstanding replies, since the outcome of their requests cannot be
+/// reported.
 #[cold]
 fn close_without_reply(core: &mut CoreState) {
     for index in 0..core.connections.slots() {

@@ -1,7 +1,7 @@
-//! Prefetching across connections.
+//! Prefetches items for the requests of several connections at once.
 //!
-//! A batch hides the waits for memory of one connection's requests. Most clients send one at a time, but then a turn
-//! has many such connections, whose waits can overlap just as well.
+//! A batch hides the memory latency of one connection's requests. Most clients send one request at
+//! a time, but then a turn has many such connections, whose cache misses can overlap just as well.
 
 use super::Worker;
 use ringlane_sys::net_ring::NetEvent;

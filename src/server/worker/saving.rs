@@ -1,4 +1,4 @@
-//! A slice of a snapshot behind each turn.
+//! Advances a snapshot by one slice after each event-loop iteration.
 
 use std::sync::atomic::Ordering;
 
@@ -7,7 +7,7 @@ use crate::server::snapshots::CoreSnapshots;
 use ringlane_engine::LoadingState;
 
 impl Worker {
-    /// Tells the keeper how much has changed, which may make a snapshot due.
+    /// Publishes the change count to the snapshot writer, which may make a snapshot due.
     pub(super) fn publish_changes(&self) {
         let changes = self.core.engine.shard.change_count();
         self.core.node.cores[self.doorbell].changes.store(changes, Ordering::Relaxed);
@@ -33,7 +33,7 @@ impl Worker {
             return false;
         }
         self.minds_snapshots = true;
-        // The answers of the turn do not wait for it.
+        // This turn's replies do not wait for the slice.
         self.submit();
         let core = &mut self.core;
         match saves {

@@ -1,9 +1,10 @@
-//! What a core does now and then for memory that outlives the process.
+//! A core's periodic upkeep of its persistent memory, for warm restarts.
 
 use super::Worker;
 
 impl Worker {
-    /// Notes up to when the items are current, and tells when the memory of the last process has been checked.
+    /// Records up to when the items are current, and logs when the previous process's memory has
+    /// been verified.
     pub(super) fn poll_persistent_memory(&mut self) {
         self.core.engine.keep_recovery_metadata();
         if self.core.engine.shard.take_verified() {

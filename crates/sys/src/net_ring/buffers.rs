@@ -41,8 +41,8 @@ impl BufferRing {
         let entries =
             NonNull::new(entries.cast::<BufRingEntry>()).ok_or(io::ErrorKind::OutOfMemory)?;
         let memory = NonNull::new(memory).ok_or(io::ErrorKind::OutOfMemory)?;
-        // SAFETY: `entries` is page-aligned, zeroed, has room for `count` entries and lives until
-        // the ring is closed, see the field order and `Drop` of `NetRing`.
+        // SAFETY: `entries` is page-aligned, zeroed, large enough for `count` entries and lives
+        // until the ring is closed, see the field order and `Drop` of `NetRing`.
         unsafe {
             ring.submitter().register_buf_ring_with_flags(
                 entries.as_ptr() as u64,

@@ -1,4 +1,4 @@
-//! What a net ring reports to its core.
+//! The events that a net ring (a core's io_uring for sockets) reports to its core.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -59,7 +59,7 @@ pub enum NetEvent {
     Heartbeat,
     /// Another core woke this ring.
     Woken,
-    /// Somebody has rung its doorbell.
+    /// The core's doorbell was rung.
     Rung,
 }
 

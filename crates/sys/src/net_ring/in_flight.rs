@@ -1,4 +1,5 @@
-//! Operations in flight: the memory the kernel holds for each, and which completion ends it.
+//! Tracks io_uring operations in flight: the memory that the kernel holds for each operation, and
+//! the completion that ends it.
 
 use std::os::fd::RawFd;
 
@@ -145,8 +146,8 @@ impl SendOutcome {
     /// Interprets `result`, the kernel's result of a send from byte `offset` of `bytes` bytes.
     pub(super) fn of(result: i32, offset: usize, bytes: usize) -> Self {
         match result {
-            // Interrupted or out of room before a byte of this send was sent: bytes sent by earlier
-            // ones remain sent.
+            // Interrupted, or the socket buffer was full, before this send transferred a byte. The
+            // bytes of earlier sends remain sent.
             _ if result == -libc::EINTR || result == -libc::EAGAIN => Self::Rest(offset),
             ..0 => Self::Failed(-result),
             _ if offset + result as usize >= bytes => Self::Whole,

@@ -1,7 +1,7 @@
-//! The queues of a net ring: submission, completion, and the sleep until something completes.
+//! The submission and completion queues of a net ring, and the wait for completions.
 //!
-//! If the kernel has no room for completions it keeps them and sets a flag; they are reaped before more
-//! is submitted, so that nothing waits for itself.
+//! If the completion queue overflows, the kernel keeps the completions and sets a flag; they are
+//! reaped before more is submitted, to avoid a deadlock.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -68,8 +68,8 @@ impl Queue {
         }
     }
 
-    /// Submits queued entries before the end of the turn, and reaps completions: the kernel may
-    /// have no room for them, and refuse to continue until it has.
+    /// Submits queued entries before the end of the turn, and reaps completions: while the
+    /// completion queue is full, the kernel may refuse to continue.
     #[cold]
     fn make_space(&mut self) {
         if let Err(error) = self.submit() {
@@ -166,18 +166,18 @@ impl Queue {
         self.completions.extend(more);
     }
 
-    /// Whether all existing completions of non-blocking sends are where [`Queue::take_completions`] finds
-    /// them.
+    /// Whether all existing completions of non-blocking sends are visible to
+    /// [`Queue::take_completions`].
     ///
     /// The kernel removes an entry from the submission queue only after it has executed it as far
-    /// as possible without waiting. For a send with MSG_DONTWAIT that is completely (`io_send` in
-    /// io_uring/net.c): such a request is never left to a worker, nor until there is room, not even
-    /// with MSG_WAITALL (`REQ_F_NOWAIT` in `io_queue_async`), unless it is asynchronous, linked or
-    /// drained, which none here is. Its bytes have been copied when it returns, since it is not a
-    /// zero-copy send; and if it has not sent all of them, its completion is posted before the head
-    /// of the queue moves, even if success completions are skipped. The location of that completion
-    /// varies: if there was no room the kernel keeps it and sets a flag; if there was no memory
-    /// either it is lost, which is counted.
+    /// as possible without waiting. A send with MSG_DONTWAIT is executed completely (`io_send` in
+    /// io_uring/net.c): such a request is never handed to a worker and never waits for buffer
+    /// space, not even with MSG_WAITALL (`REQ_F_NOWAIT` in `io_queue_async`), unless it is
+    /// asynchronous, linked or drained, which no send here is. Its bytes have been copied when it
+    /// returns, since it is not a zero-copy send. After a partial send, the completion is posted
+    /// before the head of the queue moves, even if success completions are skipped. The location of
+    /// that completion varies: if the completion queue was full, the kernel keeps it and sets a
+    /// flag; if the kernel was also out of memory, it is lost, and the loss is counted.
     pub(super) fn all_reported(&mut self) -> bool {
         let submission = self.ring.submission();
         let reported = submission.is_empty() && !submission.cq_overflow();
@@ -188,7 +188,7 @@ impl Queue {
     }
 }
 
-/// Interrupted, or out of room for completions until some are reaped.
+/// Whether the call was interrupted, or the completion queue is full until some entries are reaped.
 fn is_transient(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EINTR | libc::EBUSY | libc::EAGAIN))
 }

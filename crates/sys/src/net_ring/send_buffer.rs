@@ -1,4 +1,5 @@
-//! What one send carries: copied bytes, and between them values that stay where they are.
+//! The buffer of one send: copied bytes, interleaved with pinned values that are sent directly from
+//! their items.
 #![allow(unsafe_code)]
 
 use std::ptr::NonNull;
@@ -20,8 +21,8 @@ pub struct SendBuffer {
     pub pinned: PinnedValues,
 }
 
-/// The values among the copied bytes. Most answers have none, and then this is one word: every
-/// connection has room for it.
+/// The pinned values between the copied bytes. Most replies have none, and then this takes one
+/// word, which matters because every connection stores it.
 #[derive(Debug, Default)]
 pub struct PinnedValues(Option<Box<Parts>>);
 
@@ -160,7 +161,7 @@ struct Part<'b> {
     slices: ArrayVec<&'b [u8], SLICES_MAX>,
     /// Bytes before it.
     skip: usize,
-    /// Bytes that it still has room for.
+    /// Remaining capacity in bytes.
     left: usize,
 }
 

@@ -1,4 +1,4 @@
-//! The net ring against sockets of this host.
+//! Tests the net ring against local sockets.
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Instant;

@@ -1,8 +1,9 @@
-//! The user data that the net ring attaches to each operation and gets back with its completion.
+//! The user data that the net ring attaches to each io_uring operation and gets back with its
+//! completion.
 //!
-//! A kind, a slot and the slot's generation, in 8, 24 and 32 bits. A slot is reused as soon as its
-//! operation has completed; the generation distinguishes its users, so that a completion that is
-//! late, duplicate or bogus can be recognized.
+//! The value holds a kind, a slot and the slot's generation, in 8, 24 and 32 bits. A slot is reused
+//! as soon as its operation has completed. The generation distinguishes successive operations, so
+//! that a late, duplicate or bogus completion can be recognized.
 
 /// The kind of an operation.
 #[repr(u8)]

@@ -1,4 +1,5 @@
-//! Leaving: the node gives up its ranges, others copy its items, and it reports their progress.
+//! Drives a node's departure from the cluster: the node gives up its ranges and reports progress
+//! while other nodes copy its items.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -19,9 +20,11 @@ const RELEASE_POLL: Duration = Duration::from_millis(50);
 /// Interval between progress log lines.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
-/// A drained node runs on for this long, for whoever watches it to see that it has everything handed over.
+/// A drained node keeps running for this long, so that an observer can see that the handover is
+/// complete.
 const SHOWN_FOR: Duration = Duration::from_secs(3);
-/// How long clients that do not read their last answers may put off the goodbye, and how often they are counted.
+/// How long clients that do not read their last replies may delay the goodbye, and how often they
+/// are counted.
 const CLOSING_MAX: Duration = Duration::from_secs(2);
 const CLOSING_STEP: Duration = Duration::from_millis(10);
 
@@ -118,7 +121,7 @@ async fn stop(driver: &Rc<ClusterDriver>) {
     node.set_owes_goodbye(false);
 }
 
-/// What the cores hold; `None` if they are about to stop, or one of them does not answer.
+/// Returns the cores' holdings; `None` if the cores are about to stop, or a core does not reply.
 async fn holdings(driver: &ClusterDriver) -> Option<Holdings> {
     if driver.node.is_stopping() {
         return None;

@@ -1,6 +1,8 @@
-//! Looks up host names. Those of other nodes often until there is a cluster, then now and then, since
-//! the nodes behind a name change. This node's own name until it has an address: in a cluster of
-//! containers it may come to exist only after the process.
+//! Resolves the host names of this node and its peers.
+//!
+//! Peer names are resolved frequently until there is a cluster, and then occasionally, since the
+//! nodes that a name points to can change. This node's own name is retried until it resolves: in a
+//! container cluster the name may be registered only after the process has started.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::rc::Rc;

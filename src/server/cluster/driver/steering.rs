@@ -1,4 +1,5 @@
-//! Does what an operator asks for, and says what came of it.
+//! Executes cluster administration commands (drain, forget, promote, key rotation, reweight) and
+//! reports their outcome.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ impl ClusterDriver {
             SteeringCommand::Reweight(weight) => self.reweight(node, *weight).await,
         };
         match &outcome {
-            // What was done is always told.
+            // A successful command is always logged.
             Ok(text) => log::warn!(kind = LogKind::Operator.name(); "operator request: {text}"),
             Err(text) => {
                 let line = format_args!("operator request refused: {text}");

@@ -1,4 +1,5 @@
-//! A client that waits tries to take elements: when it comes, and whenever it is called.
+//! A blocked client's attempts to pop elements: when its command arrives, and each time the client
+//! is woken.
 
 use super::{SHORT, Taking, WRONG_TYPE};
 use crate::server::core_message::{CoreMessage, ReplyTo, WaitMessage};
@@ -21,7 +22,7 @@ impl CoreState {
         if client.has_left(&mut self.connections) {
             return self.end_wait(id, None, mesh);
         }
-        // A program without keys has an error to tell.
+        // A program without keys still runs, to return its error.
         if at >= client.keys.len().max(1) {
             return self.end_round(id, mesh);
         }
@@ -49,7 +50,7 @@ impl CoreState {
         mesh.send(core, CoreMessage::Transaction(transaction));
     }
 
-    /// The most room that an attempt is given.
+    /// The largest reply limit that an attempt can get.
     fn attempt_capacity_max(&self) -> usize {
         let config = &self.node.config;
         config.wait_bytes_max().max(2 * config.item_bytes_max as usize)
@@ -88,7 +89,7 @@ impl CoreState {
         }
     }
 
-    /// Answers a client with what it has got, or goes on to its next key.
+    /// Replies to a client with the popped element, or moves on to its next key.
     pub(super) fn take_element(&mut self, id: u64, element: Option<&[u8]>, mesh: &mut Mesh) {
         let Some(client) = self.waits.clients.get(&id) else { return };
         // A key that gets another type meanwhile ends no wait, as in Redis.
@@ -108,7 +109,7 @@ impl CoreState {
         self.waits.for_capacity.insert(id, bytes);
     }
 
-    /// Charges a client for an answer of up to this length, in place of what it was allowed before.
+    /// Charges a client for a reply of up to this length, replacing its previous reply limit.
     pub(super) fn allow(&mut self, id: u64, reply_limit: ReplyLimit) {
         let client = self.waits.clients.get_mut(&id).expect("it waits");
         if std::mem::replace(&mut client.reply_limit, reply_limit) != reply_limit

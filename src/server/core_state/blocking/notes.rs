@@ -1,4 +1,5 @@
-//! Notes between the home of a client that waits and the cores that list it, on this node or another.
+//! Carries messages (*notes*) between a blocked client's core and the cores that have the client in
+//! their wait queues, on this node or another.
 
 use crate::server::core_message::{CoreMessage, WaitMessage};
 use crate::server::core_state::CoreState;
@@ -9,7 +10,7 @@ use ringlane_cluster::message::{NodeMessage, WaitNote};
 use ringlane_engine::cluster::PeerOutbox;
 use ringlane_types::key::KeyBuf;
 
-/// Sends a note to another node. False if there is no link, or no room on it.
+/// Sends a note to another node. False if there is no link, or the link is full.
 fn send(links: &mut impl PeerOutbox, to: Peer, note: WaitNote) -> bool {
     let bytes = match &note {
         WaitNote::List(_, key, _) | WaitNote::Forget(_, key) => key.bytes.len(),
@@ -19,7 +20,7 @@ fn send(links: &mut impl PeerOutbox, to: Peer, note: WaitNote) -> bool {
 }
 
 impl CoreState {
-    /// Sends a note about a key to the core that lists those who wait for it.
+    /// Sends a note about a key to the core that keeps the key's wait queue.
     pub(super) fn notify_key_owner(
         &mut self,
         key: KeyBuf,

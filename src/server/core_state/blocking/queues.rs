@@ -1,4 +1,7 @@
-//! The owner's part: it lists who waits for the keys of this core, and calls them. [`BlockedClients`] decides.
+//! The key owner's side of blocking commands: queues the clients blocked on this core's keys, and
+//! wakes them.
+//!
+//! [`BlockedClients`] makes the decisions.
 
 use std::ops::Bound;
 
@@ -15,12 +18,12 @@ use ringlane_types::call::KeyCommand;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::request::{ReplyLimit, Response};
 
-/// Who waits for keys of this core.
+/// The clients blocked on this core's keys.
 #[derive(Default)]
 pub(super) struct Queues {
     /// By the keys as clients know them.
     pub(super) lists: BlockedClients,
-    /// Where databases were stored when the shard was told of these keys.
+    /// The database mapping at the time these keys were registered with the shard.
     databases: DatabaseMap,
     /// The first key that has not been looked at since they changed places.
     unseen: Option<KeyBuf>,
@@ -33,8 +36,9 @@ impl CoreState {
         self.engine.shard.stock(&key.bytes, self.engine.stored_hash(key.get()), self.now)
     }
 
-    /// Takes an element for a client if there is one that it has room for and that is nobody else's, and returns
-    /// what its home is told. `None` while a transaction has the key.
+    /// Pops an element for a client if one exists that fits its reply limit and is not reserved for
+    /// another client. Returns the message for the client's home core, or `None` while a
+    /// transaction has locked the key.
     pub(super) fn pop(
         &mut self,
         waiter: Waiter,
@@ -68,7 +72,8 @@ impl CoreState {
         Some(refusal.unwrap_or(WaitMessage::Popped { id, element }))
     }
 
-    /// Calls those whose turn it is for a key, and tells the shard whether anybody still waits.
+    /// Wakes the next clients in a key's queue, and records in the shard whether any client still
+    /// waits.
     pub(super) fn call_next(&mut self, key: &KeyBuf, mesh: &mut Mesh) {
         self.apply_database_swaps();
         let stock = self.stock(key);

@@ -1,5 +1,6 @@
-//! Commands about what takes the memory. For `stats bigkeys` and `stats prefixes` each core is asked until its
-//! walk has ended, a slice at a time.
+//! Commands that report memory usage, such as `stats bigkeys` and `stats prefixes`.
+//!
+//! For these two, each core is queried until its scan has finished, a slice at a time.
 
 use super::{Gather, PendingCommand, with_snapshot};
 use crate::server::core_message::{CoreMessage, CoreQuery};
@@ -13,7 +14,7 @@ use ringlane_sys::net_ring::Token;
 use ringlane_types::data::DataWriter;
 
 impl CoreState {
-    /// Answers with what `write` makes of the statistics.
+    /// Replies with the report that `write` renders from the statistics.
     pub(super) fn reply_report(
         &mut self,
         token: Token,

@@ -1,4 +1,5 @@
-//! PUBSUB: which channels have subscribers on this node, and how many.
+//! The PUBSUB command: lists the channels that have subscribers on this node, and counts the
+//! subscribers.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -107,7 +108,7 @@ pub(super) fn count_subscribers(pubsub: &PubSub, kind: ChannelKind, names: &[u8]
     Arguments(names).map(|name| pubsub.subscriber_count(kind, name)).collect()
 }
 
-/// The answer to PUBSUB NUMSUB and SHARDNUMSUB.
+/// Builds the reply to PUBSUB NUMSUB and SHARDNUMSUB.
 pub(super) fn reply_subscribers(names: &[u8], counts: &[usize]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut reply = DataWriter(&mut bytes);

@@ -1,6 +1,6 @@
-//! CLIENT LIST, CLIENT INFO and CLIENT KILL: connections of all cores, of any protocol.
+//! CLIENT LIST, CLIENT INFO and CLIENT KILL, over the connections of all cores and all protocols.
 //!
-//! Each core is asked for a few connections at a time.
+//! Each core is queried for a few connections at a time.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -84,7 +84,7 @@ impl CoreState {
             count += 1;
             match query.action {
                 ClientAction::List => self.describe_client(connection, &mut lines),
-                // It is told first.
+                // A client that kills its own connection gets the reply first.
                 _ if is_requester => self.connections.at(index).life.advance(Life::Draining),
                 _ => {
                     self.connections.at(index).abort();

@@ -1,8 +1,9 @@
-//! KEYS, SCAN, RANDOMKEY and the keys of a slot: walks over the keys of all cores, one after the other.
+//! KEYS, SCAN, RANDOMKEY and the keys of a cluster slot, implemented as scans over one core after
+//! another.
 //!
-//! A cursor names the core, the bucket to go on with, and how many buckets there were at the beginning:
-//! whatever is stored, removed or moved meanwhile, a key that is there all the time is found, as Redis
-//! promises. Nothing is kept between two calls.
+//! A cursor encodes the core, the next bucket, and the number of buckets at the start of the scan.
+//! As Redis guarantees, a key that exists for the whole scan is returned, whatever is stored,
+//! removed or moved meanwhile. The server keeps no state between two calls.
 
 use super::walks::{Collected, Frame, Walk};
 use crate::server::core_message::{CoreQuery, KeySlots, KeysQuery, Slice};

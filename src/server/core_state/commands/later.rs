@@ -1,5 +1,7 @@
-//! A command for tests that is answered a second later, `watch later`: a slot of the pipeline is filled
-//! whenever its answer is there, and meanwhile the connection's other requests are performed.
+//! `watch later`, a test-only command that replies after one second.
+//!
+//! Its slot in the pipeline is filled when the reply is ready, and the connection's other requests
+//! are executed in the meantime.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -17,17 +19,17 @@ const LATER: Duration = Duration::from_secs(1);
 /// While set, no reply is due, so the test does not depend on how fast the machine is.
 static IS_HELD: AtomicBool = AtomicBool::new(false);
 
-/// Answers that are due at a time.
+/// Pending replies and their due times.
 #[derive(Debug, Default)]
 pub(in crate::server::core_state) struct Later(Vec<(Instant, Token, u32)>);
 
 impl CoreState {
-    /// Has request `sequence` answered a second later.
+    /// Schedules the reply to request `sequence` for one second from now.
     pub(super) fn reply_later(&mut self, token: Token, sequence: u32) {
         self.later.0.push((self.now.after(LATER), token, sequence));
     }
 
-    /// Gives the answers that are due.
+    /// Writes the replies that are due.
     pub(in crate::server::core_state) fn reply_due(&mut self) {
         if IS_HELD.load(Ordering::Relaxed) {
             return;
@@ -73,7 +75,7 @@ fn an_answer_may_come_a_second_later_and_holds_up_nothing_but_those_behind_it() 
         .write_all(format!("get none\r\nwatch later\r\n{sets}get key7\r\n").as_bytes())
         .expect("open");
     expect(&mut patient, "END\r\n");
-    // What stands behind it is done, though not answered.
+    // The later requests have been executed, although their replies still wait.
     for key in 0..20 {
         let reply = loop {
             other.write_all(format!("get key{key}\r\n").as_bytes()).expect("open");
@@ -98,7 +100,7 @@ fn an_answer_may_come_a_second_later_and_holds_up_nothing_but_those_behind_it() 
     );
     assert!(begun.elapsed() >= LATER, "answered after {:?}", begun.elapsed());
 
-    // One whose client has gone is answered to nobody.
+    // The reply for a disconnected client is discarded.
     other.write_all(b"watch later\r\n").expect("open");
     drop(other);
     patient.write_all(b"watch later\r\nmn\r\n").expect("open");

@@ -1,8 +1,8 @@
-//! Answers as long as what the node holds: dumps of items, and `stats conns`.
+//! Streamed replies whose size grows with the node: item dumps and `stats conns`.
 //!
-//! The cores are asked one after the other, each for some lines at a time, and what they list goes to the
-//! client at once. So no core is held for long, nothing is collected, and as long as the client does
-//! not read nothing more is asked for.
+//! The cores are queried one after another, each for some lines at a time, and the lines go to the
+//! client at once. So no core is held for long and the reply is never buffered whole. While the
+//! client does not read, no further lines are requested.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -28,7 +28,8 @@ pub(super) const CONNECTIONS_AT_ONCE: usize = 64;
 /// Slots of connections that it looks at for them, since few of many may be in use.
 const SLOTS_AT_ONCE: usize = 4096;
 
-/// Most bytes of an answer to `stats cachedump`, as in memcached: tools ask for a whole class to show a page.
+/// Maximum bytes of a reply to `stats cachedump`, as in memcached: tools request a whole slab class
+/// to display one page.
 const CACHE_DUMP_BYTES_MAX: usize = 2 << 20;
 
 /// A list on its way to a client.
@@ -176,7 +177,7 @@ impl CoreState {
         }
     }
 
-    /// Continues with answers whose clients have read enough.
+    /// Resumes the replies whose clients have read enough.
     pub(in crate::server) fn resume_replies(&mut self, mesh: &mut Mesh) {
         for number in std::mem::take(&mut self.node_commands.awaiting_reader) {
             let PendingCommand { token, kind, .. } = &self.node_commands.pending[number as usize];

@@ -1,4 +1,5 @@
-//! What a command for the whole node needs: an answer at once, or what the cores say to a query.
+//! Plans a command about the whole node: decides whether the reply is immediate or needs a query to
+//! the cores.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,9 +31,9 @@ use ringlane_types::data::DataWriter;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
 
-/// What a command needs before it can be answered.
+/// The work that a command needs before its reply can be written.
 pub(super) enum CommandPlan {
-    /// Nothing: this is the answer.
+    /// No work: this is the reply.
     Reply(AdminReply),
     /// The topology, for HELLO.
     Topology,
@@ -64,10 +65,10 @@ pub(super) enum CommandPlan {
     Save(SaveTicket),
     /// A list of all connections.
     ListConnections,
-    /// An answer a second later, for tests.
+    /// A reply after one second, for tests.
     #[cfg(test)]
     Later,
-    /// No answer: the connection closes and the node stops.
+    /// No reply: the connection closes and the node stops.
     Stop,
 }
 
@@ -147,7 +148,7 @@ impl CoreState {
         CommandPlan::AskOne(Gather::Flush(flush), CoreQuery::NextVersion)
     }
 
-    /// Plans the answer to a client that has just logged in.
+    /// Plans the reply to a client that has just logged in.
     pub(super) fn plan_welcome(
         &mut self,
         index: u32,
@@ -326,7 +327,7 @@ fn plan_report(write: fn(&Snapshot<'_>, &mut DataWriter<'_>)) -> CommandPlan {
     CommandPlan::Ask(Gather::Report(write), &[|| CoreQuery::Stats])
 }
 
-/// Answers once every core follows the settings that have just changed.
+/// Plans to reply once every core has applied the changed settings.
 fn done_everywhere() -> CommandPlan {
     CommandPlan::AskOne(Gather::Acknowledge(AdminReply::Done), CoreQuery::FollowSettings)
 }

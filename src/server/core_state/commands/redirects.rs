@@ -1,7 +1,9 @@
-//! CLIENT TRACKING with REDIRECT: another connection, of any core, is told of the keys that a client has read.
+//! CLIENT TRACKING with REDIRECT: sends the invalidations for a client's keys to another
+//! connection, on any core.
 //!
-//! That is how clients of version 2 keep values, whose answers leave no room for pushes. Both connections must be of
-//! one user: nobody can send others what they have not asked for.
+//! RESP2 clients use this for client-side caching, since RESP2 cannot mix pushes with replies. Both
+//! connections must belong to the same user, so that no user can send unsolicited messages to
+//! another.
 
 use super::Gather;
 use super::plan::CommandPlan;
@@ -29,7 +31,8 @@ pub(in crate::server::core_state) struct Redirect {
 }
 
 impl CoreState {
-    /// Plans to look for the connection that is to be told in place of that in slot `index`.
+    /// Plans to look up the connection that receives invalidations for the connection in slot
+    /// `index`.
     pub(super) fn plan_redirect(&self, tracking: Tracking<'_>, index: u32) -> CommandPlan {
         let Tracking { mode, no_loop, prefixes, redirect: to } = tracking;
         let redirect = Redirect { mode, no_loop, prefixes: prefixes.0.to_vec(), to };
@@ -37,7 +40,7 @@ impl CoreState {
         CommandPlan::AskOne(Gather::Redirect(redirect), query)
     }
 
-    /// Begins to tell the other connection, if it `exists`.
+    /// Starts redirecting invalidations to the other connection, if it `exists`.
     pub(super) fn begin_redirect(&mut self, client: ReplyTo, redirect: &Redirect, exists: bool) {
         let Redirect { mode, no_loop, to, .. } = *redirect;
         let tracking =
@@ -80,7 +83,8 @@ impl CoreState {
         }
     }
 
-    /// Queues what another client has redirected. If its recipient has left, that client is told so.
+    /// Queues a push that another client has redirected. If the recipient has disconnected, that
+    /// client gets `tracking-redir-broken`.
     pub(in crate::server::core_state) fn take_redirected(
         &mut self,
         (from, to): (Option<i64>, Recipient),

@@ -1,4 +1,4 @@
-//! CLUSTER: which node answers for which slots, and which keys a slot has.
+//! The CLUSTER command: reports which node serves which slots, and which keys a slot has.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -60,8 +60,8 @@ impl CoreState {
         CommandPlan::Data(data)
     }
 
-    /// The keys that SCAN and KEYS list for the connection in slot `index`. Clients of the cluster mode ask
-    /// every node and put the answers together, so each lists its own.
+    /// The slots whose keys SCAN and KEYS list for the connection in slot `index`. Redis Cluster
+    /// clients query every node and merge the replies, so each node lists only its own keys.
     pub(super) fn shown_slots(&mut self, index: u32) -> KeySlots {
         let is_one_of_many = self.node.config.cluster.is_some();
         match self.shows_redis_cluster(index) && is_one_of_many {

@@ -1,4 +1,5 @@
-//! `refresh_certs`: another thread reads the files, and the client is told the outcome at the next heartbeat.
+//! The `refresh_certs` command: another thread reloads the TLS files, and the client gets the
+//! outcome at the next heartbeat.
 
 use std::mem;
 
@@ -23,7 +24,7 @@ impl CoreState {
         self.node_commands.reloads.push((token, sequence, reload));
     }
 
-    /// Answers those whose reload has ended, and forgets those who have left.
+    /// Replies to clients whose reload has finished, and forgets disconnected clients.
     pub(in crate::server) fn reply_to_reloads(&mut self) {
         let mut reloads = mem::take(&mut self.node_commands.reloads);
         reloads.retain(|&(token, sequence, reload)| {

@@ -1,4 +1,5 @@
-//! Commands of Redis' protocol about the node and the connection that are answered with data.
+//! Builds the replies to Redis commands about the node and the connection, such as HELLO, CLIENT
+//! ID, SLOWLOG and CONFIG.
 
 use crate::server::core_message::ReplyTo;
 use crate::server::node::Node;

@@ -1,5 +1,7 @@
-//! SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE: another thread takes the snapshot. Only the client of SAVE waits for it,
-//! and is told the outcome at the next heartbeat.
+//! SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE.
+//!
+//! Another thread takes the snapshot. Only SAVE waits for it, and replies with the outcome at the
+//! next heartbeat.
 
 use std::mem;
 
@@ -54,7 +56,7 @@ impl CoreState {
         self.node_commands.saves.push((token, sequence, ticket));
     }
 
-    /// Answers those whose snapshot has ended, and forgets those who have left.
+    /// Replies to clients whose snapshot has finished, and forgets disconnected clients.
     pub(in crate::server) fn reply_to_saves(&mut self) {
         let mut saves = mem::take(&mut self.node_commands.saves);
         saves.retain(|&(token, sequence, ticket)| {

@@ -1,8 +1,8 @@
-//! Logins, the commands about users, and what becomes of connections when users change.
+//! Handles logins and the ACL commands, and closes connections whose user has changed.
 //!
-//! A connection has the rights that its user had when it logged in, so no request looks at anything shared. When
-//! they change, or the user is removed, the connection is closed: what it has subscribed to, watches or waits
-//! for ends with it.
+//! A connection keeps the permissions that its user had at login, so no request reads shared state.
+//! When the permissions change or the user is removed, the connection is closed, which also ends
+//! its subscriptions, watches and blocking commands.
 
 use std::fmt::Display;
 use std::mem;
@@ -47,12 +47,13 @@ struct Login {
     attempt: Attempt,
     source: Option<IpAddr>,
     client_name: Option<Box<[u8]>>,
-    /// The form of its answer.
+    /// The form of its reply.
     form: ReplyForm,
 }
 
 impl CoreState {
-    /// Lets a client in, if a user has these credentials. `None` if the client has to wait for the answer.
+    /// Logs a client in if the credentials match a user. Returns `None` if the client has to wait
+    /// for their verification.
     pub(super) fn plan_login(
         &mut self,
         index: u32,

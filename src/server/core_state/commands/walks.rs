@@ -1,12 +1,13 @@
-//! Answers collected from all cores: KEYS, SCAN, CLIENT LIST and KILL, PUBSUB CHANNELS.
+//! Replies that are collected from all cores: KEYS, SCAN, CLIENT LIST, CLIENT KILL and PUBSUB
+//! CHANNELS.
 //!
-//! The cores are asked one after the other, each for a slice at a time. Such an answer begins with its
-//! length, so it is collected first, counted as connection memory; then it leaves as the client reads. No
-//! core is held for long by either.
+//! The cores are queried one after another, each for a slice at a time. Such a reply begins with
+//! its length, so it is collected first, counted as connection memory, and then sent as the client
+//! reads. Neither phase holds a core for long.
 //!
-//! Many clients can ask at once, when there still is room for a slice of each. So only a few long slices are on
-//! their way to a core at a time, and the room is looked for again when one has come. If there is none, it is
-//! dropped, and a short one asked for.
+//! Many clients can start at once, each while there is still memory for one slice. So only a few
+//! long slices are in transit to a core at a time, and the memory is checked again when a slice
+//! arrives. A slice that does not fit is dropped, and a short slice is requested instead.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,19 +22,20 @@ use ringlane_protocol::Output;
 use ringlane_sys::net_ring::Token;
 use ringlane_types::data::DataWriter;
 
-/// Most bytes that one answer may collect.
+/// Maximum bytes collected for one reply.
 const COLLECTED_BYTES_MAX: usize = 16 << 20;
 /// About the longest slice, and the longest that needs no connection memory.
 const SLICE_BYTES: usize = 256 << 10;
 const SHORT_SLICE_BYTES: usize = 8 << 10;
-/// How much of a shared answer is written before its client's buffer is looked at again.
+/// Bytes of a shared reply that are written before the client's buffer is checked again.
 const SHARED_AT_ONCE: usize = 16 << 10;
 /// Longer slices that may be on their way to a core.
 const LONG_SLICES_MAX: usize = 16;
 
 /// What is collected from all cores, and what becomes of it.
 pub(super) trait Walk {
-    /// What to ask the present core for: about this many bytes at most, if it can tell long things.
+    /// The query for the current core. `bytes_max` is the approximate size limit, for queries whose
+    /// entries can be long.
     fn query(&self, bytes_max: usize) -> CoreQuery;
 
     /// Takes note of a slice, and may leave out some of it.
@@ -44,30 +46,30 @@ pub(super) trait Walk {
         false
     }
 
-    /// The answer, of which all was collected, or as much as there is memory for. In the latter case, and if
-    /// the client wants no more, `next` is the core with which to go on.
+    /// Builds the reply once everything is collected, memory has run out, or the client wants no
+    /// more. In the last two cases `next` is the core at which to continue.
     fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame;
 }
 
-/// How an answer is made of what was collected.
+/// How a reply is built from the collected slices.
 pub(super) enum Frame {
     /// This comes before it, and this behind, in whatever version of the protocol.
     Around(Vec<u8>, &'static [u8]),
-    /// This is the answer, as [`EncodedResp`](ringlane_types::data::EncodedResp).
+    /// This is the whole reply, as [`EncodedResp`](ringlane_types::data::EncodedResp).
     Instead(Vec<u8>),
 }
 
-/// Slices of an answer.
+/// The slices of a reply.
 #[derive(Default)]
 pub(super) struct Collected {
     slices: VecDeque<Vec<u8>>,
     /// Their bytes.
     pub(super) bytes: usize,
-    /// How many things they tell of.
+    /// The number of entries in the slices.
     pub(super) count: usize,
 }
 
-/// A whole answer on its way to a client.
+/// A complete reply that is being delivered to a client.
 pub(super) enum Delivery {
     /// What was collected for it.
     Collected(Collected),
@@ -152,7 +154,7 @@ impl CoreState {
         true
     }
 
-    /// Handles a slice: asks for the next one, or answers.
+    /// Handles a slice: requests the next slice, or replies.
     pub(super) fn on_slice(&mut self, number: u32, mut slice: Slice, mesh: &mut Mesh) {
         let cores = self.core_count();
         let WalkInProgress { slice_bytes, collected, .. } = self.walk(number);
@@ -189,7 +191,7 @@ impl CoreState {
         }
     }
 
-    /// Ends with an error, since there is no room for even a short slice.
+    /// Ends the command with an error, since there is no memory for even a short slice.
     fn refuse_walk(&mut self, number: u32) {
         let PendingCommand { token, sequence, .. } = self.node_commands.pending[number as usize];
         self.forget_command(number);
@@ -198,7 +200,7 @@ impl CoreState {
         self.reply_data(token, sequence, &reply);
     }
 
-    /// Makes the answer, which leaves as the client reads.
+    /// Builds the reply, which is sent as the client reads.
     fn end_walk(&mut self, number: u32, next: Option<u32>) {
         let WalkInProgress { walk, collected, .. } = self.walk(number);
         match walk.reply(collected, next) {
@@ -221,7 +223,7 @@ impl CoreState {
         }
     }
 
-    /// Writes what there is room for. The rest waits until the client has read.
+    /// Writes as much of the reply as fits. The rest waits until the client has read.
     pub(super) fn deliver_reply(&mut self, number: u32) {
         let Self { node_commands, connections, spare_outputs, .. } = self;
         let PendingCommand { token, sequence, kind, .. } =
@@ -247,7 +249,8 @@ impl CoreState {
         }
     }
 
-    /// Begins to write an answer that others get, too, to a connection whose pipeline holds only this request.
+    /// Starts writing a reply that is shared with other clients, to a connection whose pipeline
+    /// holds only this request.
     pub(super) fn deliver_shared(&mut self, token: Token, sequence: u32, text: Arc<[u8]>) {
         self.connection_at(token.index).input.await_node();
         let reply = Gather::Delivery(Delivery::Shared(text, 0));
@@ -256,7 +259,7 @@ impl CoreState {
         self.deliver_reply(number);
     }
 
-    /// Ends a command that is answered, or whose client has left.
+    /// Ends a command whose reply is written, or whose client has disconnected.
     pub(super) fn forget_command(&mut self, number: u32) {
         let PendingCommand { token, .. } = self.node_commands.pending.remove(number as usize);
         if let Some(connection) = self.connection(token) {

@@ -1,10 +1,11 @@
-//! The order in which connections get connection memory for long answers.
+//! Decides the order in which connections get connection memory for long replies.
 //!
-//! A client that asks and never reads keeps its memory for a second before it is closed, and hundreds may ask
-//! at once. One that reads, and comes in the midst of them, must not wait until half of them are closed. Which
-//! one will read cannot be known, but which ones have done so can: they have a queue of their own. The queues
-//! take turns, and so do the one that has waited longest and the one that came last in each: nobody is
-//! forgotten, and a newcomer is not behind all who came before it.
+//! A client that sends a request and never reads keeps its memory for a second before it is closed,
+//! and hundreds may do so at once. A reading client that arrives among them must not wait until
+//! half of them are closed. Which clients will read is unknown, but clients that have read before
+//! get a queue of their own. The queues are served in rotation, and each queue alternates between
+//! its oldest and its newest entry. So every connection is served eventually, and a new connection
+//! does not wait for all earlier ones.
 
 use std::collections::VecDeque;
 
@@ -22,14 +23,14 @@ pub(super) enum Standing {
 /// How many standings there are.
 const STANDINGS: usize = Standing::Holding as usize + 1;
 
-/// The connections that wait for connection memory for an answer.
+/// The connections that wait for connection memory for a reply.
 #[derive(Debug, Default)]
 pub(super) struct CapacityQueue {
     /// By standing, in the order in which they came.
     queues: [VecDeque<u32>; STANDINGS],
     /// Whether it is the turn of the last one of a queue, not of the first.
     last_first: [bool; STANDINGS],
-    /// The queue whose turn it is, or that of the next one with anybody in it.
+    /// The queue to serve next; if it is empty, the next non-empty queue is served.
     turn: usize,
 }
 

@@ -1,4 +1,4 @@
-//! How a core goes from replaying the log to adding to it.
+//! Switches a core from replaying the write-ahead log to appending to it.
 
 use std::sync::{Arc, mpsc};
 

@@ -1,8 +1,9 @@
-//! A core's part in loading: it turns batches of records into items.
+//! A core's side of loading a snapshot: turns batches of records into items.
 //!
-//! At first it does nothing else, and connections wait in the backlog: of a short start clients notice nothing. If it
-//! takes longer, the core begins its turns, loads a batch in each, and tells clients that it is loading. Other nodes
-//! ask nothing meanwhile: a node joins its cluster only when all is loaded.
+//! At first the core does nothing else, and connections wait in the listen backlog, so clients do
+//! not notice a short load. If loading takes longer, the core starts its event loop, loads one
+//! batch per turn, and replies to clients that it is loading. Other nodes send no requests
+//! meanwhile: a node joins its cluster only when everything is loaded.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
@@ -17,7 +18,7 @@ use ringlane_shard::LoadOutcome;
 use ringlane_sys::prefault::Prefaulter;
 use ringlane_types::time::Instant;
 
-/// How long connections wait before they are told that the node is loading.
+/// How long connections wait before they get replies that the node is loading.
 const PATIENCE: Duration = Duration::from_millis(250);
 /// How long a core waits for a batch before it looks after other things.
 const BATCH_PATIENCE: Duration = Duration::from_micros(100);
@@ -32,7 +33,8 @@ pub(super) struct Load {
 }
 
 impl CoreSnapshots {
-    /// Loads what the keeper sends, until it is time for the first turn. False if there is to be none.
+    /// Loads batches from the snapshot writer until the first turn is due. False if the core must
+    /// not start its turns.
     pub(in crate::server) fn load(
         &mut self,
         engine: &mut Engine,
@@ -40,7 +42,7 @@ impl CoreSnapshots {
         prefaulter: &mut Prefaulter,
     ) -> bool {
         let serves = node.config.snapshots.as_ref().is_some_and(|it| it.serves_while_loading);
-        // Items that are there already cannot be told from loaded ones.
+        // Existing items cannot be distinguished from loaded items.
         if serves && engine.shard.record_count() == 0 {
             engine.shard.hide_loaded(node.clock.now());
             engine.set_service(LoadingState::Misses);

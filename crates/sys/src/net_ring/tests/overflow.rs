@@ -1,4 +1,4 @@
-//! Completions for which there is no room, and completions that name nothing.
+//! Tests completion queue overflow, and completions that match no operation.
 #![allow(unsafe_code)]
 
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -29,7 +29,7 @@ impl Overflowed {
         overflowed
     }
 
-    /// Brings about more completions than there is room for.
+    /// Causes more completions than the completion queue can hold.
     fn overflow(&mut self) {
         self.pairs.iter().for_each(|(_, theirs)| {
             let mut theirs = theirs;
@@ -42,8 +42,8 @@ impl Overflowed {
         assert!(self.net.queue.ring.submission().cq_overflow(), "the queue has no room for all");
     }
 
-    /// Turns the ring until all receives and whatever `other` waits for have been told. `other`
-    /// says of each other event whether it was the last one it waits for.
+    /// Runs the ring until all receives, and the events that `other` waits for, have been reported.
+    /// `other` gets every other event and returns true for the last event that it waits for.
     fn report(mut self, mut other: impl FnMut(&mut NetRing, NetEvent) -> bool) {
         let (mut done, mut events) = (false, Vec::new());
         let started = Instant::now();
@@ -93,7 +93,7 @@ fn accepts_are_told_beyond_the_room_for_completions() {
     full.report(|net, event| {
         match event {
             NetEvent::Accepted { listener: 2, socket: _ } => accepted += 1,
-            // Without room for more completions the kernel ends it.
+            // The kernel ends the accept when the completion queue is full.
             NetEvent::AcceptEnded { listener: 2, error: None } => {
                 net.accept(listener.as_raw_fd(), 2)
             }
@@ -113,7 +113,7 @@ fn single_receives_and_fills_are_told_beyond_the_room_for_completions() {
         theirs.write_all(b"12345678").unwrap();
         let token = Token { index: number, generation: 4 };
         match places.get_mut(number as usize) {
-            // SAFETY: the places are looked at when all have been told.
+            // SAFETY: `places` is read only after all receives have been reported.
             Some(place) => unsafe { full.net.recv_into(ours.as_raw_fd(), token, place) },
             None => full.net.receive_once(ours.as_raw_fd(), token, 8),
         }
@@ -189,7 +189,7 @@ fn failures_of_sends_at_once_beyond_the_room_end_no_other_send() {
         full.net.send_at_once(dead.as_raw_fd(), Token { index, generation: 4 }, output(10));
     }
     full.net.queue.submit().unwrap();
-    // The first ones are told here while others are not, and their slots are free again.
+    // The first sends are reported here, before the others, and their slots become free.
     let mut events = Vec::new();
     full.net.reap(&mut events);
     full.net.queue.submit().unwrap();
@@ -261,7 +261,7 @@ fn completions_that_name_nothing_under_way_are_ignored_and_counted() {
     net.send(ours.as_raw_fd(), TOKEN, output(4 << 20), 0);
     net.queue.submit().unwrap();
     let armed = net.armed;
-    // A ring can be told to complete what never was an operation, with a message to itself.
+    // A message from the ring to itself produces a completion that belongs to no operation.
     let kinds = [Kind::Accept, Kind::Send, Kind::Heartbeat, Kind::ReceiveInto, Kind::SendAtOnce];
     let names = kinds.map(|kind| UserData::new(kind, 0, 77).encode());
     let names = names.into_iter().chain([UserData::new(Kind::Send, 9, 1).encode(), 0, u64::MAX]);
