@@ -1,4 +1,4 @@
-//! Where a server listens: `host:port`, or the path of a unix socket.
+//! A server address: `host:port` or the path of a Unix socket.
 
 use std::fmt;
 use std::net::ToSocketAddrs;

@@ -1,9 +1,9 @@
-//! Discovers from the nodes which of them serves which key, and follows changes.
+//! Discovers which node serves which key, and follows topology changes.
 //!
-//! One address is enough: the node there lists all nodes with their cores in its answer to HELLO.
-//! While load runs, a thread repeats HELLO: every second in a cluster, and soon after a lost
-//! connection. The result becomes new [`Routes`], which the load threads adopt between two turns.
-//! Cluster-aware clients of Redis do the same with `CLUSTER SLOTS`.
+//! One seed address is enough: that node lists all nodes and their cores in its HELLO reply. While
+//! load runs, a background thread repeats HELLO: every second in a cluster, and soon after a lost
+//! connection. The result becomes new [`Routes`], which the load threads adopt between two
+//! event-loop iterations. Redis Cluster clients do the same with `CLUSTER SLOTS`.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use crate::login::Login;
 use crate::routes::{LaidNode, Layout, Routes};
 use crate::slots::{self, Moved};
 
-/// Time limit for an answer to HELLO, at first and later.
+/// Timeouts for a HELLO reply: on the first query, and on later queries.
 const PATIENCE: Duration = Duration::from_secs(2);
 const PATIENCE_LATER: Duration = Duration::from_millis(500);
 /// Interval between queries of a cluster.
@@ -207,7 +207,7 @@ impl Directory {
         if *current.layout() == layout {
             return;
         }
-        // A layout without a valid ring counts as no answer.
+        // A layout without a valid ring is treated as a missing reply.
         if let Ok(routes) = Routes::new(layout) {
             *current = Arc::new(routes);
             self.version.fetch_add(1, Ordering::Relaxed);
@@ -390,7 +390,7 @@ mod tests {
         ] {
             let base = topology.nodes.first().map_or(300, |_| 21000);
             assert_eq!(endpoints(&source("/tmp/s", false), &topology), [["/tmp/s"]]);
-            // There is no telling the address of a core from a path.
+            // A core's address cannot be derived from a socket path.
             assert_eq!(endpoints(&source("/tmp/s", true), &topology), [["/tmp/s"]]);
             let cores = endpoints(&source("127.0.0.1:5", true), &topology);
             assert_eq!(cores, [[format!("127.0.0.1:{base}"), format!("127.0.0.1:{}", base + 1)]]);

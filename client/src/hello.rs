@@ -10,7 +10,7 @@ use socket2::{Domain, Socket, Type};
 use crate::address::Address;
 use crate::login::Login;
 
-/// A node's answer to HELLO, within `limit`. It also logs in, if there is a `login`.
+/// Returns a node's HELLO reply, with `limit` as the timeout. Also logs in if `login` is given.
 pub fn hello(address: &Address, login: Option<&Login>, limit: Duration) -> Result<Vec<u8>, String> {
     let failed = |error: std::io::Error| format!("{address}: {error}");
     let mut socket = connect(address, limit).map_err(failed)?;
@@ -59,7 +59,7 @@ pub(crate) fn connect(address: &Address, limit: Duration) -> std::io::Result<Soc
     Ok(socket)
 }
 
-/// The beginning of an answer as one line of text.
+/// Formats the start of a reply as one line of text.
 pub(crate) fn shown(bytes: &[u8]) -> String {
     const SHOWN_BYTES_MAX: usize = 48;
     let cut = if bytes.len() > SHOWN_BYTES_MAX { "..." } else { "" };

@@ -1,10 +1,11 @@
-//! A client's view of the nodes: where each key is stored, and how that changes.
+//! Client-side routing for Ringlane: maps each key to its node and core, and follows topology
+//! changes.
 //!
-//! One address is enough: a node describes its cluster in its answer to HELLO (`hello`), from which
-//! a `routes::Layout` and its ring are built, and `discovery` keeps them up to date while nodes
-//! come and go. A client looks up the endpoint of a key in `routes::Routes` and saves the hop
-//! between nodes, and, if nodes have a port per core, the one between cores. Clusters of Redis'
-//! kind are followed the same way, by their `slots`.
+//! One seed address is enough: a node describes its cluster in its HELLO reply (`hello`), from
+//! which a `routes::Layout` and its ring are built, and `discovery` keeps both up to date as nodes
+//! join and leave. A client that looks up a key's endpoint in `routes::Routes` saves the hop
+//! between nodes and, if nodes have a port per core, the hop between cores. Redis Cluster
+//! topologies are followed in the same way, by their hash slots (`slots`).
 
 #![deny(missing_docs, unreachable_pub)]
 

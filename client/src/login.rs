@@ -1,4 +1,4 @@
-//! Who a client is, where nodes want to know.
+//! Credentials for nodes that require authentication.
 
 use std::fmt;
 

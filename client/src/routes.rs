@@ -1,9 +1,10 @@
 //! Maps a key to its endpoint: the only server, a node of a ring, or a core's own port.
 //!
-//! A client that knows the ring saves the hop between nodes, and one that knows the shard ports
-//! saves the hop between cores. Each connection then talks to one endpoint only and sends it only
-//! its own keys. What the nodes (see `discovery`) or the command line describe is first stored as a
-//! [`Layout`], which can be compared with the previous one; the ring is built only from a new one.
+//! A client that knows the ring saves the hop between nodes, and a client that knows the shard
+//! ports saves the hop between cores. Each connection then talks to a single endpoint and sends
+//! only that endpoint's keys. The topology from the nodes (see `discovery`) or the command line is
+//! first stored as a [`Layout`], which can be compared with the previous layout; the ring is
+//! rebuilt only when the layout has changed.
 
 use std::cell::Cell;
 
@@ -181,7 +182,8 @@ impl Routes {
         node.endpoint(key)
     }
 
-    /// The same for a plain read: those of a hot key take turns over the nodes that answer them.
+    /// Returns the endpoint for a plain read. Reads of a hot key go round-robin to the nodes that
+    /// serve that key.
     #[inline]
     pub fn endpoint_for_read(&self, key: &[u8]) -> usize {
         let reader = if self.layout.hot_keys.is_empty() { None } else { self.next_reader(key) };

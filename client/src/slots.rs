@@ -1,6 +1,8 @@
-//! The layout as cluster-aware clients of Redis learn it: from `CLUSTER SLOTS`, and from `MOVED`.
+//! Learns the cluster layout as Redis Cluster clients do: from `CLUSTER SLOTS` and `MOVED`
+//! redirections.
 //!
-//! Only masters are asked. A slot that nobody has goes to the first node, whose error says why.
+//! Requests go only to masters. An unassigned slot is routed to the first node, whose error reply
+//! gives the reason.
 
 use std::io::{Read, Write};
 use std::time::Duration;
@@ -13,7 +15,7 @@ use crate::login::Login;
 use crate::resp::{self, RespValue, Unread};
 use crate::routes::{LaidNode, Layout};
 
-/// Room for a range of its own for every slot, with replicas.
+/// Large enough for a reply that lists every slot as a separate range, with replicas.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// What the error `MOVED` says: a slot is served elsewhere.
@@ -32,7 +34,8 @@ impl Moved {
         Some(Self { slot, to: address(host, port.parse().ok()?, sender)? })
     }
 
-    /// `layout` with this change; `None` if there is none, or no room for another endpoint.
+    /// Returns `layout` with this redirection applied; `None` if nothing changes or `endpoints_max`
+    /// would be exceeded.
     pub(crate) fn applied(&self, layout: &Layout, endpoints_max: usize) -> Option<Layout> {
         let owner = &layout.nodes[usize::from(*layout.slots.get(usize::from(self.slot))?)];
         if owner.endpoints.contains(&self.to) {
@@ -44,7 +47,7 @@ impl Moved {
     }
 }
 
-/// The layout that the node at `asked` tells of, each read within `limit`.
+/// Fetches the layout from the node at `asked`, with `limit` as the timeout of each read.
 pub(crate) fn ask(
     asked: &Address,
     login: Option<&Login>,

@@ -1,8 +1,8 @@
-//! How a running node is asked: over its client port, or over its admin port.
+//! The CLI's client for a running node, over the node's client port or admin port.
 //!
-//! A client port is asked for statistics in memcached's [`text`] protocol, which has all topics, and for items in
-//! Redis' ([`resp`]), which has any key and all databases. An [`NodeClient`] keeps its connections, so that asking every
-//! second costs the node no handshake and no login.
+//! On a client port, statistics use memcached's [`text`] protocol, which has all topics, and items
+//! use the Redis protocol ([`resp`]), which supports any key and all databases. A [`NodeClient`]
+//! keeps its connections open, so polling every second costs the node no handshake and no login.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
@@ -19,7 +19,7 @@ mod http;
 pub(super) mod resp;
 pub(super) mod text;
 
-/// Longest line of an answer in bytes.
+/// Maximum length of a reply line in bytes.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// Topics for which the node walks over all its keys, and the longest wait for them.
@@ -28,10 +28,10 @@ const WALK_PATIENCE: Duration = Duration::from_secs(600);
 /// Longest wait for a snapshot, which may be large and have a low rate.
 const SAVE_PATIENCE: Duration = Duration::from_secs(6 * 3600);
 
-/// What else it means if a node closes without an answer.
+/// The other possible causes when a node closes the connection without replying.
 const OR_TLS: &str = "or requires TLS (--tls-ca) or a valid certificate (--tls-cert)";
 
-/// A connection whose answers are read by lines.
+/// A buffered connection whose replies are read line by line.
 pub(super) type Wire = BufReader<Box<dyn Stream>>;
 
 /// An address of a node, with the flag that named it.
@@ -84,7 +84,7 @@ impl<'a> Port<'a> {
         }
     }
 
-    /// The sentence about a node that does not answer as it should.
+    /// Builds the error message for a node that does not respond as expected.
     pub(super) fn complaint(self, error: &io::Error) -> CliError {
         let (flag, address, example) = match self {
             Port::Client(address, _) => ("--address", address, "127.0.0.1:11211"),
@@ -122,7 +122,7 @@ pub(super) struct NodeClient<'a> {
     pub port: Port<'a>,
     /// The database of Redis' commands.
     pub database: u8,
-    /// Longest wait for an answer.
+    /// The reply timeout.
     patience: Duration,
     /// For the text protocol, or for HTTP.
     main: Option<Wire>,
@@ -198,7 +198,8 @@ impl<'a> NodeClient<'a> {
         }
     }
 
-    /// What a client port answers to a command of Redis, unless that is an error.
+    /// Sends a Redis command to the client port and returns the reply. An error reply becomes an
+    /// `Err`.
     pub(super) fn redis(&mut self, words: &[&[u8]]) -> Result<RedisReply, CliError> {
         let (port, database, patience) = (self.port, self.database, self.patience);
         let open = || resp::open_with(port, database, patience);
@@ -214,8 +215,9 @@ impl<'a> NodeClient<'a> {
     }
 }
 
-/// Asks over the connection that is `kept`, or over a new one if there is none or the node has closed it, as it does
-/// with idle ones. After a failure none is kept, since a late answer would be taken for the next.
+/// Sends a request over the `kept` connection, or over a new connection if there is none or the
+/// node has closed it as idle. A failed connection is dropped, since a late reply would be mistaken
+/// for the next reply.
 pub(super) fn exchange<T>(
     port: Port<'_>,
     kept: &mut Option<Wire>,

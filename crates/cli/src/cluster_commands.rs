@@ -1,7 +1,9 @@
-//! `ringlane cluster`: shows the cluster of a running node, for people and scripts, and changes it.
+//! `ringlane cluster`: shows a running node's cluster, for people and for scripts, and administers
+//! it.
 //!
-//! The data comes from the node's `stats cluster`, which any client can request, and which its admin port
-//! shows too. The owners of a key are computed here from the members, as any client could do too.
+//! The data comes from the node's `stats cluster`, which any client can request and which the admin
+//! port also serves. A key's owners are computed locally from the member list, as any client could
+//! do.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

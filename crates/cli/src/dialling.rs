@@ -1,4 +1,4 @@
-//! How a connection to a running node is made: plain, or with TLS.
+//! Opens plain or TLS connections to a running node.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -18,7 +18,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use zeroize::Zeroizing;
 
-/// Longest wait for an answer; a healthy node answers within milliseconds.
+/// The reply timeout; a healthy node replies within milliseconds.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Longest file with a login in bytes.

@@ -1,4 +1,4 @@
-//! The configuration file: TOML whose keys are long flag names.
+//! Reads the configuration file: TOML whose keys are the long flag names.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `ringlane hash-password`.
+//! `ringlane hash-password`: prints a salted hash of a password read from standard input.
 
 use std::io::{self, IsTerminal};
 

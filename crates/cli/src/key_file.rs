@@ -1,4 +1,4 @@
-//! The file with the cluster's key (`--cluster-key-file`).
+//! Reads the cluster key from its file (`--cluster-key-file`).
 
 use std::path::Path;
 use std::str::FromStr;

@@ -1,8 +1,9 @@
-//! The command line: what the user typed, read into settings and merged with file and host.
+//! Parses the command line into settings, and merges them with the configuration file and
+//! host-dependent defaults.
 //!
-//! Flags and configuration file are two spellings of one [`Settings`]; the flags win. Every error
-//! is one sentence that names the value and the fix: clap's own messages, several lines with a
-//! usage text, are rewritten here.
+//! Flags and the configuration file fill the same [`Settings`]; flags take precedence. Every error
+//! is one sentence that names the value and the fix, so clap's own multi-line messages with usage
+//! text are rewritten here.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 

@@ -1,9 +1,12 @@
-//! memcached's flags that have no counterpart here, so that its command lines keep working.
+//! Handles memcached flags that have no Ringlane counterpart, so that existing memcached command
+//! lines keep working.
 //!
-//! A flag that tunes memcached's internals is parsed, validated and ignored with a note. One that
-//! promises something a client or an operator would miss is refused, with an alternative. Refused
-//! here: accepting everything silently, since a server that was asked for SASL and lets
-//! everybody in is worse than one that does not start.
+//! A flag that tunes memcached's internals is parsed, validated and ignored with a notice. A flag
+//! that promises behaviour which a client or an operator would miss is rejected, and the error
+//! suggests an alternative.
+//!
+//! Rejected alternative: silently accepting every flag. A server that was asked for SASL and admits
+//! every client is worse than a server that does not start.
 
 use std::mem;
 use std::str::FromStr;

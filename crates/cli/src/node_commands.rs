@@ -1,7 +1,8 @@
-//! Commands that inspect a running node, its items and its settings (`docs/reference/cli.md`).
+//! CLI commands that inspect a running node, its items and its settings (`docs/reference/cli.md`).
 //!
-//! Each prints for people, or with `--json` for scripts, and the same through a client port and the admin port. What
-//! strangers have chosen, such as keys, never reaches a terminal as control characters.
+//! Each command prints human-readable text, or JSON with `--json`, and the output is the same
+//! through a client port and the admin port. Untrusted strings, such as keys, never reach a
+//! terminal as control characters.
 
 use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
@@ -115,9 +116,9 @@ impl NodeArguments {
 #[derive(Debug)]
 enum Stop {
     Failed(CliError),
-    /// The key does not exist, which scripts must be able to tell from a failure.
+    /// The key does not exist. Scripts must be able to distinguish this from a failure.
     NoSuchKey,
-    /// Nobody reads the output any more, as after `| head`.
+    /// The reader has closed the output, as after `| head`.
     Unread,
 }
 

@@ -1,6 +1,7 @@
-//! Redis' flags whose values mean something else here, or that have no counterpart.
+//! Handles Redis flags whose values have a different meaning in Ringlane, or that have no
+//! counterpart.
 //!
-//! Flags that differ only in their name are aliases in the settings table.
+//! Flags that differ only in name are aliases in the settings table.
 
 use clap::Args;
 use ringlane_config::settings::redis_bytes;

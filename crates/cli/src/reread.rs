@@ -1,7 +1,9 @@
-//! The configuration file, read again for SIGHUP.
+//! Reloads the configuration file on SIGHUP.
 //!
-//! What counts is what has changed in the file since it was last accepted. Refused: to make the file true again as a
-//! whole, since the same signal is sent for each new certificate, and would undo what operators have set meanwhile.
+//! Only the settings that have changed in the file since it was last accepted are applied.
+//!
+//! Rejected alternative: applying the whole file again. SIGHUP is also sent for each new
+//! certificate, and would undo the settings that operators have changed at run time.
 
 use std::path::PathBuf;
 

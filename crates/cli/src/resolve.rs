@@ -1,7 +1,8 @@
-//! The relations between settings, and the defaults that depend on the host.
+//! Resolves settings into a configuration: checks the rules between settings and fills in
+//! host-dependent defaults.
 //!
-//! Pure, so every default is testable. [`Config::check`] has the rules that also apply to changes
-//! while the node runs.
+//! Resolution is pure, so every default is testable. [`Config::check`] has the rules that also
+//! apply to changes at run time.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -153,7 +154,7 @@ fn memory_max(config: &Config, host: &HostFacts) -> Result<Option<u64>, CliError
     }
 }
 
-/// The users who may log in; `None` if no login is required.
+/// Returns the users that may log in; `None` if no login is required.
 fn users(inputs: &SettingInputs) -> Result<Option<AuthFile>, CliError> {
     match (&inputs.auth_file, &inputs.requirepass) {
         (file, None) => Ok(file.clone()),
@@ -169,7 +170,8 @@ fn users(inputs: &SettingInputs) -> Result<Option<AuthFile>, CliError> {
     }
 }
 
-/// Refuses a node that lets in anybody from the network; if that `is_allowed`, returns a warning.
+/// Rejects a configuration that admits unauthenticated clients from the network; with `is_allowed`,
+/// returns a warning instead.
 fn open_to_all(config: &Config, is_allowed: bool) -> Result<Option<String>, CliError> {
     let is_exposed = |address: &IpAddr| !address.to_canonical().is_loopback();
     let is_open = |has_certificates: fn(&TlsConfig) -> bool| {
@@ -279,7 +281,7 @@ fn cpus(
                 cpus.len()
             ));
         }
-        // Every core needs a few pages and room for two of the largest items.
+        // Every core needs a few pages, and memory for two items of the maximum size.
         let core_memory = CORE_MEMORY_BYTES_MIN.max(2 * item_bytes_max as u64);
         let fed = (memory_bytes / core_memory).max(1) as usize;
         if fed < cpus.len() {

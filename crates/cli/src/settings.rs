@@ -1,4 +1,5 @@
-//! The values that one source gives to the rows of the settings table, and their flags.
+//! The setting values from one source (flags or configuration file), and the flags derived from the
+//! settings table.
 
 use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;

@@ -1,4 +1,5 @@
-//! `ringlane snapshot`. All subcommands except `save` work on files, without a node.
+//! The `ringlane snapshot` subcommands, all of which except `save` work on files without a running
+//! node.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

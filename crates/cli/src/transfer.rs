@@ -1,10 +1,13 @@
-//! Items from elsewhere: `ringlane snapshot import` writes them into a snapshot, `ringlane warm` into a running node.
+//! Imports items from external sources, into a snapshot (`ringlane snapshot import`) or a running
+//! node (`ringlane warm`).
 //!
-//! Any source goes with either [`Destination`]. The sources are `peer` (Ringlane, Redis, Valkey), `memcached`, `rdb`
-//! and `loader`, a list of keys with something that knows their values. A [`Transfer`] stands between the two: it
-//! holds the source to a rate, counts what becomes of the items, and tells of the progress.
+//! Every source works with either [`Destination`]. The sources are `peer` (Ringlane, Redis,
+//! Valkey), `memcached`, `rdb` and `loader` (a list of keys, with a URL or command that supplies
+//! their values). A [`Transfer`] connects source and destination: it limits the rate, counts the
+//! outcome of each item and reports progress.
 //!
-//! Refused: doing this in the server, which would then have to start programs and reach arbitrary hosts.
+//! Rejected alternative: importing inside the server, which would then have to start processes and
+//! reach arbitrary hosts.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -110,7 +113,7 @@ enum Fate {
 
 /// Where items go. Errors are sentences, and end the transfer.
 trait Destination {
-    /// Stores items, and tells what has become of each.
+    /// Stores the items and returns the outcome of each.
     fn store(&mut self, items: &[Item]) -> Result<Vec<Fate>, String>;
 
     /// Whether it has a key already, so that its value need not be computed.

@@ -1,10 +1,13 @@
-//! The blocks of a large collection, in order: found by how many elements are before them, or by what they
-//! begin with.
+//! The ordered index of a large collection's blocks, searchable by element index or by each block's
+//! first element.
 //!
-//! They stand in groups of a few hundred. A group knows how many elements it has, so that an element is found
-//! by its number among ten million after looking at a few hundred groups and blocks, and a new block moves a
-//! few hundred others at most. Refused: a tree in the blocks themselves, whose upper levels would be read and
-//! moved like the rest; here they take two hundredths of the memory and stay in the cache.
+//! Blocks are kept in groups of a few hundred, and each group stores its element count. Finding an
+//! element by index among ten million therefore visits a few hundred groups and blocks, and
+//! inserting a block moves at most a few hundred others.
+//!
+//! Rejected alternative: a tree stored in the blocks themselves, whose upper levels would be read
+//! and moved like any other block. The separate index takes 2% of the memory and stays in the CPU
+//! cache.
 
 use crate::memory::BlockId;
 

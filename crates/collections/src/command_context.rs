@@ -1,4 +1,4 @@
-//! One command at work: its arguments, the collection, the answer.
+//! The execution context of one collection command: its arguments, the collection and the reply.
 
 use crate::layout::{push_string, text};
 use crate::memory::{Memory, NoMemory};
@@ -37,10 +37,10 @@ pub(crate) struct CommandContext<'a, 'b, M> {
     pub(crate) context: &'a CollectionContext,
     pub(crate) arguments: Arguments<'b>,
     pub(crate) reply: DataWriter<'a>,
-    /// Bytes of an answer for which the client has room now.
+    /// The size in bytes of the largest reply that the client can take now.
     pub(crate) reply_limit: usize,
     pub(crate) has_changed: bool,
-    /// When it takes place.
+    /// The time at which the command executes.
     pub(crate) now: Instant,
     /// An element on its way into the collection.
     pub(crate) element: Vec<u8>,
@@ -143,7 +143,8 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
         Ok(())
     }
 
-    /// SMISMEMBER, HMGET, ZMSCORE: a list of what `one` answers to each argument.
+    /// SMISMEMBER, HMGET, ZMSCORE: replies with an array whose items `one` writes, one per
+    /// argument.
     pub(crate) fn list_each(&mut self, one: impl Fn(&mut Self) -> Outcome) -> Outcome {
         if !self.is_resumed() {
             self.reply.list(self.arguments.count());
@@ -173,7 +174,8 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
     }
 }
 
-/// The error for a pop whose count is none, which Redis tells even if the key has another type.
+/// Returns the error for a pop with an invalid count, which Redis reports even if the key has
+/// another type.
 #[cold]
 pub fn fault_of_count(call: &Call<'_>) -> Option<&'static [u8]> {
     use KeyCommand::*;
@@ -183,7 +185,7 @@ pub fn fault_of_count(call: &Call<'_>) -> Option<&'static [u8]> {
     integer(count).is_none_or(|count| count < 0).then_some(fault)
 }
 
-/// Adds the string with which an element begins to an answer.
+/// Appends an element's first string to a reply.
 pub(crate) fn reply_text(reply: &mut DataWriter<'_>, element: &[u8]) {
     reply.bytes(text(element));
 }

@@ -1,11 +1,12 @@
-//! A collection on its way to another core: its blocks as they are.
+//! Serializes a collection for transfer to another core, by copying its blocks unchanged.
 //!
 //! ```text
 //! type u8 | for its elements, then for its scores: number of blocks u32 | packed form u32 + bytes, or
 //!           order u64, count u32, bytes u32 + bytes for each block
 //! ```
 //!
-//! Elements are hashed alike by all cores of a process, so nothing has to be put in order again.
+//! All cores of a process hash elements the same way, so the receiver does not have to reorder
+//! them.
 
 use crate::blocks::Block;
 use crate::memory::{Memory, NoMemory};

@@ -1,10 +1,12 @@
-//! Fields of a hash that expire.
+//! Hash field expiration (HEXPIRE, HTTL, HPERSIST and related commands).
 //!
-//! A field that has a deadline carries it before its value, and a large hash lists those fields once more in the order
-//! of their deadlines. So a hash without any pays nothing.
+//! A field with a deadline (expiry time) stores the deadline before its value, and a large hash
+//! also indexes such fields in deadline order. A hash without deadlines therefore has no overhead.
 //!
-//! Commands only *hide* what has expired at their time; [`KeyCommand::HSweep`] removes it later. So what a command does
-//! follows from its time alone, and [`KeyCommand::HAt`] repeats it whenever and wherever that is needed.
+//! Commands only *hide* the fields that have expired at their execution time;
+//! [`KeyCommand::HSweep`] removes those fields later. A command's effect thus depends only on its
+//! execution time, and [`KeyCommand::HAt`] can replay the command at any later time and on any
+//! node.
 
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand, integer};
@@ -22,11 +24,12 @@ use crate::ranges::Bound;
 
 /// The latest deadline, in milliseconds since 1970.
 const DEADLINE_MAX: i64 = (1 << (8 * DEADLINE_BYTES)) - 1;
-/// What is answered for a field that is missing, and for one without a deadline.
+/// The reply codes for a missing field and for a field without a deadline.
 const MISSING: i64 = -2;
 const PERSISTENT: i64 = -1;
 
-/// The call that `call` stands for if that is made `now`, and the time at which it takes place.
+/// Returns the call to execute when `call` is issued at `now` (unwrapping `HAt`), and its execution
+/// time.
 #[inline]
 pub fn timed_call<'b>(call: &Call<'b>, now: Instant) -> (Call<'b>, Instant) {
     let unwrapped = || {

@@ -1,6 +1,8 @@
-//! The packed form of elements that all have the same lengths, as ids and hashes do: the lengths are told once.
+//! The packed encoding for elements that all have the same lengths, such as ids and digests, which
+//! stores the lengths only once.
 //!
-//! Commands never see it. They work on a copy of a packed collection anyway, and that gets the lengths back.
+//! Commands never see this encoding: they work on a copy of a packed collection anyway, and the
+//! copy has the per-element lengths restored.
 //!
 //! ```text
 //! form:4 | bytes of each value of a hash:6 | bytes of each first string:6 | the strings
@@ -21,7 +23,7 @@ pub(crate) struct Even {
 }
 
 impl Even {
-    /// Those that `packed` tells, if it has this form.
+    /// Returns the lengths in the header of `packed`, if it uses this encoding.
     #[inline]
     pub(crate) fn of(packed: &[u8]) -> Option<Self> {
         let (form, number) = PackedForm::of(packed)?;

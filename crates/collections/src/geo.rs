@@ -1,4 +1,5 @@
-//! Commands on places, which are the members of a sorted set.
+//! Geospatial commands (GEOADD, GEOPOS, GEOHASH, GEODIST, GEOSEARCH) on the members of a sorted
+//! set.
 
 use crate::command_context::{CommandContext, Outcome, SYNTAX};
 use crate::layout::{member, score};
@@ -15,7 +16,7 @@ use ringlane_types::data::DataWriter;
 mod grid;
 mod query;
 
-/// What a match takes while it waits for its place in the answer.
+/// Bytes that a match occupies until it is written to the reply.
 const MATCH_BYTES: usize = 32;
 
 impl<M: Memory> CommandContext<'_, '_, M> {
@@ -46,7 +47,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(self.score_of(name).map(Point::of_score))
     }
 
-    /// One answer of GEOPOS.
+    /// Writes one item of the GEOPOS reply.
     pub(crate) fn place(&mut self) -> Outcome {
         match self.next_place()? {
             Some(point) => reply_point(&mut self.reply, point),
@@ -55,7 +56,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// One answer of GEOHASH.
+    /// Writes one item of the GEOHASH reply.
     pub(crate) fn geohash(&mut self) -> Outcome {
         match self.next_place()? {
             Some(point) => self.reply.bytes(&point.geohash()),

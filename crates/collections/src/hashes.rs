@@ -1,4 +1,4 @@
-//! Commands on hashes.
+//! Hash commands (HSET, HGET, HDEL, HGETALL and others).
 
 use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, Refusal};
 use crate::layout::{deadline, is_live, push_string, push_value, text, value};

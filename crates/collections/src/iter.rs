@@ -1,4 +1,5 @@
-//! The elements of a collection one by one, in a form that says nothing of blocks and hashes: for snapshots and dumps.
+//! Iterates over a collection's elements for snapshots and DUMP, in a form independent of blocks
+//! and hashing.
 
 use ringlane_types::call::{Arguments, KeyCommand, integer};
 use ringlane_types::dump::{self, Dumped};

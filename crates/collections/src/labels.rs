@@ -1,7 +1,8 @@
-//! Labels: what a block says of itself, so that a collection can be put together from its blocks alone.
+//! Block labels: per-block metadata from which a collection can be rebuilt after a warm restart.
 //!
-//! The order of the blocks is on the heap and ends with the process. An owner whose memory outlives the process
-//! [wants labels](Memory::wants_labels), and gets a new one whenever a block or its place changes.
+//! The block order is kept on the heap and is lost when the process exits. An owner whose memory
+//! outlives the process [wants labels](Memory::wants_labels), and gets a new label whenever a block
+//! or its position changes.
 
 use ringlane_types::ValueType;
 

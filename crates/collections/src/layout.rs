@@ -1,4 +1,5 @@
-//! How elements lie in memory: one after another, each string behind its length.
+//! The byte layout of collection elements: stored consecutively, with each string prefixed by its
+//! length.
 
 use std::cmp::Ordering;
 

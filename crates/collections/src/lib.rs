@@ -1,11 +1,11 @@
-//! Lists, sets, hashes and sorted sets: how they lie in memory, and what commands do to them.
+//! The storage formats and commands of lists, sets, hashes, sorted sets and streams.
 //!
-//! A small collection is one byte string, a *packed* one, which its owner keeps like any value. A larger one
-//! lies in blocks that its owner provides ([`Memory`]), so that changing an element costs the same whether it
-//! has a thousand or ten million. Nothing here knows where the blocks come from, draws a number or reads a
-//! clock.
+//! A small collection is *packed* into one byte string, which its owner stores like any other
+//! value. A larger collection is stored in blocks that its owner provides ([`Memory`]), so changing
+//! an element costs the same with a thousand elements as with ten million. This crate does not know
+//! where the blocks come from, has no source of randomness of its own, and reads no clock.
 //!
-//! Semantics and error texts are those of Redis 7.
+//! Semantics and error messages are those of Redis 7.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
@@ -88,19 +88,20 @@ pub struct Collection {
 pub struct CollectionContext {
     /// By which elements are hashed: the same as long as its memory lives, and unknown to clients.
     pub seed: u64,
-    /// A number that nobody can foresee.
+    /// An unpredictable random number.
     pub random: u64,
     /// Longest element.
     pub element_bytes_max: usize,
-    /// Longest answer, more than the longest element. How many elements a command may handle follows from it.
+    /// Maximum reply size, larger than the longest element. The number of elements that a command
+    /// may handle is derived from this size.
     pub reply_bytes_max: usize,
     /// How much of the command is done now.
     pub pace: Pace,
     /// Commands never get slices, so those that would take long are refused.
     pub is_bounded: bool,
-    /// A long answer may be left to [`SliceProgress::rest`].
+    /// The remainder of a long reply may be deferred to [`SliceProgress::rest`].
     pub sends_parts: bool,
-    /// When the command takes place, in all its slices; see [`timed_call`].
+    /// The command's execution time, the same in all its slices; see [`timed_call`].
     pub now: Instant,
     /// What stays packed.
     pub thresholds: Thresholds,
@@ -204,11 +205,13 @@ fn layout_of(value_type: ValueType) -> Layout {
     }
 }
 
-/// Runs a function on a collection, which is empty if there was none. The answer, which may be an error, is
-/// put into `reply`. Returns whether the collection has changed: without elements it is to be removed. Elements
-/// are not removed for an answer above the allowance of the call.
+/// Executes a command on a collection, which is empty if the key did not exist. The reply, which
+/// may be an error, is written to `reply`. Returns whether the collection has changed; the caller
+/// must remove a collection left without elements. No elements are removed if the reply exceeds the
+/// call's reply limit.
 ///
-/// If `progress` is paused afterwards, at the pace [`Pace::Sliced`], call again with the same `progress` and `reply`.
+/// If `progress` is paused afterwards, at the pace [`Pace::Sliced`], call again with the same
+/// `progress` and `reply`.
 pub fn run(
     call: &Call<'_>,
     collection: &mut Collection,

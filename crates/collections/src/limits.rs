@@ -1,7 +1,8 @@
-//! How much one command may do where it has no slices, or its answer is made as a whole.
+//! Limits on the work of a collection command that cannot run in slices, or whose reply is built in
+//! one piece.
 //!
-//! All limits follow from the longest item, for which the memory of connections is accounted. A command that
-//! would exceed one is refused before it changes anything.
+//! All limits are derived from the maximum item size, on which the memory accounting of connections
+//! is based. A command that would exceed a limit is rejected before it changes anything.
 
 use crate::CollectionContext;
 use crate::command_context::{CommandContext, Outcome, Refusal};
@@ -35,12 +36,12 @@ impl CollectionContext {
 }
 
 impl<M: Memory> CommandContext<'_, '_, M> {
-    /// Whether the answer can still be given.
+    /// Whether the reply is still within the maximum reply size.
     pub(crate) fn reply_fits(&self) -> bool {
         self.context.fits(&self.reply)
     }
 
-    /// Whether the elements of the answer may be removed: only if the client gets it now.
+    /// Whether the elements in the reply may be removed: only if the client can take the reply now.
     pub(crate) fn may_remove_replied(&self) -> bool {
         self.reply_fits() && self.reply.0.len() <= self.reply_limit
     }

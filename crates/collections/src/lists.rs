@@ -1,4 +1,4 @@
-//! Commands on lists.
+//! List commands (LPUSH, LPOP, LRANGE, LINSERT, LTRIM and others).
 
 use crate::command_context::{
     CommandContext, NOT_AN_INTEGER, OUT_OF_RANGE, Outcome, SYNTAX, reply_text,
@@ -251,7 +251,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
         let (length, most) = (self.collection.count(), most.min(self.collection.count()));
         let range = if rank > 0 { 0..most } else { length - most..length };
-        // More would not fit into an answer.
+        // More positions would not fit in a reply.
         let enough = wanted.unwrap_or(1).min(self.context.reply_bytes_max / 4 + 1);
         self.for_range(range, rank < 0, |index, element, _, progress| {
             if text(element) == value {

@@ -1,7 +1,8 @@
-//! An answer that is too long to be made as a whole.
+//! Streams a collection reply that is too long to build in one piece.
 //!
-//! Its command only writes how many elements follow, and says which. The owner of the collection keeps their blocks as
-//! they are, and has one after the other written when the client has room.
+//! The command writes only the element count and records which elements follow. The collection's
+//! owner keeps their blocks unchanged, and has them encoded one at a time as the client can take
+//! more output.
 
 use std::ops::Range;
 
@@ -12,7 +13,7 @@ use crate::layout::{Layout, is_live, member, score, text, value};
 use crate::scores::reply_score;
 use crate::{BlockList, Collection};
 
-/// What is answered of an element.
+/// The parts of an element that the reply includes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Shown {
     /// That of a list or set.
@@ -42,10 +43,11 @@ impl Shown {
     }
 }
 
-/// The elements that an answer still lacks.
+/// The elements of a reply that remain to be written.
 #[derive(Clone, Debug)]
 pub struct LongReply {
-    /// Their indexes; once its blocks are known, their numbers in the order of the answer from the next block on.
+    /// The elements' indexes. Once the blocks are listed: their positions in reply order, counted
+    /// from the next block.
     range: Range<usize>,
     is_reversed: bool,
     shown: Shown,

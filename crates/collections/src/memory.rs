@@ -1,4 +1,5 @@
-//! The memory of large collections, which somebody else divides and may move.
+//! The block memory interface of large collections; the owner allocates the blocks and may move
+//! them.
 
 /// The name of a block of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -6,7 +7,7 @@ pub struct BlockId(pub u32);
 
 /// Blocks of memory. Nothing moves during an operation.
 pub trait Memory {
-    /// A block with room for at least this many bytes. `None` without memory.
+    /// Allocates a block of at least `bytes` bytes. Returns `None` when out of memory.
     fn allocate(&mut self, bytes: usize) -> Option<BlockId>;
     /// Gives a block back.
     fn free(&mut self, block: BlockId);

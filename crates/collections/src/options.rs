@@ -1,4 +1,4 @@
-//! Positions that count from either end, as Redis takes them.
+//! Resolves Redis-style indexes and ranges, in which negative numbers count from the end.
 
 use std::ops::Range;
 

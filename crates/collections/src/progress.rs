@@ -1,4 +1,5 @@
-//! How long a slice is, and what is kept from one to the next.
+//! The size of a slice (the part of a long command that runs without a pause), and the state kept
+//! between slices.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -32,7 +33,7 @@ pub enum Pace {
 /// How far a command has come.
 #[derive(Debug, Default)]
 pub struct SliceProgress {
-    /// Bytes of the answer when the last slice ended, if the command goes on.
+    /// The reply's length at the end of the last slice, if the command is unfinished.
     pub(crate) paused_at: Option<usize>,
     /// Where its loop goes on: bytes of arguments that are left, or elements that are done.
     pub(crate) position: usize,
@@ -42,12 +43,12 @@ pub struct SliceProgress {
     pub(crate) searched: usize,
     /// The elements that it has found or drawn.
     pub(crate) indexes: Vec<usize>,
-    /// The places that it has found and not answered yet: what orders them, and their ranks.
+    /// Geo members found but not yet written to the reply: the sort key and the rank of each.
     pub(crate) matches: BTreeSet<(u64, usize)>,
     pub(crate) removal: Option<Removal>,
     /// What keyspace notifications call what it has changed.
     pub reported: EventOverride,
-    /// What its answer lacks, if that is sent in parts.
+    /// The remainder of the reply, if the reply is sent in parts.
     pub rest: Option<LongReply>,
 }
 

@@ -1,4 +1,4 @@
-//! Parts of a sorted set: between ranks, between scores, or between names.
+//! Parses and resolves sorted-set ranges: by rank, by score (BYSCORE) or by member name (BYLEX).
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -189,7 +189,8 @@ impl Selection {
         if with_scores && by == By::Name {
             return Err("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
         }
-        // The ends come in the order of the answer, but for ranks, which count from its beginning.
+        // The bounds are given in reply order, except for ranks, which count from the start of the
+        // reply.
         let is_turned = is_reversed && by != By::Rank;
         let ends = if is_turned { (ends.1, ends.0) } else { ends };
         let mut range = between(ends, by, set, memory)?;

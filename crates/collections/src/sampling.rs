@@ -1,4 +1,4 @@
-//! Elements by chance, and all of them in steps.
+//! Random sampling (SRANDMEMBER, HRANDFIELD, ZRANDMEMBER) and cursor scans (SSCAN, HSCAN, ZSCAN).
 
 use std::collections::BTreeSet;
 
@@ -68,7 +68,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.for_found(|run, index| run.reply_at(index, with_more))
     }
 
-    /// Answers with the fields that were drawn among those that have not expired, which are found only by passing all.
+    /// Replies with the sampled fields. Their indexes count only unexpired fields, so finding them
+    /// takes a linear scan.
     fn reply_live(&mut self, with_more: bool) -> Outcome {
         let now = self.now;
         if !self.is_resumed() {
@@ -87,7 +88,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         })
     }
 
-    /// Answers with a random element, if there is one, and returns its index.
+    /// Replies with a random element, if there is one, and returns its index.
     pub(crate) fn reply_any(&mut self) -> Option<usize> {
         let index = (!self.is_empty()).then(|| self.random(self.collection.count()));
         match index {
@@ -116,7 +117,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Answers with an element; `with_more` with its value or score, too.
+    /// Replies with an element and, if `with_more` is set, its value or score.
     pub(crate) fn reply_at(&mut self, index: usize, with_more: bool) {
         let (reply, value_type) = (&mut self.reply, self.collection.value_type);
         self.collection.elements.visit(index, self.memory, |element| {
@@ -162,7 +163,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             }
         };
         let Self { collection, memory, context, now, .. } = self;
-        // Short elements grow in an answer, and the last block may be a long one.
+        // Short elements grow when encoded in a reply, and the last block may be large.
         let step = (count.min(SCANNED_MAX), context.reply_bytes_max / 16, context.seed);
         let is_ranking = value_type == ValueType::SortedSet;
         let next = if is_ranking && collection.elements.is_packed() {

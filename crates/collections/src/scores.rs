@@ -1,4 +1,4 @@
-//! Scores as text.
+//! Parses and formats sorted-set scores.
 
 use ringlane_types::call::integer;
 use ringlane_types::data::DataWriter;
@@ -40,7 +40,7 @@ pub fn written(score: f64) -> String {
     format!("{sign}{first}{point}{rest}e{direction}{}", exponent.abs())
 }
 
-/// Answers with a score. Most are whole numbers, which need no allocation.
+/// Replies with a score. Most scores are integers, which need no allocation.
 #[inline]
 pub(crate) fn reply_score(reply: &mut DataWriter<'_>, score: f64) {
     if score != 0.0 && score.abs() < WHOLE_MAX && score == (score as i64) as f64 {

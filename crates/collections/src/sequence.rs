@@ -1,8 +1,9 @@
-//! Elements one after another: packed into one string while they are few, then in blocks.
+//! The element storage of all collection types: one packed string for a few elements, and blocks
+//! for more.
 //!
-//! Blocks are divided when they are full and joined when they are nearly empty, so that no operation on one
-//! element moves more than a block. A list or a ranking is divided where it stands; elements with a hash stay
-//! in the order in which they came, and a full block is divided by their hashes.
+//! Full blocks are split and nearly empty blocks are merged, so no single-element operation moves
+//! more than one block. A block of a list or a score-ordered sequence is split by position. Hashed
+//! elements stay in insertion order within a block, and a full block is split by hash.
 
 use std::ops::Range;
 
@@ -204,8 +205,10 @@ impl Sequence {
         if self.is_packed() { 0 } else { self.blocks.index_of(cursor.place) }
     }
 
-    /// The number of elements of its block that are before a certain point, and where that is. `is_before` tells that
-    /// of an element; `is_block_before` of a whole block's first one by its order, unless that does not suffice.
+    /// Finds a boundary in the order, and returns the number of elements before it in its block,
+    /// and a cursor to it. `is_before` decides whether an element is before the boundary.
+    /// `is_block_before` decides the same for a block's first element from the block's `order`, or
+    /// returns `None` if that is not enough.
     #[inline]
     pub(crate) fn locate(
         &self,
@@ -526,7 +529,7 @@ impl Sequence {
         self.packed.truncate(length);
     }
 
-    /// Puts bytes in the place of `old` others of a block that has room.
+    /// Replaces `old` bytes at `cursor` with `new`. The block must have enough free space.
     fn splice(&mut self, cursor: Cursor, old: usize, new: &[u8], memory: &mut impl Memory) {
         let block = self.blocks.get(cursor.place);
         let (used, bytes) = (block.bytes as usize, memory.bytes_mut(block.id));

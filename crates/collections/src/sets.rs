@@ -1,4 +1,4 @@
-//! Commands on sets.
+//! Set commands (SADD, SMEMBERS, SPOP).
 
 use crate::command_context::{CommandContext, Outcome, SYNTAX};
 use crate::layout::{Layout, text};

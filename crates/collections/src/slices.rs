@@ -1,9 +1,12 @@
-//! Commands on many elements, a slice at a time.
+//! Runs commands on many elements in slices, so that a long command can pause and resume.
 //!
-//! A command that runs out of time is simply run again, on a collection that nobody else has touched. It reads its
-//! options anew, and its one loop goes on where [`SliceProgress`] says. What removes elements finds and answers all
-//! of them first; from then on only the removal goes on. Refused: a state machine for each command, which would
-//! hide what the command does.
+//! A command that uses up its slice is run again, on a collection that no other command has
+//! touched. The command parses its options again, and its single loop resumes at the position in
+//! [`SliceProgress`]. A command that removes elements first finds all of them and writes the reply;
+//! after that, only the removal resumes.
+//!
+//! Rejected alternative: a state machine for each command, which would obscure what the command
+//! does.
 
 use std::ops::Range;
 
@@ -22,18 +25,18 @@ const COPIED_BYTES: usize = 4;
 /// Members of a sorted set that are removed together.
 const RANKS_AT_ONCE: usize = 16;
 
-/// From this many bytes on an answer is sent in parts, where that is possible.
+/// A reply above this size is sent in parts, where that is possible.
 const WHOLE_BYTES_MAX: usize = 256 << 10;
-/// What an element takes in an answer besides its bytes, about.
+/// Approximate encoding overhead of one element in a reply.
 const FRAME_BYTES: usize = 6;
 
 impl<M: Memory> CommandContext<'_, '_, M> {
-    /// Whether an earlier slice has checked the arguments, and begun the answer.
+    /// Whether an earlier slice has checked the arguments and begun the reply.
     pub(crate) fn is_resumed(&self) -> bool {
         self.progress.is_paused()
     }
 
-    /// Drops what the command has answered once more on the way to its loop.
+    /// Discards the reply bytes that a resumed command wrote again before reaching its loop.
     fn enter_loop(&mut self) {
         if let Some(bytes) = self.progress.paused_at {
             self.reply.0.truncate(bytes);
@@ -97,7 +100,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Shows `look` the elements of a range with their indexes, while it says true and the answer fits.
+    /// Calls `look` with each element of a range and its index, while `look` returns true and the
+    /// reply fits.
     pub(crate) fn for_range(
         &mut self,
         range: Range<usize>,
@@ -133,7 +137,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         outcome
     }
 
-    /// Answers with the elements of a range.
+    /// Replies with the elements of a range.
     pub(crate) fn reply_range(
         &mut self,
         range: Range<usize>,
@@ -146,7 +150,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         })
     }
 
-    /// Answers with the elements of a range behind their number, as the last thing that a read does.
+    /// Replies with the elements of a range, after their count has been written. This must be the
+    /// last step of a read.
     #[inline]
     pub(crate) fn list_elements(
         &mut self,

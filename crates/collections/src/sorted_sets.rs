@@ -1,7 +1,7 @@
-//! Commands on sorted sets.
+//! Sorted-set commands (ZADD, ZINCRBY, ZRANGE, ZPOPMIN and others).
 //!
-//! The members lie in the order of their scores. A large set has them once more with their scores, to be found
-//! by name.
+//! Members are stored in score order. A large set stores the members and their scores a second
+//! time, for lookup by name.
 
 use std::ops::Range;
 
@@ -36,7 +36,7 @@ impl Conditions {
         self.only_new && self.only_present
     }
 
-    /// Whether a member counts for the answer.
+    /// Whether a member counts towards the number in the reply.
     pub(crate) fn count(self, scored: Scored) -> bool {
         matches!((scored, self.counts_changes), (Scored::New(_), _) | (Scored::Changed(_), true))
     }
@@ -122,7 +122,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         new: f64,
     ) -> Outcome {
         let Some(listed) = listed else {
-            // What is removed leaves room, so that it stays packed.
+            // Removing first frees space, so the set stays packed.
             self.remove_ranked_member(name, old);
             return self.insert_ranked(name, new);
         };
@@ -354,7 +354,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
         self.context.check_removed(count)?;
         let range = if from_end { members - count..members } else { 0..count };
-        // One member by itself is answered without a list around it.
+        // A single member is returned without an enclosing array.
         if wanted.is_some() || count == 0 {
             self.reply.list(count);
         }

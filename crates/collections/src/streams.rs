@@ -1,11 +1,14 @@
-//! Commands on streams: entries of fields and values under growing ids.
+//! Stream commands (XADD, XTRIM, XDEL, XLEN, XRANGE) on entries of fields and values with
+//! increasing ids.
 //!
-//! A stream lies in memory as a list does. Each element is an id of 16 bytes, and then the entry's words in the form
-//! of [`Arguments`]. The first element is no entry but the *floor*: the last id, if its entry has been removed. So
-//! ids keep growing, and a stream stays, when it has no entries left. Between the floor and the entries lie the
-//! [`rows`] of its consumer groups.
+//! A stream is stored like a list. Each element is a 16-byte id followed by the entry's fields and
+//! values, encoded as [`Arguments`]. The first element is not an entry but the *floor*, which holds
+//! the last id if that entry has been removed. Ids therefore keep increasing, and the stream still
+//! exists, when no entries are left. The [`rows`] of the consumer groups are stored between the
+//! floor and the entries.
 //!
-//! Elements that come from a file or a payload may be anything. Then answers are wrong, but nothing else is.
+//! Elements from a file or a payload may hold arbitrary bytes. Such elements cause wrong replies,
+//! but no other harm.
 
 use std::ops::Range;
 
@@ -22,7 +25,7 @@ mod groups;
 mod reports;
 mod rows;
 
-/// Entries that an approximate trim removes at most, unless it is told otherwise. As in Redis.
+/// The most entries that an approximate trim removes by default, as in Redis.
 const TRIMMED_MAX: usize = 10_000;
 /// Ids of one XDEL, which is not done in slices.
 const DELETED_MAX: usize = 256;

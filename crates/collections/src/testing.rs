@@ -1,4 +1,4 @@
-//! Memory for tests.
+//! A heap-backed block memory for tests.
 
 use crate::memory::{BlockId, Memory};
 

@@ -31,7 +31,7 @@ impl Bench {
         }
     }
 
-    /// Runs a function and returns its answer, items divided by blanks.
+    /// Runs a command and returns its reply, with the items separated by spaces.
     fn ask(&mut self, function: KeyCommand, arguments: &str) -> String {
         let mut list = Vec::new();
         for argument in arguments.split(' ').filter(|argument| !argument.is_empty()) {

@@ -1,4 +1,4 @@
-//! Up to which size a collection stays packed.
+//! The size limits up to which a collection stays packed in a single string.
 
 use ringlane_types::ValueType;
 
@@ -25,7 +25,8 @@ pub struct Thresholds {
 }
 
 impl Default for Thresholds {
-    /// Those of Redis, but for its 64 bytes: a session with one longer value would take a block of 2 KiB.
+    /// Redis' defaults, except for its 64-byte value limits: a session with one longer value would
+    /// take a 2 KiB block.
     fn default() -> Self {
         Self {
             list_size: -2,

@@ -1,4 +1,4 @@
-//! Whether bytes that come from another node can be used as a packed collection.
+//! Validates a packed collection received from another node.
 
 use ringlane_types::{PackedForm, ValueType};
 
@@ -44,7 +44,7 @@ impl Collection {
             } else if form == PackedForm::Timed {
                 names.push(text(rest));
             }
-            // A value with a deadline needs room for that, and the form that says so.
+            // A value with a deadline must be long enough to hold it, and requires the timed form.
             let value = (layout == Layout::Field).then(|| &rest[string(rest).1..]);
             if value.is_some_and(|it| {
                 is_timed(it) && (text(it).len() < DEADLINE_BYTES || form != PackedForm::Timed)

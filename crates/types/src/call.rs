@@ -1,9 +1,10 @@
-//! Operations by name: a function of the shard with its arguments as the client sent them.
+//! Single-key commands that the shard executes by name (`KeyCommand`), with their arguments as the
+//! client sent them.
 //!
-//! Reads, stores, deletions and arithmetic have types of their own, because they are the hot path and
-//! all protocols share them. Everything else that works on one key is a *function*: a row here and its
-//! body in the shard. The codec, replication and permissions treat all functions alike, so a new one
-//! needs no change there.
+//! Reads, stores, deletions and arithmetic have their own types, because they are the hot path and
+//! all protocols share them. Every other operation on one key is a `KeyCommand`: a row in the table
+//! here and an implementation in the shard. The codec, replication and permissions treat all key
+//! commands alike, so a new command needs no change there.
 
 use std::io::Write;
 
@@ -27,7 +28,7 @@ pub struct Call<'b> {
 }
 
 impl<'b> Call<'b> {
-    /// A call whose answer may have any length.
+    /// Creates a call without a reply limit.
     pub const fn new(function: KeyCommand, arguments: Arguments<'b>) -> Self {
         Self { function, arguments, reply_limit: ReplyLimit::FULL }
     }
@@ -61,7 +62,7 @@ impl<'b> Call<'b> {
         }
     }
 
-    /// Whether its answer may have any number of a collection's elements.
+    /// Whether the reply may contain any number of a collection's elements.
     pub fn has_many_elements(&self) -> bool {
         self.function.is(MANY | PARTS)
             || (self.function.is(COUNTED) && !self.arguments.0.is_empty())
@@ -73,7 +74,7 @@ impl<'b> Call<'b> {
         self.arguments.0.len() > FEW * b"$0\r\n\r\n".len() && { self.arguments }.nth(FEW).is_some()
     }
 
-    /// Whether it may add, answer, compare or remove any number of them.
+    /// Whether the call may add, return, compare or remove any number of elements.
     #[inline(never)]
     pub fn goes_through_elements(&self) -> bool {
         self.function.is(QUEUED | WALKS)
@@ -83,11 +84,11 @@ impl<'b> Call<'b> {
 }
 
 // The last column of the table: what a function does with any number of a collection's elements.
-/// It answers with them,
+/// The command returns them,
 const MANY: u8 = 1;
 /// or does so if it is given a count,
 const COUNTED: u8 = 2;
-/// or does so, and in parts if they are too many for one answer.
+/// or does so, and in parts if they are too many for one reply.
 const PARTS: u8 = 4;
 /// It goes through them,
 const WALKS: u8 = 8;
@@ -146,7 +147,7 @@ impl KeyCommand {
         }
     }
 
-    /// Whether it can be answered in parts.
+    /// Whether the reply can be sent in parts.
     pub const fn may_have_parts(self) -> bool {
         self.is(PARTS)
     }
@@ -161,7 +162,8 @@ impl KeyCommand {
         self.access() != Access::Read && !self.is(FREES)
     }
 
-    /// Whether it takes no longer than a store, and answers with a number or an error, whatever its key has.
+    /// Whether the command takes no longer than a store, and replies with a number or an error for
+    /// any value.
     #[inline]
     pub const fn is_brief(self) -> bool {
         matches!(self, Self::IncrBy | Self::Expire | Self::Persist)
@@ -177,8 +179,8 @@ impl KeyCommand {
         matches!(self, Self::HExpire | Self::HPExpire | Self::HExpireAt | Self::HPExpireAt)
     }
 
-    /// Whether the answer to a change may hold the whole old value, which the requester must have room
-    /// for before anything is changed.
+    /// Whether the reply to a write may contain the whole old value. The requester must be able to
+    /// take that reply before anything is changed.
     pub const fn returns_value(self) -> bool {
         matches!(self, KeyCommand::GetDel | KeyCommand::Set)
     }
@@ -228,11 +230,11 @@ functions! {
     CopyOut = 20, Read;
     /// Stores such a copy, with its deadline.
     CopyIn = 21, Write;
-    /// Performs several requests as one, in a cluster. Its arguments are [steps](crate::transaction).
+    /// Executes its arguments, the [steps](crate::transaction), atomically in a cluster.
     Transaction = 22, Write;
     /// Returns a value of any type for RESTORE, or a piece of a collection.
     Dump = 23, Read, WALKS;
-    /// Returns the next part of a long answer.
+    /// Returns the next part of a long reply.
     ContinueReply = 24, Read;
     /// Returns how long an element of a collection may be, whatever the key has.
     ElementBytesMax = 30, Read;
@@ -284,7 +286,7 @@ functions! {
     HVals = 71, Read, PARTS;
     /// Returns the number of fields of a hash.
     HLen = 72, Read;
-    /// Tells whether a hash has a field.
+    /// Returns whether a hash has a field.
     HExists = 73, Read;
     /// Removes fields of a hash.
     HDel = 74, Write, FREES;
@@ -326,9 +328,9 @@ functions! {
     SAdd = 96, Write;
     /// Removes members of a set.
     SRem = 97, Write, FREES;
-    /// Tells whether a set has a member.
+    /// Returns whether a set has a member.
     SIsMember = 98, Read;
-    /// Tells which members a set has.
+    /// Returns which of the given members a set has.
     SMIsMember = 99, Read;
     /// Returns the number of members of a set.
     SCard = 100, Read;
@@ -508,7 +510,7 @@ impl Arguments<'_> {
     /// Appends an argument to a list.
     ///
     /// # Panics
-    /// If the list has no room.
+    /// If the list has no space left.
     pub fn push(list: &mut impl Write, argument: &[u8]) {
         let mut digits = itoa::Buffer::new();
         let length = digits.format(argument.len()).as_bytes();

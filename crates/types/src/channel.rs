@@ -1,4 +1,4 @@
-//! Channels: names to which clients subscribe, and messages that are published under them.
+//! Pub/Sub channel kinds and published messages.
 
 use std::sync::Arc;
 

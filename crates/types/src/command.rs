@@ -1,8 +1,8 @@
-//! What is known of a command besides how it is executed: one row in the table of its protocol.
+//! Command metadata: each command is described by one row in its protocol's command table.
 //!
-//! Decoding, permissions, replication, statistics, help and `docs/reference/commands.md` read the
-//! same row, so that a command cannot be half defined. The tables themselves stand beside the
-//! decoders of their protocols, each with what only that protocol needs.
+//! Decoding, permissions, replication, statistics, help and `docs/reference/commands.md` all read
+//! the same row, so a command cannot be half defined. Each table is kept next to its protocol's
+//! decoder, and adds the data that only that protocol needs.
 
 /// One command of one protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct CommandSpec {
     pub access_max: Access,
     /// Where its keys are.
     pub keys: Keys,
-    /// How the answers for several keys become one.
+    /// How the replies for several keys are combined.
     pub gather: Gather,
     /// What a user must be allowed to run it.
     pub categories: Categories,
@@ -105,16 +105,16 @@ impl Keys {
             || matches!(self.keyword, Some(Keyword::Streams))
     }
 
-    /// Whether only the arguments tell where they are.
+    /// Whether the key positions depend on the arguments.
     pub const fn are_movable(self) -> bool {
         self.counted != 0 || self.keyword.is_some()
     }
 }
 
-/// How the answers for several keys become the answer to their command.
+/// How the per-key replies of a multi-key command are combined into the command's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gather {
-    /// There is one key, or each has an answer of its own.
+    /// There is one key, or each key has its own reply.
     Each,
     /// The sum of their numbers.
     Sum,

@@ -1,6 +1,6 @@
 //! The consistency level of a request.
 
-/// How many replicas must agree before a request is answered.
+/// How many replicas must agree before the reply is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Consistency {

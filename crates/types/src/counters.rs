@@ -1,4 +1,4 @@
-//! Counters with names and meanings.
+//! The `counters!` macro, which declares statistics counters with their names and descriptions.
 
 /// Declares a struct of `u64` counters that can be added field by field, and listed with their
 /// meanings.

@@ -1,17 +1,19 @@
-//! Answers of any type: numbers, strings, lists, maps, nothing and errors, nested in any way.
+//! Replies of any type: numbers, strings, arrays, maps, nulls and errors, nested arbitrarily.
 //!
-//! An answer is kept as the bytes by which version 3 of Redis' protocol (RESP3) writes it. Its clients
-//! get them as they are, those of version 2 and of the compact protocol a translation item by item, and
-//! between cores and nodes they travel unread. Refused: a tree of values, an allocation for each.
+//! A reply is kept in its RESP3 encoding. RESP3 clients get these bytes unchanged, RESP2 and
+//! compact-protocol clients get an item-by-item translation, and cores and nodes pass the bytes on
+//! without parsing them.
+//!
+//! Rejected alternative: a tree of values, which needs an allocation per value.
 
 use crate::call::Arguments;
 use crate::wire::{Reader, Writer};
 
-/// An answer, whole.
+/// A complete reply, encoded as RESP3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EncodedResp<'s>(pub &'s [u8]);
 
-/// One item of an answer. A list, map or set is followed by its elements.
+/// One item of a reply. A list, map or set is followed by its elements.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum DataItem<'s> {
     /// Nothing.
@@ -36,7 +38,8 @@ pub enum DataItem<'s> {
     Set(usize),
 }
 
-/// The ticket with which [`ContinueReply`](crate::call::KeyCommand::ContinueReply) gets the next part of an answer.
+/// The ticket with which [`ContinueReply`](crate::call::KeyCommand::ContinueReply) fetches the next
+/// part of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NextPart {
     /// What its shard calls it; never 0.
@@ -77,7 +80,8 @@ impl NextPart {
 }
 
 impl<'s> EncodedResp<'s> {
-    /// If it is only a part of an answer: its items, and the ticket for the next one, unless it is the last.
+    /// If this is one part of a longer reply, returns its items and, unless it is the last part,
+    /// the ticket for the next.
     pub fn part(self) -> Option<(EncodedResp<'s>, Option<NextPart>)> {
         let (ticket, items) = self.0.strip_prefix(b"@")?.split_at_checked(TICKET_BYTES)?;
         Some((EncodedResp(items), NextPart::read(ticket)))
@@ -130,7 +134,7 @@ impl<'s> Iterator for EncodedResp<'s> {
     }
 }
 
-/// Writes an answer.
+/// Encodes a reply as RESP3.
 #[derive(Debug)]
 pub struct DataWriter<'v>(pub &'v mut Vec<u8>);
 

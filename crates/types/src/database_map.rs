@@ -1,8 +1,8 @@
-//! Databases that change places: SWAPDB gives clients the keys of one database under the number of another.
+//! Implements SWAPDB by mapping the database numbers that clients use to the numbers stored in
+//! items.
 //!
-//! Items keep the number that they have, and each core knows which one that is for the databases of its
-//! clients. So two databases of any size are exchanged at once, and as long as nobody has done that, it costs
-//! requests nothing.
+//! Items keep their stored number, and each core holds the mapping. Two databases of any size are
+//! therefore swapped instantly, and the mapping costs requests nothing until the first swap.
 
 use crate::hash::KeyHash;
 use crate::key::{Database, Databases};

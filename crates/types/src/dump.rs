@@ -1,4 +1,4 @@
-//! What DUMP returns and RESTORE takes: a value, and behind it what else belongs to the item.
+//! The payload format of DUMP and RESTORE: the value, followed by the item's metadata.
 //!
 //! ```text
 //! Hello world:rl1:00000007:0123456789abcdef
@@ -7,8 +7,9 @@
 //!             rl1 for a string, rl2 for a collection
 //! ```
 //!
-//! As text, so that it survives wherever the value does. The value of a collection is the
-//! [arguments](crate::call::Arguments) of the command that adds its elements, so a forged one can do no more than that.
+//! The trailer is text, so it survives wherever the value does. The value of a collection is the
+//! [arguments](crate::call::Arguments) of the command that adds its elements, so a forged payload
+//! can do no more than that command.
 
 use crate::ValueType;
 use crate::data::DataWriter;
@@ -40,7 +41,7 @@ fn tail<'v>(parts: impl Iterator<Item = &'v [u8]>, kind: Dumped) -> String {
     format!("{head}:{:016x}", hash.digest())
 }
 
-/// Answers DUMP with the value that has these parts.
+/// Writes the DUMP reply for the value that consists of `parts`.
 pub fn write<'v>(parts: impl Iterator<Item = &'v [u8]>, kind: Dumped, reply: &mut DataWriter<'_>) {
     let parts: Vec<_> = parts.collect();
     let tail = tail(parts.iter().copied(), kind);
@@ -58,7 +59,7 @@ pub fn is_string(payload: &[u8]) -> bool {
     payload.last_chunk::<TAIL_BYTES>().is_some_and(|tail| tail.starts_with(b":rl1"))
 }
 
-/// The value that was dumped as `payload`. `None` if nobody dumped it like this.
+/// Returns the value in `payload`; `None` if `payload` is not a valid dump.
 pub fn read(payload: &[u8]) -> Option<(&[u8], Dumped)> {
     let at = payload.len().checked_sub(TAIL_BYTES).filter(|bytes| *bytes <= DUMPED_BYTES_MAX)?;
     let (value, found) = payload.split_at(at);

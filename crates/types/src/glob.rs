@@ -1,8 +1,9 @@
-//! Patterns as KEYS, SCAN, PSUBSCRIBE and CONFIG GET take them.
+//! Glob patterns for KEYS, SCAN, PSUBSCRIBE and CONFIG GET.
 //!
-//! Clients choose both the pattern and what it is compared with, and no pair may take long. So a pattern is
-//! taken apart once: what stands before its first `*` and behind its last one has a fixed place in any text
-//! that matches, and what lies between is looked for in one pass. A text takes as many steps as it has bytes.
+//! Clients choose both the pattern and the text, so no combination may be slow. A pattern is
+//! compiled once: the parts before its first `*` and after its last `*` have fixed positions in any
+//! matching text, and the part between them is searched for in one pass. Matching takes one step
+//! per byte of the text.
 
 use memchr::memmem::Finder;
 

@@ -1,14 +1,17 @@
-//! Two hashes of a key: a public one that names the core, and a secret one for everything else.
+//! The two hashes of a key: a public hash that selects the core, and a secret hash for everything
+//! else.
 //!
-//! The *public* hash is XXH3-64 under a seed that HELLO publishes, so that a smart client finds the
-//! core that owns a key ([`core_of`]). Anyone who knows the seed can construct any number of keys
-//! with the same public hash, so it decides only the core: a client can overload one core with it,
-//! as it can by requesting one key. A node with one core never computes it.
+//! The *public* hash is XXH3-64 with a seed that HELLO publishes, so that a smart client can find
+//! the core that owns a key ([`core_of`]). An attacker that knows the seed can construct any number
+//! of keys with the same public hash, so this hash decides only the core: a client can overload one
+//! core with such keys, as it can by requesting a single key. A node with one core never computes
+//! the public hash.
 //!
-//! The *secret* hash, [`KeyHash`], reads the key's bytes again under keys that never leave the
-//! memory of the node ([`HashSecret`]). It selects the index's bucket and tag, and the slots in the tables of
-//! the eviction policy and the coordinator. It is pair-multiply-shift (Dietzfelbinger 1996; Thorup,
-//! *High speed hashing for integers and strings*), in arithmetic modulo 2^128:
+//! The *secret* hash, [`KeyHash`], hashes the key's bytes again with secret keys that never leave
+//! the node's memory ([`HashSecret`]). It selects the index's bucket and tag, and the slots in the
+//! tables of the eviction policy and the coordinator. The algorithm is pair-multiply-shift
+//! (Dietzfelbinger 1996; Thorup, *High speed hashing for integers and strings*), in arithmetic
+//! modulo 2^128:
 //!
 //! ```text
 //! sum  = start + (k0 + w1 + 2^64 |key|)(k1 + w0) + (k2 + w3)(k3 + w2) + ...        w: 64-bit words
@@ -17,25 +20,28 @@
 //!
 //! `sum >> 72` is strongly universal: over the choice of the secret, the values of any two keys are
 //! independent and uniform, because keys differ by less than 2^72 in some factor. So no set of
-//! keys, however chosen, collides in one bucket more often than random keys do, unless its author
-//! knows the secret. `mix` is a bijection and preserves this; it ensures that sequences, which a
-//! linear function maps to sequences, also spread like random keys under a fixed secret. The
-//! remaining attack is to measure the time of single requests to a nanosecond; against that chains
-//! are bounded (see `shard/index`).
+//! keys, however chosen, collides in one bucket more often than random keys do, unless the attacker
+//! knows the secret. `mix` is a bijection and preserves this property; it ensures that sequences,
+//! which a linear function maps to sequences, also spread like random keys under a fixed secret.
+//! The remaining attack is to time single requests to the nanosecond; bucket chains are bounded to
+//! counter that attack (see `shard/index`).
 //!
 //! Keys above 256 bytes are hashed in parts of that length. The hashes of the parts are the
 //! coefficients of a polynomial modulo the prime 2^61 - 1, whose value at a secret point is hashed
-//! once more, under keys of its own: so different long keys collide with a probability of 2^-52.
+//! once more with separate secret keys. Different long keys therefore collide with a probability of
+//! 2^-52.
 //!
-//! The upper four bits of a [`KeyHash`] are the key's database, and the others differ by it too, so
-//! that a key of many databases is spread like many keys. Refused: the database as a field of every
-//! request, which would be moved with each of them, and a message between cores that names it.
+//! The upper four bits of a [`KeyHash`] are the key's database. The other bits depend on the
+//! database too, so the same key in many databases spreads like different keys. Rejected
+//! alternative: a database field in every request, which would be moved with each request, and a
+//! message between cores that names the database.
 //!
-//! Refused: a function of the public hash (equal public hashes stay equal); XXH3 with a secret seed
-//! and other multiply-and-fold hashes (wyhash, rapidhash, foldhash, ahash without AES), for which
-//! it is not proven that no keys collide under many seeds at once; AES rounds, which need hardware
-//! support, and a second function for processors without it; SipHash-1-3, which also resists timing
-//! attackers, but takes 84 instructions for a key of 16 bytes where this takes 32.
+//! Rejected alternatives for the secret hash: a function of the public hash (equal public hashes
+//! stay equal); XXH3 with a secret seed and other multiply-and-fold hashes (wyhash, rapidhash,
+//! foldhash, ahash without AES), for which it is not proven that no keys collide under many seeds
+//! at once; AES rounds, which need hardware support, and a second function for processors without
+//! it; SipHash-1-3, which also resists timing attacks, but takes 84 instructions for a 16-byte key
+//! where this hash takes 32.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -67,7 +73,8 @@ const PRIME: u64 = (1 << 61) - 1;
 /// Bits of a hash below the database.
 const HASH_BITS: u32 = 60;
 
-/// The keys of the secret hash, equal on all cores of a process and known to nobody else.
+/// The keys of the secret hash: the same on all cores of a process, and unknown outside the
+/// process.
 #[derive(Clone)]
 pub struct HashSecret {
     start: u128,
@@ -85,7 +92,7 @@ struct JointSecret {
 }
 
 impl HashSecret {
-    /// A secret of what `draw` gives, which nobody else must be able to guess.
+    /// Builds a secret from the output of `draw`, which must be unpredictable.
     pub fn drawn(mut draw: impl FnMut() -> u64) -> Self {
         let mut wide = || u128::from(draw()) << 64 | u128::from(draw());
         let (start, blocks) = (wide(), std::array::from_fn(|_| [wide(), wide()]));
@@ -94,8 +101,8 @@ impl HashSecret {
         Self { start, blocks, joint }
     }
 
-    /// The secret of `seed`, for runs that must be repeatable: SplitMix64. Who knows the seed, or
-    /// can try 2^64 of them, knows the secret.
+    /// Derives a secret from `seed` with SplitMix64, for runs that must be repeatable. An attacker
+    /// that knows the seed, or can try 2^64 seeds, knows the secret.
     pub fn of_seed(mut seed: u64) -> Self {
         Self::drawn(|| split_mix(&mut seed))
     }
@@ -120,9 +127,9 @@ impl std::fmt::Debug for HashSecret {
     }
 }
 
-/// The secret hash of one key, computed once per request and reused by everything that places the
-/// key within its core. Equal keys have equal hashes within one process; between processes only its
-/// database means anything, and the rest is told to nobody.
+/// The secret hash of one key, computed once per request and reused by every structure that locates
+/// the key within its core. Equal keys have equal hashes within one process. Between processes only
+/// the database bits are meaningful, and the other bits are never disclosed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct KeyHash(u64);
 
@@ -186,7 +193,7 @@ impl KeyHash {
         Self(bits)
     }
 
-    /// Sixteen bits that tell apart keys that share a bucket. Independent of the bucket for up to
+    /// Sixteen bits that distinguish keys in the same bucket. Independent of the bucket for up to
     /// 2^32 buckets.
     #[inline]
     pub const fn tag(self) -> u16 {

@@ -1,4 +1,6 @@
-//! The size limit of an item as memcached counts it. Redis' protocol, and so a shard, limits only the value.
+//! Checks the item size limit as memcached counts it.
+//!
+//! The Redis protocol, and therefore a shard, limits only the value.
 
 /// Whether an item of these lengths is within `item_bytes_max`, counted as in memcached, regardless of its
 /// cost here: header 48, CAS token 8, the byte that ends the key, 4 for non-zero client flags, and the

@@ -1,12 +1,13 @@
-//! What an item is called: a key in a database.
+//! Keys, the databases that contain them, and hash tags.
 //!
-//! Databases are separate sets of keys of one node or cluster, numbered from 0; memcached's
-//! protocols know only database 0. A key of several databases is an item in each. Inside a request
-//! the database is part of the [`KeyHash`](crate::hash::KeyHash), which costs database 0 nothing;
-//! a [`Key`] carries both where no hash is at hand, or where it means nothing: between nodes.
+//! Databases are separate keyspaces of one node or cluster, numbered from 0; memcached's protocols
+//! use only database 0. The same key in several databases is a separate item in each. Inside a
+//! request the database is part of the [`KeyHash`](crate::hash::KeyHash), which costs database 0
+//! nothing. A [`Key`] carries both the database and the bytes where no hash is available, or where
+//! the hash is meaningless, as between nodes.
 //!
-//! Keys that share a *hash tag* share a core and nodes: see [`hash_tag`]. So do all keys of a *pinned* database:
-//! see [`Key::placed_as`].
+//! Keys with the same *hash tag* are placed on the same core and nodes: see [`hash_tag`]. So are
+//! all keys of a *pinned* database: see [`Key::placed_as`].
 
 use std::ops::Deref;
 

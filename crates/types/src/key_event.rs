@@ -1,4 +1,5 @@
-//! What becomes of keys, as Redis' keyspace notifications call it, and which of that clients are told.
+//! The events of Redis' keyspace notifications, and the `notify-keyspace-events` setting that
+//! selects which are published.
 
 use std::fmt;
 use std::str::FromStr;
@@ -292,7 +293,7 @@ const LETTERS: &str = "g$lshzxetdnKE";
 /// How many of them `A` stands for.
 const ALL_LETTERS: u32 = 10;
 
-/// Which events clients are told, and on which channels: the setting `notify-keyspace-events` of Redis.
+/// Which events are published, and on which channels: Redis' `notify-keyspace-events` setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyspaceEvents(u16);
 
@@ -311,22 +312,22 @@ impl KeyspaceEvents {
         bit(letter).is_some_and(|bit| self.0 & bit != 0)
     }
 
-    /// Whether each key has a channel, which tells its events.
+    /// Whether each key has a channel on which its events are published.
     pub fn are_by_key(self) -> bool {
         self.has('K')
     }
 
-    /// Whether each event has a channel, which tells its keys.
+    /// Whether each event has a channel on which its keys are published.
     pub fn are_by_event(self) -> bool {
         self.has('E')
     }
 
-    /// Whether an event is told.
+    /// Whether `event` is published.
     pub fn contain(self, event: KeyEvent) -> bool {
         self.has(event.class())
     }
 
-    /// Whether there is anything to tell.
+    /// Whether any notification is enabled.
     pub fn are_enabled(self) -> bool {
         let channels = 0b11 << (LETTERS.len() - 2);
         self.0 & channels != 0 && self.0 & !channels != 0

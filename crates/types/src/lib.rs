@@ -1,6 +1,6 @@
-//! The shared vocabulary: requests, responses, time, and the hashes of keys.
+//! The types that Ringlane's crates share: requests, responses, time and key hashes.
 //!
-//! All other crates use it, and it depends on none of them.
+//! All other crates use this crate, and it depends on none of them.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 

@@ -1,9 +1,9 @@
-//! Limits log lines that remote parties can trigger, and counts the suppressed ones.
+//! Rate-limits log lines that remote parties can trigger, and counts the suppressed lines.
 //!
-//! Anyone who reaches a port could otherwise fill a disk, or hide an important line among a million
-//! others. Lines are limited by kind and source: each source has a few lines per window, and each
-//! kind a few more over all sources, since addresses can be forged. Suppressed lines are counted
-//! and reported once the window is over.
+//! Any peer that reaches a port could otherwise fill a disk, or hide an important line among a
+//! million others. Lines are limited by kind and source: each source gets a few lines per window,
+//! and each kind a few more across all sources, since addresses can be forged. Suppressed lines are
+//! counted and reported when the window ends.
 //!
 //! ```text
 //! line -> source's window (PER_SOURCE) -> kind's window (PER_KIND) -> written

@@ -1,7 +1,8 @@
-//! What is marked on an item, and what a read reports of it.
+//! Item status flags, such as fetched, stale and won in memcached's meta protocol, as stored and as
+//! reported by a read.
 
-/// Facts about an item that a read reports, as of before the request where that matters. Each is a bit,
-/// because most answers carry them and few need one.
+/// Item flags that a read reports, as of before the request where that matters. Each flag is one
+/// bit, because most responses carry the flags and few need any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Marks(u8);
 

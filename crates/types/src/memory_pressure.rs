@@ -1,4 +1,4 @@
-//! How full a shard is that cannot evict.
+//! The memory pressure levels of a shard that cannot evict.
 
 /// Which writes a shard has no memory for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

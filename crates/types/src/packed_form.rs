@@ -1,4 +1,4 @@
-//! How the elements of a small collection lie in its value.
+//! The encodings of a small collection that is packed into a single value.
 
 /// What the highest four bits of the first two bytes, little-endian, say of the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -7,7 +7,7 @@ pub enum PackedForm {
     Plain,
     /// The same of a hash with fields that expire.
     Timed,
-    /// All elements have the same lengths, which are told once.
+    /// All elements have the same lengths, which are stored once.
     Even,
     /// A set of whole numbers of this many bytes each (2, 4 or 8), in order.
     Integers(u8),

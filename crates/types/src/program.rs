@@ -1,8 +1,9 @@
-//! Programs: commands on several keys, as state machines that ask for one request on one key after another.
+//! Programs: multi-key commands implemented as state machines that issue one single-key request at
+//! a time.
 //!
-//! A program runs while nobody else can use its keys. It changes nothing by itself, so the log of writes,
-//! notifications, tracking and replication see only its requests. It knows neither cores nor nodes: whoever drives
-//! it takes each request to where its key is.
+//! A program has exclusive use of its keys while it runs. A program changes nothing directly, so
+//! the write-ahead log, notifications, tracking and replication see only its requests. It knows
+//! nothing of cores or nodes: its driver routes each request to the key's owner.
 //!
 //! ```text
 //! LMOVE a b LEFT RIGHT    LINDEX a 0  ->  "x"    RPUSH b x  ->  1    LPOP a  ->  "x"    done: "x"
@@ -55,11 +56,11 @@ pub trait Program: Debug + Send {
 pub struct ProgramContext {
     /// The time.
     pub now: Instant,
-    /// Bytes that it may hold, its answer included.
+    /// Bytes that the program may hold, including its reply.
     pub capacity: usize,
     /// The most that it can have by [`ProgramStep::NeedsCapacity`].
     pub capacity_max: usize,
-    /// Longest answer.
+    /// Maximum reply size.
     pub reply_bytes_max: usize,
     /// By which keys are spread over cores: requests for one core are cheaper in a row.
     pub hash_seed: u64,
@@ -76,9 +77,9 @@ pub struct ProgramNeeds {
     pub writes: bool,
     /// Bytes that it holds until it runs.
     pub own_bytes: usize,
-    /// The room that it must begin with.
+    /// The capacity that the program needs at its start.
     pub capacity_min: usize,
-    /// How many times as long as the values of its keys its answer may be.
+    /// The maximum size of the reply, as a multiple of the size of the keys' values.
     pub reply_times: usize,
     /// The same of what it holds while it runs.
     pub work_times: usize,
@@ -95,16 +96,17 @@ pub enum ProgramStep<'p> {
     Ask(Ask<'p>),
     /// To go on: it has computed for as long as this many requests take.
     Worked(u32),
-    /// This much room. It has changed nothing, and begins anew: others may use its keys meanwhile.
+    /// This much capacity. The program has changed nothing and starts again; other requests may use
+    /// its keys meanwhile.
     NeedsCapacity(usize),
-    /// Nothing more: this answers its command.
+    /// Nothing more: this is the command's response.
     Done(Response<'p>),
 }
 
 /// A request of a program.
 #[derive(Clone, Copy, Debug)]
 pub struct Ask<'p> {
-    /// The key. One that the program has no [`LockScope`] for is answered with an error.
+    /// The key. A request for a key outside the program's [`LockScope`] gets an error.
     pub key: &'p [u8],
     /// Its database, if that is not the one in which the program began.
     pub database: Option<Database>,

@@ -1,4 +1,4 @@
-//! How long a value a requester can take.
+//! The reply limit: the longest value that a requester can take now.
 
 /// Maximum bytes of a value that may be returned now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -8,10 +8,11 @@ impl ReplyLimit {
     /// Enough for every value.
     pub const FULL: Self = Self(u32::MAX);
 
-    /// In a cluster, that of a request that has come back with [`NEEDS_SLICES`]. It takes any answer that is made as a
-    /// whole, or a [ticket](crate::data::NextPart) for one.
+    /// In a cluster, the limit of a request that is repeated after [`NEEDS_SLICES`]. The requester
+    /// takes any reply that is built in one piece, or a [ticket](crate::data::NextPart) for such a
+    /// reply.
     pub const IN_SLICES: Self = Self(u32::MAX - 2);
-    /// The same if it also takes an answer in parts.
+    /// Like `IN_SLICES`, but the requester also takes a reply in parts.
     pub const IN_PARTS: Self = Self(u32::MAX - 1);
 
     /// Whether it is one of those two.
@@ -20,7 +21,7 @@ impl ReplyLimit {
         self == Self::IN_SLICES || self == Self::IN_PARTS
     }
 
-    /// An allowance of `bytes`; unlimited from 4 GiB on.
+    /// Creates a limit of `bytes`; unlimited from 4 GiB on.
     pub fn of(bytes: usize) -> Self {
         if bytes < Self::IN_SLICES.0 as usize { Self(bytes as u32) } else { Self::FULL }
     }
@@ -38,6 +39,7 @@ impl Default for ReplyLimit {
     }
 }
 
-/// Set in the length by which a request comes back undone if it needs time as well as room: it has to be performed
-/// in slices, while its key is locked. No value is that long.
+/// A bit in the length that is returned for an unexecuted request. The bit means that the request
+/// needs time as well as reply capacity: it must run in slices while its key is locked. No real
+/// value is that long.
 pub const NEEDS_SLICES: u32 = 1 << 31;

@@ -1,9 +1,9 @@
-//! The vocabulary shared by all layers: requests for one key, and the shard's responses.
+//! Single-key requests and the shard's responses, shared by all layers.
 //!
 //! A [`Request`] borrows the bytes it was parsed from and a [`Response`] borrows the shard, so the
-//! local path copies nothing and the compiler forbids touching the shard before the answer is
-//! encoded. All protocols (text, meta, classic binary, compact binary) map to these few operations;
-//! they differ only in how the answer is written, which is up to the protocol.
+//! local path copies nothing and the compiler forbids touching the shard before the response is
+//! encoded. All protocols (text, meta, classic binary, compact binary) map to these few operations,
+//! and differ only in how they encode the reply.
 
 use crate::call::{Call, KeyCommand};
 use crate::command::Access;
@@ -40,7 +40,7 @@ impl<'b> Request<'b> {
         Key { database: self.database(), bytes: self.key }
     }
 
-    /// The same request; with this allowance, if its answer may hold a value.
+    /// Returns the request with this reply limit, if its response may contain a value.
     #[must_use]
     pub fn with_reply_limit(mut self, reply_limit: ReplyLimit) -> Self {
         if let Some(own) = self.operation.reply_limit() {
@@ -108,8 +108,8 @@ impl Operation<'_> {
         }
     }
 
-    /// Whether its answer may be long, and is computed or a copy of a value that it replaces: it cannot be sent from
-    /// an item.
+    /// Whether the reply may be long and cannot be sent from an item, because it is computed or is
+    /// a copy of a replaced value.
     #[inline]
     pub fn returns_copy(&self) -> bool {
         matches!(self, Operation::Call(call) if call.function != KeyCommand::GetDel && !call.function.is_brief())
@@ -122,7 +122,7 @@ impl Operation<'_> {
             || matches!(call.function, KeyCommand::Dump | KeyCommand::ContinueReply))
     }
 
-    /// The longest value that its answer may bring; `None` if that is always short.
+    /// Returns the limit on the value in the response; `None` if the response is always short.
     #[inline]
     pub fn reply_limit(&mut self) -> Option<&mut ReplyLimit> {
         match self {
@@ -150,11 +150,11 @@ pub struct Get {
     pub refresh_below_seconds: Option<u32>,
     /// The remaining seconds are those before `touch` (R precedes T).
     pub refresh_first: bool,
-    /// The answer needs the value's length only: touch, meta get without v, existence probes. The
-    /// value stays in its shard, so such a read needs no allowance.
+    /// The response needs only the value's length: touch, meta get without `v`, existence checks.
+    /// The value stays in its shard, so such a read needs no reply limit.
     pub omits_value: bool,
-    /// Longest value that the requester can accept now. For a longer one nothing is done or
-    /// counted, and the answer is [`Response::ReplyTooLarge`].
+    /// The longest value that the requester can accept now. For a longer value nothing is executed
+    /// or counted, and the response is [`Response::ReplyTooLarge`].
     pub reply_limit: ReplyLimit,
 }
 
@@ -178,7 +178,7 @@ impl Get {
         Self { lease: false, ..self }
     }
 
-    /// Whether it is memcached's plain `get`, whatever its allowance.
+    /// Whether this is memcached's plain `get`, regardless of its reply limit.
     #[inline]
     pub fn is_plain(&self) -> bool {
         Self { reply_limit: ReplyLimit::FULL, ..*self } == Self::default()
@@ -278,8 +278,9 @@ pub enum Body<'b> {
     Bytes(&'b [u8]),
     /// Already received into a chunk that the owning shard reserved.
     Staged(Staged),
-    /// Only a length: the body was refused and dropped before it was received. The store is
-    /// answered as too large if it is by [`item_fits`](crate::item_fits), else as without memory.
+    /// Only a length: the body was rejected and discarded before it was received. The store fails
+    /// as too large if [`item_fits`](crate::item_fits) rejects the length, and as out of memory
+    /// otherwise.
     Refused(u64),
 }
 
@@ -356,8 +357,8 @@ pub enum Response<'s> {
     Hit(Hit<'s>),
     /// Get: no such item.
     Miss,
-    /// Get: the value exceeds the allowance. The request was not executed; repeat it once there is
-    /// enough room.
+    /// Get: the value exceeds the reply limit. The request was not executed; repeat it once the
+    /// requester can take the value.
     ReplyTooLarge {
         /// Current length of the value in bytes.
         value_bytes: u32,
@@ -392,7 +393,7 @@ pub enum Response<'s> {
     OutOfMemory,
     /// Arithmetic with `create`: the item could not be created.
     NotCreated,
-    /// Call: an answer of any type.
+    /// Call: a reply of any type.
     Data(EncodedResp<'s>),
     /// Any operation on a replicated key: too few replicas participated. Its changes on those that
     /// did may persist.
@@ -402,8 +403,8 @@ pub enum Response<'s> {
         /// Number of replicas reached.
         reached: u8,
     },
-    /// Any operation on a key of other nodes: its node went away before it answered, so it may or
-    /// may not have been executed.
+    /// Any operation on a key of another node: that node went away before responding, so the
+    /// operation may or may not have been executed.
     Uncertain,
     /// Any operation on a key of other nodes: too much waits for them. It has not been executed.
     Busy,
@@ -416,7 +417,8 @@ pub enum Response<'s> {
 }
 
 impl Response<'_> {
-    /// Whether the request was executed: one over its allowance was not, and is repeated.
+    /// Whether the request was executed. A request that exceeded its reply limit was not, and is
+    /// repeated.
     #[inline]
     pub fn is_executed(&self) -> bool {
         !matches!(self, Response::ReplyTooLarge { .. })
@@ -436,7 +438,7 @@ impl Response<'_> {
 /// An item as a read found it.
 #[derive(Clone, Copy, Debug)]
 pub struct Hit<'s> {
-    /// The item's position, for pinning while its value is being sent. `None` if the answer came
+    /// The item's position, for pinning while its value is being sent. `None` if the response came
     /// from another core.
     pub item: Option<ItemRef>,
     /// The key as stored.

@@ -1,4 +1,4 @@
-//! The ids of a stream's entries.
+//! Stream entry ids.
 
 use std::fmt;
 

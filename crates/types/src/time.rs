@@ -1,8 +1,9 @@
-//! Time as the cores see it: a value passed in, never read from a clock.
+//! Time as the cores see it: a value that is passed in, never read from a clock.
 //!
-//! One turn of a core uses one [`Instant`], so everything decided in that turn agrees about what
-//! has expired. Instants count Unix milliseconds: absolute expiry times of the wire need no second
-//! clock, and a deadline means the same on every node, because members share one cluster time.
+//! Each turn (event-loop iteration) of a core uses one [`Instant`], so all decisions in that turn
+//! agree on what has expired. Instants count Unix milliseconds: absolute expiry times from clients
+//! need no second clock, and a deadline means the same on every node, because members share one
+//! cluster time.
 
 use std::time::Duration;
 

@@ -1,11 +1,12 @@
-//! A transaction of a cluster, as one request: its steps, and what has come of them.
+//! Encodes a cluster transaction as a single request: its steps and their outcome.
 //!
-//! It is a call of [`KeyCommand::Transaction`] on its first key, so it is forwarded, bounded and given up like any
-//! write. All its keys have one [`hash_tag`](crate::key::hash_tag), and therefore the same replicas and cores.
+//! The transaction is a [`KeyCommand::Transaction`] call on its first key, so it is forwarded,
+//! bounded and abandoned like any other write. All its keys have the same
+//! [`hash_tag`](crate::key::hash_tag), and therefore the same replicas and cores.
 //!
 //! ```text
 //! steps    length u32 | role u8 | CAS token u64? | deadline u64? | request as encoded by the codec | ...
-//! answers  length u32 | response as encoded by the codec | ...
+//! replies  length u32 | response as encoded by the codec | ...
 //! ```
 
 use crate::call::{Call, KeyCommand};
@@ -29,7 +30,8 @@ pub const STEPS_MAX: usize = 512;
 /// Most keys, with those that its programs come upon.
 pub const KEYS_MAX: usize = 16 << 10;
 
-/// The error for one that its coordinator has no room for, or that replicas could not be sent.
+/// The error for a transaction that is too large for its coordinator to hold or to send to the
+/// replicas.
 pub const TOO_LARGE: &[u8] =
     b"-ERR in a cluster a transaction reads or changes too much: nothing was performed\r\n";
 
@@ -45,7 +47,8 @@ pub enum WatchedState {
 }
 
 impl WatchedState {
-    /// Whether a key is unchanged under which `found` is now; `removal` tells the mark of its last removal.
+    /// Whether the watched key is unchanged, given its current state `found`. `removal` returns the
+    /// mark of the key's last removal.
     pub fn holds(self, found: Self, removal: impl FnOnce() -> u64) -> bool {
         match self {
             // A mark that has been forgotten is lower.
@@ -55,7 +58,8 @@ impl WatchedState {
     }
 }
 
-/// The content of the [`Response::Data`] that tells WATCH of [`WatchedState::NothingSince`].
+/// Encodes the content of the [`Response::Data`] that reports [`WatchedState::NothingSince`] to
+/// WATCH.
 pub fn absence(mark: u64) -> Vec<u8> {
     let mut data = Vec::new();
     DataWriter(&mut data).integer(mark as i64);
@@ -65,11 +69,12 @@ pub fn absence(mark: u64) -> Vec<u8> {
 /// What a request is there for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It is not performed: nothing is, unless its key has this.
+    /// The request is not executed. The transaction executes only if the request's key is in this
+    /// state.
     Condition(WatchedState),
-    /// It is performed, whatever became of the others.
+    /// The request is executed regardless of the outcome of the other steps.
     Command,
-    /// The same for an inspection, whose miss is answered as an [`absence`].
+    /// Like `Command`, for an inspection whose miss is reported as an [`absence`].
     Watch,
     /// The same, but if it finds no memory the whole transaction is undone.
     Required,
@@ -161,7 +166,7 @@ pub fn steps_of<'b>(operation: &Operation<'b>) -> Option<&'b [u8]> {
     }
 }
 
-/// What WATCH remembers of the answer to a read.
+/// Returns the state that WATCH records from the response to a read.
 pub fn seen_in(response: &Response<'_>) -> WatchedState {
     match response {
         Response::Hit(hit) => WatchedState::Item(hit.cas, hit.deadline),
@@ -173,19 +178,20 @@ pub fn seen_in(response: &Response<'_>) -> WatchedState {
     }
 }
 
-/// What has come of a transaction that found its replicas. Any other response tells why it has failed.
+/// The outcome of a transaction that reached its replicas. Any other response gives the reason for
+/// a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionOutcome<'b> {
-    /// Its answers: one for each step that was performed.
+    /// The replies, one for each executed step.
     Executed(&'b [u8]),
     /// Nothing was done: a condition does not hold.
     Changed,
-    /// Nothing was done: its answers need this allowance.
+    /// Nothing was executed: the replies need this reply limit.
     NeedsCapacity(u32),
 }
 
 impl<'b> TransactionOutcome<'b> {
-    /// The content of a [`Response::Data`] that tells it.
+    /// Encodes the outcome as the content of a [`Response::Data`].
     pub fn to_data(self) -> Vec<u8> {
         let mut data = Vec::new();
         match self {
@@ -196,7 +202,7 @@ impl<'b> TransactionOutcome<'b> {
         data
     }
 
-    /// What a response tells; `None` of a failure.
+    /// Decodes the outcome from a response; `None` for a failure.
     pub fn of(response: &Response<'b>) -> Option<Self> {
         let Response::Data(EncodedResp(data)) = *response else { return None };
         match EncodedResp(data).next()? {
@@ -208,7 +214,7 @@ impl<'b> TransactionOutcome<'b> {
     }
 }
 
-/// The responses in a list of answers, which may be anything.
+/// Decodes the responses in a list of replies, which may hold arbitrary bytes.
 pub fn replies_in(replies: &[u8]) -> impl Iterator<Item = Result<Response<'_>, CodecError>> {
     Reader::new(replies).longs().map(|reply| codec::decode_response(reply?))
 }

@@ -1,8 +1,9 @@
-//! Who may use a node: users, their passwords and their rights.
+//! A node's users, with their passwords and ACL permissions.
 //!
-//! A password is known by a fast hash, and hashes are compared in constant time. A file may hold slow hashes
-//! instead, which protect guessable passwords from those who have read it. Such a password is verified once, off
-//! the cores, and known by its fast hash from then on: a pool of a thousand connections costs what one does.
+//! A password is kept as a fast hash, and hashes are compared in constant time. A users file may
+//! hold slow hashes instead, which protect guessable passwords from an attacker that has read the
+//! file. Such a password is verified once, outside the cores, and is then recognised by its fast
+//! hash, so a pool of a thousand connections costs no more to verify than one connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +12,8 @@ use std::sync::Arc;
 /// The user of a client that names none, as in Redis.
 pub const DEFAULT_USER: &[u8] = b"default";
 
-/// Longest name and longest password in bytes: what every protocol lets a stranger send.
+/// Maximum name and password lengths in bytes: the sizes that every protocol accepts from an
+/// unauthenticated client.
 pub const NAME_BYTES_MAX: usize = 255;
 /// See [`NAME_BYTES_MAX`].
 pub const PASSWORD_BYTES_MAX: usize = 1024;
@@ -99,7 +101,8 @@ impl User {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Users {
     accounts: BTreeMap<Box<[u8]>, Account>,
-    /// Any slow hash. Where there is nothing else to verify, this is, so that time does not tell who is a user.
+    /// An arbitrary slow hash, verified when there is no other hash to verify, so that timing does
+    /// not reveal which users exist.
     decoy: Option<Arc<str>>,
     /// Slow hashes whose passwords have been presented.
     learned: Vec<(Attempt, Arc<str>)>,
@@ -314,7 +317,7 @@ impl Users {
         })
     }
 
-    /// The enabled user with this name, for a client that has proved in another way who it is.
+    /// Returns the enabled user with this name, for a client that has authenticated by other means.
     pub fn named(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.enabled(name).map(|account| &account.user)
     }

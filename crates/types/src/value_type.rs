@@ -1,4 +1,4 @@
-//! What kind of value a key has.
+//! The type of a key's value: a string or one of the collection types.
 
 /// The kind of a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,5 +1,7 @@
-//! Encodes and decodes the numbers and byte strings of messages. Little-endian; strings are
-//! length-prefixed. Readers accept any bytes and never read past the end.
+//! Encodes and decodes the numbers and byte strings of messages.
+//!
+//! Numbers are little-endian and strings are length-prefixed. Readers accept any bytes and never
+//! read past the end.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 

@@ -1,12 +1,12 @@
-//! Requests to an admin port, whose answers always say how long they are.
+//! HTTP requests to an admin port, whose responses always state their length.
 
 use std::io::{self, BufRead, ErrorKind};
 
 use super::{Port, Wire, read_bytes, read_line, send};
 
-/// Longest body of an answer in bytes: more than the largest cluster has to say.
+/// Maximum size of a response body in bytes: more than the largest cluster produces.
 const BODY_BYTES_MAX: u64 = 16 << 20;
-/// Most fields in the head of an answer.
+/// Maximum number of headers in a response.
 const FIELDS_MAX: usize = 64;
 
 /// One request.
@@ -20,7 +20,7 @@ pub(super) struct AdminRequest<'r> {
 }
 
 impl AdminRequest<'_> {
-    /// Status and body of its answer.
+    /// Sends the request and returns the status and body of the response.
     pub(super) fn ask(&self, port: Port<'_>, wire: &mut Wire) -> io::Result<(u16, String)> {
         let Self { method, target, body, proof } = self;
         // That field shows that no web page has had a browser send this.

@@ -1,4 +1,4 @@
-//! A client port in Redis' protocol, version 2: items, clients and settings.
+//! A RESP2 client for a node's client port, used for items, client lists and settings.
 
 use std::io::{self, BufRead, ErrorKind};
 use std::time::Duration;
@@ -15,7 +15,7 @@ pub(crate) fn open(port: Port<'_>, database: u8) -> io::Result<Wire> {
     open_with(port, database, PATIENCE)
 }
 
-/// The same, which waits this long for an answer.
+/// Like `open`, with `patience` as the reply timeout.
 pub(super) fn open_with(port: Port<'_>, database: u8, patience: Duration) -> io::Result<Wire> {
     let mut wire = port.connect(patience)?;
     if let Some([user, password]) = port.login()? {
@@ -31,14 +31,15 @@ pub(super) fn open_with(port: Port<'_>, database: u8, patience: Duration) -> io:
     Ok(wire)
 }
 
-/// The answer to a command.
+/// Sends one command and returns its reply.
 pub(crate) fn ask(wire: &mut Wire, words: &[&[u8]]) -> io::Result<RedisReply> {
     let mut command = Pipelined::default();
     command.push(words);
     Ok(command.ask(wire)?.remove(0))
 }
 
-/// Commands that are sent together. Either they or their answers must be short: nothing is read until all is sent.
+/// A pipeline of commands. Either the commands or their replies must be short: nothing is read
+/// until everything is sent.
 #[derive(Default)]
 pub(crate) struct Pipelined {
     bytes: Vec<u8>,
@@ -54,7 +55,7 @@ impl Pipelined {
         self.count += 1;
     }
 
-    /// Sends those that were added since the last time, and returns an answer for each.
+    /// Sends the commands added since the last call, and returns one reply for each.
     pub(crate) fn ask(&mut self, wire: &mut Wire) -> io::Result<Vec<RedisReply>> {
         let Self { bytes, count } = std::mem::take(self);
         // A node may refuse a long value and close before all of it is sent; its reason says more than that.

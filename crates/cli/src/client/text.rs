@@ -1,4 +1,4 @@
-//! A client port in memcached's text protocol: statistics, and the events of `watch`.
+//! A memcached text protocol client for a node's client port, used for `stats` and `watch` events.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;

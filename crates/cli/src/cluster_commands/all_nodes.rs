@@ -1,4 +1,4 @@
-//! Asks every node of a cluster for statistics that each has only of itself.
+//! Collects node-local statistics from every node of a cluster.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,9 @@
-//! `ringlane cluster distribution`: how evenly keys, copies and items are spread over the nodes.
+//! `ringlane cluster distribution`: shows how evenly keys, replicas and items are spread over the
+//! nodes.
 //!
-//! Three things can be uneven: the points on the ring, the keys that clients choose, and what the nodes have
-//! evicted or not yet copied. So the shares of the ring stand beside what each node holds.
+//! Imbalance has three sources: the points on the ring, the keys that clients choose, and the items
+//! that nodes have evicted or not yet copied. The report therefore shows each node's share of the
+//! ring next to the data that the node holds.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

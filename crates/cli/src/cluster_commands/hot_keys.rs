@@ -1,4 +1,4 @@
-//! `ringlane cluster hotkeys`: the keys that clients ask for most, over all nodes.
+//! `ringlane cluster hotkeys`: lists the most requested keys across all nodes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -1,7 +1,8 @@
-//! `ringlane cluster rotate-key`: leads all nodes through the rounds in which a cluster changes its key.
+//! `ringlane cluster rotate-key`: takes all nodes through the rounds of a cluster key rotation.
 //!
-//! The new key never travels: each node reads it from its own key file, where it will also find it after a
-//! restart. Every round can be repeated, so a rotation that was interrupted is finished by the same command.
+//! The new key is never sent over the network: each node reads the key from its own key file, which
+//! the node also reads after a restart. Every round can be repeated, so running the command again
+//! completes an interrupted rotation.
 
 use clap::Args;
 use ringlane_admin::steering::{SteeringCommand, SteeringRequest};

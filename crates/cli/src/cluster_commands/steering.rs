@@ -1,4 +1,5 @@
-//! Commands that change a cluster: what they ask first, and how they follow what comes of it.
+//! Cluster administration commands (`forget`, `promote`, `reweight`, `drain`), with their
+//! confirmation prompts and progress output.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::{Duration, SystemTime};
@@ -53,7 +54,7 @@ impl NodeOrder {
         port.command(&request.target(), proof)
     }
 
-    /// Asks whether to go on, unless that was answered with `--yes`.
+    /// Prompts for confirmation, unless `--yes` was given.
     fn confirm(&self, question: &str) -> Result<(), CliError> {
         if self.yes {
             return Ok(());
@@ -71,7 +72,7 @@ impl NodeOrder {
     }
 }
 
-/// Shows the node `asked` that whoever makes this request has the cluster's key.
+/// Builds the proof for node `asked` that the sender of this request has the cluster key.
 pub(super) fn proof(request: &SteeringRequest, key: &AuthKey, asked: &str) -> String {
     // A node takes only proofs that are younger than the last one, by whole milliseconds.
     std::thread::sleep(Duration::from_millis(1));
@@ -154,7 +155,7 @@ fn progress(begun: &Cluster, now: &Cluster) -> String {
         count += 1;
         complete += u32::from(member.get("settled").is_some_and(|settled| has_all(settled)));
     }
-    // Before the roster has changed, everybody has what the old one gave them.
+    // Until the roster changes, the other nodes are in sync only with the old roster.
     let is_on_roster = now.members.get(own).is_some_and(|me| me["roster"] != "none");
     let complete = if is_on_roster { 0 } else { complete };
     format!(

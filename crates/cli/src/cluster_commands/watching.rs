@@ -1,4 +1,4 @@
-//! `ringlane cluster watch`: the status again and again, with rates in place of totals.
+//! `ringlane cluster watch`: prints the cluster status periodically, with rates instead of totals.
 
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
@@ -17,7 +17,7 @@ const RATES: [&[&str]; 3] = [
     &["link_bytes_sent", "link_bytes_received", "filled_bytes", "handed_bytes"],
 ];
 
-/// Prints the status until nobody reads it any more. A node that does not answer may come back.
+/// Prints the status until standard output is closed. A node that stops responding is polled again.
 pub(super) fn watch(target: &Target, every: Duration) -> Result<String, CliError> {
     let mut before = (Cluster::ask(target.port())?, Instant::now());
     let clear = if io::stdout().is_terminal() { CLEAR } else { "" };
@@ -39,7 +39,8 @@ pub(super) fn watch(target: &Target, every: Duration) -> Result<String, CliError
     }
 }
 
-/// What the counters have grown by, per second. A node that was restarted begins anew.
+/// Formats the growth of each counter per second. The counters of a restarted node start again from
+/// zero.
 fn rates(before: &Cluster, now: &Cluster, span: Duration) -> String {
     let stat = |cluster: &Cluster, name: &str| cluster.stat(name).parse::<u64>().unwrap_or(0);
     let mut text = String::new();

@@ -1,4 +1,5 @@
-//! `ringlane config`: by the admin port's `/config`, or by Redis' CONFIG.
+//! `ringlane config`: accesses a node's settings through the admin port's `/config` or the Redis
+//! CONFIG command.
 
 use clap::Subcommand;
 use serde_json::{Value, json};

@@ -1,4 +1,5 @@
-//! `ringlane get`, `set`, `delete`, `ttl` and `keys`: by Redis' commands, or by the admin port's key browser.
+//! `ringlane get`, `set`, `delete`, `ttl` and `keys`, through Redis commands or the admin port's
+//! key browser.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read};

@@ -1,4 +1,5 @@
-//! `ringlane monitor`: the lines of `watch`, as they are or as an object each.
+//! `ringlane monitor`: prints the events of memcached's `watch` command, as text lines or as JSON
+//! objects.
 
 use clap::Args;
 

@@ -1,4 +1,6 @@
-//! What a node reports as a table. The fields have the names of the admin port's pages.
+//! Tabular node reports: slow log, hot keys, big keys, latency, slab classes, clients and members.
+//!
+//! Field names match those of the admin port's endpoints.
 
 use serde_json::Value;
 

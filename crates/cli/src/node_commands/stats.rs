@@ -1,4 +1,5 @@
-//! A topic of statistics: `ringlane stats`, and the rows that hide in names such as `core:3:items`.
+//! `ringlane stats`: fetches one statistics topic, and turns names such as `core:3:items` into
+//! table rows.
 
 use ringlane_metrics::stats::Topic;
 use ringlane_metrics::stats::json::is_number;
@@ -9,7 +10,7 @@ use crate::CliError;
 use crate::client::NodeClient;
 use ringlane_config::values::{complaint, printable};
 
-/// Fields that are text even if somebody has chosen digits for them.
+/// Fields that stay strings even if their value consists of digits.
 const TEXT_FIELDS: [&str; 7] =
     ["key", "name", "user", "client_name", "zone", "node_id", "cluster_name"];
 

@@ -1,4 +1,4 @@
-//! Rows of JSON as aligned text, for the commands and for `ringlane top`.
+//! Formats JSON rows as aligned text tables, for the CLI commands and `ringlane top`.
 
 use serde_json::Value;
 

@@ -1,8 +1,9 @@
-//! `ringlane top`: the console for a terminal.
+//! `ringlane top`: a live terminal dashboard for one node.
 //!
-//! One thread asks the node ([`reading`]), one reads keys and one signals; the main one draws ([`drawing`]) whenever
-//! any of them has news. So a node that hangs holds up neither the keys nor the end. Only what the present view shows
-//! is asked for, beside the figures of the plots.
+//! One thread polls the node ([`reading`]), a second reads the keyboard and a third waits for
+//! signals; the main thread redraws ([`drawing`]) on an event from any of them. A hanging node
+//! therefore blocks neither keyboard input nor exit. Only the data of the current view and the
+//! statistics for the plots are requested.
 
 use std::io::{self, IsTerminal};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
@@ -31,7 +32,7 @@ mod screen;
 
 /// Shortest time between two readings, whatever is wished.
 const EVERY_MIN: Duration = Duration::from_millis(100);
-/// News that waits to be drawn; whoever has more waits too.
+/// Maximum number of events waiting to be drawn; a sender blocks while the queue is full.
 const NEWS_MAX: usize = 16;
 
 /// Which node is shown, and how often.
@@ -65,7 +66,7 @@ pub(super) fn run(TopArguments { every, count, node }: TopArguments) -> Outcome 
             CliError("`ringlane top` needs a terminal: for a script add --json".into()).into()
         );
     }
-    // A wrong address or login is told as by any other command.
+    // A wrong address or login is reported as in any other command.
     let first = Counters::ask(&mut node.node_client())?;
     let screen = Screen::new(node.port().to_string(), first);
     let shown = render(screen, node, every);

@@ -1,4 +1,4 @@
-//! Numbers as people read them: three digits and a unit. What is not a number is a dash.
+//! Formats numbers for people: three digits and a unit, or a dash for NaN.
 
 /// `number` in the first of `units` in which it is below 1000; each is `step` times the one before.
 fn scaled(mut number: f64, step: f64, units: &[&str]) -> String {

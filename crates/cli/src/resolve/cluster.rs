@@ -1,4 +1,4 @@
-//! The relations between cluster settings, which all require `--cluster-listen`.
+//! Checks the rules between cluster settings, all of which require `--cluster-listen`.
 
 use ringlane_config::settings::{ConfigSection, SettingInputs};
 use ringlane_config::{ClusterConfig, Config};

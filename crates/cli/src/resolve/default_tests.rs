@@ -1,4 +1,4 @@
-//! Compares the defaults that the settings table documents with those that a node gets.
+//! Tests that the defaults documented in the settings table match the defaults that a node gets.
 
 use ringlane_config::settings::{Setting, SettingDefault};
 

@@ -1,5 +1,7 @@
-//! The relations between TLS settings. A setting that would have no effect is refused, because the
-//! operator would believe that something is protected.
+//! Checks the rules between TLS settings.
+//!
+//! A setting that would have no effect is rejected, because the operator would wrongly believe that
+//! something is protected.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `ringlane snapshot merge`: one snapshot with the items of several.
+//! `ringlane snapshot merge`: combines the items of several snapshots into one snapshot.
 
 use std::path::Path;
 

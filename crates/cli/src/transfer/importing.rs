@@ -1,4 +1,5 @@
-//! `ringlane snapshot import`: items become the newest snapshot of a directory, all of them or none.
+//! `ringlane snapshot import`: atomically writes the imported items as the newest snapshot of a
+//! directory.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
@@ -20,7 +21,7 @@ struct Import {
     keys: HashSet<u64>,
 }
 
-/// Performs the command, and returns what it prints.
+/// Runs the command and returns its output.
 pub(crate) fn import(directory: &Path, source: &SourceArguments) -> Result<String, String> {
     let builder = SnapshotBuilder::new(directory)?;
     let mut import = Import { builder, version: 0, keys: HashSet::new() };

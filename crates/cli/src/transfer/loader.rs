@@ -1,7 +1,8 @@
-//! The keys in a list, with the values that a web server or a command has for them.
+//! Import source that takes keys from a list and fetches their values from a web server or a shell
+//! command.
 //!
-//! A key that the destination has is not asked for. One whose loader fails is left out; a loader that only fails ends
-//! the transfer, since it is down or overloaded.
+//! A key that the destination already has is not fetched. A key whose fetch fails is skipped. A
+//! loader that keeps failing ends the transfer, since it is down or overloaded.
 
 use std::ffi::OsStr;
 use std::fs::File;

@@ -1,7 +1,8 @@
-//! The items of a running memcached: `lru_crawler metadump` names the keys, `mg` reads each without counting as a use.
+//! Import source for a running memcached: `lru_crawler metadump` lists the keys, and `mg` reads
+//! each item without counting as an access.
 //!
-//! All keys are taken first. The crawler holds locks while it waits for its reader, so it must not be kept waiting
-//! by a rate, and least of all by an `mg` that needs one of these locks.
+//! All keys are listed first. The crawler holds locks while it waits for its reader, so it must not
+//! be delayed by the rate limit, and least of all by an `mg` that needs one of those locks.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -75,7 +76,7 @@ fn items(wire: &mut Wire, keys: &[Vec<u8>]) -> io::Result<Vec<Result<Item, Fate>
     keys.iter().map(|key| item(wire, key, now)).collect()
 }
 
-/// Reads the answer to `mg`.
+/// Reads the reply to `mg`.
 fn item(wire: &mut Wire, key: &[u8], now: Instant) -> io::Result<Result<Item, Fate>> {
     let line = read_line(wire)?;
     let words: Vec<_> = line.split(' ').collect();

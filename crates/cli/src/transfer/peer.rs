@@ -1,7 +1,7 @@
-//! The items of a running server that speaks Redis' protocol, found by SCAN.
+//! Import source for a running server that speaks the Redis protocol; the keys are found with SCAN.
 //!
-//! Each value is read together with its TTL in one transaction. A collection that is too long for one answer is read
-//! in pages under WATCH, and left out if it changes meanwhile.
+//! Each value is read together with its TTL in one transaction. A collection that is too large for
+//! one reply is read in pages under WATCH, and skipped if it changes meanwhile.
 
 use std::io::{self, ErrorKind};
 
@@ -20,7 +20,7 @@ const PAGE: usize = 200;
 struct Peer {
     wire: Wire,
     database: Database,
-    /// Its strings have client flags, which DUMP tells.
+    /// The server is Ringlane, whose strings have client flags that DUMP returns.
     is_ringlane: bool,
     /// Fields of some of its hashes have TTLs of their own.
     has_expiring_fields: bool,
@@ -73,7 +73,7 @@ fn counts_expiring_fields(part: &str) -> bool {
     matches!(part.split_once('='), Some(("subexpiry" | "keys_with_volatile_items", count)) if count != "0")
 }
 
-/// An answer that is no error.
+/// Sends a command and returns its reply; an error reply becomes an `Err`.
 fn demand(wire: &mut Wire, words: &[&[u8]]) -> io::Result<RedisReply> {
     match resp::ask(wire, words)? {
         RedisReply::Error(why) => Err(io::Error::other(why)),
@@ -201,7 +201,8 @@ impl Peer {
         })
     }
 
-    /// The item of these strings, as the server has sent them, and of its answer to PTTL at some time after `now`.
+    /// Builds an item from the strings that the server sent and from its PTTL reply, obtained some
+    /// time after `now`.
     fn item(
         &self,
         key: &[u8],

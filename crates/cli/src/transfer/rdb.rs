@@ -1,8 +1,9 @@
-//! The items in an RDB file of Redis or Valkey. The crate `rdb` decodes it.
+//! Import source for an RDB file of Redis or Valkey, decoded by the `rdb` crate.
 //!
-//! That crate leaves the checksum to its caller, so the file is read twice: nothing of a damaged one is delivered.
-//! It believes any length, and ends the process if that is absurd, so another process goes through the file first.
-//! It does not know Valkey 9's header either, behind which is Redis' version 11 with one more type.
+//! That crate leaves the checksum to its caller, so the file is read twice and no item of a damaged
+//! file is delivered. The crate trusts every length and ends the process on an absurd length, so a
+//! child process decodes the file first. The crate also does not know Valkey 9's header, which is
+//! followed by Redis' RDB version 11 with one additional type.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;

@@ -1,4 +1,5 @@
-//! `ringlane warm`: items go into a running node, as any client's would, but only under keys that have none.
+//! `ringlane warm`: writes imported items to a running node as an ordinary client, without
+//! overwriting existing keys.
 
 use std::io;
 
@@ -35,7 +36,7 @@ struct Warming<'a> {
     wires: [Option<Wire>; Database::COUNT_MAX],
 }
 
-/// Performs the command, and returns what it prints.
+/// Runs the command and returns its output.
 pub(crate) fn warm(arguments: &WarmArguments) -> Result<String, String> {
     let port = Port::Client(&arguments.address, &arguments.dialling);
     let mut warming = Warming { port, wires: Default::default() };

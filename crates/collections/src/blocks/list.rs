@@ -1,7 +1,8 @@
-//! Blocks as they were listed at one moment.
+//! A point-in-time list of a collection's blocks.
 //!
-//! The list shares the rows of the collection, so making it takes a step for each group and none for each block: about
-//! 800 for ten million short elements. A row is copied when the collection changes it before the list has passed it.
+//! The list shares the collection's rows (the block vector of each group), so creating it takes one
+//! step per group and none per block: about 800 steps for ten million short elements. A row is
+//! copied if the collection modifies it before the list has passed it.
 
 use std::ops::Range;
 

@@ -1,6 +1,7 @@
-//! The blocks of one group: a vector whose clones share it until one of them changes.
+//! A copy-on-write vector that holds the blocks of one group of a large collection.
 //!
-//! Refused: `Rc<Vec<_>>`, which costs each search another cache miss for every group that it looks at.
+//! Rejected alternative: `Rc<Vec<_>>`, which costs each search an extra cache miss for every group
+//! that it visits.
 
 use std::ops::Deref;
 use std::rc::Rc;
@@ -10,7 +11,7 @@ use super::{Block, GROUP_MAX};
 /// At least one block, until the last one is removed.
 #[derive(Clone, Debug)]
 pub(super) struct Row {
-    /// The blocks, and behind them room for more.
+    /// The blocks, followed by spare capacity.
     slots: Rc<[Block]>,
     len: usize,
 }
@@ -29,7 +30,7 @@ impl Row {
         Self { slots: blocks.into(), len: blocks.len() }
     }
 
-    /// Its blocks, which nobody shares from now on.
+    /// Returns the blocks for writing, copying them first if they are shared.
     #[inline]
     pub(super) fn to_mut(&mut self) -> &mut [Block] {
         &mut Rc::make_mut(&mut self.slots)[..self.len]

@@ -1,7 +1,7 @@
-//! Places on the earth as scores.
+//! Encodes geographic coordinates as sorted-set scores (geohashes).
 //!
-//! A score has 26 bits each of longitude and latitude, interleaved, as Redis documents it. So the places in a cell
-//! of any coarser grid are one range of scores, and a search looks at no more than nine cells.
+//! A score interleaves 26 bits each of longitude and latitude, as Redis documents. The members in a
+//! cell of any coarser grid therefore form one score range, and a search visits at most nine cells.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! What GEOSEARCH and GEORADIUS ask for.
+//! Parses the arguments of GEOSEARCH and GEORADIUS.
 
 use super::grid::{Area, Point};
 use crate::command_context::{NOT_AN_INTEGER, Refusal, SYNTAX};
@@ -29,7 +29,7 @@ pub(super) struct Query<'b> {
     pub(super) with_distance: bool,
     pub(super) with_hash: bool,
     pub(super) with_point: bool,
-    /// Members are answered with the scores under which they are to be stored.
+    /// The reply includes the score under which each member is to be stored.
     pub(super) is_scored: bool,
     pub(super) scores_distance: bool,
 }
@@ -105,7 +105,7 @@ impl<'b> Query<'b> {
         Ok(self)
     }
 
-    /// How many things are told of a member besides its name.
+    /// Returns the number of details that the reply has for each member besides its name.
     pub(super) fn details(&self) -> usize {
         [self.with_distance, self.with_hash, self.with_point].into_iter().map(usize::from).sum()
     }

@@ -1,12 +1,12 @@
-//! Blocks that are full are divided, and nearly empty ones joined.
+//! Splits a collection's full blocks and merges its nearly empty blocks.
 
 use super::{BLOCK_BYTES, Cursor, Sequence};
 use crate::blocks::{Block, Place};
 use crate::memory::{BlockId, Memory, NoMemory};
 
 impl Sequence {
-    /// Makes room for an element of this many bytes at a cursor, or says where else it can stand. Perhaps not
-    /// enough yet.
+    /// Makes space for an element of `more` bytes at `cursor`, or returns another cursor at which
+    /// to insert it. One call may not free enough space.
     pub(super) fn make_space(
         &mut self,
         cursor: Cursor,
@@ -96,7 +96,7 @@ impl Sequence {
         let middle = hashes[hashes.len() / 2];
         let Some(&border) = hashes.iter().find(|hash| **hash >= middle && **hash > hashes[0])
         else {
-            // They cannot be told apart.
+            // All hashes are equal, so the block cannot be split.
             return self.widen(place, used + more, memory);
         };
         let going = elements.iter().filter(|it| it.0 >= border).map(|it| it.1).sum();
@@ -147,7 +147,8 @@ impl Sequence {
         self.label_new(place, memory);
     }
 
-    /// Joins a nearly empty block with a neighbour that has room, or gives up memory that it does not need.
+    /// Merges a nearly empty block with a neighbour that has enough free space, or releases the
+    /// block's unused memory.
     pub(super) fn join(&mut self, place: Place, memory: &mut impl Memory) {
         let next = self.blocks.next(place).map(|next| (place, next));
         let pairs = [next, self.blocks.previous(place).map(|previous| (previous, place))];

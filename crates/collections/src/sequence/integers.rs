@@ -1,6 +1,7 @@
-//! A small set of whole numbers: in order, each with as many bytes as the widest needs.
+//! The encoding of a small set of integers, like Redis' intset: sorted, with every member as wide
+//! as the widest.
 //!
-//! Whoever visits them is shown their digits, as if they were any members.
+//! Visitors receive the integers as decimal strings, like any other members.
 
 use super::{COUNT_BYTES, Cursor, Found, PACKED_BYTES_MAX, Sequence};
 use crate::blocks::Place;

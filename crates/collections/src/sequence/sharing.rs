@@ -1,21 +1,22 @@
-//! A full block shares with a neighbour before it is divided.
+//! Moves elements from a full block to a neighbouring block before resorting to a split.
 //!
-//! Blocks that are only ever halved are two thirds full, and those with hashes are all halved at about the same time.
-//! Sharing fills them to six sevenths.
+//! Blocks that are only ever halved are two thirds full, and hashed blocks are all halved at about
+//! the same time. Sharing with neighbours fills blocks to six sevenths.
 
 use super::{BLOCK_BYTES, Cursor, Sequence, hash};
 use crate::blocks::Place;
 use crate::layout::text;
 use crate::memory::Memory;
 
-/// The least room that is worth moving elements.
+/// The least free space in a neighbour that justifies moving elements.
 const CAPACITY_MIN: usize = BLOCK_BYTES / 8;
 
 /// The elements of a block: the hash and the bytes of each.
 pub(super) type Hashed = Vec<(u64, usize)>;
 
 impl Sequence {
-    /// The neighbour with the most room and half of that, if it is enough for an element of `more` bytes.
+    /// Returns the neighbour with the most free space, and half of that space, if the half fits an
+    /// element of `more` bytes.
     fn nonfull_neighbour(&self, place: Place, more: usize) -> Option<(Place, usize)> {
         let capacity =
             |other| (other, BLOCK_BYTES.saturating_sub(self.blocks.get(other).bytes as usize));
@@ -100,7 +101,8 @@ impl Sequence {
         elements
     }
 
-    /// Moves the elements of a block whose hash `goes` to another one, which has room.
+    /// Moves the elements whose hash satisfies `goes` to the block `other`, which must have enough
+    /// free space.
     pub(super) fn move_hashed(
         &mut self,
         (place, elements): (Place, &Hashed),

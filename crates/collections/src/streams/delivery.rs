@@ -1,7 +1,9 @@
-//! XREADGROUP, XCLAIM and XAUTOCLAIM: entries are handed to a consumer, and are pending until it acknowledges them.
+//! XREADGROUP, XCLAIM and XAUTOCLAIM: deliver stream entries to a consumer, for which they stay
+//! pending until acknowledged.
 //!
-//! Each finds its entries, answers with them, and changes something only if the client has room for that answer. If
-//! memory runs out then, nothing changes: what has failed on its way would have to be logged and replicated whole.
+//! Each command finds its entries and writes the reply, and changes the stream only if the client
+//! can take that reply. If memory then runs out, nothing changes: after a partial failure, the
+//! whole stream would have to be logged and replicated.
 
 use super::groups::{consumer_row, group_row};
 use super::rows::Kind;
@@ -49,7 +51,8 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         reply_entry(&mut self.reply, self.collection.elements.at_index(index, self.memory));
     }
 
-    /// Notes what has been answered. Clients hear only of a new consumer.
+    /// Records the delivery of the entries in the reply. Only a new consumer causes a keyspace
+    /// notification.
     fn hand_over(&mut self, handover: &Handover<'_>) -> Outcome {
         let Handover { group, consumer, millis, delivered, .. } = *handover;
         if !self.may_remove_replied() {
@@ -58,7 +61,8 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         let (is_new, gets_entries) =
             (!self.has_consumer(group, consumer), !handover.entries.is_empty());
         let (mut rows, mut losers, delivered) = (Vec::new(), Vec::new(), delivered.to_string());
-        // A known one that gets nothing changes nothing: that would wake all who wait, who would get nothing.
+        // A known consumer that gets no entries is not updated: the change would wake all blocked
+        // clients for nothing.
         if is_new || gets_entries {
             rows.push(consumer_row((group, consumer), millis, gets_entries));
         }
@@ -109,7 +113,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         self.hand_over(&handover)
     }
 
-    /// Answers with what is pending for the consumer behind an id.
+    /// Replies with the consumer's pending entries after the id `behind`.
     fn find_history(&mut self, handover: &mut Handover<'_>, behind: StreamId, most: usize) {
         let Some(first) = behind.next() else { return };
         let owned = Kind::Owned.of(handover.group).named(handover.consumer).at(first);

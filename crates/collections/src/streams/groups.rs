@@ -1,4 +1,4 @@
-//! XGROUP and XACK: groups and consumers come and go.
+//! XGROUP and XACK: create and remove consumer groups and consumers, and acknowledge entries.
 
 use super::parse_id;
 use super::rows::{Kind, NAME_BYTES_MAX, NewRow, ROW_ELEMENTS, id_of};

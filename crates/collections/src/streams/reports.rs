@@ -1,4 +1,7 @@
-//! XPENDING and XINFO. Of Redis' fields those are left out that describe its tree, or count all entries ever added.
+//! XPENDING and XINFO: report on a stream and its consumer groups.
+//!
+//! The replies omit the Redis fields that describe Redis' radix tree or count all entries ever
+//! added.
 
 use std::ops::Range;
 

@@ -1,14 +1,16 @@
-//! What a stream knows of its consumer groups, as sorted *rows* between its floor and its entries.
+//! Stores a stream's consumer-group state as sorted *rows* inside the stream, between its first
+//! element (the floor) and its entries.
 //!
-//! A row is an element with the id 0, which no entry has. So groups are saved, copied, logged and replicated with
-//! their stream, and nothing else knows of them. Its words are a [`RowKey`] and values:
+//! A row is an element with the id 0, which no entry has. Groups are therefore saved, copied,
+//! logged and replicated with their stream, and no other code knows about them. A row's strings are
+//! a [`RowKey`] and values:
 //!
 //! | kind | name | id | values |
 //! | --- | --- | --- | --- |
-//! | [`Consumer`](Kind::Consumer) | consumer | | when it was made or last got an entry; the latter, or -1 |
-//! | [`Group`](Kind::Group) | | | the last id that was delivered |
+//! | [`Consumer`](Kind::Consumer) | consumer | | time of creation or last delivery; time of last delivery, or -1 |
+//! | [`Group`](Kind::Group) | | | last delivered id |
 //! | [`Owned`](Kind::Owned) | consumer | entry | |
-//! | [`Pending`](Kind::Pending) | | entry | consumer, when it was last delivered, how often |
+//! | [`Pending`](Kind::Pending) | | entry | consumer, time of last delivery, delivery count |
 
 use std::ops::Range;
 
@@ -193,8 +195,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         true
     }
 
-    /// Reads rows in slices. `visit` answers for one, tallies it, and says which is next. Nothing may have been
-    /// answered before. Returns the tally.
+    /// Reads rows in slices. `visit` writes the reply for one row, tallies the row, and returns the
+    /// index of the next. The reply must be empty at the start. Returns the tally.
     pub(super) fn walk_rows(
         &mut self,
         range: Range<usize>,
@@ -212,7 +214,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(self.progress.tally)
     }
 
-    /// Puts something before what has been answered.
+    /// Prepends the output of `write` to the reply.
     pub(super) fn reply_before(&mut self, write: impl FnOnce(&mut DataWriter<'_>)) {
         let mut head = Vec::new();
         write(&mut DataWriter(&mut head));

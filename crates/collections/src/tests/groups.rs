@@ -1,4 +1,6 @@
-//! Consumer groups where memory runs out, and where their rows are forged. The first argument is the time.
+//! Tests consumer groups when memory runs out and when their rows are forged.
+//!
+//! The first argument of each group command is the time.
 
 use super::Bench;
 use ringlane_types::ValueType;

@@ -1,4 +1,4 @@
-//! Whole numbers in arguments.
+//! Parses integer arguments.
 
 /// A whole number as Redis reads it: no sign but `-`, no blanks, no leading zeros.
 #[inline]

@@ -1,4 +1,4 @@
-//! The fields that requests and answers announce by a bit and often omit.
+//! Encodes the optional fields of requests and responses, whose presence is marked by a bit.
 
 use super::CodecError;
 use super::reply;

@@ -1,31 +1,34 @@
-//! The encoding of a request to the core that owns its key, and of its answer.
+//! The binary encoding of a request to the core that owns its key, and of the response.
 //!
-//! A message is as long as the slice that holds it: its carrier (a mesh slot, a frame between
-//! nodes) already knows its length, so a value is simply the rest after the fixed part and the key.
-//! The length is computed first and the caller passes a slice of exactly that length, so a message
-//! is written once, directly into its slot.
+//! A message has no length field: its carrier (a mesh slot, or a frame between nodes) already knows
+//! the length, so a value is the remainder after the fixed part and the key. The length is computed
+//! first and the caller passes a slice of exactly that length, so a message is written once,
+//! directly into its slot.
 //!
 //! ```text
-//! request    tag u8 | key length u8 | hash u64 | options u16 | announced fields | key | value
+//! request    tag u8 | key length u8 | hash u64 | options u16 | optional fields | key | value
 //! plain get  tag u8 | key length u8 | hash u64 | key
-//! limited    tag u8 | key length u8 | hash u64 | allowance u32 | key
+//! limited    tag u8 | key length u8 | hash u64 | reply limit u32 | key
 //! hit        tag u8 | marks u8 | key length u8 | class u8 | item bytes u32 | cas u64
-//!            | announced fields | key | value, or the length u32 of one that is left out
-//! number     tag u8 | marks u8 | key length u8 | value u64 | cas u64 | announced fields | key
+//!            | optional fields | key | value, or the length u32 of an omitted value
+//! number     tag u8 | marks u8 | key length u8 | value u64 | cas u64 | optional fields | key
 //! stored     tag u8 | value bytes u32 | cas u64
 //! over       tag u8 | value bytes u32 | the request
-//! call       tag u8 | key length u8 | hash u64 | function u16 | allowance u32 | key | arguments
-//! data       tag u8 | the answer
+//! call       tag u8 | key length u8 | hash u64 | command u16 | reply limit u32 | key | arguments
+//! data       tag u8 | the reply
 //! others     tag u8
 //! ```
 //!
-//! A key of more than 250 bytes has the length 255, and a u16 with the true one follows the hash, or in
-//! an answer the CAS token. The hash names the key's database.
+//! A key of more than 250 bytes has the length 255, and its true length follows as a u16 after the
+//! hash (in a response, after the CAS token). The hash includes the key's database.
 //!
 //! Numbers are little-endian. Fields that most requests leave at their default (client flags,
-//! deadlines, compare tokens) are omitted: a bit announces each field that is present. Decoders
-//! accept any bytes and return [`CodecError`] instead of guessing, because the same messages cross
-//! between nodes. Refused: a general serializer, which would copy every field of every plain get.
+//! deadlines, compare tokens) are omitted: a bit marks each field that is present. Decoders accept
+//! any bytes and return [`CodecError`] instead of guessing, because the same messages travel
+//! between nodes.
+//!
+//! Rejected alternative: a general-purpose serializer, which would copy every field of every plain
+//! get.
 
 mod fields;
 mod reply;

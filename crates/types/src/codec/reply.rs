@@ -1,4 +1,7 @@
-//! Tags of responses, in the lower four bits. The upper four announce fields of a hit or a number.
+//! The tag byte of an encoded response.
+//!
+//! The lower four bits give the kind. For a hit or a number, the upper four mark the optional
+//! fields that are present.
 
 pub(super) const KIND: u8 = 0x0f;
 pub(super) const HIT: u8 = 0x01;
@@ -19,7 +22,7 @@ pub(super) const REPLY_TOO_LARGE: u8 = 0x0f;
 pub(super) const BUSY: u8 = 0x00;
 pub(super) const WRONG_TYPE: u8 = 0x20;
 pub(super) const UNLOGGED: u8 = 0x30;
-/// An answer of any type: the rest of the message.
+/// A reply of any type, which fills the rest of the message.
 pub(super) const DATA: u8 = 0x10;
 
 pub(super) const FLAGS: u8 = 0x10;

@@ -1,4 +1,4 @@
-//! A request to the core that owns its key.
+//! Encodes and decodes a request to the core that owns its key.
 
 use super::CodecError;
 use super::fields::{bit, optional};
@@ -15,7 +15,7 @@ use crate::wire::{Reader, SliceWriter, Writer, key_length_byte, long_key_length_
 /// Bytes of a plain get excluding its key.
 pub const PLAIN_GET_HEAD_BYTES: usize = 10;
 
-/// The same with an allowance.
+/// Bytes of a plain get with a reply limit, excluding its key.
 pub const LIMITED_GET_HEAD_BYTES: usize = PLAIN_GET_HEAD_BYTES + 4;
 
 const HEAD_BYTES: usize = PLAIN_GET_HEAD_BYTES + 2;
@@ -27,7 +27,7 @@ pub(super) mod ask {
     pub(crate) const STORE: u8 = 0x03;
     pub(crate) const DELETE: u8 = 0x04;
     pub(crate) const ARITHMETIC: u8 = 0x05;
-    /// A plain get with an allowance.
+    /// A plain get with a reply limit.
     pub(crate) const LIMITED_GET: u8 = 0x06;
     /// Its options are the function's code.
     pub(crate) const CALL: u8 = 0x07;
@@ -290,9 +290,10 @@ fn write_arithmetic(arithmetic: &Arithmetic, writer: &mut SliceWriter<'_>) {
     writer.optional_u64(arithmetic.cas);
 }
 
-/// The key, hash and allowance of a plain get whose key is not long, the most common request; `None`
-/// for everything else.
-/// The caller can assemble the request in place: moving a request as a whole right after writing it
+/// Decodes the key, hash and reply limit of the most common request, a plain get with a short key.
+/// Returns `None` for every other request.
+///
+/// The caller can assemble the request in place: moving a whole request right after writing it
 /// field by field stalls on store-to-load forwarding.
 #[inline]
 pub fn decode_plain_get(message: &[u8]) -> Option<(&[u8], KeyHash, ReplyLimit)> {

@@ -1,4 +1,4 @@
-//! The answer of the core that owned the key.
+//! Encodes and decodes the response of the core that owns a key.
 
 use super::CodecError;
 use super::fields::{bit8, optional};
@@ -102,7 +102,8 @@ pub fn encode_response(response: &Response<'_>, out: &mut [u8]) {
     writer.finish();
 }
 
-/// The length of the value if `message` says that it exceeds the allowance; a cheap check.
+/// Returns the value's length if `message` reports that the value exceeds the reply limit. The
+/// check is cheap.
 #[inline]
 pub fn reply_too_large(message: &[u8]) -> Option<u32> {
     let (tag, rest) = message.split_first()?;

@@ -1,4 +1,5 @@
-//! Everything the vocabulary can say survives the trip, and no bytes upset the decoders.
+//! Tests that every request and response survives a round trip, and that the decoders handle
+//! arbitrary bytes.
 
 use ringlane_seeded::collection::vec;
 use ringlane_seeded::option;

@@ -1,4 +1,5 @@
-//! The commands that are programs, and which of their arguments are keys.
+//! The multi-key commands that run as programs (sequences of single-key requests), and which of
+//! their arguments are keys.
 
 use crate::call::{Arguments, Call, KeyCommand, integer};
 use crate::key::{KEY_BYTES_MAX, hash_tag};

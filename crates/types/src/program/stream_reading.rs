@@ -1,4 +1,4 @@
-//! The arguments of XREAD and XREADGROUP, whose keys stand behind their options.
+//! Parses the arguments of XREAD and XREADGROUP, whose keys follow their options.
 
 use crate::call::{Arguments, integer};
 

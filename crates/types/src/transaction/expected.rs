@@ -1,4 +1,4 @@
-//! How long the answers of a transaction may be, as far as that is known before it is performed.
+//! Estimates the maximum size of a transaction's replies before the transaction executes.
 
 use std::collections::HashMap;
 
@@ -10,10 +10,10 @@ use crate::hash::KeyHash;
 use crate::program::ProgramNeeds;
 use crate::request::{Operation, Request, StoreMode};
 
-/// Bytes that an answer without a value may take, beside its key.
+/// Maximum bytes of a reply without a value, excluding its key.
 pub const SHORT_REPLY_BYTES: usize = 64;
 
-/// Estimates the answers to the requests of one transaction, in their order.
+/// Estimates the reply sizes of one transaction's requests, in request order.
 #[derive(Debug, Default)]
 pub struct ReplySizeEstimate {
     /// By how much its requests may lengthen the values that later ones of it read.
@@ -55,8 +55,9 @@ impl ReplySizeEstimate {
         0
     }
 
-    /// Most bytes that the answer of the next program brings. `keys` are its keys with the lengths of their values
-    /// before the transaction. What it holds only while it runs counts as carried.
+    /// Returns the maximum reply size of the next program. `keys` are the program's keys, with the
+    /// lengths of their values before the transaction. Memory that the program holds only while it
+    /// runs counts as carried.
     pub fn program_bytes(
         &mut self,
         needs: &ProgramNeeds,
@@ -85,8 +86,9 @@ impl ReplySizeEstimate {
         self.carried_max
     }
 
-    /// Most bytes beyond a short answer that the next request brings. Its message has `bytes` bytes, `held` tells
-    /// the length of its value before the transaction, and `most` is that of the longest value.
+    /// Returns the most bytes by which the next request's reply exceeds a short reply. `bytes` is
+    /// the length of the request's message, `held` returns the length of its value before the
+    /// transaction, and `most` is the maximum value length.
     pub fn value_bytes(
         &mut self,
         (request, bytes): (&Request<'_>, usize),
@@ -108,10 +110,11 @@ impl ReplySizeEstimate {
     }
 }
 
-/// An element takes at most this many times its bytes in an answer: one of one byte, whose length is not stored.
+/// The largest factor by which an element grows in a reply. The worst case is a one-byte element
+/// whose length is not stored.
 const MEMBER_TIMES: usize = 7;
 
-/// Whether an answer brings the value, or else a list of numbers.
+/// Returns whether the reply contains the value, and whether it is a list of numbers.
 fn returns(operation: &mut Operation<'_>) -> (bool, bool) {
     match operation {
         Operation::Call(call) => (
@@ -124,8 +127,8 @@ fn returns(operation: &mut Operation<'_>) -> (bool, bool) {
     }
 }
 
-/// How much of a value of at most `value_bytes` bytes the answer to a read may bring.
-/// `most` is the longest value.
+/// Returns the most bytes that a read's reply may contain for a value of at most `value_bytes`
+/// bytes. `most` is the maximum value length.
 fn part_bytes(operation: &Operation<'_>, value_bytes: usize, most: usize) -> usize {
     let Operation::Call(call) = operation else { return value_bytes };
     if call.function.value_type() != ValueType::String {
@@ -158,7 +161,7 @@ fn element_bytes(call: &Call<'_>, value_bytes: usize) -> usize {
         (HMGet, _) => times(call.arguments.count(), value_bytes),
         (SMIsMember | ZMScore | GeoHash, _) => times(call.arguments.count(), 0),
         (GeoPos, _) => times(call.arguments.count(), SHORT_REPLY_BYTES),
-        // A place of nine bytes can be answered with four numbers.
+        // A nine-byte geo member can produce four numbers in the reply.
         (GeoSearch | GeoRadius | GeoRadiusByMember, _) => value_bytes.saturating_mul(16),
         (HRandField | SRandMember | ZRandMember, Some(count @ ..0)) => {
             times(count.unsigned_abs() as usize, value_bytes)
@@ -172,8 +175,9 @@ fn element_bytes(call: &Call<'_>, value_bytes: usize) -> usize {
     }
 }
 
-/// How long an operation, whose message has `bytes` bytes, may make a value, and whether what was there
-/// before stays besides. `None` if no later answer needs more room for it; `most` is the longest value.
+/// Returns how many bytes an operation with a message of `bytes` bytes may write to a value, and
+/// whether the old content is kept in addition. `None` if no later reply grows as a result. `most`
+/// is the maximum value length.
 fn growth(operation: &Operation<'_>, bytes: usize, most: usize) -> Option<(usize, bool)> {
     let keeps_rest = match operation {
         Operation::Store(store) => matches!(store.mode, StoreMode::Append | StoreMode::Prepend),

@@ -1,4 +1,5 @@
-//! Chains: the requests of one command within a transaction, of which later ones depend on what earlier ones find.
+//! Chains: the requests of one command within a transaction, where later requests depend on the
+//! results of earlier requests.
 //!
 //! | command | links |
 //! | --- | --- |
@@ -7,8 +8,9 @@
 //! | `BITOP OR c a b` | bits `a`, bits `b`, put `c` |
 //! | `BLPOP a b 0` | pop `a`, pop `b` |
 //!
-//! Every link has an answer, so that answers can be counted off. It is a miss unless the link decides the command;
-//! those behind one that ends the chain are not performed.
+//! Every link (one request of a chain) has a response, so responses can be matched to links by
+//! counting. The response is a miss unless the link decides the command's result. Links after a
+//! link that ends the chain are not executed.
 
 use crate::call::BitOperation;
 
@@ -32,7 +34,8 @@ pub enum LinkKind {
     Vacant,
     /// The request, a store, gets what the chain carries.
     Put,
-    /// The request, a store or a deletion, is performed as it is. The chain ends if that fails.
+    /// The request, a store or a deletion, is executed unchanged. The chain ends if the request
+    /// fails.
     Then,
     /// The request asks for an element. The chain ends with the first one.
     Pop,

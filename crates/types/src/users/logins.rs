@@ -1,8 +1,9 @@
-//! Who is let in, and who has guessed too often.
+//! Authenticates logins and throttles password guessing.
 //!
-//! An address may try a number of different wrong passwords within a minute. After that it is refused
-//! whatever it says, so that nobody can try a dictionary. A wrong login that is repeated counts once: a
-//! client with an outdated password tells an attacker nothing, and must not keep out others at its address.
+//! An address may try a limited number of different wrong passwords per minute. After that, every
+//! login from the address is rejected, which prevents dictionary attacks. A repeated wrong login
+//! counts once: a client with an outdated password reveals nothing to an attacker, and must not
+//! lock out other clients at its address.
 
 use std::collections::{HashMap, VecDeque};
 use std::mem;
@@ -50,7 +51,7 @@ struct Tried {
     hashes: Vec<blake3::Hash>,
 }
 
-/// Why somebody is not let in.
+/// The reason why a login is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoginRefusal {
     /// No user has this name and password.
@@ -87,7 +88,7 @@ impl Logins {
         }
     }
 
-    /// Who may log in.
+    /// Returns the users that may log in.
     pub fn users(&self) -> &Users {
         &self.users
     }
@@ -107,7 +108,7 @@ impl Logins {
     /// Lets these users in from now on. Returns the former ones, which take a while to drop.
     #[must_use = "drop them where nobody waits"]
     pub fn replace(&mut self, mut users: Users) -> Users {
-        // Who has logged in before need not queue behind those who guess.
+        // Credentials that were already verified need not queue behind password guesses.
         for (attempt, slow_hash) in &self.users.learned {
             users.learn(attempt, slow_hash);
         }

@@ -1,8 +1,10 @@
-//! What a user may do, written in the rules of Redis' ACL, for the commands of every protocol.
+//! A user's permissions, written as Redis ACL rules and applied to the commands of every protocol.
 //!
-//! Stricter than Redis in one way: what lists, counts or removes all keys needs the right to all keys, so that
-//! users with prefixes of their own cannot see or harm each other. Refused: keys that may be written but not read
-//! (`%W~`), since too many writes answer with what they have found.
+//! One rule is stricter than in Redis: a command that lists, counts or removes all keys needs
+//! access to all keys, so that users with separate key prefixes cannot see or harm each other.
+//!
+//! Rejected alternative: write-only keys (`%W~`), since too many writes return the data that they
+//! found.
 
 use std::fmt;
 use std::num::NonZeroU32;

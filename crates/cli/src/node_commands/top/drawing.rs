@@ -1,5 +1,8 @@
-//! How `ringlane top` looks: a head with the views, the view, and a foot with the keys. It is made for 80 by 24 and
-//! uses more; it has only the terminal's own colours, so that it suits light and dark ones.
+//! Draws `ringlane top`: a header with the view tabs, the current view, and a footer with the key
+//! bindings.
+//!
+//! The layout is designed for 80 by 24 and expands on larger terminals. It uses only the terminal's
+//! own colours, so it suits light and dark themes.
 
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length};
@@ -13,7 +16,8 @@ use super::screen::Screen;
 use crate::node_commands::units::{bytes, count, micros, percent, span};
 use ringlane_config::values::printable;
 
-/// A plot: its title, its figure of a sample, its unit, its colour, and its top unless that is the highest figure.
+/// A plot: its title, the value taken from a sample, the unit formatter, the colour, and a fixed
+/// maximum (otherwise the highest value).
 type Plot = (&'static str, fn(&Sample) -> f64, fn(f64) -> String, Color, Option<f64>);
 
 const PLOTS: [Plot; 4] = [
@@ -41,7 +45,7 @@ pub(super) fn draw(screen: &mut Screen, frame: &mut Frame<'_>) {
     // Taken, since drawing it changes what is scrolled to.
     let sheet = screen.sheet.take();
     match (&screen.failure, &sheet) {
-        // Old figures would pass for present ones.
+        // Stale statistics would be mistaken for current values.
         (Some(failure), _) => {
             frame.render_widget(warning(screen, &format!("{failure} (trying again)")), body)
         }
@@ -109,7 +113,8 @@ fn table(screen: &mut Screen, sheet: &Sheet, frame: &mut Frame<'_>, area: Rect) 
     }
 }
 
-/// The lines of a sentence. A paragraph wraps too, but does not tell how much room it leaves.
+/// Wraps a sentence into lines. A paragraph widget also wraps, but does not report how much space
+/// it leaves.
 fn wrapped(sentence: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::<String>::new();
     for word in sentence.split(' ') {

@@ -1,4 +1,4 @@
-//! What `ringlane top` asks a node, and the rates between two of its answers.
+//! Polls a node for `ringlane top`, and computes rates between two polls.
 
 use serde::Serialize;
 
@@ -42,7 +42,7 @@ pub(super) struct Sheet {
     pub lines: Vec<String>,
 }
 
-/// The answers of one round.
+/// The results of one poll.
 pub(super) struct Reading {
     /// None between the usual times, so that the plots keep their pace.
     pub counters: Option<Counters>,

@@ -1,4 +1,4 @@
-//! What `ringlane top` remembers, and what keys and readings do to it.
+//! The state of `ringlane top`, and its updates on key presses and new readings.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use ratatui::termion::event::Key;
 use super::reading::{Counters, Reading, Sample, Sheet, TABS, Tab};
 use crate::CliError;
 
-/// Samples that are kept, one for each column of a plot; the oldest makes room.
+/// Number of samples kept, one per plot column; the oldest sample is dropped first.
 const HISTORY_MAX: usize = 512;
 /// Columns that one key scrolls.
 const SIDE_STEP: usize = 16;
