@@ -97,8 +97,8 @@ impl Directory {
     }
 
     fn of(source: Source) -> Result<Self, String> {
-        let told = source.ask(&source.asked, PATIENCE)?;
-        let routes = Routes::new(told.layout)?;
+        let reported = source.ask(&source.asked, PATIENCE)?;
+        let routes = Routes::new(reported.layout)?;
         let version = AtomicU64::new(0);
         Ok(Self { source: Some(source), version, ..Self::fixed(routes) })
     }
@@ -158,11 +158,11 @@ impl Directory {
     /// Keeps the routes up to date until [`Directory::end_watch`].
     pub fn watch(&self) {
         let Some(source) = &self.source else { return };
-        let (mut epoch, mut answered) = (0, true);
+        let (mut epoch, mut replied) = (0, true);
         loop {
             let alone = self.current().layout().nodes.len() == 1;
             // A standalone node does not change while its connections last.
-            let period = if alone && answered { Duration::MAX } else { PERIOD };
+            let period = if alone && replied { Duration::MAX } else { PERIOD };
             let mut signal = self.signal();
             if !signal.lost && !signal.over {
                 signal = match period {
@@ -178,11 +178,11 @@ impl Directory {
                 return;
             }
             drop(signal);
-            let told = self.ask_any(source, epoch);
-            answered = told.is_some();
-            if let Some(told) = told {
-                epoch = told.epoch;
-                self.take(told.layout);
+            let reported = self.ask_any(source, epoch);
+            replied = reported.is_some();
+            if let Some(reported) = reported {
+                epoch = reported.epoch;
+                self.take(reported.layout);
             }
         }
     }
@@ -194,8 +194,8 @@ impl Directory {
         let mut older = None;
         for address in std::iter::once(&source.asked).chain(others) {
             match source.ask(address, PATIENCE_LATER) {
-                Ok(told) if told.epoch >= epoch => return Some(told),
-                Ok(told) => older = older.or(Some(told)),
+                Ok(reported) if reported.epoch >= epoch => return Some(reported),
+                Ok(reported) => older = older.or(Some(reported)),
                 Err(_) => {}
             }
         }
@@ -230,8 +230,8 @@ impl Source {
                 _ => Ok(NodeFacts { epoch: 0, layout }),
             };
         }
-        let answer = hello(address, self.login.as_ref(), patience)?;
-        let topology = read(address, &answer)?;
+        let reply = hello(address, self.login.as_ref(), patience)?;
+        let topology = read(address, &reply)?;
         self.lay_out(address, &topology).map_err(|words| format!("{address}: {words}"))
     }
 
@@ -287,15 +287,15 @@ pub fn find_cores(node: &mut LaidNode, login: Option<&Login>) -> Result<(), Stri
     let login = login.cloned();
     let source =
         Source { asked, login, shard_ports: true, by_slots: false, endpoints_max: usize::MAX };
-    let answer = hello(&source.asked, source.login.as_ref(), PATIENCE)?;
-    let topology = read(&source.asked, &answer)?;
-    let told = source.lay_node(&source.asked, &topology, &itself(&topology));
-    (node.endpoints, node.hash_seed) = (told.endpoints, told.hash_seed);
+    let reply = hello(&source.asked, source.login.as_ref(), PATIENCE)?;
+    let topology = read(&source.asked, &reply)?;
+    let reported = source.lay_node(&source.asked, &topology, &itself(&topology));
+    (node.endpoints, node.hash_seed) = (reported.endpoints, reported.hash_seed);
     Ok(())
 }
 
-fn read<'b>(address: &Address, answer: &'b [u8]) -> Result<Topology<'b>, String> {
-    Topology::from_bytes(answer)
+fn read<'b>(address: &Address, reply: &'b [u8]) -> Result<Topology<'b>, String> {
+    Topology::from_bytes(reply)
         .map_err(|error| format!("{address} sent an invalid description: {error:?}"))
 }
 
@@ -352,9 +352,9 @@ mod tests {
     }
 
     fn endpoints(source: &Source, topology: &Topology<'_>) -> Vec<Vec<String>> {
-        let told = source.lay_out(&source.asked, topology).unwrap();
+        let reported = source.lay_out(&source.asked, topology).unwrap();
         let names = |node: &LaidNode| node.endpoints.iter().map(ToString::to_string).collect();
-        told.layout.nodes.iter().map(names).collect()
+        reported.layout.nodes.iter().map(names).collect()
     }
 
     #[test]
@@ -362,8 +362,8 @@ mod tests {
         let topology = cluster(vec![node("a", 1), node("b", 2)], "b");
         let plain = source("127.0.0.1:5", false);
         assert_eq!(endpoints(&plain, &topology), [["10.0.0.1:11211"], ["127.0.0.1:5"]]);
-        let told = plain.lay_out(&plain.asked, &topology).unwrap();
-        assert_eq!((told.epoch, told.layout.parameters.points_per_weight), (3, 9));
+        let reported = plain.lay_out(&plain.asked, &topology).unwrap();
+        assert_eq!((reported.epoch, reported.layout.parameters.points_per_weight), (3, 9));
         let cores = source("127.0.0.1:5", true);
         assert_eq!(
             endpoints(&cores, &topology),

@@ -16,7 +16,7 @@ use crate::resp::{self, RespValue, Unread};
 use crate::routes::{LaidNode, Layout};
 
 /// Large enough for a reply that lists every slot as a separate range, with replicas.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const REPLY_BYTES_MAX: usize = 16 << 20;
 
 /// What the error `MOVED` says: a slot is served elsewhere.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,7 +61,7 @@ pub(crate) fn ask(
         socket.write_all(&bytes).map_err(failed)?;
         bytes.clear();
         let mut buffer = vec![0; 64 << 10];
-        while RespValue::read(&bytes) == Err(Unread::Incomplete) && bytes.len() < ANSWER_BYTES_MAX {
+        while RespValue::read(&bytes) == Err(Unread::Incomplete) && bytes.len() < REPLY_BYTES_MAX {
             match socket.read(&mut buffer).map_err(failed)? {
                 0 => break,
                 count => bytes.extend_from_slice(&buffer[..count]),
@@ -70,20 +70,20 @@ pub(crate) fn ask(
         Ok::<_, String>(bytes)
     };
     if let Some(Login { user, password }) = login {
-        let answer = exchange(&["AUTH", user, password])?;
-        if answer != b"+OK\r\n" {
-            return Err(format!("{asked} refused the login: \"{}\"", shown(&answer)));
+        let reply = exchange(&["AUTH", user, password])?;
+        if reply != b"+OK\r\n" {
+            return Err(format!("{asked} refused the login: \"{}\"", shown(&reply)));
         }
     }
-    let answer = exchange(&["CLUSTER", "SLOTS"])?;
-    lay_out(&answer, asked).ok_or_else(|| {
-        format!("{asked} names no nodes: it answered CLUSTER SLOTS with \"{}\"", shown(&answer))
+    let reply = exchange(&["CLUSTER", "SLOTS"])?;
+    lay_out(&reply, asked).ok_or_else(|| {
+        format!("{asked} names no nodes: it answered CLUSTER SLOTS with \"{}\"", shown(&reply))
     })
 }
 
-fn lay_out(answer: &[u8], asked: &Address) -> Option<Layout> {
+fn lay_out(reply: &[u8], asked: &Address) -> Option<Layout> {
     use RespValue::{List, Number, Text};
-    let (List(ranges), _) = RespValue::read(answer).ok()? else { return None };
+    let (List(ranges), _) = RespValue::read(reply).ok()? else { return None };
     let (mut nodes, mut slots) = (Vec::new(), vec![0; SLOTS.into()]);
     for range in &ranges {
         let List(range) = range else { return None };
@@ -128,8 +128,8 @@ mod tests {
     }
 
     fn laid(ranges: &[String]) -> Option<Layout> {
-        let answer = format!("*{}\r\n{}", ranges.len(), ranges.concat());
-        lay_out(answer.as_bytes(), &"10.0.0.1:1".parse().unwrap())
+        let reply = format!("*{}\r\n{}", ranges.len(), ranges.concat());
+        lay_out(reply.as_bytes(), &"10.0.0.1:1".parse().unwrap())
     }
 
     /// Where the keys of the slots 5061 and 12182 go.

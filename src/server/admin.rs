@@ -283,7 +283,7 @@ impl Admin {
                 self.with_snapshot(page.needs(), |snapshot| page.render(snapshot, aliases)).await
             }
             Page::Json(page) => self.report(page, request, user().await?.as_deref()).await,
-            Page::Survey(page) => self.survey(page, user().await?.as_deref()).await,
+            Page::BigKeys(page) => self.big_keys(page, user().await?.as_deref()).await,
             Page::Keys(page) => {
                 keys::check_sender(request)?;
                 self.browse(page, request, user().await?.as_deref()).await
@@ -377,7 +377,7 @@ enum Page {
     Flush,
     Stats(StatsPage),
     Json(JsonPage),
-    Survey(BigKeysPage),
+    BigKeys(BigKeysPage),
     Keys(KeyPage),
 }
 
@@ -392,7 +392,7 @@ impl Page {
             _ => (console::File::at(path).map(Page::Console))
                 .or(StatsPage::at(path).map(Page::Stats))
                 .or(JsonPage::at(path).map(Page::Json))
-                .or(BigKeysPage::at(path).map(Page::Survey))
+                .or(BigKeysPage::at(path).map(Page::BigKeys))
                 .or(KeyPage::at(path).map(Page::Keys)),
         }
     }

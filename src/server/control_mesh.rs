@@ -50,7 +50,7 @@ pub(super) enum StatsRequest {
     Clients,
     /// Only each core's big-keys scan, first requested at this time, or a further slice of that
     /// scan.
-    Survey(Instant),
+    BigKeys(Instant),
     /// Only each core's requests by prefix.
     Prefixes,
 }
@@ -65,7 +65,7 @@ pub(super) struct CoreReport {
     /// A line for each of its first clients, if requested.
     pub clients: Vec<String>,
     /// The result of its big-keys scan, if requested and finished.
-    pub survey: Option<Arc<BigKeysReport>>,
+    pub big_keys: Option<Arc<BigKeysReport>>,
     /// Its requests by prefix, if requested.
     pub prefixes: PrefixCounters,
 }
@@ -162,7 +162,7 @@ impl ControlMesh {
     pub(super) async fn collect(&self, request: StatsRequest) -> Result<Vec<CoreReport>, usize> {
         let _turn = self.collecting.acquire_permit(1).await.expect("it is never closed");
         let mut queries = vec![match request {
-            StatsRequest::Survey(asked) => CoreQuery::Survey(asked),
+            StatsRequest::BigKeys(asked) => CoreQuery::Survey(asked),
             StatsRequest::Prefixes => CoreQuery::Prefixes,
             _ => CoreQuery::Stats,
         }];
@@ -207,7 +207,7 @@ impl ControlMesh {
         let report = &mut collection.reports[core];
         match reply {
             CoreReply::Stats(stats) => report.stats = stats,
-            CoreReply::Survey(survey) => report.survey = survey,
+            CoreReply::Survey(big_keys) => report.big_keys = big_keys,
             CoreReply::Prefixes(prefixes) => report.prefixes = *prefixes,
             CoreReply::Connections { connections, next } => {
                 report.connections.extend(connections);

@@ -140,7 +140,7 @@ pub(super) struct CoreState {
     #[cfg(test)]
     later: commands::later::Later,
     /// Finds the largest keys when it is asked.
-    survey: BigKeysScan,
+    big_keys: BigKeysScan,
     /// The outcomes of commands in the last minutes.
     history: OutcomeHistory,
     /// Failures among the responses from other nodes, until they are counted.
@@ -219,7 +219,7 @@ impl CoreState {
             watching: MonitorClients::default(),
             #[cfg(test)]
             later: Default::default(),
-            survey: BigKeysScan::default(),
+            big_keys: BigKeysScan::default(),
             history: OutcomeHistory::new(now.as_secs()),
             late_failures: Vec::new(),
             sampler: Sampler::default(),

@@ -16,7 +16,7 @@ use crate::tombstones::{churn, each};
 
 pub const KEYS: u32 = 600;
 /// Where the ledger of the first core begins in a file of memory.
-const LEDGER_AT: u64 = 2 << 20;
+const METADATA_AT: u64 = 2 << 20;
 
 /// A directory for the data of a test's nodes, removed when dropped.
 pub struct Disks(PathBuf);
@@ -47,7 +47,7 @@ impl Disks {
     /// Makes it look as if the first core of a node had been killed within a change.
     fn catch(&self, id: &str) {
         let file = std::fs::File::options().write(true).open(self.0.join(id).join("memory"));
-        file.and_then(|it| it.write_all_at(&[0], LEDGER_AT)).expect("it is ours");
+        file.and_then(|it| it.write_all_at(&[0], METADATA_AT)).expect("it is ours");
     }
 
     /// A standalone server on the files that the node `id` has set aside.
@@ -288,12 +288,12 @@ fn hits(node: &Node, keys: Range<u32>) -> usize {
 }
 
 /// Waits until the first two cores of a node have noted in their memory which cluster they are of.
-fn wait_for_provenances(memory: &Disks, id: &str) {
+fn wait_for_recovery_metadata(memory: &Disks, id: &str) {
     let mark = [&[id.len() as u8], id.as_bytes()].concat();
     wait_for("their provenances", || {
         let file = std::fs::File::open(memory.0.join(id).join("memory")).expect("it is ours");
         // Regions begin at multiples of that of the first ledger.
-        let regions = (0..file.metadata().expect("it is open").len()).step_by(LEDGER_AT as usize);
+        let regions = (0..file.metadata().expect("it is open").len()).step_by(METADATA_AT as usize);
         let is_marked = |at: &u64| {
             let mut bytes = [0; 512];
             file.read_exact_at(&mut bytes, at + 4096).is_ok()
@@ -309,7 +309,7 @@ fn only_the_core_that_was_caught_loses_the_only_copies() {
     let memory = Disks::in_memory("one-core");
     let mut cluster = memory.cluster(1, &["--memory-dir", "-t", "2"]);
     delete(&cluster.nodes[0], 0..100);
-    wait_for_provenances(&memory, "n0");
+    wait_for_recovery_metadata(&memory, "n0");
     stop(&mut cluster, 0);
     memory.catch("n0");
     let mut counts = Vec::new();
@@ -329,7 +329,7 @@ fn a_core_that_was_caught_is_filled_before_it_answers_and_the_others_are_compare
     require!(several_cores() != "1", "two CPUs");
     let memory = Disks::in_memory("filled");
     let mut cluster = memory.cluster(3, &strict(&["--memory-dir", "-t", "2"]));
-    wait_for_provenances(&memory, "n2");
+    wait_for_recovery_metadata(&memory, "n2");
     stop(&mut cluster, 2);
     memory.catch("n2");
     change(&cluster.nodes[0]);
@@ -348,7 +348,7 @@ fn the_only_tombstones_are_lost_with_a_core_and_no_deleted_key_comes_back() {
     delete(&cluster.nodes[1], 0..100);
     let (file, mut lineage) = (std::fs::File::open(memory.0.join("n1/memory")).unwrap(), [0; 8]);
     wait_for("its provenance", || {
-        file.read_exact_at(&mut lineage, LEDGER_AT + 4096).is_ok() && lineage != [0; 8]
+        file.read_exact_at(&mut lineage, METADATA_AT + 4096).is_ok() && lineage != [0; 8]
     });
     cluster.nodes[1].kill();
     memory.catch("n1");

@@ -150,7 +150,7 @@ impl Scene {
     }
 
     /// Asks the queries of this scene for which `is_wanted` holds. Each fact is `query: name`.
-    fn survey(&self, release: &Release, is_wanted: impl Fn(&str) -> bool) -> Facts {
+    fn big_keys(&self, release: &Release, is_wanted: impl Fn(&str) -> bool) -> Facts {
         self.send_traffic();
         let mut facts = Facts::new();
         for line in release.input("queries.txt") {
@@ -224,9 +224,9 @@ fn record() {
         let mut counts = BTreeMap::<String, usize>::new();
         for _ in 0..3 {
             let scene = Scene::start(release, name);
-            let mut facts = scene.survey(release, |_| true);
+            let mut facts = scene.big_keys(release, |_| true);
             thread::sleep(Duration::from_secs(2));
-            facts.extend(scene.survey(release, |_| true));
+            facts.extend(scene.big_keys(release, |_| true));
             facts.into_iter().for_each(|fact| *counts.entry(fact).or_default() += 1);
         }
         counts.retain(|_, count| *count == 3);
@@ -244,12 +244,13 @@ fn record() {
 fn check(name: &'static str) {
     for release in Release::all() {
         let (scene, file) = (Scene::start(&release, name), format!("interfaces/{name}.txt"));
-        let (recorded, mut current) = (release.facts(&file), scene.survey(&release, |_| true));
+        let (recorded, mut current) = (release.facts(&file), scene.big_keys(&release, |_| true));
         let deadline = Instant::now() + PATIENCE / 2;
         while !recorded.is_subset(&current) && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(200));
             let missing = &recorded - &current;
-            current.extend(scene.survey(&release, |it| missing.iter().any(|f| f.starts_with(it))));
+            current
+                .extend(scene.big_keys(&release, |it| missing.iter().any(|f| f.starts_with(it))));
         }
         release.assert_kept(&file, &current);
     }

@@ -16,7 +16,6 @@
 //! RINGLANE_SIM_NODES=100 cargo test --profile sim --test sim a_large_cluster -- --nocapture
 //! ```
 
-mod agenda;
 mod atomicity;
 mod checks;
 mod clocks;
@@ -29,6 +28,7 @@ mod node;
 mod options;
 mod slices;
 mod store;
+mod timeline;
 mod workload;
 mod world;
 

@@ -261,8 +261,8 @@ impl ReplicaStore for SimStore {
         matches!(&self.kind, Kind::Shard(shard) if shard.is_busy(key.bytes, shard.hash_key(key)))
     }
 
-    fn has_begun_anew(&self) -> bool {
-        matches!(&self.kind, Kind::Shard(shard) if shard.has_begun_anew())
+    fn has_started_over(&self) -> bool {
+        matches!(&self.kind, Kind::Shard(shard) if shard.has_started_over())
     }
 
     fn checkpoint(&mut self, key: Key<'_>, now: Instant) {

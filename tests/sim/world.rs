@@ -18,10 +18,10 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Consistency, NEEDS_SLICES, ReplyLimit, Request};
 use ringlane_types::time::Instant;
 
-use crate::agenda::{Due, Happening};
 use crate::network::{Network, describe};
 use crate::node::{Node, Reply, Wants};
 use crate::options::{Options, Stats};
+use crate::timeline::{Due, Happening};
 use crate::workload::{Kind, Workload};
 
 mod clocks;

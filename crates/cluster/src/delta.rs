@@ -129,7 +129,7 @@ impl Draft {
             self.is_spoilt |= call.function >= KeyCommand::CopyOut
                 && !matches!(response, Ok(Response::WrongType));
         } else if let Ok(Response::Data(_)) = response {
-            if !had_collection || store.has_begun_anew() {
+            if !had_collection || store.has_started_over() {
                 self.bytes.truncate(HEAD_BYTES);
                 (self.bytes[HEAD_BYTES - 1], self.is_spoilt) = (1, false);
             }

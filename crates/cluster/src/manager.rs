@@ -350,8 +350,8 @@ impl ClusterManager {
         self.steer_clock(effects);
         self.watch_horizon(now, effects);
         self.drop_obsolete_roster(now, effects);
-        self.found_cluster(now, effects);
-        self.vouch(now, effects);
+        self.bootstrap_cluster(now, effects);
+        self.advance_watermark(now, effects);
         self.record_majority(now, effects);
         self.update_gone(now);
         self.request_own_membership(now, effects);
@@ -498,7 +498,7 @@ impl ClusterManager {
                 }
                 self.announce_rebalanced(effects);
                 // It may have been the last one that this node waited for.
-                self.found_cluster(now, effects);
+                self.bootstrap_cluster(now, effects);
             }
             NodeMessage::Brings(brought) => self.record_received(from, *brought),
             NodeMessage::Horizon { lineage, before, gap } => {

@@ -158,7 +158,7 @@ impl Roster {
 
     /// Creates the first roster after a full restart of the cluster of this `lineage`, which
     /// `founder` bootstraps together with `others`.
-    pub(crate) fn refounded(
+    pub(crate) fn restarted_cluster(
         founder: RosterMember,
         others: Vec<RosterMember>,
         lineage: u64,

@@ -182,7 +182,7 @@ pub trait ReplicaStore {
     }
 
     /// Whether that call has found no collection, whatever a read has shown before it.
-    fn has_begun_anew(&self) -> bool {
+    fn has_started_over(&self) -> bool {
         false
     }
 

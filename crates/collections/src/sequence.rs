@@ -538,8 +538,8 @@ impl Sequence {
         }
         bytes[cursor.at..cursor.at + new.len()].copy_from_slice(new);
         let length = used + new.len() - old;
-        let begins_anew = cursor.at == 0 && length > 0 && !self.layout.is_hashed();
-        let order = begins_anew.then(|| self.layout.order(&bytes[..length]));
+        let starts_over = cursor.at == 0 && length > 0 && !self.layout.is_hashed();
+        let order = starts_over.then(|| self.layout.order(&bytes[..length]));
         self.blocks.update(cursor.place, |block| {
             block.bytes = length as u32;
             block.order = order.unwrap_or(block.order);

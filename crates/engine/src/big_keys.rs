@@ -157,8 +157,8 @@ impl BigKeysScan {
         asked: Instant,
         now: Instant,
     ) -> Option<Arc<BigKeysReport>> {
-        if let Some((survey, _)) = self.last.as_ref().filter(|(_, until)| asked < *until) {
-            return Some(survey.clone());
+        if let Some((big_keys, _)) = self.last.as_ref().filter(|(_, until)| asked < *until) {
+            return Some(big_keys.clone());
         }
         let walk = self.walk.take().filter(|walk| now.since(walk.continued) < ABANDONED_AFTER);
         let Walk { mut found, cursor, rest, .. } = walk.unwrap_or_else(|| Walk {
@@ -177,9 +177,9 @@ impl BigKeysScan {
             return None;
         }
         found.keep_largest_prefixes();
-        let survey = Arc::new(found);
-        self.last = Some((survey.clone(), now.after(rest)));
-        Some(survey)
+        let big_keys = Arc::new(found);
+        self.last = Some((big_keys.clone(), now.after(rest)));
+        Some(big_keys)
     }
 }
 
@@ -188,9 +188,9 @@ mod tests {
     use super::*;
     use ringlane_types::key::Key;
 
-    fn count(survey: &mut BigKeysReport, key: &str, value_type: ValueType, bytes: u64) {
+    fn count(big_keys: &mut BigKeysReport, key: &str, value_type: ValueType, bytes: u64) {
         let key = Key { database: Database::FIRST, bytes: key.as_bytes() };
-        survey.count(&SizedItem { key, value_type, bytes, elements: 1 }, || key.database, b':');
+        big_keys.count(&SizedItem { key, value_type, bytes, elements: 1 }, || key.database, b':');
     }
 
     #[test]
@@ -211,14 +211,14 @@ mod tests {
 
     #[test]
     fn prefixes_are_bounded_in_number_and_length() {
-        let mut survey = BigKeysReport::default();
+        let mut big_keys = BigKeysReport::default();
         for number in 0..2 * PREFIXES_MAX as u64 {
-            count(&mut survey, &format!("{number}:x"), ValueType::String, number);
+            count(&mut big_keys, &format!("{number}:x"), ValueType::String, number);
         }
-        count(&mut survey, &format!("{}:x", "p".repeat(65)), ValueType::String, 1);
-        assert_eq!((survey.prefixes.len(), survey.unprefixed.items), (PREFIXES_MAX, 1));
-        survey.keep_largest_prefixes();
-        let smallest = survey.prefixes.values().map(|usage| usage.bytes).min();
+        count(&mut big_keys, &format!("{}:x", "p".repeat(65)), ValueType::String, 1);
+        assert_eq!((big_keys.prefixes.len(), big_keys.unprefixed.items), (PREFIXES_MAX, 1));
+        big_keys.keep_largest_prefixes();
+        let smallest = big_keys.prefixes.values().map(|usage| usage.bytes).min();
         assert_eq!(smallest, Some((PREFIXES_MAX - PREFIXES_REPORTED) as u64));
     }
 }

@@ -269,8 +269,8 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.is_busy(key.bytes, self.hash(key))
     }
 
-    fn has_begun_anew(&self) -> bool {
-        self.shard.has_begun_anew()
+    fn has_started_over(&self) -> bool {
+        self.shard.has_started_over()
     }
 
     fn admits_slices(&self) -> bool {

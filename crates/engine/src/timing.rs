@@ -29,7 +29,7 @@ pub struct TimedCalls<'k> {
     pub are_pending: bool,
     /// The connection makes no other call until this call has its reply, regardless of the
     /// pipeline's state.
-    pub is_continuation: bool,
+    pub runs_alone: bool,
 }
 
 impl<'k> TimedCalls<'k> {
@@ -42,7 +42,7 @@ impl<'k> TimedCalls<'k> {
             key,
             end: pipeline.end(),
             are_pending: !pipeline.is_empty(),
-            is_continuation: false,
+            runs_alone: false,
         }
     }
 }
@@ -72,7 +72,7 @@ pub(super) fn report_single_call(
         Some(AdminCommand::Resp(RespQuery::Pop(_) | RespQuery::Await(_)))
     ));
     let calls = TimedCalls::new(CommandId::of(&reply_context.form), count, b"", pipeline);
-    outbox.time(&TimedCalls { are_pending: true, is_continuation: true, ..calls });
+    outbox.time(&TimedCalls { are_pending: true, runs_alone: true, ..calls });
 }
 
 impl Engine {

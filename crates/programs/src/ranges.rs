@@ -105,13 +105,13 @@ impl Work for RangeStore {
             (&Due::First(count), Some((_, range))) => {
                 let words: [&[u8]; 5] = [from, to, b"LIMIT", b"0", b"1"];
                 let data = requester.call(&self.source, range, &words)?.data()?;
-                let first = elements(&mut EncodedResp(&data), 1)?.pop().ok_or(Stop::Anew)?;
+                let first = elements(&mut EncodedResp(&data), 1)?.pop().ok_or(Stop::StartOver)?;
                 self.due = Due::Rank(count, first.name);
             }
             (&Due::Rank(count, ref name), _) => {
                 let data = requester.call(&self.source, KeyCommand::ZRank, &[name])?.data()?;
                 let Some(DataItem::Integer(rank @ 0..)) = EncodedResp(&data).next() else {
-                    return Err(Stop::Anew);
+                    return Err(Stop::StartOver);
                 };
                 let unlimited = |number| usize::try_from(number).unwrap_or(usize::MAX);
                 let start = unlimited(self.limit.0).min(count);

@@ -129,7 +129,7 @@ impl Reader {
         let data = reply?.data()?;
         let mut batch = elements(&mut EncodedResp(&data), usize::MAX)?;
         if batch.len() != count {
-            return Err(Stop::Anew);
+            return Err(Stop::StartOver);
         }
         if data.len() < BATCH_BYTES.min(requester.context.capacity / 2) / 4 {
             self.width = BATCH.min(2 * self.width);

@@ -54,7 +54,7 @@ pub(crate) enum Stop {
     /// The command restarts with more capacity.
     NeedsCapacity,
     /// The command restarts, because a key expired or was evicted while it was being read.
-    Anew,
+    StartOver,
 }
 
 impl Stop {

@@ -73,7 +73,7 @@ impl Running {
             Err(Stop::NeedsCapacity) if !requester.may_grow() => {
                 self.end = requester.hold(usize::MAX).err();
             }
-            Err(Stop::Anew) if self.beginnings == BEGINNINGS_MAX => self.end = Some(VANISHING),
+            Err(Stop::StartOver) if self.beginnings == BEGINNINGS_MAX => self.end = Some(VANISHING),
             Err(stop) => self.end = Some(stop),
             Ok(()) => {}
         }
@@ -98,7 +98,7 @@ impl Program for Running {
                 Ok(false) => {}
             }
             match self.end.take().expect("its work has stopped") {
-                Stop::Anew => self.beginnings += 1,
+                Stop::StartOver => self.beginnings += 1,
                 Stop::NeedsCapacity => {
                     let capacity = context.capacity.max(1).saturating_mul(GROWTH);
                     return ProgramStep::NeedsCapacity(capacity.min(context.capacity_max));

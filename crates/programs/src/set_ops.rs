@@ -294,7 +294,7 @@ impl Work for Algebra {
             Due::Verify(at) => match self.sources.get(at) {
                 None => Due::Deliver,
                 Some(it) => match requester.call(&it.key, counter(it.value_type), &[])?.count()? {
-                    0 => return Err(Stop::Anew),
+                    0 => return Err(Stop::StartOver),
                     _ => Due::Verify(at + 1),
                 },
             },

@@ -143,7 +143,7 @@ impl Sort {
                 return self.read_on(requester).map(|()| Due::Weigh);
             }
             let is_whole = self.measure.is_some_and(|(_, count)| count == self.selection.offered);
-            return if is_whole { Ok(Due::Fetch) } else { Err(Stop::Anew) };
+            return if is_whole { Ok(Due::Fetch) } else { Err(Stop::StartOver) };
         }
         if self.lookups.is_empty() {
             for element in &self.read {
@@ -198,7 +198,7 @@ impl Sort {
             } else if self.selection.has_left_any() {
                 return Ok(self.begin_pass());
             } else {
-                return Err(Stop::Anew);
+                return Err(Stop::StartOver);
             }
             return Ok(Due::Fetch);
         }

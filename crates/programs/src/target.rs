@@ -109,7 +109,7 @@ impl Target {
         if let Some(copying) = &mut self.copying {
             // The old value may be gone, so the command cannot restart.
             return match copying.copy(requester) {
-                Err(Stop::Anew) => Err(evicted()),
+                Err(Stop::StartOver) => Err(evicted()),
                 Ok(false) if copying.target.count != self.count => Err(evicted()),
                 Ok(false) => copying.target.finish(requester),
                 other => other.map(drop),

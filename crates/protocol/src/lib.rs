@@ -185,7 +185,7 @@ impl<'b> Step<'b> {
 
     /// The same step with its reply suppressed.
     #[must_use]
-    pub fn awaiting_reply(mut self) -> Self {
+    pub fn without_reply(mut self) -> Self {
         match &mut self {
             Step::Reply { reply, .. } => *reply = ImmediateReply::Silence,
             Step::Request { reply_context, .. }
@@ -194,7 +194,7 @@ impl<'b> Step<'b> {
             | Step::Transaction { reply_context, .. }
             | Step::Channel { reply_context, .. } => {
                 if let ReplyForm::Resp(form) = &mut reply_context.form {
-                    *form = form.awaiting_reply();
+                    *form = form.without_reply();
                 }
             }
             Step::Incomplete | Step::Close => {}

@@ -200,7 +200,7 @@ impl Shard {
     pub(super) fn bury(&mut self, head: &Head, version: u64, received: Instant, now: Instant) {
         let Some(tombstones) = &mut self.tombstones else { return };
         let Some(tombstone) = tombstones.remains(version, received, now) else { return };
-        let (memory, restart_metadata) = self.slab.memory_and_ledger();
+        let (memory, restart_metadata) = self.slab.memory_and_metadata();
         restart_metadata
             .into_iter()
             .for_each(|it| it.record_tombstone(head.full_key(memory), Some(tombstone)));

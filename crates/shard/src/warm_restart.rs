@@ -27,11 +27,11 @@ use ringlane_collections::{BlockId, BlockLabel};
 use ringlane_types::request::{ItemRef, Operation, Request, Response};
 use ringlane_types::time::Instant;
 
+mod inventory;
 mod memory;
 mod recovered_items;
 mod recovery;
 mod summary;
-mod survey;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -68,7 +68,7 @@ impl Shard {
             discard(self.slab.memory_mut());
         }
         if outcome.is_err() || !is_wanted {
-            self.begin_anew(limit);
+            self.start_over(limit);
         }
         self.set_memory_limit(limit);
         self.size_reserve();
@@ -95,7 +95,7 @@ impl Shard {
     }
 
     /// Forgets whatever was taken over.
-    fn begin_anew(&mut self, limit: u64) {
+    fn start_over(&mut self, limit: u64) {
         let (page_bytes, pages) = (self.slab.page_bytes(), self.slab.capacity_pages() as usize);
         let (memory, mut restart_metadata) = self.slab.take_memory();
         restart_metadata.reset(page_bytes.ilog2(), pages);

@@ -148,8 +148,12 @@ impl MemoryTerms {
     /// The length of the file; `None` if no file is that long.
     pub fn file_bytes(&self) -> Option<u64> {
         let alignment = MEMORY_ALIGNMENT as u64;
-        let [items, ledger] = self.region_bytes.map(|it| it.checked_next_multiple_of(alignment));
-        items?.checked_add(ledger?)?.checked_mul(self.cores.into())?.checked_add(alignment)
+        let [items, restart_metadata] =
+            self.region_bytes.map(|it| it.checked_next_multiple_of(alignment));
+        items?
+            .checked_add(restart_metadata?)?
+            .checked_mul(self.cores.into())?
+            .checked_add(alignment)
     }
 }
 
@@ -173,8 +177,8 @@ impl MemoryHeader {
         [terms.format, terms.cores, terms.item_bytes_max, terms.databases]
             .into_iter()
             .for_each(|it| out.put_u32(it));
-        let [items, ledger] = terms.region_bytes;
-        [terms.layout, terms.memory_bytes, items, ledger, self.hash_seed]
+        let [items, restart_metadata] = terms.region_bytes;
+        [terms.layout, terms.memory_bytes, items, restart_metadata, self.hash_seed]
             .into_iter()
             .for_each(|it| out.put_u64(it));
         out.put_short(terms.node_id.as_bytes());
@@ -301,15 +305,18 @@ mod tests {
 
     #[test]
     fn another_layout_or_a_clock_that_went_back_has_the_items_stored_anew() {
-        for (node_id, anew) in
+        for (node_id, from_start) in
             [("", Ok(MemoryUse::Reinserted)), ("a", Err(MemoryRefusal::OtherTerms))]
         {
             let old = header(node_id);
             assert_eq!(old.judge(&old.terms, &USUAL), Ok(MemoryUse::InPlace));
-            assert_eq!(old.judge(&MemoryTerms { layout: 0, ..old.terms.clone() }, &USUAL), anew);
+            assert_eq!(
+                old.judge(&MemoryTerms { layout: 0, ..old.terms.clone() }, &USUAL),
+                from_start
+            );
             let earlier =
                 MemoryCircumstances { now: NOW.before(Duration::from_millis(1)), ..USUAL };
-            assert_eq!(old.judge(&old.terms, &earlier), anew);
+            assert_eq!(old.judge(&old.terms, &earlier), from_start);
         }
     }
 

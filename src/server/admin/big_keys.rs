@@ -36,7 +36,7 @@ impl Admin {
     ///
     /// # Errors
     /// The refusal.
-    pub(super) async fn survey(
+    pub(super) async fn big_keys(
         &self,
         BigKeysPage { topic, is_text }: BigKeysPage,
         user: Option<&User>,
@@ -49,12 +49,12 @@ impl Admin {
             self.check_all_keys(user)?;
         }
         let asked = self.node.clock.now();
-        let (mut survey, mut requests) = (BigKeysReport::default(), PrefixCounters::default());
+        let (mut big_keys, mut requests) = (BigKeysReport::default(), PrefixCounters::default());
         loop {
-            let reported = self.collect(StatsRequest::Survey(asked)).await?;
-            let ended: Option<Vec<_>> = reported.into_iter().map(|core| core.survey).collect();
+            let reported = self.collect(StatsRequest::BigKeys(asked)).await?;
+            let ended: Option<Vec<_>> = reported.into_iter().map(|core| core.big_keys).collect();
             if let Some(ended) = ended {
-                break ended.iter().for_each(|core| survey.add(core));
+                break ended.iter().for_each(|core| big_keys.add(core));
             }
         }
         if topic == KeysTopic::Prefixes {
@@ -62,7 +62,7 @@ impl Admin {
             reported.iter().for_each(|core| requests.add(&core.prefixes));
         }
         let is_counting = self.node.knobs().detail;
-        let report = topic.report(&survey, (&requests, is_counting), self.node.clock.now());
+        let report = topic.report(&big_keys, (&requests, is_counting), self.node.clock.now());
         if !is_text {
             return Ok(json_response(report));
         }

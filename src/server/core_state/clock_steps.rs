@@ -45,7 +45,7 @@ impl CoreState {
         self.rate_limiters.rewind(step);
         self.node.quotas.forgive_rates();
         self.sampler = Sampler::default();
-        self.survey = Default::default();
+        self.big_keys = Default::default();
         self.history.rewind(step.as_secs());
     }
 }

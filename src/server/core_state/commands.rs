@@ -109,7 +109,7 @@ enum Gather {
     /// What this writes of the statistics.
     Report(fn(&Snapshot<'_>, &mut DataWriter<'_>)),
     /// What walks over the keys find, asked for at this time.
-    Survey(KeysTopic, Instant),
+    BigKeys(KeysTopic, Instant),
     /// DBSIZE.
     ItemCount(Database),
     /// PUBSUB NUMSUB for these names.
@@ -151,7 +151,7 @@ struct Collected {
     newest: Version,
     stats: Vec<(u32, CoreStats)>,
     prefixes: PrefixCounters,
-    survey: BigKeysReport,
+    big_keys: BigKeysReport,
     subscribers: Vec<usize>,
     is_found: bool,
     reassigned: Option<ReassignOutcome>,
@@ -227,7 +227,7 @@ impl CoreState {
             CommandPlan::AskOne(kind, query) => {
                 self.ask_all(token, sequence, kind, vec![query], mesh);
             }
-            CommandPlan::Survey(topic) => self.begin_big_keys_scan(token, sequence, topic, mesh),
+            CommandPlan::BigKeys(topic) => self.begin_big_keys_scan(token, sequence, topic, mesh),
             CommandPlan::Flush(databases, at) => {
                 connection.input.await_node();
                 self.send_off_flush(ReplyTo { token, sequence }, databases, at, mesh);
@@ -303,7 +303,9 @@ impl CoreState {
             CoreQuery::Prefixes => CoreReply::Prefixes(Box::new(
                 self.engine.response_hooks.prefixes.clone().unwrap_or_default(),
             )),
-            CoreQuery::Survey(at) => CoreReply::Survey(self.survey.ask(&self.engine, at, self.now)),
+            CoreQuery::Survey(at) => {
+                CoreReply::Survey(self.big_keys.ask(&self.engine, at, self.now))
+            }
             CoreQuery::CountPrefixes(on) => {
                 // What has been counted remains visible.
                 self.engine.response_hooks.prefixes.get_or_insert_default().switch(on);
@@ -383,7 +385,7 @@ impl CoreState {
         match reply {
             CoreReply::Done | CoreReply::Survey(None) => {}
             CoreReply::Version(version) => collected.newest = collected.newest.max(version),
-            CoreReply::Survey(Some(survey)) => collected.survey.add(&survey),
+            CoreReply::Survey(Some(big_keys)) => collected.big_keys.add(&big_keys),
             CoreReply::Stats(stats) => collected.stats.push((from, *stats)),
             CoreReply::Prefixes(prefixes) => collected.prefixes.add(&prefixes),
             CoreReply::Found(is_found) => collected.is_found |= is_found,
@@ -435,7 +437,7 @@ impl CoreState {
 
     fn complete_command(&mut self, command: PendingCommand) {
         let PendingCommand { token, sequence, kind, collected, .. } = command;
-        let Collected { mut stats, prefixes, survey, subscribers, is_found, reassigned, .. } =
+        let Collected { mut stats, prefixes, big_keys, subscribers, is_found, reassigned, .. } =
             collected;
         stats.sort_by_key(|(core, _)| *core);
         let cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
@@ -482,8 +484,8 @@ impl CoreState {
                 return self.reply_data(token, sequence, &reply);
             }
             Gather::Report(write) => return self.reply_report(token, sequence, write, &cores),
-            Gather::Survey(topic, _) => {
-                return self.reply_big_keys(token, sequence, topic, (&survey, &prefixes));
+            Gather::BigKeys(topic, _) => {
+                return self.reply_big_keys(token, sequence, topic, (&big_keys, &prefixes));
             }
             Gather::ItemCount(database) => {
                 let mut reply = Vec::new();

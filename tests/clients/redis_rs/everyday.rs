@@ -16,7 +16,7 @@ fn main() -> RedisResult<()> {
     let client = Client::open(&*url)?;
     let (mut first, numbers) = (client.get_connection()?, Vec::from_iter(0..KEYS));
     transaction(&mut first, &mut client.get_connection()?)?;
-    let lasting: Option<String> = if mode == "slots" {
+    let persistent: Option<String> = if mode == "slots" {
         let mut cluster = ClusterClient::new([url])?.get_connection()?;
         let mut pipeline = cluster_pipe();
         numbers.iter().for_each(|&i| _ = pipeline.set(key(i), i).ignore().get(key(i)));
@@ -26,11 +26,11 @@ fn main() -> RedisResult<()> {
         channels(&mut cluster, &mut first)?;
         be_killed(&mut cluster)?;
         // It connects again by itself, to each node that a key leads to.
-        let lasting: Option<String> = cluster.get("lasting")?;
+        let persistent: Option<String> = cluster.get("lasting")?;
         for i in numbers {
-            assert_eq!(cluster.get::<_, Option<usize>>(key(i))?, lasting.is_some().then_some(i));
+            assert_eq!(cluster.get::<_, Option<usize>>(key(i))?, persistent.is_some().then_some(i));
         }
-        lasting
+        persistent
     } else {
         let mut pipeline = redis::pipe();
         numbers.iter().for_each(|&i| _ = pipeline.set(key(i), i).ignore().get(key(i)));
@@ -44,7 +44,7 @@ fn main() -> RedisResult<()> {
         assert!(!first.check_connection());
         client.get_connection()?.get("lasting")?
     };
-    println!("{}", lasting.as_deref().unwrap_or("none"));
+    println!("{}", persistent.as_deref().unwrap_or("none"));
     Ok(())
 }
 

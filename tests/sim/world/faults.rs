@@ -12,8 +12,8 @@ use ringlane_cluster::version::Version;
 use ringlane_types::key::{Database, Databases};
 
 use super::World;
-use crate::agenda::Happening;
 use crate::node::Node;
+use crate::timeline::Happening;
 
 impl World {
     /// Has a node ask for any quorums, possible or not.

@@ -11,8 +11,8 @@ use ringlane_types::key::KeyBuf;
 use ringlane_types::request::{Operation, ReplyLimit, Request};
 
 use super::World;
-use crate::agenda::Happening;
 use crate::node::Reply;
+use crate::timeline::Happening;
 
 /// A request that was asked again with time: its key, and the parts so far, if any has come.
 pub(super) type Following = (KeyBuf, Option<Vec<u8>>);

@@ -15,10 +15,10 @@ use ringlane_types::key::Databases;
 
 use super::World;
 use super::copies::KEYS;
-use crate::agenda::Happening;
 use crate::journal::{Entry, Journal};
 use crate::node::Reply;
 use crate::options::{Options, Sabotage};
+use crate::timeline::Happening;
 use crate::workload::Kind;
 
 /// Nodes that keep their data in real shards, and do not find out by comparisons what they have missed.

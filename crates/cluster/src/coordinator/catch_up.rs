@@ -44,7 +44,7 @@ const REST: Duration = Duration::from_secs(10);
 /// The next step of a catch-up after a reply.
 enum Next {
     Piece,
-    Anew,
+    StartOver,
     /// The source has nothing more.
     Done,
     /// It cannot be stored.
@@ -105,7 +105,7 @@ impl Coordinator {
         }
         if turn.held_version(key) >= record.version && catch_up.stages != Some(Staging::Base) {
             (catch_up.needs_whole, catch_up.stages) = (false, None);
-            return Next::Anew;
+            return Next::StartOver;
         }
         let Some(import) = turn.store.import(key, catch_up.import, content, turn.now) else {
             return Next::Rest;
@@ -121,10 +121,10 @@ impl Coordinator {
             return Next::Done;
         }
         match turn.store.merge_imported(key, import, record, turn.now) {
-            Merged::Stored | Merged::Same => Next::Anew,
+            Merged::Stored | Merged::Same => Next::StartOver,
             // It is flushed here, which the source does not know yet.
             Merged::Older(_) if record.version >= catch_up.lead.version => Next::Done,
-            Merged::Older(_) => Next::Anew,
+            Merged::Older(_) => Next::StartOver,
             Merged::TooLarge | Merged::NoMemory | Merged::Behind => Next::Rest,
         }
     }
@@ -150,13 +150,13 @@ impl Coordinator {
                 Merged::TooLarge | Merged::NoMemory => return Next::Rest,
                 Merged::Behind => {
                     catch_up.needs_whole = true;
-                    return Next::Anew;
+                    return Next::StartOver;
                 }
             }
         }
         // The source may have received more writes since it replied.
         let lacks = catch_up.lead.version > catch_up.asked_for.max(turn.held_version(key));
-        if has_more || lacks { Next::Anew } else { Next::Done }
+        if has_more || lacks { Next::StartOver } else { Next::Done }
     }
 
     /// Sends the next request or ends the catch-up, and notifies the waiters on its key.

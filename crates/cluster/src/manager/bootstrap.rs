@@ -110,7 +110,7 @@ impl Bootstrap {
 impl ClusterManager {
     /// Bootstraps the cluster if this node is the one to do so; otherwise logs the obstacle
     /// periodically.
-    pub(super) fn found_cluster(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+    pub(super) fn bootstrap_cluster(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         if self.consensus.roster().is_some() {
             self.bootstrap = None;
         }
@@ -154,7 +154,7 @@ impl ClusterManager {
                 self.flush(&heritage.flushed, effects);
                 let own =
                     heritage.founders.iter().find(|founder| founder.key == member.key).cloned();
-                Roster::refounded(
+                Roster::restarted_cluster(
                     own.unwrap_or(member),
                     heritage.founders,
                     heritage.lineage,

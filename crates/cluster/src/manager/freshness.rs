@@ -39,7 +39,7 @@ pub(super) struct Freshness {
 
 impl ClusterManager {
     /// Updates the horizon and the recovery metadata. Called every round.
-    pub(super) fn vouch(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+    pub(super) fn advance_watermark(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Some(roster) = self.roster().filter(|_| self.is_in_roster()).cloned() else { return };
         // What this process has loaded or copied began a new life here.
         let aged = now.before(self.settings.hint_age + UNNOTICED_MAX);

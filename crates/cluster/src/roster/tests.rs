@@ -50,13 +50,13 @@ fn what_is_in_effect_or_overtaken_changes_nothing() {
 
 #[test]
 fn a_founding_with_old_data_gives_way_to_one_that_was_made_without_its_founder() {
-    let refounded = |ids: &[&str]| {
+    let restarted_cluster = |ids: &[&str]| {
         let founder = |id: &&str| RosterMember { data: MemberData::BOOTSTRAP, ..member(id, 1) };
-        Roster::refounded(founder(&ids[0]), ids.iter().map(founder).collect(), 7, 1)
+        Roster::restarted_cluster(founder(&ids[0]), ids.iter().map(founder).collect(), 7, 1)
     };
-    let (unheard, serving) = (refounded(&["a", "b", "c"]), refounded(&["b", "c"]));
+    let (unheard, serving) = (restarted_cluster(&["a", "b", "c"]), restarted_cluster(&["b", "c"]));
     assert!(serving.supersedes(&unheard) && !unheard.supersedes(&serving));
-    for continuation in [Roster::initial(member("b", 2), 1), refounded(&["a"])] {
+    for continuation in [Roster::initial(member("b", 2), 1), restarted_cluster(&["a"])] {
         assert!(serving.supersedes(&continuation) && !continuation.supersedes(&serving));
     }
 }

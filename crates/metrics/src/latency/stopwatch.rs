@@ -53,8 +53,8 @@ struct OpenCalls {
     count: u32,
     /// See [`TimedCalls::end`].
     end: u32,
-    /// The call [is a continuation](TimedCalls::is_continuation), and no other call has followed.
-    is_continuation: bool,
+    /// The call [runs alone](TimedCalls::runs_alone), and no other call has followed.
+    runs_alone: bool,
     arrived: u32,
     /// The beginning of the turn in which they were decoded.
     begun: u32,
@@ -166,7 +166,7 @@ impl Stopwatch {
             let is_continued = calls.count == 0 && open.next == NONE;
             let is_same =
                 open.command == calls.command && (open.begun == self.turn || is_continued);
-            open.is_continuation = is_same && calls.is_continuation;
+            open.runs_alone = is_same && calls.runs_alone;
             if is_same {
                 open.count += calls.count;
                 open.end = calls.end;
@@ -184,7 +184,7 @@ impl Stopwatch {
             next: NONE,
             count: calls.count,
             end: calls.end,
-            is_continuation: calls.is_continuation,
+            runs_alone: calls.runs_alone,
             arrived: connection.arrived,
             begun: self.turn,
             were_pending: calls.are_pending,
@@ -202,14 +202,14 @@ impl Stopwatch {
     }
 
     /// Whether the oldest open calls of a connection have their replies. `replied` is the
-    /// pipeline's count of completed requests, and `is_held` returns whether a continuation still
+    /// pipeline's count of completed requests, and `is_held` returns whether a call that runs alone still
     /// blocks the connection.
     #[inline]
     pub fn has_replied(&self, slot: u32, replied: u32, is_held: impl FnOnce() -> bool) -> bool {
         let connection = self.connections.get(slot as usize);
         let open = connection.and_then(|connection| self.open.get(connection.oldest.into()));
         open.is_some_and(|open| {
-            replied.wrapping_sub(open.end) as i32 >= 0 && !(open.is_continuation && is_held())
+            replied.wrapping_sub(open.end) as i32 >= 0 && !(open.runs_alone && is_held())
         })
     }
 

@@ -38,20 +38,22 @@ impl KeysTopic {
     /// counting is enabled.
     pub fn report(
         self,
-        survey: &BigKeysReport,
+        big_keys: &BigKeysReport,
         (requests, is_counting): (&PrefixCounters, bool),
         now: Instant,
     ) -> Value {
         let mut report = json!({
-            "items": survey.all.items,
-            "bytes": survey.all.bytes,
-            "age_ms": now.since(survey.begun.unwrap_or(now)).as_millis() as u64,
+            "items": big_keys.all.items,
+            "bytes": big_keys.all.bytes,
+            "age_ms": now.since(big_keys.begun.unwrap_or(now)).as_millis() as u64,
         });
         match self {
-            Self::BigKeys => report["keys"] = survey.big_keys().into_iter().map(big_key).collect(),
+            Self::BigKeys => {
+                report["keys"] = big_keys.big_keys().into_iter().map(big_key).collect()
+            }
             Self::Prefixes => {
                 report["counts_requests"] = is_counting.into();
-                add_prefixes(survey, requests, &mut report);
+                add_prefixes(big_keys, requests, &mut report);
             }
         }
         report
@@ -69,13 +71,13 @@ fn big_key(big: &BigKey) -> Value {
     })
 }
 
-fn add_prefixes(survey: &BigKeysReport, requests: &PrefixCounters, report: &mut Value) {
-    let by_bytes = first(survey.prefixes.iter().map(|(prefix, usage)| (&**prefix, usage.bytes)));
+fn add_prefixes(big_keys: &BigKeysReport, requests: &PrefixCounters, report: &mut Value) {
+    let by_bytes = first(big_keys.prefixes.iter().map(|(prefix, usage)| (&**prefix, usage.bytes)));
     let mut by_reads = first(requests.all().map(|(prefix, counts)| (prefix, counts.reads.gets)));
     by_reads.retain(|prefix| !by_bytes.contains(prefix));
-    let mut listed = survey.unprefixed.clone();
+    let mut listed = big_keys.unprefixed.clone();
     let rows = by_bytes.into_iter().chain(by_reads).map(|prefix| {
-        let usage = survey.prefixes.get(prefix).cloned().unwrap_or_default();
+        let usage = big_keys.prefixes.get(prefix).cloned().unwrap_or_default();
         listed.add(&usage);
         let mut row = usage_of(&usage);
         row["prefix"] = url_encoded(prefix).into();
@@ -92,8 +94,8 @@ fn add_prefixes(survey: &BigKeysReport, requests: &PrefixCounters, report: &mut 
         row
     });
     report["prefixes"] = rows.collect();
-    report["unprefixed"] = usage_of(&survey.unprefixed);
-    let Usage { items, bytes } = survey.all;
+    report["unprefixed"] = usage_of(&big_keys.unprefixed);
+    let Usage { items, bytes } = big_keys.all;
     report["others"] = json!({ "items": items - listed.items, "bytes": bytes - listed.bytes });
 }
 

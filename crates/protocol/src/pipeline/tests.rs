@@ -89,17 +89,18 @@ fn a_full_turn_of_the_queue_keeps_order_and_room() {
 #[test]
 fn early_answers_come_into_room_that_earlier_ones_had() {
     let (mut pipeline, mut out) = (Pipeline::default(), Vec::new());
-    let mut rooms = Vec::new();
+    let mut capacities = Vec::new();
     for _ in 0..3 {
         let numbers: Vec<_> = (0..30).map(|i| wait(&mut pipeline, &format!("get {i}"))).collect();
         numbers.iter().rev().for_each(|&number| complete(&mut pipeline, number, &mut out));
         assert!(pipeline.is_empty());
         let spare = pipeline.spare.as_ref().expect("early answers were in them");
-        rooms.push(spare.buffers.iter().map(|capacity| capacity.as_ptr()).collect::<BTreeSet<_>>());
+        capacities
+            .push(spare.buffers.iter().map(|capacity| capacity.as_ptr()).collect::<BTreeSet<_>>());
     }
     assert_eq!(out, b"END\r\n".repeat(90));
-    assert_eq!(rooms[0].len(), 29, "the first is never early");
-    assert_eq!(rooms[0], rooms[2]);
+    assert_eq!(capacities[0].len(), 29, "the first is never early");
+    assert_eq!(capacities[0], capacities[2]);
 }
 
 const REQUESTS_MAX: usize = 1024;
@@ -143,13 +144,16 @@ fn long_answers_let_few_requests_go_and_short_ones_many() {
     assert_eq!(capacity(&pipeline), 51);
     hit(&mut pipeline, number, 100_000, &mut out);
     assert_eq!(capacity(&pipeline), 6);
-    let mut rooms = Vec::new();
+    let mut capacities = Vec::new();
     for _ in 0..1000 {
         let (number, _) = read(&mut pipeline, "short");
         hit(&mut pipeline, number, 10, &mut out);
-        rooms.push(capacity(&pipeline));
+        capacities.push(capacity(&pipeline));
     }
-    assert!(rooms.is_sorted() && *rooms.last().unwrap() == REQUESTS_MAX, "{rooms:?}");
+    assert!(
+        capacities.is_sorted() && *capacities.last().unwrap() == REQUESTS_MAX,
+        "{capacities:?}"
+    );
     let (number, _) = read(&mut pipeline, "huge");
     hit(&mut pipeline, number, 1 << 20, &mut out);
     assert_eq!(capacity(&pipeline), 2, "one, and one that is on its way with it");
@@ -158,12 +162,12 @@ fn long_answers_let_few_requests_go_and_short_ones_many() {
 #[test]
 fn allowances_together_stay_within_the_bound_and_the_first_comes_on_top() {
     let mut pipeline = Pipeline::default();
-    let mut allowances = Vec::new();
+    let mut reply_limits = Vec::new();
     while pipeline.capacity(REQUESTS_MAX, BYTES_MAX) > 0 {
-        allowances.push(read(&mut pipeline, "k").1.bytes as usize);
+        reply_limits.push(read(&mut pipeline, "k").1.bytes as usize);
     }
-    assert_eq!(allowances[0], BYTES_MAX);
-    let others: usize = allowances[1..].iter().sum();
+    assert_eq!(reply_limits[0], BYTES_MAX);
+    let others: usize = reply_limits[1..].iter().sum();
     assert!(others <= BYTES_MAX && others > BYTES_MAX / 2, "{others}");
     assert_eq!(pipeline.bytes_reserved(), BYTES_MAX + others);
 }

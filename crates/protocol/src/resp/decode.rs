@@ -295,7 +295,7 @@ impl RespDecoder {
             return self.drop_options(input, context);
         }
         if self.facts.has(Facts::CLIENT_FLAGS) {
-            self.next_by_habit(input, context)
+            self.next_with_flags(input, context)
         } else {
             self.next_usual(input, context)
         }

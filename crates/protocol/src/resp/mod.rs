@@ -111,7 +111,7 @@ impl RespForm {
 
     /// The same form with the reply suppressed.
     #[must_use]
-    pub(crate) fn awaiting_reply(self) -> Self {
+    pub(crate) fn without_reply(self) -> Self {
         Self { list: NO_REPLY, ..self }
     }
 

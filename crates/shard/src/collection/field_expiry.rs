@@ -23,7 +23,7 @@ use ringlane_types::time::Instant;
 use ringlane_types::{PackedForm, ValueType};
 
 /// Maximum number of hashes in the schedule, which then takes about 2 MiB.
-const AGENDA_MAX: usize = if cfg!(test) { 64 } else { 1 << 15 };
+const SCHEDULE_MAX: usize = if cfg!(test) { 64 } else { 1 << 15 };
 /// Items that the walk looks at in a slice.
 const WALKED_ITEMS: usize = 64;
 /// What a slice of sweeps may count as, in items that are moved, and what each hash counts besides its blocks.
@@ -37,7 +37,7 @@ const REPLICA_DELAY: Duration = Duration::from_secs(1);
 /// What the shard keeps for fields that expire.
 pub(crate) struct FieldExpiry {
     /// When hashes are due, with the bits of their keys' hashes, and the other way round.
-    agenda: BTreeSet<(Instant, u64)>,
+    schedule: BTreeSet<(Instant, u64)>,
     due: HashMap<u64, Instant>,
     /// The earliest due time of a hash that may be missing from the schedule.
     horizon: Option<Instant>,
@@ -50,8 +50,8 @@ pub(crate) struct FieldExpiry {
 impl Default for FieldExpiry {
     /// The memory may come from another process, so a walk is due.
     fn default() -> Self {
-        let (agenda, due, timed_call) = Default::default();
-        Self { agenda, due, horizon: Some(Instant::default()), cursor: None, timed_call }
+        let (schedule, due, timed_call) = Default::default();
+        Self { schedule, due, horizon: Some(Instant::default()), cursor: None, timed_call }
     }
 }
 
@@ -63,11 +63,11 @@ impl FieldExpiry {
             return;
         }
         if let Some(later) = self.due.insert(bits, at) {
-            self.agenda.remove(&(later, bits));
+            self.schedule.remove(&(later, bits));
         }
-        self.agenda.insert((at, bits));
-        if self.agenda.len() > AGENDA_MAX
-            && let Some((at, bits)) = self.agenda.pop_last()
+        self.schedule.insert((at, bits));
+        if self.schedule.len() > SCHEDULE_MAX
+            && let Some((at, bits)) = self.schedule.pop_last()
         {
             self.due.remove(&bits);
             self.horizon = Some(self.horizon.map_or(at, |horizon| horizon.min(at)));
@@ -75,8 +75,8 @@ impl FieldExpiry {
     }
 
     fn take_due(&mut self, now: Instant) -> Option<KeyHash> {
-        self.agenda.first().filter(|(at, _)| *at <= now)?;
-        let (_, bits) = self.agenda.pop_first()?;
+        self.schedule.first().filter(|(at, _)| *at <= now)?;
+        let (_, bits) = self.schedule.pop_first()?;
         self.due.remove(&bits);
         Some(KeyHash::from_bits(bits))
     }

@@ -32,7 +32,7 @@ pub(crate) struct Replication {
     /// Whether the last command has changed its collection.
     has_changed: bool,
     /// Whether it has found none.
-    has_begun_anew: bool,
+    has_started_over: bool,
     /// While the log is replayed: the versions that it has given to collections.
     pub(crate) replayed: HashMap<KeyHash, u64>,
 }
@@ -40,8 +40,8 @@ pub(crate) struct Replication {
 impl Replication {
     /// Notes what the last command has done.
     #[inline]
-    pub(super) fn record_call(&mut self, has_changed: bool, has_begun_anew: bool) {
-        (self.has_changed, self.has_begun_anew) = (has_changed, has_begun_anew);
+    pub(super) fn record_call(&mut self, has_changed: bool, has_started_over: bool) {
+        (self.has_changed, self.has_started_over) = (has_changed, has_started_over);
     }
 
     /// Whether an export must be notified before a block changes.
@@ -84,8 +84,8 @@ impl Shard {
     /// Whether that command found no collection. A collection may have existed just before: it may
     /// have been evicted to free memory for the command, or been a hash whose fields had all
     /// expired.
-    pub fn has_begun_anew(&self) -> bool {
-        self.collections.replication.has_begun_anew
+    pub fn has_started_over(&self) -> bool {
+        self.collections.replication.has_started_over
     }
 
     /// Like [`Shard::put_record`] for a collection whose packed form is the value of `live`. One that is not

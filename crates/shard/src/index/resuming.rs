@@ -48,7 +48,7 @@ impl Index {
 
     /// Shows all items and counts them. Returns the overflow lines that are not in use; `None` if a chain is broken or
     /// `visit` refuses an item.
-    pub(crate) fn survey(
+    pub(crate) fn inventory(
         &mut self,
         memory: &[u8],
         mut visit: impl FnMut(ItemRef) -> Option<()>,
@@ -80,7 +80,7 @@ impl Index {
         Some(self.overflow_pages.iter().flat_map(lines_of).collect())
     }
 
-    /// Takes the lines that [`Index::survey`] has returned.
+    /// Takes the lines that [`Index::inventory`] has returned.
     pub(crate) fn free_lines(&mut self, memory: &mut [u8], lines: &[usize]) {
         lines.iter().for_each(|line| self.free_overflow(memory, *line));
     }

@@ -43,7 +43,7 @@ impl Slab {
     }
 
     /// Returns the slab's memory and, for writing, its restart metadata.
-    pub(crate) fn memory_and_ledger(&mut self) -> (&[u8], Option<&mut RestartMetadata>) {
+    pub(crate) fn memory_and_metadata(&mut self) -> (&[u8], Option<&mut RestartMetadata>) {
         (&self.memory, self.restart_metadata.as_deref_mut())
     }
 

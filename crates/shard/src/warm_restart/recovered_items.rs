@@ -3,8 +3,8 @@
 
 use std::rc::Rc;
 
+use super::inventory::{ChunkSet, look_ahead, sound_head};
 use super::memory::{MemoryLoss, PersistentMemory};
-use super::survey::{ChunkSet, look_ahead, sound_head};
 use crate::item::{self, Head, Kind};
 use crate::restart_metadata::{PageRole, Word};
 use crate::slab::Slab;
@@ -43,7 +43,7 @@ impl RecoveredItems {
         let mut shard = Shard::new(&ShardConfig::tiny(), Rc::new(HashSecret::of_seed(0)), 0, 1);
         shard.frequency_mask = memory.restart_metadata.get(Word::FrequencyMask) as u32;
         shard.slab = Slab::persistent(MEMORY_BYTES_MIN, memory.items, memory.restart_metadata);
-        let (live, _) = shard.survey().ok_or(MemoryLoss::Damaged)?;
+        let (live, _) = shard.inventory().ok_or(MemoryLoss::Damaged)?;
         let remains = Self { shard, live };
         let (mut items, mut chained) = (0, 0);
         for head in (0..remains.live.page_count()).flat_map(|page| remains.heads(page)) {

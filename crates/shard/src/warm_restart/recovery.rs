@@ -5,7 +5,7 @@
 //! indexed item refers to is free, whatever it holds. This releases the staged values and pins of
 //! the old process's connections.
 
-use super::survey::{ChunkSet, look_ahead, sound_head};
+use super::inventory::{ChunkSet, look_ahead, sound_head};
 use crate::Shard;
 use crate::item::{self, HAS_TTL, Head, Kind};
 use crate::slab::PageUse;
@@ -13,7 +13,7 @@ use crate::slab::PageUse;
 impl Shard {
     /// Takes over a memory without a summary. `None` if it is damaged.
     pub(super) fn recover(&mut self) -> Option<()> {
-        let (live, lines) = self.survey()?;
+        let (live, lines) = self.inventory()?;
         self.index.free_lines(self.slab.memory_mut(), &lines);
         let mut chained = 0;
         let uses = (0..live.page_count()).map(|page| self.recover_page(&live, page, &mut chained));

@@ -4,7 +4,7 @@
 //! both directions in the TTL wheel. Each free chunk must link to another free chunk. Values have
 //! no checksums, so their bytes are not checked.
 
-use super::survey::sound_head;
+use super::inventory::sound_head;
 use crate::Shard;
 use crate::item::{self, HAS_TTL, Kind};
 use crate::restart_metadata::Word;

@@ -36,7 +36,7 @@ impl CoreState {
     ) {
         let mut queries = vec![CoreQuery::Survey(self.now)];
         queries.extend((topic == KeysTopic::Prefixes).then_some(CoreQuery::Prefixes));
-        self.ask_all(token, sequence, Gather::Survey(topic, self.now), queries, mesh);
+        self.ask_all(token, sequence, Gather::BigKeys(topic, self.now), queries, mesh);
     }
 
     /// Asks a core whose walk has not ended again. False if the client has left.
@@ -46,7 +46,7 @@ impl CoreState {
         number: u32,
         mesh: &mut Mesh,
     ) -> bool {
-        let PendingCommand { token, kind: Gather::Survey(_, asked), .. } =
+        let PendingCommand { token, kind: Gather::BigKeys(_, asked), .. } =
             self.node_commands.pending[number as usize]
         else {
             unreachable!("no other command asks for a survey")
@@ -63,10 +63,10 @@ impl CoreState {
         token: Token,
         sequence: u32,
         topic: KeysTopic,
-        (survey, requests): (&BigKeysReport, &PrefixCounters),
+        (big_keys, requests): (&BigKeysReport, &PrefixCounters),
     ) {
         let is_counting = self.node.knobs().detail;
-        let report = topic.report(survey, (requests, is_counting), self.now);
+        let report = topic.report(big_keys, (requests, is_counting), self.now);
         self.finish(token, sequence, &|reply_context, mut out| {
             tree::render(&report, &mut |name, value| {
                 let (name, value) = (name.to_string(), value.to_string());

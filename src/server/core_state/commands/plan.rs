@@ -46,7 +46,7 @@ pub(super) enum CommandPlan {
     /// Every core's reply to this command.
     AskOne(Gather, CoreQuery),
     /// What walks over the keys of all cores find.
-    Survey(KeysTopic),
+    BigKeys(KeysTopic),
     /// A flush of these databases, which no transaction finds half done.
     Flush(Databases, Instant),
     /// That the keys of two databases change places.
@@ -316,7 +316,7 @@ impl CoreState {
             }
             Topic::DetailDump => CommandPlan::Ask(Gather::Prefixes, &[|| CoreQuery::Prefixes]),
             Topic::Keys(_) if !dump_allowed => CommandPlan::Reply(AdminReply::CacheDumpNotAllowed),
-            Topic::Keys(topic) => CommandPlan::Survey(topic),
+            Topic::Keys(topic) => CommandPlan::BigKeys(topic),
             Topic::Connections => CommandPlan::ListConnections,
             _ => CommandPlan::Ask(Gather::Stats(topic), &[|| CoreQuery::Stats]),
         }

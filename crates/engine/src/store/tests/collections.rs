@@ -190,11 +190,11 @@ fn a_write_to_a_hash_whose_fields_have_all_expired_begins_anew() {
     let mut bench = bench(1);
     bench.add(nth(1), KeyCommand::HSet, 0..2);
     bench.call(nth(2), KeyCommand::HExpire, &["1", "FIELDS", "1", "0.5"]);
-    assert!(!bench.store().has_begun_anew());
+    assert!(!bench.store().has_started_over());
     bench.now = START.after(seconds(2));
     assert!(bench.read("k").unwrap().get().is_collection());
     bench.add(nth(3), KeyCommand::HSet, 0..1000);
-    assert!(bench.store().has_begun_anew());
+    assert!(bench.store().has_started_over());
 }
 
 #[test]

@@ -259,7 +259,7 @@ fn next_step<'b>(
 ) -> Step<'b> {
     let step = resp(&mut session.decoder).next_collected(commands, context);
     // What waits for others is written elsewhere.
-    if form.has_reply() { step } else { step.awaiting_reply() }
+    if form.has_reply() { step } else { step.without_reply() }
 }
 
 /// Hands a command to the node, as if it had just arrived. It borrows from the turn, not from the connection.

@@ -192,7 +192,7 @@ impl Engine {
                     host.end(here, runner);
                 }
                 Err(pending) => {
-                    let mut transaction = self.continuation_transaction(context, outbox);
+                    let mut transaction = self.script_transaction(context, outbox);
                     let program = Box::new(ScriptProgram::of(Arc::clone(&host), here, runner));
                     self.plan_program(
                         &mut transaction,
@@ -219,7 +219,7 @@ impl Engine {
         context: &Context<'_>,
         outbox: &mut impl Outbox,
     ) -> Stage {
-        let mut transaction = self.continuation_transaction(context, outbox);
+        let mut transaction = self.script_transaction(context, outbox);
         let planned_bytes = super::PLANNED_TIMES * call.arguments.0.len();
         if planned_bytes > super::CAPACITY_BYTES && !outbox.admits(planned_bytes) {
             transaction.fail(super::NO_CONNECTION_MEMORY);
@@ -265,11 +265,7 @@ impl Engine {
             && !self.shard.snapshot_awaits_commit()
     }
 
-    fn continuation_transaction(
-        &self,
-        context: &Context<'_>,
-        outbox: &impl Outbox,
-    ) -> Box<Transaction> {
+    fn script_transaction(&self, context: &Context<'_>, outbox: &impl Outbox) -> Box<Transaction> {
         let mut transaction = Box::new(Transaction::new(outbox.requester(0), false));
         transaction.capacity_max = super::reply_bytes_max(context);
         transaction
@@ -406,7 +402,7 @@ impl Engine {
         while !messages.is_empty() {
             let database = resp(&mut session.decoder).database();
             let mut decoder = RespDecoder::of_script(session.user.clone(), database);
-            let mut step = decoder.next_collected(messages, context).awaiting_reply();
+            let mut step = decoder.next_collected(messages, context).without_reply();
             let Step::Channel {
                 consumed,
                 command: command @ ChannelCommand::Publish { .. },

@@ -6,14 +6,11 @@ const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 
 /// Has connection 0 make `count` calls in a turn that begins at `micros`.
 fn call(watch: &mut Stopwatch, micros: u32, command: RespCommand, count: u32, end: u32) {
-    let is_continuation = command == RespCommand::Exec;
+    let runs_alone = command == RespCommand::Exec;
     let command = CommandId::of(&ReplyForm::Resp(RespForm::new(command, false)));
     watch.begin_turn(micros);
     watch.arrive(0, 20);
-    watch.start(
-        0,
-        &TimedCalls { command, count, key: b"key", end, are_pending: true, is_continuation },
-    );
+    watch.start(0, &TimedCalls { command, count, key: b"key", end, are_pending: true, runs_alone });
 }
 
 fn send(watch: &mut Stopwatch, micros: u32, replied: u32) {
@@ -93,7 +90,7 @@ fn a_slow_call_tells_where_its_time_went() {
         key: &[b'k'; 70],
         end: 2,
         are_pending: true,
-        is_continuation: false,
+        runs_alone: false,
     };
     let mut stop = |slow_micros| {
         watch.begin_turn(100);

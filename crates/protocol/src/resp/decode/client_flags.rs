@@ -81,7 +81,11 @@ impl RespDecoder {
 
     /// Takes the next step of a client that has chosen something.
     #[cold]
-    pub(super) fn next_by_habit<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+    pub(super) fn next_with_flags<'b>(
+        &mut self,
+        input: &'b [u8],
+        context: &Context<'b>,
+    ) -> Step<'b> {
         let mut step = self.next_usual(input, context);
         let ClientFlags { replies, leaves_no_trace, is_relaxed, .. } = self.client_flags();
         if is_relaxed
@@ -107,7 +111,7 @@ impl RespDecoder {
         if replies == ReplyMode::NotNext && is_over {
             self.set_client_flags(ClientFlags { replies: ReplyMode::All, ..self.client_flags() });
         }
-        step.awaiting_reply()
+        step.without_reply()
     }
 }
 

@@ -134,9 +134,9 @@ impl Shard {
     }
 
     /// Finds the chunks of all items and of their pieces, and makes the chains. Also returns the unused overflow lines.
-    pub(super) fn survey(&mut self) -> Option<(ChunkSet, Vec<usize>)> {
+    pub(super) fn inventory(&mut self) -> Option<(ChunkSet, Vec<usize>)> {
         let mut live = self.read_roots()?;
-        let lines = self.index.survey(self.slab.memory(), |item| live.insert(item))?;
+        let lines = self.index.inventory(self.slab.memory(), |item| live.insert(item))?;
         let pieces = self.gather_chains(&live, |bit| live.has_bit(bit))?;
         pieces.into_iter().try_for_each(|(_, piece)| live.insert(piece))?;
         Some((live, lines))
