@@ -1,7 +1,5 @@
 //! Checks the compact protocol's specification against the code. Client and server must encode and
 //! decode every test vector, and the tables of commands, statuses and HELLO tags must match.
-//!
-//! Longer than 600 lines: one case per example of the document.
 
 use bumpalo::Bump;
 use ringlane_protocol::compact::client::{EntryWriter, Frame, ResponseFrame as Received};

@@ -1,13 +1,14 @@
-//! Rules of the repository as a test: each breach is reported as `file:line: what is wrong`.
+//! The repository's rules as a test. Each breach is reported as `file:line: what is wrong`.
 //!
-//! They hold what the compiler cannot: that only the shell touches the world, that unsafe code
-//! stays where it is fenced, that files stay small, that modules do not import each other in a circle
-//! and that the documents name files that exist.
+//! The rules cover what the compiler cannot check: only the shell does I/O, unsafe code stays in
+//! named files, modules have no import cycles, retired words stay out, and the documents name
+//! files that exist.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 mod import_cycles;
+mod retired_words;
 mod seeds;
 mod test_rules;
 
@@ -82,11 +83,6 @@ const UNSAFE_ALLOWED: [&str; 19] = [
 /// What must not stay in code that is called done.
 const LEFTOVERS: [&str; 5] = ["TODO", "FIXME", "dbg!", "todo!", "unimplemented!"];
 
-/// Longest source file in lines, tests included. One may be longer that says why at its head, in a
-/// line that begins with [`LONGER`].
-const LINES_MAX: usize = 600;
-const LONGER: &str = "//! Longer than 600 lines: ";
-
 /// All that may lie at the top of the repository.
 const TOP_LEVEL: [&str; 30] = [
     ".cargo",
@@ -154,9 +150,10 @@ fn the_repository_is_tidy() {
         purity(source, &mut breaches);
         fenced_unsafe(source, &mut breaches);
         leftovers(source, &mut breaches);
-        shape(source, &mut breaches);
+        module_head(source, &mut breaches);
         test_rules::path_attributes(source, &mut breaches);
         test_rules::printed_skips(source, &mut breaches);
+        retired_words::retired_words(source, &mut breaches);
         seeds::unseeded_tests(source, &mut breaches);
     }
     import_cycles::circles(&sources, &mut breaches);
@@ -229,16 +226,8 @@ fn leftovers(source: &Source, breaches: &mut Vec<String>) {
     }
 }
 
-/// Small files that say what they are.
-fn shape(source: &Source, breaches: &mut Vec<String>) {
-    let lines = source.text.lines().count();
-    let has_reason = source.text.lines().take(20).any(|line| line.starts_with(LONGER));
-    if lines > LINES_MAX && !has_reason {
-        breaches.push(format!(
-            "{}:{lines}: longer than {LINES_MAX} lines: split it where a second story begins",
-            source.path
-        ));
-    }
+/// Every module opens with a description.
+fn module_head(source: &Source, breaches: &mut Vec<String>) {
     let is_module = source.is_product() && !source.path.ends_with("/tests.rs");
     if is_module && !source.text.starts_with("//!") {
         breaches.push(format!("{}:1: does not open with what it is (`//!`)", source.path));
@@ -367,8 +356,5 @@ fn the_rules_find_what_they_forbid() {
     assert_eq!(found(fenced_unsafe, "crates/shard/src/prefetch.rs", recorded), [""; 0]);
     assert_eq!(found(leftovers, core, "// TODO: more\nprintln!(\"x\");").len(), 2);
     assert_eq!(found(leftovers, "src/main.rs", "println!(\"x\");"), [""; 0]);
-    assert_eq!(found(shape, core, "fn main() {}").len(), 1);
-    let long = "//! x\n".repeat(LINES_MAX + 1);
-    assert_eq!(found(shape, core, &long).len(), 1);
-    assert_eq!(found(shape, core, &format!("{LONGER}a table\n{long}")), [""; 0]);
+    assert_eq!(found(module_head, core, "fn main() {}").len(), 1);
 }

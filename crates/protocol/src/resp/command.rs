@@ -8,8 +8,6 @@
 //! A subcommand such as `CLIENT|KILL` has its own row, since its keys, arity and required
 //! permissions differ from those of its siblings. The row of the parent command only records that
 //! subcommands exist.
-//!
-//! Longer than 600 lines: a row for each command, in one place.
 
 use crate::categories::SCRIPTING;
 use crate::categories::{
