@@ -1,22 +1,25 @@
-//! Instructions per request on the hot path, counted by callgrind and compared with a baseline.
+//! Counts the instructions per request on the hot path with callgrind and compares them with a
+//! baseline.
 //!
-//! Time on a shared machine is noise; instructions are the same on every run of the same program.
-//! Each scenario runs twice under valgrind, once with half of the repetitions: the difference is
-//! what the repetitions cost, without start, filling and input. Refused: toggling the collection by
-//! function names (what is inlined has no name) and a crate with a runner that must be installed
-//! in the same version. The engine is instantiated once, for one kind of output and of outbox: beside
-//! another one it would be inlined differently.
+//! Timings on a shared machine are noisy, but instruction counts are the same on every run of the
+//! same program. Each scenario runs twice under valgrind, once with half of the repetitions. The
+//! difference is the cost of the repetitions, without startup, filling and input. The engine is
+//! instantiated once, for one output type and one outbox type, because a second instantiation would
+//! change its inlining.
+//!
+//! Rejected alternative: toggling collection by function name (inlined code has no name), or a
+//! crate whose runner must be installed in the same version.
 //!
 //! ```text
 //! cargo bench --bench instructions                 compare, exit code 1 beyond the tolerance
 //! cargo bench --bench instructions -- get          only scenarios whose name contains this
-//! cargo bench --bench instructions -- --renew      write benches/instructions.baseline anew
+//! cargo bench --bench instructions -- --renew      rewrite benches/instructions.baseline
 //! callgrind_annotate target/instructions/NAME.out  where a scenario's instructions are
 //! ```
 //!
-//! Counts depend on compiler, C library and CPU features, so the baseline names them; on another
-//! host the counts are printed and not judged. `cargo test --bench instructions` runs each scenario
-//! once, without valgrind.
+//! Counts depend on the compiler, the C library and CPU features, so the baseline names these. On
+//! another host the counts are printed but not checked. `cargo test --bench instructions` runs each
+//! scenario once, without valgrind.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -57,7 +60,7 @@ struct Scenario {
     eviction: Eviction,
     /// Cores of the node, 1 or 2. What the second one does counts, too.
     cores: u32,
-    /// Bytes of one answer.
+    /// Length of one reply in bytes.
     reply_bytes: usize,
 }
 
@@ -146,7 +149,7 @@ impl Scenario {
         REQUESTS / keys
     }
 
-    /// Prepares for the longer run and feeds `repetitions` inputs, all of which are answered.
+    /// Prepares for the longer run and feeds `repetitions` inputs, each of which gets a reply.
     fn run(&self, repetitions: usize) {
         let (memory_bytes, eviction) = (self.memory_bytes, self.eviction);
         let shard = ShardConfig { memory_bytes, eviction, ..ShardConfig::tiny() };

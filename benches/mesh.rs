@@ -1,5 +1,7 @@
-//! Core to core: requests travel to the owner of their keys and answers back, on one thread, so
-//! that it shows the cost of encoding, rings and execution and not that of cache lines in flight.
+//! Benchmarks the round trip of requests and responses through the mesh, the queues between cores.
+//!
+//! Both cores run on one thread, so the result is the cost of encoding, ring buffers and execution,
+//! without cache-line transfers.
 
 use std::fs::File;
 
@@ -17,14 +19,15 @@ use support::{NOW, Node, Random, get_of, key, set_of, value};
 
 const ITEMS: u64 = 10_000;
 
-/// Two cores; the bells are never rung, since nobody says that it sleeps.
+/// Builds the meshes of two cores. The doorbells never ring, because neither core announces that it
+/// sleeps.
 fn pair() -> [Mesh; 2] {
     let bell = || Doorbell::new(File::open("/dev/null").expect("/dev/null opens").into());
     let (meshes, _) = mesh::build(2, 256 << 10, [bell(), bell(), bell()].into());
     meshes.try_into().ok().expect("two cores have two meshes")
 }
 
-/// Hands `requests` to core 1 and takes its answers; returns how many were right.
+/// Sends `requests` to core 1 and collects the responses. Returns the number of correct responses.
 fn round_trip<'b>(
     [asking, owning]: &mut [Mesh; 2],
     node: &mut Node,

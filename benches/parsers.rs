@@ -1,4 +1,5 @@
-//! Bytes to requests: 64 pipelined requests of every protocol, and one multiget of 50 keys.
+//! Benchmarks request decoding: 64 pipelined requests of every protocol, and one multiget of 50
+//! keys.
 
 use std::hint::black_box;
 

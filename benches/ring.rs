@@ -1,4 +1,5 @@
-//! The hash circle: placing a key, finding its owner and its replicas, building the circle anew.
+//! Benchmarks the consistent-hash ring: placing a key, finding its owner and replicas, and
+//! rebuilding the ring.
 
 use std::hint::black_box;
 

@@ -1,7 +1,7 @@
-//! One core's items: reads and writes within the CPU's cache and far beyond it, eviction, growth.
+//! Benchmarks one shard: reads and writes within and far beyond the CPU cache, eviction and growth.
 //!
-//! `get` and `set` ask one key after the other; `engine get` takes the same keys as the server
-//! does, in batches whose cache lines are asked for ahead.
+//! `get` and `set` access one key at a time. `engine get` reads the same keys as the server does,
+//! in batches whose cache lines are prefetched.
 
 use std::hint::black_box;
 

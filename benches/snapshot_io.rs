@@ -1,8 +1,10 @@
-//! Direct writes of a snapshot's batches through glommio, beside those of a plain thread: their rate, and the CPU of
-//! the thread that makes them and of the whole process, in which the kernel has workers for io_uring.
+//! Benchmarks direct writes of snapshot batches through glommio against those of a plain thread.
+//!
+//! The results are the write rate and the CPU time of both the writing thread and the whole
+//! process, which includes the kernel's io_uring workers.
 //!
 //! ```text
-//! cargo bench --bench snapshot_io        a GiB in each way, to target/tmp
+//! cargo bench --bench snapshot_io        1 GiB with each method, to target/tmp
 //! ```
 //!
 //! `cargo test --bench snapshot_io` writes a few batches.

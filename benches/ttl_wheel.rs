@@ -1,4 +1,5 @@
-//! Deadlines: what they add to a write, what refreshing one costs, and how fast expired items go.
+//! Benchmarks TTLs: their extra cost on a write, the cost of refreshing one, and the rate at which
+//! expired items are removed.
 
 use std::time::Duration;
 

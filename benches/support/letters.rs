@@ -1,4 +1,4 @@
-//! Messages between two cores on one thread, which lie one behind the other as in the mesh.
+//! A buffer for messages between two cores on one thread, stored back to back as in the mesh.
 
 use ringlane_cluster::link::Peer;
 use ringlane_engine::Outbox;
@@ -8,7 +8,7 @@ use ringlane_types::request::{Consistency, Request};
 
 /// Bytes before each message: its length, and the number of its request in the pipeline.
 const HEAD_BYTES: usize = 8;
-/// Room for all messages that are not yet taken.
+/// Capacity for all messages that have not been consumed yet.
 const CAPACITY_BYTES: usize = 256 << 10;
 
 /// Messages that have not been taken.

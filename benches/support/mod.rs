@@ -1,5 +1,5 @@
-//! What the benchmarks share: keys, values and requests that are the same on every run, and one
-//! core's engine with a connection that is no socket.
+//! Shared benchmark fixtures: deterministic keys, values and requests, and one core's engine with a
+//! socketless connection.
 
 #![allow(dead_code, reason = "each benchmark uses its part")]
 
@@ -263,7 +263,7 @@ impl Node {
         self.session = Session::default();
     }
 
-    /// Feeds whole requests as a turn of the server would, and returns their answers.
+    /// Feeds complete requests as one turn of the server would, and returns their replies.
     #[inline(never)]
     pub fn feed(&mut self, input: &[u8]) -> &[u8] {
         self.scratch.reset();
@@ -286,7 +286,7 @@ impl Node {
         &self.out.0
     }
 
-    /// Lets the second core answer what was sent to it, and takes its answers.
+    /// Lets the second core execute the requests sent to it, and collects the responses.
     fn exchange(&mut self) {
         let second = self.second.as_mut().expect("somebody was asked");
         let mut requests = self.requests.iter();
@@ -306,7 +306,7 @@ impl Node {
         }
         self.requests.clear();
         for (sequence, message) in self.replies.iter() {
-            // By reference: moving an answer out of its result would cost more than decoding it.
+            // By reference: moving a response out of its `Result` would cost more than decoding it.
             let Ok(response) = &codec::decode_response(message) else { panic!("encoded above") };
             let completion = Completion::Response(response);
             let failure = self.session.pipeline.complete(sequence, completion, NOW, &mut self.out);
@@ -316,7 +316,7 @@ impl Node {
     }
 }
 
-/// Answers, copied.
+/// A copy of the replies.
 struct Out(Vec<u8>);
 
 impl Output for Out {

@@ -1,6 +1,6 @@
 #![no_main]
-//! Bytes as messages between cores: what is accepted means one thing, however often it is passed
-//! on.
+//! Fuzzes the codec of messages between cores: a message that decodes must survive re-encoding
+//! unchanged.
 
 use libfuzzer_sys::fuzz_target;
 use ringlane_types::codec::{

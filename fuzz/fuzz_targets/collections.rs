@@ -1,5 +1,5 @@
 #![no_main]
-//! Bytes as commands on lists, sets, hashes and sorted sets, performed on a shard and on naive ones.
+//! Fuzzes list, set, hash and sorted-set commands by comparing a shard with naive collections.
 
 use libfuzzer_sys::fuzz_target;
 

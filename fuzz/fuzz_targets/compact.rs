@@ -1,5 +1,5 @@
 #![no_main]
-//! Bytes to the compact decoder, whole and in pieces.
+//! Fuzzes the compact protocol's decoder with whole and split input.
 
 use libfuzzer_sys::fuzz_target;
 use ringlane_protocol::Decoder;

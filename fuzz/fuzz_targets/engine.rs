@@ -1,5 +1,5 @@
 #![no_main]
-//! A client's bytes, of any protocol, to one core and to two, whole and in pieces.
+//! Fuzzes the engine with client input of any protocol, whole and split, on one core and on two.
 
 use libfuzzer_sys::fuzz_target;
 

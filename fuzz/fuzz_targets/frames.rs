@@ -1,5 +1,5 @@
 #![no_main]
-//! What nodes send each other: handshakes, frames, messages, gossip.
+//! Fuzzes the traffic between nodes: handshakes, frames, messages and gossip.
 
 use libfuzzer_sys::fuzz_target;
 

@@ -1,6 +1,6 @@
 #![no_main]
-//! Bytes to the decoder of HTTP, whole and in pieces; and to the parser of the admin port, for which a request is
-//! its head, no less and no more.
+//! Fuzzes the HTTP decoder with whole and split input, and the admin port's parser, which must
+//! consume exactly the request head.
 
 use ringlane_admin::http;
 

@@ -1,5 +1,6 @@
 #![no_main]
-//! Bytes as a segment of the log of writes, and as the records in one: a node starts from them.
+//! Fuzzes recovery with arbitrary bytes as a segment of the write-ahead log, and as the records in
+//! a segment.
 
 use libfuzzer_sys::fuzz_target;
 

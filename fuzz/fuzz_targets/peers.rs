@@ -1,5 +1,5 @@
 #![no_main]
-//! A core of a cluster whose peers say anything.
+//! Fuzzes one core of a cluster node with arbitrary messages from its peers.
 
 use libfuzzer_sys::fuzz_target;
 

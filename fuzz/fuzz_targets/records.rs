@@ -1,5 +1,5 @@
 #![no_main]
-//! Bytes as calls of a cluster, performed on a shard and on the naive store.
+//! Fuzzes the calls that replication makes on a store, by comparing a shard with the naive store.
 
 use libfuzzer_sys::fuzz_target;
 

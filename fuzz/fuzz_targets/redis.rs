@@ -1,5 +1,5 @@
 #![no_main]
-//! Bytes to the decoder of Redis' protocol, whole and in pieces.
+//! Fuzzes the Redis protocol decoder with whole and split input.
 
 use libfuzzer_sys::fuzz_target;
 use ringlane_protocol::Decoder;

@@ -1,8 +1,9 @@
 #![no_main]
-//! Bytes as the text of a script or library, and as what cjson, cmsgpack, struct and patterns are given.
+//! Fuzzes Lua scripting: the source of a script or library, and the input of cjson, cmsgpack,
+//! struct and patterns.
 //!
-//! The first byte chooses which; the rest is cut into words at each 0xff. Whatever they are, the answer is one whole
-//! value and the interpreter works afterwards.
+//! The first byte selects the target, and the rest is split into arguments at each 0xff. For any
+//! input, the reply must be one complete value and the interpreter must still work afterwards.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -33,7 +34,8 @@ thread_local! {
     }))));
 }
 
-/// The answer to a command. Each command of a script is answered with itself.
+/// Returns the reply to a command. Each command that a script calls is echoed back as its own
+/// reply.
 fn ask<'w>(command: RespCommand, words: impl IntoIterator<Item = &'w [u8]>) -> Vec<u8> {
     let mut list = Vec::new();
     words.into_iter().for_each(|word| Arguments::push(&mut list, word));
@@ -58,7 +60,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         DataItem::Map(count) => missing - 1 + 2 * count,
         _ => missing - 1,
     });
-    // Only scripts answer with big numbers and verbatim strings, which `EncodedResp` does not read.
+    // Only scripts reply with big numbers and verbatim strings, which `EncodedResp` does not read.
     let is_unread = matches!(items.0, [b'(' | b'=', ..]);
     assert!(is_unread || missing == 0 && items.0.is_empty(), "{}", reply.escape_ascii());
     let probe = b"return #cjson.encode{redis.call('ab')[1], ('x'):rep(2)}";

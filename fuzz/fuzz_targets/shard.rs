@@ -1,5 +1,5 @@
 #![no_main]
-//! Bytes as a configuration and operations, performed on a shard and on the naive model of it.
+//! Fuzzes a shard's configuration and operations by comparing the shard with its naive model.
 
 use libfuzzer_sys::fuzz_target;
 

@@ -1,5 +1,6 @@
 #![no_main]
-//! Bytes as each file of a snapshot, as the header of a file of memory, and as the records of a batch whose checksum is right.
+//! Fuzzes the readers of each snapshot file, of the warm-restart memory header, and of the records
+//! in a batch with a valid checksum.
 
 use ringlane_snapshot::{BatchReader, CoreFile, MemoryHeader, SavedRecords, SnapshotManifest};
 

@@ -1,7 +1,8 @@
 #![no_main]
-//! A real client's records, cut and tampered with, through the server's TLS to its decoders.
+//! Fuzzes the server's TLS layer and decoders with a real client's records, split and tampered
+//! with.
 //!
-//! The decoders must receive a prefix of what the client sent, and the session must buffer little.
+//! The decoders must receive a prefix of the client's data, and the session must buffer little.
 
 use std::io::Write;
 use std::sync::{Arc, LazyLock};

@@ -1,5 +1,6 @@
 #![no_main]
-//! Bytes as a file of users in either form, and as rules: what `ACL LIST` shows gives the same rights again.
+//! Fuzzes both formats of the users file and ACL rules: the output of `ACL LIST` must parse back to
+//! the same permissions.
 
 use ringlane_protocol::is_command;
 use ringlane_types::users::{KeyUse, Rights, Users};

@@ -1,4 +1,4 @@
-//! Arbitrary bytes as choices; zeros at the end.
+//! Decodes fuzzer input into a sequence of choices, which are zero once the input is exhausted.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! What nodes send each other, as bytes from a network that may change them: handshakes, frames,
-//! the messages in them, and gossip.
+//! Checks the traffic between nodes on a network that may corrupt it: handshakes, frames, the
+//! messages in frames, and gossip.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -196,7 +196,8 @@ fn gossip(choices: &mut Choices<'_>) {
     let mut member = Membership::new(identity(1, 5), &settings, 3);
     let mut now = NOW;
     let mut effects = Vec::new();
-    // What it wants to see from whom, and the nonces of its knocks, as those learn who receive them.
+    // The cookie that the node requires from each peer and the nonces of its knocks, as learnt by
+    // the receivers of its datagrams.
     let (mut cookies, mut nonces) = ([0u64; 5], vec![0u64]);
     member.handle(MembershipEvent::Start, now, &mut effects);
     while !choices.is_empty() {

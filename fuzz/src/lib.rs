@@ -1,7 +1,8 @@
-//! What the targets share: a connection that feeds a decoder in pieces and keeps what it said.
+//! Shared code of the fuzz targets: a connection that feeds a decoder in pieces and records the
+//! decoder's output.
 //!
-//! The same bytes in one piece and in small ones must ask for the same things, each step must use
-//! up input, and no answer to what was asked may upset its encoder.
+//! Whole and split input must decode to the same requests, each step must consume input, and the
+//! encoder must handle every possible response to a decoded request.
 
 mod choices;
 pub mod frames;
@@ -55,7 +56,7 @@ struct Connection {
     decoder: Decoder,
     said: Vec<String>,
     out: Vec<u8>,
-    /// Also relays every request and encodes every answer to it.
+    /// Whether to also relay every request and encode every possible response to it.
     thorough: bool,
 }
 
@@ -155,7 +156,7 @@ impl Connection {
                     self.said.push(format!("{command:?} {reply_context:?}"));
                     start += consumed;
                 }
-                // An interim answer of HTTP, which comes once for its request.
+                // An interim HTTP response, which is sent once per request.
                 Step::Reply { consumed: 0, reply, .. } if interim.replace(start) != Some(start) => {
                     self.reply(reply);
                     continue;
@@ -226,13 +227,13 @@ impl Output for Checked<'_> {
     }
 
     fn value(&mut self, value: &Value<'_>, item: Option<ItemRef>) {
-        // Only the number that arithmetic answers is a value without an item.
+        // Only the number that an arithmetic command returns is a value without an item.
         assert!(item == Some(ItemRef(5)) || value.len() == 8, "the item of a hit is known");
         self.out.extend_from_slice(&value.to_vec());
     }
 }
 
-/// One of each answer, and hits of several kinds.
+/// Returns one response of each kind, and several kinds of hit.
 fn responses(key: &[u8]) -> Vec<Response<'_>> {
     const SPANS: &[Span] = &[Span { offset: 2, bytes: 3 }, Span { offset: 0, bytes: 1 }];
     let chained = ringlane_types::request::Chained { memory: b"chained value", spans: SPANS };
@@ -283,7 +284,7 @@ fn responses(key: &[u8]) -> Vec<Response<'_>> {
     ]
 }
 
-/// An answer is whole frames, or whole lines.
+/// Checks that a reply consists of complete frames or complete lines.
 fn check_reply(reply_context: &ReplyContext<'_>, reply: &[u8]) {
     match reply_context.form {
         ReplyForm::Compact(form) => {
@@ -321,7 +322,8 @@ fn check_reply(reply_context: &ReplyContext<'_>, reply: &[u8]) {
     }
 }
 
-/// An answer of HTTP is as long as it says, or a piece of that to a batch, with one result.
+/// Checks that an HTTP reply matches its `Content-Length`, or is a piece of a batch reply with one
+/// result.
 fn check_http_reply(reply: &[u8]) {
     let text = String::from_utf8_lossy(reply);
     let result = text.lines().find(|line| line.starts_with("{\"key\":"));

@@ -1,13 +1,15 @@
-//! A node of one or two cores without sockets: what a client is answered must not depend on how
-//! its bytes are split, although batches, hops to the other core, waiting answers and the way of a
-//! long value do.
+//! Checks on a socketless node of one or two cores that a client's replies do not depend on how its
+//! input is split.
+//!
+//! The split does affect batching, hops to the other core, queued replies and the path of a long
+//! value.
 
 use ringlane_protocol::{Decoder, Limits};
 use ringlane_shard::{Eviction, ShardConfig};
 use ringlane_testing::node::{NodeSettings, TestNode};
 
-/// Feeds `input` whole, byte by byte and in pieces of its first byte's choice, and compares the
-/// answers.
+/// Feeds `input` whole, byte by byte, and in pieces whose size its first byte selects, and compares
+/// the replies.
 pub fn check(input: &[u8]) {
     let Some((&choice, input)) = input.split_first() else { return };
     let core_count = 1 + u32::from(choice & 1);
@@ -18,7 +20,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// All that a node answers to `input`, which arrives in pieces.
+/// Returns all of a node's replies to `input`, which arrives in pieces.
 fn replies(core_count: u32, input: &[u8], piece: usize) -> Vec<u8> {
     let mut node = TestNode::new(NodeSettings {
         core_count,

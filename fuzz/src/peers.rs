@@ -1,5 +1,5 @@
-//! One core of a cluster's node whose peers say anything at any time: whatever they do, each
-//! request is answered, and once; the shard stays whole; nothing is left under way.
+//! Drives one core of a cluster node with arbitrary peer messages at any time: each request must
+//! get exactly one reply, the shard must stay consistent, and no operation may remain in flight.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -57,7 +57,7 @@ pub fn check(input: &[u8]) {
     core.finish();
 }
 
-/// Links with everybody, which may have no room, and what was sent.
+/// Simulated links to all peers, which may be full, and the messages sent on them.
 #[derive(Default)]
 struct Sent {
     bodies: Vec<u8>,
@@ -85,7 +85,7 @@ struct Core {
     views: Vec<Arc<View>>,
     /// How many of them have been in effect.
     placed: usize,
-    /// Numbers that peers were given to answer with.
+    /// Identifiers that the core has sent to peers for use in their responses.
     operations: Vec<u64>,
     asked: u32,
     waiting: HashSet<u32>,
@@ -224,7 +224,7 @@ impl Core {
         self.engine.coordinate(self.now, &mut self.links, |core, turn| core.tick(turn));
     }
 
-    /// Takes note of answers, and of what peers were asked.
+    /// Records the replies to clients and the requests sent to peers.
     fn settle(&mut self) {
         let waiting = &mut self.waiting;
         self.engine.take_replies(|requester, _| {
@@ -563,7 +563,7 @@ impl Core {
         }
     }
 
-    /// Time passes, and nobody says anything any more.
+    /// Advances time while all peers stay silent.
     fn finish(mut self) {
         self.settle();
         for _ in 0..ENDING_TICKS {

@@ -1,4 +1,4 @@
-//! The command line.
+//! The command-line arguments of `ringload`.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! One connection's requests and answers, without its socket.
+//! The protocol state of one load connection, without its socket.
 //!
-//! Requests are appended to an output buffer and recorded until their answers arrive, in order.
-//! Received bytes are parsed in place; only an incomplete answer at the end of a receive is stored.
+//! Requests are appended to an output buffer and tracked until their replies arrive, in order.
+//! Received bytes are parsed in place; only an incomplete reply at the end of a receive is copied.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use crate::workload::mix::WorkloadCommand;
 use crate::workload::{Wanted, Workload};
 use ringlane_client::login::Login;
 
-/// A request that is waiting for its answer.
+/// A request that is waiting for its reply.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingRequest {
     /// When it was due, in nanoseconds since the start.
@@ -33,13 +33,14 @@ pub(crate) struct ClientConnection {
     multiget_keys: Vec<Wanted>,
     keys_each: usize,
     pipeline: usize,
-    /// Requests ever pushed and answered; their places follow from these.
+    /// Running counts of requests pushed and of replies received, which determine each request's
+    /// slot in `multiget_keys`.
     pushed: u64,
     replied: u64,
-    /// The answer to its login is still to come.
+    /// The reply to the login is still outstanding.
     logs_in: bool,
     decoder: ReplyDecoder,
-    /// Received bytes of an incomplete answer.
+    /// Received bytes of an incomplete reply.
     carry: Vec<u8>,
     /// Requests to send.
     output: Vec<u8>,
@@ -74,7 +75,7 @@ impl ClientConnection {
         self.pending.len() < self.pipeline
     }
 
-    /// Number of unanswered requests.
+    /// Number of requests that await a reply.
     pub(crate) fn waiting(&self) -> usize {
         self.pending.len()
     }
@@ -84,7 +85,7 @@ impl ClientConnection {
         self.pushed
     }
 
-    /// Writes a request to the output. There must be room.
+    /// Writes a request to the output. The pipeline must have capacity for it.
     #[inline]
     pub(crate) fn push(
         &mut self,
@@ -125,7 +126,8 @@ impl ClientConnection {
             .then(|| std::mem::replace(&mut self.output, std::mem::take(spare)))
     }
 
-    /// Parses received bytes and passes every complete answer, with the keys of its request, to `replied`.
+    /// Parses received bytes and passes every complete reply, with the keys of its request, to
+    /// `replied`.
     #[inline]
     pub(crate) fn receive(
         &mut self,
@@ -205,12 +207,12 @@ impl ClientConnection {
         Ok(at)
     }
 
-    /// The unanswered requests.
+    /// The requests that await a reply.
     pub(crate) fn awaiting_reply(&self) -> impl Iterator<Item = &PendingRequest> {
         self.pending.iter()
     }
 
-    /// Resets the state for a new connection; returns the number of unanswered requests.
+    /// Resets the state for a new connection. Returns the number of requests that got no reply.
     pub(crate) fn reset(&mut self) -> usize {
         let lost = self.pending.len();
         self.pending.clear();

@@ -1,5 +1,5 @@
-//! A thread's connections and their traffic, without the clock: issues due requests, reads answers,
-//! reopens connections.
+//! Drives one thread's connections without reading the clock: issues due requests, reads replies
+//! and reconnects.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -51,7 +51,7 @@ struct Slot {
     endpoint: usize,
     /// The address it is, or will be, connected to.
     address: Address,
-    /// Whether its endpoint has changed: it closes when its answers have arrived.
+    /// Whether the endpoint has changed. The connection then closes once its replies have arrived.
     moving: bool,
     backoff: Duration,
     spare: Vec<u8>,
@@ -100,14 +100,14 @@ pub(crate) struct Connections<'a> {
     pub totals: Totals,
     /// Faults.
     pub faults: Faults,
-    /// Requests without an answer.
+    /// Number of requests that await a reply.
     pub waiting: usize,
     /// When load starts.
     pub start_ns: u64,
-    /// When the last answer came.
+    /// When the last reply arrived.
     pub replied_ns: u64,
-    /// Answers whose time (of the answer in the closed loop, due in the open loop) is within this
-    /// range are recorded.
+    /// A reply is recorded if its time is within this range: the arrival time in the closed loop,
+    /// the request's due time in the open loop.
     pub window_ns: Range<u64>,
 }
 
@@ -176,12 +176,12 @@ impl<'a> Connections<'a> {
         self.down > 0
     }
 
-    /// Whether every request was made and answered.
+    /// Whether every request has been sent and has received its reply.
     pub(crate) fn is_done(&self) -> bool {
         self.source.is_empty() && self.waiting == 0
     }
 
-    /// When the next request can be issued, if that does not depend on an answer.
+    /// Returns when the next request can be issued, unless that depends on a reply.
     pub(crate) fn next_due_ns(&self) -> Option<u64> {
         let schedule = self.schedule.as_ref()?;
         let taken = self.routes.is_single() && self.takers[0].is_empty();
@@ -222,7 +222,7 @@ impl<'a> Connections<'a> {
         }
     }
 
-    /// Open loop, one endpoint: any connection with room takes the next request.
+    /// Open loop, one endpoint: any connection with pipeline capacity takes the next request.
     fn issue_due(&mut self, routes: &Routes, now_ns: u64) {
         while let Some(due_ns) = self.due(now_ns) {
             let Some(slot) = self.next_taker(0) else { return };
@@ -233,7 +233,8 @@ impl<'a> Connections<'a> {
         }
     }
 
-    /// Open loop, several endpoints: what is due is drawn, and waits if its endpoint has no room.
+    /// Open loop, several endpoints: each due request is drawn, and is queued if its endpoint has
+    /// no capacity.
     fn issue_due_by_endpoint(&mut self, routes: &Routes, now_ns: u64) {
         let workload = &self.shared.workload;
         for endpoint in 0..self.takers.len() {
@@ -534,8 +535,8 @@ impl<'a> Connections<'a> {
         }
     }
 
-    /// Abandons connections that owe an answer for too long, and the whole phase if it is hopeless:
-    /// only another protocol was received, or a job that must be complete gets no answer.
+    /// Abandons connections whose reply is overdue. Stops the whole phase if only another protocol
+    /// was received, or if a job that must complete gets no replies.
     pub(crate) fn check_timeouts(&mut self, now_ns: u64) {
         let timeout_ns = self.shared.plan.timeout.as_nanos() as u64;
         let quiet_ns = now_ns.saturating_sub(self.replied_ns.max(self.start_ns));
@@ -569,7 +570,7 @@ impl Slot {
     }
 }
 
-/// Reports an answer to the workload, and returns the request that must follow it.
+/// Reports a reply to the workload, and returns the request that must follow it.
 #[inline]
 fn settle(
     workload: &Workload,

@@ -1,4 +1,4 @@
-//! Why a command ends without a result.
+//! The errors that end a `ringload` command without a result.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ pub(crate) enum Error {
     Setup(String),
     /// The server died in the middle of it; a sentence for the user.
     ServerGone(String),
-    /// The server answered wrongly.
+    /// The server sent a wrong reply.
     WrongReply(WrongReply),
 }
 

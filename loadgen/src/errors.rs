@@ -1,4 +1,4 @@
-//! Faults during a run: counted by kind, with a description of the first case of each.
+//! Counts the faults of a run by kind, and keeps a description of the first of each kind.
 
 use std::io;
 
@@ -11,13 +11,13 @@ pub(crate) enum Fault {
     Unreachable,
     /// The other side reset the connection.
     Reset,
-    /// The other side closed the connection while answers were due.
+    /// The server closed the connection while replies were outstanding.
     Closed,
-    /// No answer, or no connection, within the time limit.
+    /// No reply, or no connection, within the time limit.
     TimedOut,
     /// The received bytes are not the protocol.
     Protocol,
-    /// The server answered with an error line.
+    /// The server replied with an error.
     ErrorReply,
     /// A request was in flight when its connection was lost.
     Lost,

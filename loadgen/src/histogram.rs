@@ -1,9 +1,9 @@
-//! Latencies: an HdrHistogram with three significant digits per command and outcome.
+//! Records latencies in one HdrHistogram, with three significant digits, per command and outcome.
 //!
-//! Two durations are recorded per request in the open loop: its latency, from the intended send
-//! time, and its service time, from the actual one. Answers of one turn to requests of one turn
-//! have the same durations, so the recorder counts repetitions and updates a histogram once for all
-//! of them; with deep pipelines that is most of the cost of recording.
+//! The open loop records two durations per request: its latency, from the intended send time, and
+//! its service time, from the actual send time. Requests that are sent in one turn and complete in
+//! one turn have the same durations, so the recorder counts repetitions and updates a histogram
+//! once for all of them. With deep pipelines, that is most of the cost of recording.
 
 use hdrhistogram::Histogram;
 
@@ -57,9 +57,9 @@ pub(crate) fn spans() -> Histogram<u64> {
 /// The spans of one class.
 #[derive(Clone, Debug)]
 pub(crate) struct Spans {
-    /// From the intended send time to the answer.
+    /// From the intended send time to the reply.
     pub latency: Histogram<u64>,
-    /// From the actual send time to the answer.
+    /// From the actual send time to the reply.
     pub service: Histogram<u64>,
 }
 

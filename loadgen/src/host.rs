@@ -1,4 +1,4 @@
-//! The host of a measurement, without which a figure means little.
+//! Describes the host of a measurement, without which a result means little.
 
 use std::fs;
 
@@ -17,11 +17,11 @@ pub(crate) struct Host {
     pub memory_mebibytes: u64,
     /// Kernel release.
     pub kernel: String,
-    /// Frequency governor of the first CPU.
+    /// The `scaling_governor` (frequency policy) of the first CPU.
     pub governor: String,
     /// Transparent huge pages.
     pub huge_pages: String,
-    /// Load average over a minute when the run started: other work distorts figures.
+    /// One-minute load average at the start of the run. Other work distorts the results.
     pub load_average: String,
     /// Open files allowed, soft limit.
     pub open_files: String,

@@ -1,7 +1,8 @@
-//! `ringload`: generates load for memcached-compatible servers and measures what they cost.
+//! `ringload` generates load for memcached-compatible servers and measures their cost.
 //!
-//! One thread per CPU, each with its own io_uring; open loop by default, so that stalls are not
-//! hidden; values derive from keys, so that wrong answers are caught. Modules in dependency order.
+//! It runs one thread per CPU, each with its own io_uring. The load is open-loop by default, so
+//! that stalls are not hidden. Values derive from keys, so that wrong replies are detected. The
+//! modules are listed in dependency order.
 
 #![deny(unreachable_pub)]
 

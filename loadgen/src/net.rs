@@ -1,13 +1,14 @@
-//! One thread's sockets on one io_uring: the only module with `unsafe`.
+//! Runs one thread's sockets on one io_uring, in the only module of this crate with `unsafe`.
 //!
-//! A [`Net`] owns every byte the kernel may touch: the receive buffers, lent to the kernel through
-//! a provided buffer ring, and the send buffers, moved in by [`Net::send`] and moved out with
-//! [`SocketEvent::Sent`]. A connection is a slot with a number. Receives are multishot, one request
-//! for the life of a connection; sends go out one at a time per slot, so their bytes keep their
-//! order; everything of a turn is submitted with the system call that waits for the next.
+//! A [`Net`] owns every byte that the kernel may touch: the receive buffers, lent to the kernel
+//! through a provided buffer ring, and the send buffers, moved in by [`Net::send`] and moved out
+//! with [`SocketEvent::Sent`]. A connection is a numbered slot. Receives are multishot, with one
+//! submission for the life of a connection. Each slot has one send in flight at a time, so its
+//! bytes stay in order. All submissions of a turn go with the system call that waits for the next
+//! turn.
 //!
-//! Refused: an async runtime (its bookkeeping costs more per request than the whole budget of
-//! 0.5 µs) and epoll (two system calls per connection and turn).
+//! Rejected alternative: an async runtime (its bookkeeping costs more per request than the whole
+//! budget of 0.5 µs), or epoll (two system calls per connection and turn).
 
 #![allow(unsafe_code)]
 
@@ -397,7 +398,7 @@ impl Net {
         }
     }
 
-    /// Makes room for `count` submissions, by submitting what is queued.
+    /// Frees space for `count` submissions by submitting the queued entries.
     fn capacity(&mut self, count: usize) {
         loop {
             let submissions = self.ring.submission();

@@ -1,4 +1,4 @@
-//! Objectives of a rate: latencies that must not be exceeded.
+//! Latency objectives: limits that a server must not exceed at a given request rate.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 use crate::results::summary::{Percentiles, Summary};
 use crate::units;
 
-/// Fewer answers than this fraction of due requests means that the server did not keep up.
+/// The server did not keep up if it replied to less than this fraction of the due requests.
 const REACHED: f64 = 0.99;
 
 /// A latency that must not be exceeded, spelled `p99.9=1ms`.

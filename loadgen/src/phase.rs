@@ -1,4 +1,4 @@
-//! Runs one phase on all threads and merges their results.
+//! Runs one phase of a load run on all threads and merges their results.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Barrier, Mutex, mpsc};
@@ -50,7 +50,7 @@ pub(crate) struct PhaseOutcome {
 pub(crate) struct Moment {
     /// Its number, from 1.
     pub second: u64,
-    /// Requests answered in it.
+    /// Number of replies received in this second.
     pub replies: u64,
     /// Their latencies.
     pub latency: Histogram<u64>,
@@ -145,7 +145,7 @@ fn failure(outcome: &PhaseOutcome, stopped: bool) -> String {
     let what = if stopped { "gave up" } else { "no request was answered" };
     match outcome.faults.reporting() {
         Some(words) => format!("{what}: {words}"),
-        // Some were answered before the recording.
+        // Some replies arrived before recording began.
         None if outcome.unsent > 0 => format!(
             "nothing was recorded: the server fell so far behind that none of the {} requests \
              due in that time was sent; lower the rate or raise the number of connections",
@@ -156,7 +156,8 @@ fn failure(outcome: &PhaseOutcome, stopped: bool) -> String {
 }
 
 impl PhaseOutcome {
-    /// Why the figures do not cover the whole phase: the server died during it.
+    /// Returns an error if the server died during the phase, so that the statistics do not cover
+    /// all of it.
     pub(crate) fn failure(&self) -> Option<Error> {
         self.gone.then(|| {
             let words = self.faults.reporting().unwrap_or("no connection");
@@ -276,7 +277,7 @@ mod tests {
     use super::*;
     use crate::errors::Fault;
 
-    /// What a thread tells of a second: totals and faults so far, and one latency.
+    /// Builds a thread's report for one second: the totals and faults so far, and one latency.
     fn second(number: u64, replies: u64, faults: u64, latency_ns: u64) -> SecondCounts {
         let mut latency = histogram::spans();
         latency.record(latency_ns).expect("in range");

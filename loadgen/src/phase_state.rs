@@ -1,4 +1,4 @@
-//! State shared by the threads of a phase, and the reports of each.
+//! State shared by the threads of a phase, and the reports of each thread.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Barrier, Mutex};
@@ -28,7 +28,7 @@ pub(crate) struct Shared {
     pub gate: Barrier,
     /// Ends the phase early.
     pub stop: AtomicBool,
-    /// The wrong answer that ended it.
+    /// The wrong reply that ended the phase.
     pub wrong: Mutex<Option<WrongReply>>,
 }
 
@@ -49,9 +49,10 @@ pub(crate) enum Note {
 
 /// One second of one thread.
 pub(crate) struct SecondCounts {
-    /// Its number from the start of the recording. The last one includes late answers.
+    /// The number of the second, from the start of the recording. The last second includes late
+    /// replies.
     pub number: u64,
-    /// Latencies of the answers received in it.
+    /// Latencies of the replies received in this second.
     pub latency: Histogram<u64>,
     /// Totals so far.
     pub totals: Totals,
@@ -62,7 +63,7 @@ pub(crate) struct SecondCounts {
 /// Counters of one phase, excluding warm-up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
-    /// Requests answered.
+    /// Number of replies received.
     pub replies: u64,
     /// Keys requested by gets, multigets, exists and expires.
     pub keys_asked: u64,
@@ -73,7 +74,7 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    /// Counts one answer that found `hits` keys.
+    /// Counts one reply that found `hits` keys.
     #[inline]
     pub(crate) fn count(&mut self, workload: &Workload, command: WorkloadCommand, hits: u32) {
         self.replies += 1;
@@ -115,6 +116,6 @@ pub(crate) struct ThreadResult {
     pub server_cpu: Option<CpuUse>,
     /// Whether at the end none of its connections was open or could be reopened.
     pub gone: bool,
-    /// Requests due in the window that were never sent, for lack of room in the pipelines.
+    /// Requests due in the window that were never sent because the pipelines were full.
     pub unsent: u64,
 }

@@ -1,4 +1,4 @@
-//! The plan of one phase of a run, the same for all its threads.
+//! The plan of one phase of a run, which is the same for all of its threads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use ringlane_client::login::Login;
 /// How requests are paced.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum LoadMode {
-    /// The next request when an answer has arrived.
+    /// Closed loop: the next request is sent when a reply has arrived.
     Closed,
     /// At a rate, in requests per second over all threads.
     Open {
@@ -29,7 +29,7 @@ pub(crate) enum LoadMode {
 pub(crate) enum Refill {
     /// When its whole pipeline has completed, as batching clients do.
     Batch,
-    /// As soon as there is room.
+    /// As soon as its pipeline has capacity.
     Sliding,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Plan {
     pub tls: Option<crate::tls::Connector>,
     /// Total connections of all threads.
     pub connections: usize,
-    /// Unanswered requests per connection.
+    /// Maximum outstanding requests per connection.
     pub pipeline: usize,
     /// When a closed-loop connection sends again.
     pub refill: Refill,
@@ -60,7 +60,7 @@ pub(crate) struct Plan {
     pub warmup: Duration,
     /// How long to record; `None` until the job is done.
     pub window: Option<Duration>,
-    /// A request without an answer for this long is abandoned, with its connection.
+    /// A request without a reply for this long is abandoned, together with its connection.
     pub timeout: Duration,
     /// Requests after which a connection is reopened; 0 means never.
     pub churn: u64,

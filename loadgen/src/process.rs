@@ -1,9 +1,8 @@
-//! CPU time of processes and of the calling thread, from `/proc`.
+//! Reads the CPU time of processes and of the calling thread from `/proc`.
 //!
-//! The sum of user and system time comes from `schedstat`, in nanoseconds; `stat` has them
-//! separately, but in ticks of 10 ms, and is only used to split the sum. The CPU time of the server
-//! per request shows what a server costs: unlike throughput it does not depend on the speed of the
-//! generator.
+//! The sum of user and system time comes from `schedstat`, in nanoseconds. `stat` has the two
+//! separately, but in ticks of 10 ms, and is only used to split the sum. CPU time per request
+//! measures a server's cost: unlike throughput, it does not depend on the speed of the generator.
 
 use std::fs;
 use std::io;

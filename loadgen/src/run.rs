@@ -1,5 +1,5 @@
-//! The command `run`, and the code that other commands share with it: from flags to a measured
-//! phase.
+//! The `run` command, and the code that turns flags into a measured phase, which other commands
+//! share.
 
 use std::io::IsTerminal;
 use std::sync::Arc;
@@ -96,17 +96,17 @@ fn whole(
 
 /// The result of a phase, and what is wrong with it.
 pub(crate) struct Measured {
-    /// The figures.
+    /// The statistics of the phase.
     pub summary: Summary,
     /// Why they do not cover the whole phase.
     pub failure: Option<Error>,
 }
 
 impl Measured {
-    /// The figures of the whole phase.
+    /// Returns the statistics of the whole phase.
     ///
     /// # Errors
-    /// If the server died during it.
+    /// If the server died during the phase.
     pub(crate) fn whole(self) -> Result<Summary, Error> {
         self.failure.map_or(Ok(self.summary), Err)
     }
@@ -155,8 +155,8 @@ pub(crate) fn prepare(plan: &Plan, workload: &Workload, populate: Populate) -> R
     Ok(())
 }
 
-/// Whether a sample of keys has misses that the load will not fill, or values of another workload:
-/// values of other lengths from an earlier run would count as wrong answers.
+/// Whether a sample of keys has misses that the load will not fill, or values of another workload.
+/// Values of other lengths from an earlier run would count as wrong replies.
 fn unready(plan: &Plan, workload: &Workload) -> Result<bool, Error> {
     let verify = if workload.verify == Verify::Off { Verify::Off } else { Verify::Content };
     let sampled = Workload { verify, versions: None, ..workload.clone() };

@@ -1,4 +1,4 @@
-//! The command `saturate`: the highest rate that meets an objective.
+//! The `saturate` command: finds the highest request rate that meets a latency objective.
 
 use crate::args;
 use crate::error::Error;

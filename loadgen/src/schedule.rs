@@ -1,10 +1,10 @@
-//! When requests are due.
+//! Computes when requests are due.
 //!
-//! In the open loop every request has an intended send time, independent of answers; after a stall
-//! the server finds the requests of the stall waiting, each with its own lateness. In the closed
-//! loop a request is due when an earlier answer makes room, so a stall also delays the requests and
-//! hides its own length. A schedule is arithmetic on a counter: a backlog of any length costs no
-//! memory.
+//! In the open loop every request has an intended send time that is independent of replies. After a
+//! stall, the requests that fell due during the stall are waiting, each with its own delay. In the
+//! closed loop a request is due when an earlier reply frees a pipeline slot, so a stall also delays
+//! the requests and hides its own length. A schedule is arithmetic on a counter, so a backlog of
+//! any length costs no memory.
 
 use crate::random::Random;
 

@@ -1,7 +1,8 @@
-//! Servers to measure: running ones, and ones started here on separate CPUs.
+//! Manages the servers under test, which are either already running or started by `ringload` on
+//! separate CPUs.
 //!
-//! A server started here is paused with SIGSTOP while another one is measured, so that its
-//! housekeeping and polling do not interfere, and is stopped with this process.
+//! A server that `ringload` starts is paused with SIGSTOP while another server is measured, so that
+//! its housekeeping and polling do not interfere. It is stopped when this process ends.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -186,8 +187,8 @@ fn accepts(address: &Address) -> bool {
         .is_ok_and(|socket| socket.connect(address.socket()).is_ok())
 }
 
-/// A port that nobody listens on, not even this process for a moment: one that is started meanwhile
-/// would have a copy of the socket.
+/// Returns a free port without listening on it even briefly, because a child process started
+/// meanwhile would inherit a copy of the socket.
 fn free_port() -> std::io::Result<u16> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;

@@ -1,7 +1,9 @@
-//! Where a thread's requests come from: the mix of a workload, or all keys once.
+//! Generates a thread's requests: either the command mix of a workload, or one request for every
+//! key.
 //!
-//! With several endpoints a connection takes only requests for its own. A request drawn for another
-//! one is set aside for it, so that drawing is cheap and the popularity of keys is preserved.
+//! With several endpoints, a connection takes only the requests for its own endpoint. A request
+//! drawn for another endpoint is set aside for that endpoint, so that drawing is cheap and key
+//! popularity is preserved.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -44,7 +46,7 @@ pub(crate) struct RequestSource {
 #[derive(Debug)]
 enum Kind {
     Mix(Draw),
-    /// The keys not yet requested, preceded by requests whose answer was lost with a connection.
+    /// The keys not yet requested, preceded by requests whose reply was lost with a connection.
     Once {
         command: WorkloadCommand,
         keys: Range<u64>,

@@ -1,4 +1,4 @@
-//! The command `sweep`: latency against rate.
+//! The `sweep` command: measures latency over a range of request rates.
 
 use crate::args;
 use crate::error::Error;

@@ -1,6 +1,7 @@
-//! The client's side of TLS, over bytes.
+//! Client-side TLS over byte buffers.
 //!
-//! No session is resumed, so `--churn` measures full handshakes. They use X25519, which every server has.
+//! No session is resumed, so `--churn` measures full handshakes. Handshakes use X25519, which every
+//! server supports.
 
 use std::io::{self, BufRead, Write};
 use std::path::Path;
@@ -21,10 +22,10 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    /// Trusts the authorities of a PEM file to vouch for `name`.
+    /// Creates a connector that verifies `name` against the certificate authorities in a PEM file.
     ///
     /// # Errors
-    /// A sentence for the user.
+    /// A message for the user.
     pub(crate) fn new(authorities: &Path, name: &str) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
         let certificates = CertificateDer::pem_file_iter(authorities).into_iter().flatten();
@@ -78,10 +79,10 @@ impl Tunnel {
         }
     }
 
-    /// The answers in received records.
+    /// Decrypts received records and returns the reply bytes.
     ///
     /// # Errors
-    /// Why the connection is of no use any more.
+    /// The reason why the connection is no longer usable.
     pub(crate) fn open(&mut self, mut records: &[u8]) -> io::Result<&[u8]> {
         self.input.clear();
         while !records.is_empty() && self.connection.read_tls(&mut records)? > 0 {

@@ -1,4 +1,4 @@
-//! Spans of time as people write and read them.
+//! Parses and formats human-readable durations.
 
 use std::time::Duration;
 

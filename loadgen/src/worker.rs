@@ -1,11 +1,11 @@
-//! One thread of load: a loop over issuing, sending, waiting and reading.
+//! The event loop of one load thread, which issues, sends, waits and reads.
 //!
 //! ```text
-//! now -> issue what is due -> one send per connection -> wait -> now -> read what came -> ...
+//! now -> issue due requests -> one send per connection -> wait -> now -> read replies -> ...
 //! ```
 //!
 //! The clock is read twice per turn, before requests are written and after completions are
-//! collected, and everything in a turn shares these times.
+//! collected. All events of a turn share these times.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,7 @@ use crate::phase_state::{Note, SecondCounts, Shared, ThreadResult};
 use crate::plan::Plan;
 use crate::process::CpuTime;
 
-/// Interval between checks for overdue answers.
+/// Interval between checks for overdue replies.
 const CHECK_NS: u64 = 100_000_000;
 
 /// Runs one thread of a phase.
@@ -89,7 +89,7 @@ fn load(
             ended = Some(meter()?);
             given_up_ns = now_ns + plan.timeout.as_nanos() as u64;
         }
-        // The last second is reported after its late answers.
+        // The last second is reported after its late replies have arrived.
         if now_ns >= second_ns && second_ns < end_ns {
             let _ = notes.send(Note::Second(report(&mut connections, second)));
             second += 1;

@@ -1,4 +1,4 @@
-//! `ringlane cluster` with real nodes: what it shows, and what it changes.
+//! Tests the reports and changes of `ringlane cluster` on real nodes.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader};

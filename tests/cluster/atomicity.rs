@@ -1,4 +1,5 @@
-//! Job queues and bank transfers on three durable nodes that are paused, killed and cut off.
+//! Tests atomicity with job queues and bank transfers on three durable nodes that are paused,
+//! killed and cut off.
 //!
 //! `RINGLANE_FAULT_SECONDS` sets the length of the run.
 

@@ -1,4 +1,5 @@
-//! Clients that wait for elements, at any node: each element reaches one of them, whoever dies.
+//! Tests blocking commands through any node: each element reaches exactly one blocked client,
+//! whichever node dies.
 
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::resp::command;
@@ -6,7 +7,7 @@ use ringlane_harness::{Client, wait_for};
 
 use crate::THREE_COPIES;
 
-/// The strings and numbers of the next answer, however it is nested.
+/// Returns the strings and numbers of the next reply, flattened.
 fn reply(client: &mut Client) -> Vec<String> {
     let line = client.line();
     match (line.as_bytes()[0], line[1..].parse::<usize>()) {

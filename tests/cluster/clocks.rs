@@ -1,4 +1,4 @@
-//! Nodes whose system clocks are wrong, differ or change.
+//! Tests nodes whose system clocks are wrong, differ or change.
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Lists, sets, hashes and sorted sets with several copies: through any node, and while nodes die, come and restart.
+//! Tests replicated lists, sets, hashes and sorted sets through any node, and while nodes die, join
+//! and restart.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -131,8 +132,8 @@ fn a_transaction_that_is_refused_leaves_large_collections_as_they_were() {
     await_copies(&cluster, "a", &contents(&mut client, "a"));
 }
 
-/// Pushes and pops until it `is_over`. Returns what the queue must hold, in this order, and how many elements pops
-/// without an answer may have taken of that.
+/// Pushes and pops until `is_over` is set. Returns the expected contents of the queue, in order,
+/// and how many of these elements may have been taken by pops that got no reply.
 fn work(client: &mut Client, first: usize, is_over: &AtomicBool) -> (VecDeque<String>, usize) {
     let mut held: VecDeque<_> = (0..first).map(|it| format!("element-{it}")).collect();
     let (mut unknown_pushes, mut unknown_pops) = (Vec::new(), 0);

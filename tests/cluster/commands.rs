@@ -1,4 +1,4 @@
-//! Any node answers for all: every command through every node, on one copy and on three.
+//! Tests that every command works through every node, with one replica and with three.
 
 use std::net::TcpStream;
 
@@ -39,7 +39,7 @@ fn every_command_works_through_every_node(flags: &[&str]) {
     flushing(&mut clients);
 }
 
-/// A node counts what its clients ask, whoever keeps the keys.
+/// A node counts the requests of its own clients, whichever node stores the keys.
 fn counting_by_prefix(client: &mut Client) {
     assert_eq!(client.ask("stats detail on"), "OK");
     for number in 0..20 {
@@ -160,7 +160,7 @@ fn multigets(clients: &mut [Client]) {
 }
 
 fn large_values(clients: &mut [Client]) {
-    // As long as an item may be, but for key and header.
+    // The maximum item size, less space for the key and header.
     let value = Noise::new(7).bytes((1 << 20) - 200);
     for number in 0..6 {
         let key = format!("large-{number}");
@@ -181,7 +181,7 @@ fn classic(opcode: u8, extras: &[u8], key: &str, value: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Status, CAS token and body of an answer.
+/// Reads the status, CAS token and body of a reply.
 fn classic_reply(client: &mut Client) -> (u16, u64, Vec<u8>) {
     let head = client.take(24);
     let number = |at: usize, bytes: usize| {
@@ -215,7 +215,7 @@ fn classic_binary(clients: &mut [Client]) {
 fn flushing(clients: &mut [Client]) {
     let before: Vec<String> = (0..KEYS).map(|number| format!("plain-{number}")).collect();
     assert_eq!(clients[1].ask("flush_all"), "OK");
-    // The node that was told has flushed; the others hear of it.
+    // The node that received the command has flushed; the other nodes are notified asynchronously.
     for client in &mut *clients {
         wait_for("a flush", || before.iter().all(|key| client.fetch(key).is_none()));
     }
@@ -238,7 +238,7 @@ fn after_flush_all_nothing_old_is_read_on_the_connection_that_was_told() {
         for key in keys.iter().cycle().take(300) {
             assert_eq!(client.fetch(key).as_deref(), Some(&b"old"[..]));
         }
-        // All in one packet, so that nothing is read before the command is performed.
+        // All requests go in one packet, so that nothing is read before the command is executed.
         let gets: String = keys.iter().map(|key| format!("get {key}\r\n")).collect();
         client.send(format!("flush_all\r\n{gets}").as_bytes());
         assert_eq!(client.line(), "OK");

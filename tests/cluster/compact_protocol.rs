@@ -1,4 +1,4 @@
-//! The compact binary protocol through any node, and how many replicas a request wants to hear from.
+//! Tests the compact binary protocol through any node, including per-request consistency levels.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -14,11 +14,11 @@ use crate::THREE_COPIES;
 
 const KEYS: usize = 30;
 
-/// What a node answered.
+/// A node's reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     status: Status,
-    /// Whether the request has further answers, and which entry this one is for.
+    /// Whether more replies to the request follow, and the entry that this reply is for.
     place: (bool, Option<u32>),
     version: Option<u64>,
     ttl_millis: Option<u64>,
@@ -96,8 +96,8 @@ impl Client {
         self.stream.write_all(&bytes).expect("the node takes requests");
     }
 
-    /// Sends a request of several entries; the answer to each, which comes in their order unless the
-    /// request allows any.
+    /// Sends a multi-entry request and returns the reply to each entry. The replies must arrive in
+    /// entry order unless the request allows any order.
     fn ask_entries(&mut self, frame: &Frame<'_>, entries: &[Frame<'_>]) -> Vec<Reply> {
         self.send_entries(frame, entries);
         let mut replies: Vec<Reply> = entries.iter().map(|_| self.reply()).collect();
@@ -111,7 +111,8 @@ impl Client {
         replies
     }
 
-    /// Sends a request of several entries that has one answer: of how many entries it tells.
+    /// Sends a multi-entry request that gets a single summary reply, and returns the number of
+    /// entries that the reply reports.
     fn sum(&mut self, opcode: Opcode, entries: &[Frame<'_>]) -> u64 {
         self.send_entries(&Frame { flags: SUMMARY, ..Frame::new(opcode, 4) }, entries);
         let reply = self.reply();
@@ -237,7 +238,8 @@ fn a_request_says_how_many_replicas_it_wants_to_hear_from() {
     let flags = [&THREE_COPIES[..], &["--operation-timeout", "1s"]].concat();
     let mut cluster = Cluster::form(3, &flags);
     outcomes(&cluster.nodes[0], [(All, Ok), (Quorum, Ok), (One, Ok), (Configured, Ok)]);
-    // What all have taken, one can tell: there is no later write anywhere.
+    // After a write to all replicas, a read from any one replica returns it: there is no later
+    // write anywhere.
     let mut clients: Vec<Client> = cluster.up().map(Client::of).collect();
     for number in 0..KEYS {
         let (key, value) = (&*format!("told-{number}"), format!("{number}").into_bytes());

@@ -1,7 +1,7 @@
-//! Counters that several clients step at the same time, through several nodes.
+//! Tests counters that several clients update concurrently through several nodes.
 //!
-//! Every acknowledged step must be in the number that is there at the end, and no two may have led
-//! to the same. A step of which nobody said how it ended may be in it or not.
+//! The final value must include every acknowledged update, and no two updates may return the same
+//! value. An update with an unknown outcome may or may not be included.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use crate::load::{Talk, Trouble};
 /// Pause between two steps of a client, which leaves the machine to the nodes.
 const PAUSE: Duration = Duration::from_micros(500);
 
-/// Clients at work until they are told to end.
+/// Clients that run until they are stopped.
 pub struct Steps {
     end: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
@@ -40,7 +40,7 @@ struct Counter {
     open: u64,
 }
 
-/// Asks through one node after the other until one answers, since a cluster may be in trouble.
+/// Tries one node after another until a node replies, since the cluster may be degraded.
 fn insist(addresses: &[SocketAddr], line: &str) -> String {
     let begun = Instant::now();
     for address in addresses.iter().cycle() {

@@ -1,4 +1,5 @@
-//! Databases of a cluster: one key in several of them, through any node, wherever it is kept.
+//! Tests numbered databases in a cluster: the same key in several databases, through any node,
+//! wherever the key is stored.
 
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::resp::command;
@@ -15,7 +16,7 @@ const DATABASES: [u8; 3] = [0, 5, 15];
 
 const PINNED: [&str; 4] = ["--pinned-databases", "4-5", "--cpus", "{cpu},{cpu}"];
 
-/// What a node answers to a command of Redis' protocol: a line, or the string that it announces.
+/// Sends a Redis command and returns the reply: its line, or its bulk string.
 fn ask(client: &mut Client, words: &[&str]) -> String {
     client.send(&command(words));
     let head = client.line();

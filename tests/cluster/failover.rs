@@ -1,4 +1,4 @@
-//! Nodes that die and nodes that hang, under load.
+//! Tests failover under load when nodes die or hang.
 
 use std::time::{Duration, Instant};
 
@@ -102,7 +102,8 @@ fn requests_that_wait_for_a_hung_replica_share_one_timeout() {
     const REQUESTS: u32 = 12;
     const TIMEOUT: Duration = Duration::from_secs(4);
     let quorums = ["--replicas", "2", "--write-quorum", "2", "--read-quorum", "1"];
-    // Nobody takes the node for dead meanwhile, and a client that waits is not a silent one.
+    // The frozen node is not declared dead during the test, and a client that awaits a reply does
+    // not count as idle.
     let patience = ["--probe-period", "5s", "--dead-after", "60s", "--idle-timeout", "1"];
     let timeout = ["--operation-timeout", "4s"];
     let mut cluster = Cluster::form(2, &[&quorums[..], &patience, &timeout].concat());

@@ -1,4 +1,4 @@
-//! The order of a flush and the writes around it, on nodes with two cores.
+//! Tests the order of a flush and the writes around it, on nodes with two cores.
 
 use ringlane_harness::cluster::Cluster;
 use ringlane_harness::{Client, resp, wait_for};

@@ -1,4 +1,4 @@
-//! Nodes that know each other, and themselves, by host names which come to exist only later.
+//! Tests nodes that address each other, and themselves, by host names that resolve only later.
 
 use std::fs;
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ fn nodes_wait_for_their_own_names_and_for_those_of_listed_members() {
         let reply = node.client().try_store("key", b"too early");
         assert!(reply.starts_with("SERVER_ERROR"), "{reply}");
     }
-    // One that is not wanted any more ends although nobody ever knew of it.
+    // A node can shut down although no other node has ever known it.
     assert_eq!(nodes[1].leave().0.code(), Some(0), "{}", nodes[1].log());
     nodes[1].start();
     let lines = ips.iter().enumerate().map(|(at, ip)| format!("{ip} node-{at}.ringlane.test\n"));

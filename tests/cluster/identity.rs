@@ -1,4 +1,5 @@
-//! Clusters stay apart, and a minority waits for the majority or for the operator.
+//! Tests cluster identity: separate clusters stay apart, and a minority waits for the majority or
+//! for the operator.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Everything that clients saw of a few hot keys while nodes failed, checked for linearizability.
+//! Checks the client history of a few hot keys for linearizability while nodes fail.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -68,7 +68,7 @@ impl Run {
     }
 }
 
-/// The number in the answer to a request, or 0; `None` after an error.
+/// Sends a request and returns the number in its reply, or 0. Returns `None` after an error.
 fn exchange(stream: &mut BufReader<TcpStream>, request: &str) -> Option<u64> {
     stream.get_ref().set_read_timeout(Some(PATIENCE)).ok()?;
     stream.get_mut().write_all(request.as_bytes()).ok()?;

@@ -1,4 +1,4 @@
-//! Clusters with a key: what an eavesdropper sees, and how the key is changed.
+//! Tests clusters with a cluster key: the traffic that an eavesdropper sees, and key rotation.
 
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::wait_for;

@@ -1,5 +1,7 @@
-//! What an outsider to the cluster can do to nodes that it reaches: nothing that lasts, and nothing
-//! that costs them much. Real nodes, attacked over real sockets.
+//! Tests that an outsider with access to the cluster ports causes no permanent damage and little
+//! cost.
+//!
+//! The tests attack real nodes over real sockets.
 
 mod duplicate_ids;
 mod forged_frames;

@@ -1,5 +1,5 @@
-//! Nodes as real processes on loopback: they find each other, link core with core, and link again
-//! after one of them was killed.
+//! Tests that real nodes on loopback discover each other, link core to core, and reconnect after a
+//! node is killed.
 
 use std::net::Ipv4Addr;
 

@@ -1,8 +1,8 @@
-//! Clients that remember what was acknowledged to them, and hold the cluster to it.
+//! Load clients that record acknowledged writes and check the cluster's reads against them.
 //!
-//! Every client has keys of its own, which nobody else writes. Each change has a number that is
-//! part of the value; so whatever a read answers tells which change it is from, and it must be one
-//! that may be in effect: the last acknowledged one, a later one, or one whose outcome nobody said.
+//! Every client has its own keys, which no other client writes. Each write has a number that is
+//! part of the value, so every read identifies the write that it saw. That write must be the last
+//! acknowledged write, a later write, or a write with an unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use ringlane_harness::{Noise, PATIENCE};
 
-/// Longest wait of a client for an answer, above the nodes' own.
+/// A client's reply timeout, which is longer than the nodes' own timeout.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause between two requests of a client, which leaves the machine to the nodes.
 const PAUSE: Duration = Duration::from_micros(500);
@@ -30,8 +30,8 @@ struct Record {
     tried: u64,
     /// Which of those from `acknowledged` on were deletions.
     deletions: BTreeSet<u64>,
-    /// Changes of which nobody said how they ended, and whether they were deletions. A node that
-    /// hung may carry them out at any time later.
+    /// Writes with an unknown outcome, and whether they were deletions. A node that hung may apply
+    /// them at any later time.
     open: BTreeMap<u64, bool>,
     failing_since: Option<Instant>,
 }
@@ -74,7 +74,7 @@ fn value(key: &str, number: u64) -> Vec<u8> {
     text
 }
 
-/// Why a request has no answer of use.
+/// The reason why a request got no usable reply.
 #[derive(Debug)]
 pub enum Trouble {
     /// The node said so.
@@ -112,7 +112,7 @@ impl Talk {
         Ok(Self(BufReader::new(stream)))
     }
 
-    /// Asks what is answered with one line.
+    /// Sends a request that has a one-line reply.
     pub fn ask(&mut self, request: &[u8]) -> Result<String, Trouble> {
         self.0.get_mut().write_all(request)?;
         let mut line = String::new();
@@ -163,7 +163,7 @@ pub struct Plan {
     pub may_miss: bool,
 }
 
-/// Clients at work until they are told to end.
+/// Clients that run until they are stopped.
 pub struct Load {
     plan: Plan,
     end: Arc<AtomicBool>,
@@ -175,14 +175,14 @@ pub struct Load {
 #[derive(Default)]
 pub struct Outcome {
     records: BTreeMap<String, Record>,
-    /// Answers that must not have been.
+    /// Replies that violated consistency.
     pub violations: Vec<String>,
     /// Requests that failed, with when.
     pub errors: Vec<(Instant, String)>,
     /// Longest span in which a key could not be read or written, from the first failed request
     /// to the end of the first successful one.
     pub longest_gap: Duration,
-    /// Requests that were answered.
+    /// Requests that received a reply.
     pub replied: u64,
     /// Reads that found what they should.
     pub hits: u64,
@@ -223,7 +223,7 @@ impl Load {
         load
     }
 
-    /// Waits until this many requests more have been answered.
+    /// Waits until `count` more requests have received replies.
     pub fn run_for_requests(&self, count: u64) {
         let target = self.progress.load(Ordering::Relaxed) + count;
         let begun = Instant::now();
@@ -380,7 +380,7 @@ impl Outcome {
         self.misses += other.misses;
     }
 
-    /// Fails if a client was told anything that must not be.
+    /// Fails if any client received a reply that violates consistency.
     pub fn assert_truthful(&self) {
         assert!(self.violations.is_empty(), "{:#?}", self.violations);
     }

@@ -1,4 +1,5 @@
-//! Answers, searches and removals that are too long for one turn or one message, through any node.
+//! Tests replies, searches and removals that are too long for one turn or one message, through any
+//! node.
 
 use std::io::Read;
 
@@ -10,7 +11,7 @@ use crate::THREE_COPIES;
 use crate::restarts::{Disks, strict};
 use crate::transactions::say;
 
-/// With [`element`] 2 MB, twice the longest answer that is made as a whole.
+/// With [`element`] this makes 2 MB, twice the longest reply that is built in one piece.
 const COUNT: usize = 4000;
 
 fn ask(client: &mut Client, command: &str) -> Vec<String> {
@@ -77,7 +78,7 @@ fn collections_of_any_size_are_answered_through_every_node() {
             assert!(sorted(ask(&mut client, "SMEMBERS set")) == all);
             assert!(sorted(ask(&mut client, "HGETALL hash")) == twice);
             assert!(ask(&mut client, "ZREVRANGE ranking 0 -1 WITHSCORES") == scored);
-            // Long ones keep their places in a pipeline, also without an answer.
+            // Long commands keep their order in a pipeline, even if their reply is skipped.
             client.send(&command(&["CLIENT", "REPLY", "SKIP"]));
             client.send(&command(&["HVALS", "hash"]));
             let mixed = ["HKEYS hash", "LLEN list", "LRANGE list 0 -1", "LINDEX list 7"];

@@ -1,4 +1,5 @@
-//! Transactions, programs and scripts that take many turns, at their coordinator and at the replicas.
+//! Tests transactions, multi-collection commands and scripts that take many turns, at their
+//! coordinator and at the replicas.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -91,7 +92,7 @@ fn nobody_sees_a_part(copies: &[&str]) {
 
 #[test]
 fn nobody_sees_a_part_of_a_long_script_at_any_replica() {
-    // A second node coordinates when the first is starved, and conflicting writes then fail.
+    // A second node coordinates when the first gets no CPU time, and conflicting writes then fail.
     let _cpu = cpu::exclusive();
     nobody_sees_a_part(&THREE_COPIES);
 }

@@ -1,4 +1,4 @@
-//! Many long values at once, between nodes that are healthy, slow or hung.
+//! Tests many concurrent long values between nodes that are healthy, slow or hung.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpStream;
@@ -21,7 +21,7 @@ fn value(key: &str) -> Vec<u8> {
     value
 }
 
-/// What `get` answers: the value, or the line in its place.
+/// Returns the reply to `get`: the value, or the line that was sent instead.
 fn get(client: &mut Client, key: &str) -> Vec<u8> {
     client.send(format!("get {key}\r\n").as_bytes());
     let head = client.line();
@@ -56,7 +56,7 @@ fn keys_of(cluster: &Cluster, node: usize, count: usize) -> Vec<String> {
     keys
 }
 
-/// What this many connections to `node` are answered that ask at once.
+/// Sends requests to `node` on this many connections at once, and returns the replies.
 fn at_once<T: Send>(
     node: &Node,
     count: usize,
@@ -77,8 +77,8 @@ fn at_once<T: Send>(
     })
 }
 
-/// Asks `node` for a short value again and again until told to end. How long it waits is shown and
-/// not judged: a busy machine may let anybody wait.
+/// Requests a short value from `node` repeatedly until stopped. The latency is printed but not
+/// checked, because a busy machine may delay any client.
 struct Bystander {
     ends: Arc<AtomicBool>,
     thread: std::thread::JoinHandle<Vec<Duration>>,
@@ -129,7 +129,7 @@ fn a_burst_of_long_values_is_answered_and_each_comes_once() {
             assert!(*reply == value(&long[at]), "{at} of {count}");
         }
     }
-    // Cores publish their figures now and then.
+    // Cores publish their statistics periodically.
     wait_for("the bytes to be counted", || received() - before > 36 * LONG);
     // A read may be put off and made again, but what is lost would come again as a whole.
     assert!(received() - before < 36 * LONG + LONG / 2, "{} bytes", received() - before);
@@ -165,7 +165,7 @@ fn leave_unread(cluster: &mut Cluster, keys: &[String]) {
     let mut clients: Vec<Client> = (0..CLIENTS).map(|_| narrow(&cluster.nodes[0])).collect();
     let key_of = |number: usize, request: usize| &keys[(number + request) % keys.len()];
     for (number, client) in clients.iter_mut().enumerate() {
-        // Many short answers first, so that many requests are let go at once.
+        // Many short replies come first, so that the server then dispatches many requests at once.
         client.send("get no1 no2 no3 no4\r\n".repeat(200).as_bytes());
         (0..200).for_each(|_| assert_eq!(client.line(), "END"));
         let asked = (0..REQUESTS).map(|request| format!("get {}\r\n", key_of(number, request)));
@@ -258,7 +258,7 @@ fn bursts_of_long_values_with_two_copies_are_stored_and_answered() {
             client.try_store(&keys[at], &value(&keys[at]))
         });
         assert!(replies.iter().all(|reply| reply == "STORED"), "{replies:?}");
-        // One copy is enough for an answer, so the other one may still be short.
+        // One replica is enough for a reply, so the other replica may still hold the short value.
         for node in &cluster.nodes[1..] {
             let mut client = node.client();
             for key in &keys[..count] {
@@ -286,7 +286,7 @@ fn peak_mebibytes(node: &mut Node) -> u64 {
 
 #[test]
 fn a_hung_node_costs_bounded_memory_and_its_own_keys_only() {
-    // Nobody takes it for dead meanwhile.
+    // The node is not declared dead during the test.
     let patience = ["--probe-period", "5s", "--dead-after", "60s", "--operation-timeout", "2s"];
     let bounds = ["--operation-memory", "16MiB", "--link-queue", "4MiB", "-m", "256"];
     let mut cluster = Cluster::form(3, &[&patience[..], &bounds].concat());
@@ -334,7 +334,8 @@ fn long_requests_wait_for_memory_at_their_coordinator_and_are_sent_once() {
         client.line()
     });
     assert!(replies.iter().all(|reply| reply == "STORED"), "{replies:?}");
-    // Cores publish their figures now and then. Each value goes to the other node, as what it is.
+    // Cores publish their statistics periodically. Each value is sent to the other node at its full
+    // size.
     let sent = || ours.stat("link_bytes_sent") - before;
     wait_for("the bytes to be counted", || sent() > (COUNT * LONG) as u64);
     let sent = sent();
@@ -380,7 +381,8 @@ fn a_frozen_node_is_not_asked_for_a_while_and_asked_again_when_it_answers() {
     assert!(replies.iter().all(|reply| reply.starts_with("SERVER_ERROR ")), "{replies:?}");
     assert_eq!(cluster.nodes[0].stat("breakers_opened"), 1);
     wait_for("the opening to be logged", || cluster.nodes[0].log().contains("pauses requests to"));
-    // Nobody waits for it now, since it is not asked.
+    // With the breaker open, requests are not forwarded to the frozen node, so no client waits for
+    // it.
     let before = cluster.nodes[0].stat("forwarded");
     let mut client = cluster.nodes[0].client();
     for key in &keys {
@@ -390,7 +392,7 @@ fn a_frozen_node_is_not_asked_for_a_while_and_asked_again_when_it_answers() {
     assert_eq!(cluster.nodes[0].stat("forwarded"), before);
     assert_eq!(cluster.nodes[0].view()["member:n1:breaker"], "open");
     cluster.nodes[1].resume();
-    // What it was asked before it answers now, and that is enough.
+    // The resumed node responds to the earlier requests, which is enough to close the breaker.
     wait_for("the breaker to close", || cluster.nodes[0].stat("breakers_closed") == 1);
     wait_for("the closing to be logged", || cluster.nodes[0].log().contains("resumes requests to"));
     for key in &keys {

@@ -1,5 +1,6 @@
-//! Nodes as real processes on loopback addresses, driven by clients that remember every answer:
-//! what a cluster does from day to day, and when nodes die, hang, leave and come.
+//! Cluster tests: real nodes on loopback addresses, driven by clients that record every reply.
+//!
+//! The tests cover normal operation and nodes that die, hang, leave and join.
 
 mod admin;
 mod atomicity;

@@ -1,4 +1,4 @@
-//! Nodes that leave, come, and are not let in, under load.
+//! Tests nodes that leave, join or are refused, under load.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -15,7 +15,7 @@ const PLAN: Plan = Plan { clients: 4, keys: 60, may_miss: false };
 
 /// Longest time a node may take to leave.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
-/// Longer than a node waits for others unless it is told to.
+/// Longer than a leaving node waits for the other nodes by default.
 const AGAIN_AFTER: Duration = Duration::from_secs(4);
 /// What a client may notice of a change of members.
 const TROUBLE_MAX: Duration = Duration::from_secs(3);

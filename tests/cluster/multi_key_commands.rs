@@ -1,4 +1,4 @@
-//! Commands on several collections, with several copies of each.
+//! Tests commands on several collections, each of which is replicated.
 
 use ringlane_harness::cluster::Cluster;
 use ringlane_harness::{Client, wait_for};

@@ -1,4 +1,4 @@
-//! Nodes between which everything takes a while, as between sites.
+//! Tests a cluster with network latency between its nodes, as between sites.
 
 use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
 use ringlane_harness::loopback;

@@ -1,10 +1,12 @@
-//! Every option in every place: what an option promises must hold for each protocol, each length of
-//! value, each core and each node. A rule that is applied in several places drifts apart in one of
-//! them; this finds it from outside.
+//! Tests that each server option holds for every protocol, value length, core and node.
 //!
-//! {text, meta, classic, compact, RESP} x {10 B, 10 KB, 20 KB, 2 MB} x {plain, `--default-ttl`, `-C`, `-D :`, `-Y`}
-//! x {one core, two cores} x {no cluster, a cluster of one, a cluster of two}. Keys are many enough
-//! that some belong to the core that is asked, to the other core, and to the other node.
+//! A rule that is implemented in several places can diverge in one of them, and this black-box
+//! matrix detects that:
+//!
+//! {text, meta, classic, compact, RESP} x {10 B, 10 KB, 20 KB, 2 MB} x {plain, `--default-ttl`,
+//! `-C`, `-D :`, `-Y`} x {one core, two cores} x {no cluster, a cluster of one, a cluster of two}.
+//! There are enough keys that some belong to the receiving core, some to the other core, and some
+//! to the other node.
 
 mod clients;
 
@@ -170,7 +172,8 @@ fn one_key(
     if right { Ok(()) } else { Err(format!("TTL {ttl:?}")) }
 }
 
-/// The prefixes as one protocol tells them; all of the stores above have to be among them.
+/// Checks the per-prefix statistics as one protocol reports them. They must include all of the
+/// stores above.
 fn prefixes(option: Setting, speaker: &mut Speaker, stores: u64) -> Result<(), String> {
     let reported = speaker.stats("detail dump")?;
     if option != Setting::Prefixes {

@@ -1,8 +1,8 @@
-//! Nodes in network namespaces, joined by veth pairs and a bridge, between which packets are lost:
-//! all of them in both directions or in one, or some at random.
+//! Tests network partitions: total packet loss in one or both directions, and random packet loss.
 //!
-//! This needs root, `ip` and `nft`; where the host does not permit it, each test says so and ends.
-//! The clients live where the bridge is and reach every node at all times.
+//! The nodes run in network namespaces that are joined by veth pairs and a bridge. This needs root,
+//! `ip` and `nft`; if the host does not permit it, each test reports that and ends. The clients run
+//! in the bridge's namespace and can always reach every node.
 
 mod network;
 

@@ -1,4 +1,4 @@
-//! A message reaches the subscribers of all nodes, wherever it was published.
+//! Tests that a Pub/Sub message reaches the subscribers of all nodes, wherever it was published.
 
 use ringlane_harness::cluster::Cluster;
 use ringlane_harness::resp::command;
@@ -12,7 +12,7 @@ fn send(client: &mut Client, words: &[&str]) {
     client.send(&command(words));
 }
 
-/// The next lines, which must be these but for lengths.
+/// Checks that the next lines equal `lines`, skipping bulk-length lines.
 fn expect(client: &mut Client, lines: &[&str]) {
     for line in lines {
         let mut heard = client.line();

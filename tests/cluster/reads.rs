@@ -1,4 +1,4 @@
-//! Where reads go and what they demand: zones, hot keys, and the consistency of a connection.
+//! Tests read routing and consistency: zones, hot keys, and per-connection consistency levels.
 
 use crate::THREE_COPIES;
 use crate::admin::shown;

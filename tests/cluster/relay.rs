@@ -1,9 +1,9 @@
-//! A slow network between nodes of one host: what a node sends to another passes a relay that
-//! holds it back for a time that differs from packet to packet.
+//! A relay that simulates a slow network between nodes on one host by delaying each packet for a
+//! varying time.
 //!
-//! Each node has a front, the address it tells others; there the relay takes connections and
-//! datagrams and passes them on. The order of a connection's bytes is kept, that of datagrams is
-//! not. Clients reach the nodes directly.
+//! Each node advertises a front address, at which the relay accepts connections and datagrams and
+//! forwards them. The bytes of a connection stay in order, but datagrams may be reordered. Clients
+//! reach the nodes directly.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -127,7 +127,7 @@ fn accept(
     while !end.load(Ordering::Relaxed) {
         match listener.accept() {
             Ok((near, _)) => {
-                // Who is not there is not there behind the relay either.
+                // A node that is down is also unreachable through the relay.
                 let Ok(far) = TcpStream::connect((own, CLUSTER_PORT)) else { continue };
                 near.set_nonblocking(false).expect("a connection");
                 for (from, to) in [(&near, &far), (&far, &near)] {

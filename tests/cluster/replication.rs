@@ -1,5 +1,5 @@
-//! Where one replica answers a read: a key that has a copy is found through every node, whichever node
-//! goes, comes back, joins or leaves.
+//! Tests that with single-replica reads, every node finds a key that still has a copy, whichever
+//! node dies, returns, joins or leaves.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ fn key(number: usize) -> String {
     format!("copied-{number}")
 }
 
-/// Whether a node has the key, as soon as it can tell.
+/// Whether the node finds the key. Retries until the reply is not an error.
 fn has(client: &mut Client, number: usize) -> bool {
     let mut reply = String::new();
     wait_for("an answer that is no error", || {

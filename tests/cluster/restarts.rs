@@ -1,4 +1,5 @@
-//! Nodes that are restarted with their snapshots: one, one after the other, and all.
+//! Tests nodes that restart from their snapshots: a single node, a rolling restart, and all nodes
+//! at once.
 
 use std::fs::DirBuilder;
 use std::net::Ipv4Addr;
@@ -133,7 +134,8 @@ fn a_node_that_returns_with_old_data_shows_nothing_that_was_changed_or_flushed()
     stop(&mut cluster, 2);
     change(&cluster.nodes[0]);
     cluster.nodes[2].start();
-    // From its first answer on, and even if it is the only one that is asked.
+    // Deleted keys stay deleted from the node's first reply on, even if it is the only replica that
+    // is read.
     let mut client = cluster.nodes[2].client();
     client.ask("consistency one");
     for key in 0..100 {
@@ -148,7 +150,8 @@ fn a_node_that_returns_with_old_data_shows_nothing_that_was_changed_or_flushed()
     stop(&mut cluster, 2);
     assert_eq!(cluster.nodes[0].client().ask("flush_all"), "OK");
     expect(&cluster.nodes[0], 0..KEYS, None);
-    // Until the other one knows of it, it may be the one that tells the node that returns.
+    // Waits until the second node knows of the flush, because that node may be the one that updates
+    // the returning node.
     wait_for("the flush", || cluster.nodes[1].client().ask("mg key:300") == "EN");
     cluster.nodes[2].start();
     cluster.wait_ready();
@@ -243,7 +246,7 @@ fn nodes_that_are_killed_return_with_their_memory_and_no_deleted_key() {
     let mut cluster = memory.cluster(3, &strict(&["--memory-dir"]));
     stop(&mut cluster, 2);
     change(&cluster.nodes[0]);
-    // Only their tombstones tell the third one what is deleted.
+    // Only the tombstones of these two nodes can inform the third node of the deletions.
     cluster.nodes[0].kill();
     cluster.nodes[1].kill();
     cluster.nodes.iter_mut().for_each(Node::start);

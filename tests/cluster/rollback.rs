@@ -1,4 +1,4 @@
-//! A transaction or script that meets a limit leaves nothing behind on any replica.
+//! Tests that a transaction or script that hits a limit is rolled back on every replica.
 
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::{Client, wait_for};

@@ -1,4 +1,5 @@
-//! Scripts in a cluster: the coordinator of their keys runs them, and replicas get what they have done.
+//! Tests scripts in a cluster: the coordinator of their keys runs them, and the replicas receive
+//! their effects.
 
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::{Client, wait_for};

@@ -1,4 +1,4 @@
-//! Settings of a member, and of the whole cluster, that change while it runs.
+//! Tests runtime changes to the settings of one member and of the whole cluster.
 
 use std::net::TcpStream;
 

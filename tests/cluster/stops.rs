@@ -1,4 +1,4 @@
-//! Graceful stops during range transfers, `cluster forget`, and what the probes report.
+//! Tests graceful stops during range transfers, `cluster forget`, and the results of the probes.
 
 use std::net::TcpStream;
 

@@ -1,4 +1,4 @@
-//! Tombstones: what they may cost, and what happens when there are too many.
+//! Tests the cost of tombstones, and the behaviour when there are too many.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use ringlane_harness::{Client, wait_for};
 
 use crate::THREE_COPIES;
 
-/// Sends one request for each number, and demands its answer.
+/// Sends one request for each number, and checks that each gets `reply`.
 pub fn each(client: &mut Client, count: u32, request: impl Fn(u32) -> String, reply: &str) {
     for first in (0..count).step_by(200) {
         let numbers = first..count.min(first + 200);

@@ -1,4 +1,4 @@
-//! What HELLO tells of a cluster is enough to ask each key at its owner.
+//! Tests that the topology in the HELLO reply is enough to send each key to its owner.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -9,7 +9,7 @@ use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::{NodeState, Opcode, Status, Topology};
 use ringlane_ring::{Ring, RingHash, RingNode, RingParameters};
 
-/// Sends one frame; the value of its answer.
+/// Sends one frame and returns the value of its reply.
 fn ask(stream: &mut TcpStream, frame: &Frame<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     frame.encode(&mut bytes);
@@ -31,7 +31,7 @@ pub fn hello(node: &Node) -> Vec<u8> {
     ask(&mut stream, &Frame::new(Opcode::Hello, 1))
 }
 
-/// Whether `node` tells of all its nodes where they are.
+/// Whether `node` reports `count` nodes, each with its port.
 fn reports_all(node: &Node, count: usize) -> bool {
     let list = hello(node);
     let topology = Topology::from_bytes(&list).expect("a list of tags");
@@ -73,7 +73,7 @@ fn every_key_asked_at_the_owner_that_hello_names_is_asked_once() {
     let after: Vec<u64> = cluster.up().map(|node| node.stat("forwarded")).collect();
     assert_eq!(before, after, "requests were forwarded");
 
-    // Who is dead is said to be, and keeps its points until its seat is taken.
+    // A dead node is reported as dead, and keeps its ring points until its seat is taken.
     let dead = cluster.nodes[2].id.clone();
     cluster.nodes[2].kill();
     wait_for("HELLO to call the killed node dead", || {

@@ -1,4 +1,4 @@
-//! Transactions on keys with several copies, through any node and while nodes die and come.
+//! Tests transactions on replicated keys, through any node and while nodes die and join.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,7 +10,8 @@ use crate::{LONG_TIMEOUTS, THREE_COPIES};
 
 const BANKS: usize = 8;
 
-/// Sends commands with spaces between their words, and returns the lines of the last one's answer, without lengths.
+/// Sends commands with space-separated arguments, and returns the lines of the last reply, without
+/// length lines.
 pub fn say(client: &mut Client, commands: &[&str]) -> Vec<String> {
     let encoded = |line: &&str| command(&line.split(' ').collect::<Vec<_>>());
     client.send(&commands.iter().map(encoded).collect::<Vec<_>>().concat());
@@ -26,7 +27,8 @@ fn reply(client: &mut Client) -> Vec<String> {
     }
 }
 
-/// Moves a coin between the two accounts of a bank. Returns what they hold then, if that is told.
+/// Moves a coin between the two accounts of a bank. Returns the new balances, if the reply has
+/// them.
 fn transfer(client: &mut Client, bank: usize) -> Option<(i64, i64)> {
     let (take, give) = (format!("DECR {{{bank}}}from"), format!("INCR {{{bank}}}to"));
     let reported = say(client, &["MULTI", &take, &give, "EXEC"]);

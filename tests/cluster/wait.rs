@@ -1,4 +1,4 @@
-//! WAIT counts the replicas that really hold a connection's writes.
+//! Tests that WAIT counts the replicas that really hold a connection's writes.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Nodes that log their writes: all lose their power, or some disks are slow or fail.
+//! Tests a cluster with write-ahead logs when all nodes lose power, or some disks are slow or fail.
 
 use std::net::TcpStream;
 use std::path::PathBuf;

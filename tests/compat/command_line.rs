@@ -1,4 +1,5 @@
-//! Subcommands, flags, their values, the keys of the configuration file, and exit codes.
+//! Checks the compatibility of subcommands, flags, their values, configuration-file keys and exit
+//! codes.
 //!
 //! No check depends on the wording or layout of `--help`.
 

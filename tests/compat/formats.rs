@@ -1,10 +1,10 @@
-//! Pins what the server writes for a fixed input to the version number of each format.
+//! Pins the server's output for a fixed input to the version number of each storage format.
 //!
 //! A server with one core executes `input/small.txt`. The decoders in this file, which share no
-//! code with the server, list what it has written without times, CAS tokens, random ids and
-//! checksums. The listing must equal the one that is recorded for the version in the file's header.
-//! Opening the fixtures checks the readers; this check also finds a writer that has changed while
-//! its reader accepts both layouts.
+//! code with the server, list the written data without times, CAS tokens, random ids and checksums.
+//! The listing must equal the one that is recorded for the version in the file's header. Opening
+//! the fixtures checks the readers; this check also finds a writer that has changed while its
+//! reader accepts both layouts.
 //!
 //! The placement of items in warm-restart memory depends on a random secret, so only its header is
 //! listed. `what_is_in_the_memory_changes_only_with_a_version` in `crates/shard` pins the rest.
@@ -238,7 +238,7 @@ fn each_format_is_written_as_recorded_for_its_version() {
     }
 }
 
-/// Only cluster nodes store a provenance, and it has the version of the file that contains it.
+/// Only cluster nodes store recovery metadata, which has the version of the file that contains it.
 #[test]
 fn the_recovery_metadata_of_cluster_data_is_written_as_recorded() {
     let mut compared = 0;

@@ -1,4 +1,4 @@
-//! Reads everything that clients can see of a server's data, as facts.
+//! Reads all client-visible data of a server as a list of facts.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
-//! The two compatibility promises: stored data opens whole in every later release, and programs
-//! written against a release keep working. `docs/internals/compatibility.md` describes the records.
+//! Tests the two compatibility promises: stored data opens completely in every later release, and
+//! programs written against a release keep working.
+//!
+//! `docs/internals/compatibility.md` describes the records.
 
 mod command_line;
 mod dumps;

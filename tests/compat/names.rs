@@ -1,5 +1,7 @@
-//! The names that programs read from a running server: commands, statistics, metrics, HTTP routes,
-//! and the fields of JSON with their types. `input/queries.txt` lists what is asked.
+//! Checks the names that programs read from a running server: commands, statistics, metrics, HTTP
+//! routes, and JSON fields with their types.
+//!
+//! `input/queries.txt` lists the queries.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -19,7 +21,7 @@ const SCENES: [&str; 3] = ["standalone", "secured", "cluster"];
 /// The user `admin` of `input/users.toml`.
 const LOGIN: &str = "Authorization: Bearer admin:admin-password\r\nRinglane-Console: 1";
 
-/// Servers that have seen enough traffic to report most of their figures.
+/// Servers that have seen enough traffic to report most of their statistics.
 struct Scene {
     name: &'static str,
     nodes: Vec<Node>,
@@ -240,7 +242,7 @@ fn record() {
     }
 }
 
-/// Some figures appear only after a while, so queries with missing names are repeated.
+/// Some statistics appear only after a while, so queries with missing names are repeated.
 fn check(name: &'static str) {
     for release in Release::all() {
         let (scene, file) = (Scene::start(&release, name), format!("interfaces/{name}.txt"));

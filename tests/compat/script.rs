@@ -5,9 +5,9 @@
 //! | syntax | meaning |
 //! |---|---|
 //! | `\xNN`, `\r`, `\n` | one byte |
-//! | `""` | an empty word |
+//! | `""` | an empty argument |
 //! | `text{*N}` | `text`, repeated N times |
-//! | `{N} words` | the remaining words N times, with `#` counting from 1 |
+//! | `{N} arguments` | the remaining arguments N times, with `#` counting from 1 |
 //! | `{N} command` at the start of a line | the whole command N times, likewise |
 
 use std::fmt;

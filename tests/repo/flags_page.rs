@@ -1,4 +1,5 @@
-//! `docs/reference/flags.md` is generated from the settings table. `RINGLANE_RENEW=1` rewrites it.
+//! Generates `docs/reference/flags.md` from the settings table. `RINGLANE_RENEW=1` rewrites the
+//! page.
 
 use std::fmt::Write;
 use std::path::Path;

@@ -27,13 +27,13 @@ const DOCUMENT: &str = include_str!("../../docs/reference/protocol.md");
 const VECTORS: &str = include_str!("../../docs/reference/protocol-vectors.txt");
 const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 
-/// What the server makes of one step of a golden frame, and the shard's or node's answer to it.
+/// The server's decoding of one step of a golden frame, and the shard's or node's response to it.
 enum Expect<'a> {
-    /// A request for this key, answered so.
+    /// A request for this key, with its response.
     Request(&'a [u8], Operation<'a>, Response<'a>),
-    /// The decoder answers by itself.
+    /// The decoder replies by itself.
     Reply,
-    /// A command for the node, which answers by writing.
+    /// A command for the node, with the function that writes its reply.
     Node(AdminCommand<'a>, fn(&ReplyContext<'_>, &mut Vec<u8>)),
 }
 
@@ -500,7 +500,7 @@ fn node_commands<'a>(list: &'a [u8], clustered_list: &'a [u8]) -> Vec<Case<'a>> 
     ]
 }
 
-/// The test vectors: title, bytes sent, bytes answered.
+/// Returns the test vectors: title, request bytes and reply bytes.
 fn examples() -> Vec<(String, Vec<u8>, Vec<u8>)> {
     let mut examples = Vec::new();
     for block in VECTORS.split("\n# ").skip(1) {
@@ -532,7 +532,7 @@ fn examples() -> Vec<(String, Vec<u8>, Vec<u8>)> {
     examples
 }
 
-/// Feeds `sent` to the server's decoder and answers as `case` says.
+/// Feeds `sent` to the server's decoder and responds as `case` specifies.
 fn serve(sent: &[u8], case: &Case<'_>) -> Vec<u8> {
     let (limits, scratch) = (Limits::default(), Bump::new());
     let context = Context {

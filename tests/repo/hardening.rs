@@ -1,5 +1,7 @@
-//! What confines a node: the container's seccomp profile, the systemd unit, the image.
-//! `tests/server/seccomp.rs` tries the profile on the real server.
+//! Checks the files that confine a node: the container's seccomp profile, the systemd unit and the
+//! image.
+//!
+//! `tests/server/seccomp.rs` tests the profile on the real server.
 
 use std::collections::BTreeSet;
 use std::fs;

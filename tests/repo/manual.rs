@@ -1,4 +1,4 @@
-//! The Markdown files as a whole: their relative links resolve, and the manual stays short.
+//! Checks that the relative links of all Markdown files resolve, and that the manual stays short.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;

@@ -1,7 +1,7 @@
-//! The host tool (`tuning/tune`) on hosts made of files, and, without changing it, on this one.
+//! Tests the host tuning tool (`tuning/tune`) on mock hosts, and read-only on the real host.
 //!
-//! The tool puts `TUNE_ROOT` before every path, so a directory with the right files is a host. Each
-//! test makes its own and compares all of its values before and after.
+//! The tool prefixes every path with `TUNE_ROOT`, so a directory with the right files acts as a
+//! host. Each test creates its own mock host and compares all of its values before and after.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,5 @@
-//! What users may do on the real server: in every protocol, at any core and node, and when their rights change.
+//! Tests ACL permissions on the real server: in every protocol, at any core and node, and when
+//! permissions change.
 
 mod admin;
 mod binary;
@@ -60,7 +61,7 @@ impl Scene {
         stream
     }
 
-    /// All answers to these bytes.
+    /// Sends these bytes and returns all replies.
     fn talk(&self, bytes: &[u8]) -> Vec<u8> {
         let (mut stream, mut replies) = (self.send(bytes), Vec::new());
         stream.shutdown(Shutdown::Write).expect("it is connected");
@@ -74,7 +75,8 @@ impl Scene {
         replies.strip_prefix("STORED\r\n").expect("it is logged in").into()
     }
 
-    /// The first word of each line that answers commands of Redis, separated by commas.
+    /// Sends comma-separated Redis commands as `user`, and returns the first word of each reply
+    /// line.
     fn redis(&self, user: &str, lines: &str) -> String {
         let replies = self.talk(&commands(&format!("AUTH {user} secret, {lines}")));
         let replies = String::from_utf8_lossy(&replies);

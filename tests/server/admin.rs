@@ -1,4 +1,4 @@
-//! The admin pages of the real binary: what they say, and how they take bad requests.
+//! Tests the admin endpoints of the real binary: their content, and their handling of bad requests.
 
 mod console;
 mod dashboard;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use ringlane_harness::{Server, free_port};
 
-/// Longest wait for an answer: a test that meets it has found a hang.
+/// Response timeout. A test that reaches it has found a hang.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// What `/health` says of a standalone node.
 const HEALTHY: &str = "{\"schema\":1,\"status\":\"ok\"}\n";
@@ -214,7 +214,8 @@ fn requests_that_cannot_be_served_are_told_why() {
         let reply = node.raw(request.as_bytes());
         assert!(reply.starts_with(&format!("HTTP/1.1 {status}\r\n")), "{request}: {reply}");
     }
-    // Exactly as long as is read: what is left unread when a socket closes may cost the answer.
+    // The request is exactly as long as the server reads: closing a socket with unread input may
+    // lose the response.
     let mut endless = b"GET /health HTTP/1.1\r\nX: ".to_vec();
     endless.resize(8 << 10, b'x');
     let reply = node.raw(&endless);
@@ -232,12 +233,12 @@ fn a_connection_serves_one_request_after_the_other() {
     assert_eq!(replies.matches(HEALTHY).count(), 2, "HEAD has no body: {replies}");
 }
 
-/// Who holds all the connections, silent or slow, does not keep a health check out.
+/// A client that holds all connections, silent or slow, cannot lock out a health check.
 #[test]
 fn a_newcomer_takes_the_place_of_the_connection_that_was_idle_for_longest() {
     let node = Node::start();
     let mut idle: Vec<TcpStream> = (0..32).map(|_| node.connect()).collect();
-    // The last one's answer tells that all have been accepted.
+    // A response on the last connection proves that all connections have been accepted.
     for place in std::iter::once(31).chain(0..8) {
         let stream = &mut idle[place];
         stream.write_all(b"GET /health HTTP/1.1\r\n\r\n").expect("it takes requests");

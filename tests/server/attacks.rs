@@ -1,15 +1,15 @@
-//! Attacks on a running server: whatever clients and outsiders do, a bystander is served in time, and
-//! afterwards memory, descriptors, connections and data are as before.
+//! Tests that a server under attack from clients and outsiders serves a bystander in time, and
+//! afterwards has the same memory, descriptors, connections and data as before.
 //!
-//! Each attack runs once in about two seconds. `RINGLANE_ATTACK_SECONDS=3600` repeats all of them in
-//! random order for an hour, on servers that live as long; `RINGLANE_SEED` selects the order,
-//! `RINGLANE_ATTACK` runs only those with these words in their name, `RINGLANE_BINARY` names another
-//! server.
+//! Each attack runs once, in about two seconds. `RINGLANE_ATTACK_SECONDS=3600` repeats all attacks
+//! in random order for an hour, on servers that live as long. `RINGLANE_SEED` selects the order,
+//! `RINGLANE_ATTACK` runs only the attacks with these words in their name, and `RINGLANE_BINARY`
+//! names another server.
 //!
-//! How long the bystander waits is printed, and judged only by `RINGLANE_ATTACK_P99_MILLIS=5` on a
-//! release build and a machine that has nothing else to do: on a busy one it says more about the
-//! machine. With `RINGLANE_FIGURES=shown` memory is not judged either, for builds that check
-//! themselves.
+//! The bystander's latency is printed, but is checked only with `RINGLANE_ATTACK_P99_MILLIS=5`.
+//! That check needs a release build and an idle machine, because on a busy machine the latency
+//! mostly measures the machine. With `RINGLANE_FIGURES=shown`, which is meant for sanitizer builds,
+//! memory is not checked either.
 
 mod channels;
 mod cluster_ports;

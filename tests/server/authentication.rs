@@ -1,5 +1,5 @@
-//! A server that knows its users, and strangers who want to harm it: they get a few bytes, a few seconds and
-//! a few guesses, and users get in all the same.
+//! Tests that unauthenticated clients are limited to a few bytes, seconds and password guesses, and
+//! cannot lock out users.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -26,7 +26,7 @@ fn connect(server: &Server) -> TcpStream {
     stream
 }
 
-/// Logs in by memcached's text protocol and returns the first letters of the answer.
+/// Logs in over the memcached text protocol and returns the first letters of the reply.
 fn log_in(stream: &mut (impl Read + Write), password: &str) -> String {
     let words = format!("alice {password}");
     let request = format!("set a 0 0 {}\r\n{words}\r\n", words.len());
@@ -50,7 +50,7 @@ fn is_closed(stream: &mut TcpStream) -> bool {
 fn a_stranger_who_sends_without_end_is_closed_after_a_few_kilobytes() {
     let server = start(&["--auth-file", USERS]);
     let endless: [(&[u8], &[u8]); 6] = [
-        // Each asks for an answer.
+        // Each line demands a reply.
         (b"", b"\n\n\n\n\n\n\n\n"),
         (b"", b"aaaaaaaa"),
         (b"set a 0 0 1000000\r\n", b"aaaaaaaa"),
@@ -61,7 +61,8 @@ fn a_stranger_who_sends_without_end_is_closed_after_a_few_kilobytes() {
     for (beginning, more) in endless {
         let mut stream = connect(&server);
         stream.write_all(beginning).expect("there is room");
-        // As much as the kernels hold between the two: whether anybody reads it does not matter.
+        // The kernel's socket buffers hold this much, so it does not matter whether the server
+        // reads it.
         let _ = stream.write_all(&more.repeat(1 << 13));
         let begun = Instant::now();
         assert!(is_closed(&mut stream), "{}", beginning.escape_ascii());

@@ -1,5 +1,7 @@
-//! What clients leave unread or unfinished, against the real server: memory stays within its bounds,
-//! the others are answered, and who goes on after all gets everything, in order.
+//! Tests backpressure on the real server when clients leave replies unread or requests unfinished.
+//!
+//! Memory must stay within its bounds, other clients must be served, and a client that resumes must
+//! get all of its replies in order.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -35,7 +37,7 @@ fn store_all(client: &mut Client) {
     (0..KEYS).for_each(|key| client.store(&format!("big{key}"), &value(key, VALUE_BYTES)));
 }
 
-/// A sum of the figure over the cores.
+/// Returns the sum of a statistic over all cores.
 fn sum(server: &Server, stat: &str) -> u64 {
     let stats = server.connect().stats_of("cores");
     let ours = stats.iter().filter(|(name, _)| name.ends_with(&format!(":{stat}")));
@@ -70,7 +72,7 @@ fn long_answers_that_nobody_reads_are_not_piled_up() {
     let before = server.rss_bytes();
     let mut clients: Vec<Client> = (0..CLIENTS).map(|_| narrow(&server)).collect();
     for (number, client) in clients.iter_mut().enumerate() {
-        // Many short answers first, so that many requests are let go at once.
+        // Many short replies come first, so that the server then dispatches many requests at once.
         client.send("get no1 no2 no3 no4\r\n".repeat(200).as_bytes());
         (0..200).for_each(|_| assert_eq!(client.line(), "END"));
         client.send(format!("get big{}\r\n", number % KEYS).repeat(REQUESTS).as_bytes());
@@ -82,7 +84,7 @@ fn long_answers_that_nobody_reads_are_not_piled_up() {
         assert!(now < before.max(64 * MIB) + 64 * MIB + SLACK, "{now} bytes, from {before}");
     }
     server.assert_alive();
-    // Who reads after all gets all of it.
+    // A client that eventually reads gets all of its replies.
     for (number, mut client) in clients.into_iter().enumerate().take(2) {
         let expected = value(number % KEYS, VALUE_BYTES);
         for request in 0..REQUESTS {
@@ -119,7 +121,7 @@ fn computed_answers_that_nobody_reads_are_not_piled_up_either() {
         for _ in 0..30 {
             assert_eq!(bystander.ask("get no1"), "END");
             std::thread::sleep(Duration::from_millis(10));
-            // What connections may hold together, and one answer of each core.
+            // The bound is the total connection memory plus one reply per core.
             let now = server.rss_bytes();
             let most = before + (8 + 2) * MIB + SLACK;
             assert!(now < most, "{now} bytes, from {before}: {}", &request[..20]);
@@ -469,7 +471,7 @@ fn lists_for_many_at_once_share_what_memory_there_is() {
     let before = server.rss_bytes();
     server.forget_peak();
     clients.iter_mut().for_each(|client| client.send(&command(&["SCAN", "0", "COUNT", "100000"])));
-    // Some read, and find all that they were told of, unless they are late.
+    // Some clients read, and get as many keys as their reply announces, unless they are too late.
     for client in clients.iter_mut().rev().take(40) {
         let Some(begin) = client.line_if_open() else { continue };
         assert_eq!(begin, "*2");

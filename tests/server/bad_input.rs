@@ -1,7 +1,7 @@
-//! Bad input and bad clients against the real server.
+//! Tests the real server with bad input and misbehaving clients.
 //!
-//! Whatever one connection does, it gets the protocol's own error or a close, the others go on
-//! unharmed, and afterwards connections, items and memory are back at their level.
+//! A misbehaving connection gets its protocol's own error or is closed. Other connections are
+//! unaffected, and connections, items and memory return to their previous levels.
 
 use std::io::{ErrorKind, Write};
 use std::net::{Shutdown, TcpStream};
@@ -32,7 +32,7 @@ impl Witness {
         Self { server, client, rounds: 0 }
     }
 
-    /// The other connections go on: reads and writes on every core are answered right.
+    /// Checks that other connections get correct replies to reads and writes on every core.
     fn goes_on(&mut self) {
         self.server.assert_alive();
         self.rounds += 1;
@@ -45,7 +45,7 @@ impl Witness {
         assert_eq!(self.client.ask(&format!("delete {key}")), "DELETED");
     }
 
-    /// Nothing stays behind: only the witness and the one who asks are connected, and only the
+    /// Checks for leaks: only the witness and the querying client are connected, and only the
     /// witness's items exist.
     fn back_to_level(&mut self) {
         self.goes_on();
@@ -249,7 +249,7 @@ fn a_client_that_never_reads_is_not_read_from() {
     let requests = b"get large\r\n".repeat(1000);
     for client in &mut deaf {
         client.socket().set_write_timeout(Some(Duration::from_millis(200))).expect("a timeout");
-        // 3,000,000 requests would be answered with 300 GB.
+        // The replies to 3,000,000 requests would total 300 GB.
         let taken = (0..3000).take_while(|_| client.try_send(&requests)).count();
         assert!(taken < 3000, "requests are read though no answer is");
         witness.goes_on();
@@ -278,7 +278,7 @@ fn a_client_that_stopped_reading_gets_everything_once_it_reads() {
             writer.write_all(missing.as_bytes()).expect("the server takes requests again");
         }
     });
-    // Meanwhile the answers fill every buffer on the way.
+    // Meanwhile the replies fill every buffer on their path.
     server.wait_for("the server to stall", |server| {
         let replied = server.stat("cmd_get");
         std::thread::sleep(Duration::from_millis(200));
@@ -327,7 +327,7 @@ fn ten_thousand_connects_and_disconnects_leave_nothing_behind() {
             2 => {
                 Client::new(stream).try_send(b"get witn");
             }
-            // With an answer on its way, and a reset.
+            // A reset while a reply is in flight.
             3 => {
                 SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("SO_LINGER");
                 Client::new(stream).try_send(b"get witness:1 witness:2\r\nget witness:3\r\n");
@@ -402,7 +402,7 @@ fn the_end_of_a_connection_is_noticed_though_it_comes_with_the_last_bytes() {
     // It finds the bytes and the end at once.
     server.signal("STOP");
     for (mut reset, mut closed) in connections {
-        // Half a request, since a whole one has an answer, whose failure would tell.
+        // Half a request, because a failed reply to a complete request would reveal the close.
         reset.write_all(b"get a").expect("a socket");
         closed.write_all(b"get a").expect("a socket");
     }
@@ -456,7 +456,7 @@ fn one_connection_too_many_is_told_so() {
         assert_eq!(client.ask("mn"), "MN", "the others go on");
     }
     clients.truncate(5);
-    // The room is there again as soon as the server has noticed.
+    // The connection slots are free again as soon as the server has noticed the closes.
     server_fills(&mut clients, served);
 }
 

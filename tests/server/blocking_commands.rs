@@ -1,4 +1,5 @@
-//! Clients that wait for elements: each element reaches one of them, and none is lost.
+//! Tests blocking commands: each element reaches exactly one blocked client, and no element is
+//! lost.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -6,7 +7,7 @@ use std::time::{Duration, Instant};
 use ringlane_harness::resp::command;
 use ringlane_harness::{Client, Server};
 
-/// The words of the next answer, which is a list, nothing or a number.
+/// Returns the strings of the next reply, which is an array, nil or an integer.
 fn reply(client: &mut Client) -> Vec<String> {
     let line = client.line();
     let Some(count) = line.strip_prefix('*') else { return vec![line] };

@@ -1,4 +1,4 @@
-//! The command line as a user meets it: the real binary, its exit code and its one sentence.
+//! Tests the command line of the real binary: its exit codes and its one-sentence messages.
 
 use std::fs::{self, Permissions};
 use std::net::TcpListener;

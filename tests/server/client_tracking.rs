@@ -1,4 +1,4 @@
-//! Clients that keep what they have read, as CLIENT TRACKING lets them, never keep what has changed.
+//! Tests client-side caching with CLIENT TRACKING: a client never keeps a value that has changed.
 
 use std::collections::HashMap;
 use std::io::{ErrorKind, Read, Write};
@@ -14,7 +14,7 @@ const KEYS: u64 = 300;
 /// Silence after which nothing more is on its way.
 const SILENCE: Duration = Duration::from_millis(500);
 
-/// An answer, or a push.
+/// A reply or a push message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Value {
     Null,
@@ -82,9 +82,9 @@ impl CachingClient {
         self.asked.extend(keys);
     }
 
-    /// Waits for all answers, and for what the server had to tell before.
+    /// Waits for all replies, and for the invalidations that the server had pending before.
     fn catch_up(&mut self) {
-        // A core tells of changes at the end of a turn, behind the answers of that.
+        // A core sends invalidations at the end of a turn, after the replies of that turn.
         for _ in 0..3 {
             while !self.asked.is_empty() {
                 assert!(self.listen(Duration::from_secs(5)), "it is answered");
@@ -333,7 +333,8 @@ fn a_client_hears_of_each_key_that_changes_on_other_nodes_and_forgets_all_when_o
     let mut cluster = cluster(["1", "1", "1"]);
     let mut snapshot_writer = CachingClient::new(cluster.nodes[0].address(), "CLIENT TRACKING ON");
     let keys: Vec<Vec<u8>> = (0..40).map(|n| format!("key:{n}").into_bytes()).collect();
-    // The other nodes have it forget everything when they begin to tell.
+    // When the other nodes begin to send invalidations, they first invalidate the client's whole
+    // cache.
     let keep_all = |snapshot_writer: &mut CachingClient| {
         while snapshot_writer.listen(SILENCE)
             || !keys.iter().all(|key| snapshot_writer.kept.contains_key(key))

@@ -1,7 +1,8 @@
-//! Real clients against the real server: each script of `tests/clients` starts it and judges.
+//! Tests real client libraries: each script in `tests/clients` starts the real server and checks
+//! the results.
 //!
-//! A script whose client is not installed exits with code 77, which is a missing requirement.
-//! `RINGLANE_CLIENTS=required` makes that a failure for these tests alone.
+//! A script whose client is not installed exits with code 77, which counts as a missing
+//! requirement. `RINGLANE_CLIENTS=required` makes that a failure for these tests alone.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! A standalone node whose system clock is wrong or changes.
+//! Tests a standalone node whose system clock is wrong or changes.
 
 use std::process::Stdio;
 

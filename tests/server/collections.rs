@@ -1,4 +1,5 @@
-//! Random commands on lists, sets, hashes and sorted sets are answered as by Redis, where that is installed.
+//! Tests that random list, set, hash and sorted-set commands get the same replies as from Redis, if
+//! Redis is installed.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -109,7 +110,7 @@ fn connect(server: &Server) -> BufReader<TcpStream> {
     BufReader::new(socket)
 }
 
-/// The next answer, item by item.
+/// Reads the next reply into `items`, element by element.
 fn reply(client: &mut BufReader<TcpStream>, items: &mut Vec<String>) {
     let mut line = String::new();
     client.read_line(&mut line).expect("an answer");
@@ -319,7 +320,7 @@ fn compare_with_redis(batches: usize, batch: impl Fn(&mut Random) -> Vec<Vec<Str
         let lines = batch(&mut random);
         let bytes: Vec<u8> = lines.iter().flat_map(|line| command(line)).collect();
         for client in &clients {
-            // Answers come before all is sent.
+            // Replies arrive before all commands are sent.
             let (mut socket, bytes) =
                 (client.get_ref().try_clone().expect("a descriptor"), bytes.clone());
             std::thread::spawn(move || socket.write_all(&bytes).expect("it reads"));
@@ -328,7 +329,7 @@ fn compare_with_redis(batches: usize, batch: impl Fn(&mut Random) -> Vec<Vec<Str
             let [ours, theirs] = clients.each_mut().map(|client| {
                 let mut items = Vec::new();
                 reply(client, &mut items);
-                // Their order is nobody's business.
+                // The order of these replies' elements is unspecified.
                 if ["SMEMBERS", "HGETALL"].contains(&line[0].as_str()) {
                     items.sort_unstable();
                 }

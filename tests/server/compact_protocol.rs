@@ -1,5 +1,6 @@
-//! The compact binary protocol spoken to a live server of one and of two cores: what the golden
-//! frames cannot show, since it takes a shard, a mesh and streamed values.
+//! Tests the compact binary protocol against live servers with one and two cores.
+//!
+//! These cases need a shard, a mesh or streamed values, so the golden frames cannot cover them.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
@@ -11,7 +12,7 @@ use ringlane_protocol::compact::client::{EntryWriter, Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags::{ANY_ORDER, DETAILS, QUIET, SUMMARY};
 use ringlane_protocol::compact::{Opcode, Status, Topology};
 
-/// How long an answer may take before it counts as missing.
+/// How long a reply may take before it counts as missing.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs `test` against a fresh server of one core and one of two.
@@ -51,7 +52,7 @@ impl Client {
         Self { stream, received: Vec::new(), taken: 0 }
     }
 
-    /// Sends bytes while answers to earlier ones may already be arriving.
+    /// Sends bytes while replies to earlier requests may already be arriving.
     fn send(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).expect("the server reads");
     }
@@ -94,7 +95,7 @@ impl Client {
         self.reply()
     }
 
-    /// All answers to one request, the last one without MORE.
+    /// Reads all replies to one request, up to the first without MORE.
     fn replies(&mut self) -> Vec<Reply> {
         let mut replies = vec![self.reply()];
         while replies.last().is_some_and(|reply| reply.more) {
@@ -103,7 +104,7 @@ impl Client {
         replies
     }
 
-    /// Nothing further was answered: the next answer is that of a NOOP.
+    /// Checks that no reply is pending: the next reply must be that of a NOOP.
     fn expect_silence(&mut self) {
         let noop = self.ask(Frame::new(Opcode::Noop, 0xfeed));
         assert_eq!((noop.status, noop.opaque), (Status::Ok, 0xfeed), "{noop:?}");
@@ -165,7 +166,7 @@ fn quiet_sets_are_silent_and_an_mget_finds_them_in_order() {
             entries.finish();
             client.send(&bytes);
             let replies = client.replies();
-            // Quiet leaves out the misses, but for the last entry's.
+            // QUIET omits the misses, except that of the last entry.
             assert_eq!(replies.len(), if flags & QUIET == 0 { 310 } else { 301 });
             assert_eq!(replies.last().and_then(|reply| reply.index), Some(309));
             let indexes: Vec<u32> =

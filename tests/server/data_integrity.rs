@@ -1,13 +1,14 @@
-//! Conservation under load: every acknowledged write is remembered, and nothing else is ever read.
+//! Tests data integrity under load: every acknowledged write is kept, and no other value is ever
+//! read.
 //!
-//! Clients change keys of their own by all commands of all protocols, and the server goes through
-//! all that moves memory meanwhile: growth, pauses in which memory is given back, pages that pass
-//! from one size to another, expiry, `flush_all`, connections reset in mid-request, uploads and
-//! downloads that take their time. As long as nothing may be evicted nothing may be missing; where
-//! something may, what is read is the last acknowledged value or nothing.
+//! Clients change their own keys with all commands of all protocols. Meanwhile the server goes
+//! through everything that moves memory: growth, pauses in which memory is released, pages that
+//! change slab class, expiry, `flush_all`, connections reset in mid-request, and slow uploads and
+//! downloads. Without eviction, no item may be missing. With eviction, a read returns the last
+//! acknowledged value or a miss.
 //!
-//! `RINGLANE_CONSERVATION_SECONDS` says how long in all, `RINGLANE_SEED` repeats a run as far as
-//! timing allows, `RINGLANE_BINARY` names another server.
+//! `RINGLANE_CONSERVATION_SECONDS` sets the total duration, `RINGLANE_SEED` repeats a run as far as
+//! timing allows, and `RINGLANE_BINARY` names another server.
 
 mod collector;
 mod model;
@@ -27,7 +28,7 @@ use worker::{SIZES, Shared, Worker, long_value};
 
 /// Clients of a phase, each with eight connections.
 const CLIENTS: u32 = 3;
-/// What all phases take together, unless told otherwise.
+/// Default total duration of all phases.
 const SECONDS: u64 = 60;
 /// Longest phase; a longer run repeats them with other seeds.
 const PHASE_SECONDS_MAX: u64 = 60;

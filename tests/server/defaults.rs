@@ -1,4 +1,4 @@
-//! A server as people start it, and input as they write it.
+//! Tests the server's defaults, with the command lines and input that people typically write.
 
 use std::fs;
 use std::process::Output;

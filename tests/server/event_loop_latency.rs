@@ -1,8 +1,9 @@
-//! No request holds a core for long: the CPU time of the longest turn, for commands at their largest.
+//! Tests that no request holds a core for long, by measuring the longest turn of each command at
+//! its largest.
 //!
-//! What is measured is the time that the core's thread had, the least of a few tries, since other
-//! work on the machine empties its caches. The bounds are those of a build for tests, several times
-//! as slow as a release.
+//! The measurement is the CPU time of the core's thread. The minimum of a few tries is used, since
+//! other work on the machine evicts the CPU caches. The bounds are for a test build, which is
+//! several times slower than a release build.
 
 mod collections;
 mod memcached;
@@ -26,7 +27,7 @@ fn limit() -> Duration {
     Duration::from_micros(micros.map_or(20_000, |micros| micros.parse().expect("microseconds")))
 }
 
-/// Shows a row of the table, and tells whether it keeps the limit.
+/// Prints a row of the table, and returns whether the row is within the limit.
 fn is_short(row: &str, longest: Duration) -> bool {
     println!("{row:60} {:>8} us", longest.as_micros());
     longest <= limit()
@@ -82,7 +83,7 @@ fn converse_at(address: SocketAddr, requests: &[u8], last: &[u8]) {
         BufReader::with_capacity(1 << 20, socket.try_clone().expect("a second handle"));
     std::thread::scope(|scope| {
         scope.spawn(move || {
-            // A connection that is closed has been answered.
+            // A write error is ignored: closing the connection counts as the server's reply.
             let _ = (&socket).write_all(requests);
         });
         // Pushes may follow.
@@ -103,7 +104,7 @@ fn converse_at(address: SocketAddr, requests: &[u8], last: &[u8]) {
     });
 }
 
-/// Sends whole lines and waits until the last of them is answered.
+/// Sends complete lines and waits for the reply to the last line.
 fn flood(client: &mut Client, line: &str, bytes: usize) {
     let lines = line.repeat(bytes / line.len());
     client.send(lines.as_bytes());
@@ -135,14 +136,15 @@ fn floods_of_small_commands_are_many_short_turns() {
         ["mg a q\r\n", "get a\r\n", "xx\r\n", "set a 0 0 1 noreply\r\nx\r\n", "touch a 0\r\n"]
     {
         let longest = longest_turn(&server, |client| {
-            // In pieces whose answers a client that does not read meanwhile still gets.
+            // The pieces are small enough that their replies reach a client that does not read
+            // while it sends.
             (0..40).for_each(|_| flood(client, line, 64 << 10));
         });
         judge(&format!("flood of {line:?}"), longest);
     }
 }
 
-/// Sends commands and waits until the last of them is answered.
+/// Sends commands and waits for the reply to the last command.
 fn ask_redis(client: &mut Client, commands: &[u8]) {
     client.send(commands);
     client.send(&command(&["PING"]));

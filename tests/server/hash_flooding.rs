@@ -1,7 +1,8 @@
-//! Keys that a client chose by the seed that HELLO publishes, so that all have one public hash.
+//! Tests hash flooding with keys that a client crafts to collide under the seed that HELLO
+//! publishes.
 //!
-//! They meet on one core, as the public hash says, and nowhere else: the index spreads them like
-//! any keys, so that none of its chains comes to its limit and no look-up takes longer.
+//! The public hash sends all of these keys to one core, but they collide nowhere else. The index
+//! spreads them like any other keys, so no chain reaches its limit and no lookup slows down.
 
 use std::io::{Read, Write};
 
@@ -10,7 +11,7 @@ use ringlane_harness::{Client, Server};
 /// Keys stored. Chains hold 80.
 const KEYS: u64 = 20_000;
 
-/// The seed that the server tells whoever asks.
+/// Returns the seed that the server publishes to any client.
 fn published_seed(server: &Server) -> u64 {
     let mut stream = server.connect().socket().try_clone().expect("a socket can be cloned");
     stream.write_all(&[0x82, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]).expect("the server reads");
@@ -55,7 +56,7 @@ const GETQ: u8 = 0x09;
 const NOOP: u8 = 0x0a;
 const HEADER_BYTES: usize = 24;
 
-/// Sends quiet requests and a NOOP, and counts the answers before the NOOP's.
+/// Sends quiet requests and a NOOP, and counts the replies before that of the NOOP.
 fn replies(client: &mut Client, requests: &[u8]) -> usize {
     client.send(&[requests, &packet(NOOP, b"", b"", b"")].concat());
     for count in 0.. {

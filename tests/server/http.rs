@@ -1,4 +1,4 @@
-//! Items over HTTP against the real server: by hand, and by curl.
+//! Tests the HTTP item API of the real server, with raw requests and with curl.
 
 mod bodies;
 mod description;

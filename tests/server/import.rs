@@ -1,4 +1,4 @@
-//! Items that come from elsewhere: imported or merged into a snapshot, or put into a running node.
+//! Tests importing items: into a snapshot, by merging snapshots, or into a running node.
 
 use std::fs;
 use std::path::Path;
@@ -184,7 +184,7 @@ fn a_node_is_warmed_by_a_peer_at_a_rate_and_keeps_what_clients_wrote() {
     let mut client = peer.connect();
     assert_eq!(client.ask("ms marked 1 F77\r\nx"), "HD");
     assert_eq!(client.ask("ms taken 1 F77\r\nx"), "HD");
-    // More than an answer holds.
+    // These collections exceed the size of one reply.
     let mut client = peer.connect();
     for number in 0..1500 {
         let (name, element) = (number.to_string(), "x".repeat(1000));

@@ -1,4 +1,4 @@
-//! What subscribers are told of changed keys: each change, whatever made it and however fast they come.
+//! Tests that keyspace notifications report every change, whatever its cause and at any rate.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -39,7 +39,8 @@ const MESSAGE: &[u8] = b"*4\r\n$8\r\npmessage\r\n$16\r\n__keyevent@0__:*\r\n$18\
 
 #[test]
 fn every_change_of_a_flood_is_told() {
-    // Room for all messages: on a busy machine the subscriber may be held up for long.
+    // The queue holds all messages, because a busy machine may delay the subscriber for a long
+    // time.
     let capacity = ["--subscriber-queue", "100MiB", "--connection-memory", "1GiB"];
     let flags = ["-t", "2", "-m", "64", "--notify-keyspace-events", "E$g"];
     let server = Server::start(&[&flags[..], &capacity].concat());
@@ -67,7 +68,7 @@ fn every_change_of_a_flood_is_told() {
                 sender.join().expect("it has not failed");
             });
         }
-        // Taken as fast as they come: who reads slowly is closed.
+        // Messages are read as fast as they arrive, because a slow subscriber is disconnected.
         let (mut socket, mut bytes) = (reported.socket(), Vec::new());
         let expected_bytes = (each * writers) as usize * MESSAGE.len();
         let mut buffer = vec![0; 1 << 20];

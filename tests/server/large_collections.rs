@@ -1,4 +1,5 @@
-//! Collections that are longer than any answer or request: sent, copied, dumped and removed; fields that expire.
+//! Tests collections that exceed any single reply or request: sending, copying, dumping, removal
+//! and field expiry.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -7,7 +8,8 @@ use std::time::{Duration, Instant};
 use ringlane_harness::Server;
 use ringlane_harness::resp::command;
 
-/// With [`element`] about 3 MB, which is three times the longest whole answer.
+/// With [`element`] this makes about 3 MB, three times the longest reply that is built in one
+/// piece.
 const COUNT: usize = 15_000;
 
 struct Client(BufReader<TcpStream>);
@@ -23,7 +25,7 @@ impl Client {
         self.0.get_mut().write_all(&command(words)).expect("it reads");
     }
 
-    /// The strings of the next answer and its other lines, without those that begin lists.
+    /// Returns the strings and other lines of the next reply, without array headers.
     fn reply(&mut self) -> Vec<String> {
         let (mut items, mut left) = (Vec::new(), 1);
         while left > 0 {

@@ -1,4 +1,4 @@
-//! How the real server's life begins and ends: signals, the pid file, the unix socket's path.
+//! Tests startup and shutdown of the real server: signals, the pid file and the Unix socket's path.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -68,7 +68,7 @@ impl Node {
         (self.process.wait(), self.process.log().split_off(self.log_read))
     }
 
-    /// It answers, on its socket.
+    /// Checks that the node replies on its Unix socket.
     fn assert_serves(&self) {
         let mut stream = UnixStream::connect(&self.socket).expect("it listens");
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
@@ -150,7 +150,8 @@ fn a_pid_file_that_holds_something_else_is_refused_and_untouched() {
     assert_eq!(kept, "port = 11211\n");
 }
 
-/// A node that has been told to end removes what is its own, not what another has put there since.
+/// A node that shuts down removes only its own files, not those that another process has since
+/// created at the same paths.
 #[test]
 fn paths_that_belong_to_a_successor_by_now_are_left_to_it() {
     let directory = scratch("successor");
@@ -193,7 +194,8 @@ fn a_killed_server_starts_again_on_the_same_socket_at_once() {
     node.assert_serves();
 }
 
-/// A process whose log nobody reads ends with `code`; `meanwhile` is called again and again until then.
+/// Checks that a process whose log output is never read exits with `code`. Calls `meanwhile`
+/// repeatedly until then.
 fn ends_unheard(flags: &[&str], code: i32, mut meanwhile: impl FnMut(&Process)) {
     let (_reader, stderr) = full_pipe();
     let mut process = Process::spawn_with_stderr(ringlane().args(flags), stderr);

@@ -1,4 +1,6 @@
-//! What clients get of a node that is loading. Its file is a pipe, so it loads for as long as the test wants.
+//! Tests the replies of a node that is still loading its data.
+//!
+//! The node's file is a pipe, so loading lasts as long as the test needs.
 
 use std::fs::{self, File};
 use std::io::Write;

@@ -1,9 +1,11 @@
-//! Sends the packets recorded from memcached 1.6.18 in `memcached_binary_packets.txt` to a server and
-//! compares every byte of its answers. The same file is played to this server and, where it is
-//! installed, to memcached 1.6.18 again, so that the record itself is known to be right.
+//! Replays the packets recorded from memcached 1.6.18 in `memcached_binary_packets.txt` and
+//! compares every byte of the replies.
 //!
-//! `RINGLANE_TRANSCRIPT_ADDR=host:port` plays it to a server that is running already, which has to
-//! be a fresh one.
+//! The same file is replayed against this server and, if installed, against memcached 1.6.18, which
+//! validates the recording itself.
+//!
+//! `RINGLANE_TRANSCRIPT_ADDR=host:port` replays the file against an already running server, which
+//! must be fresh.
 
 use std::collections::HashMap;
 use std::io::{ErrorKind, Read, Write};
@@ -14,7 +16,7 @@ use ringlane_harness::{Server, reference, require};
 
 const RECORD: &str = include_str!("../data/memcached_binary_packets.txt");
 
-/// How long an answer may take before it counts as missing.
+/// How long a reply may take before it counts as missing.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 const HEADER_BYTES: usize = 24;
@@ -71,7 +73,8 @@ impl Section {
             sent[at + 16..at + HEADER_BYTES].copy_from_slice(&cas.to_be_bytes());
             at += packet.len();
         }
-        // Some answers come and fill the pipe while the rest is still being sent.
+        // Some replies arrive and fill the socket while the remaining requests are still being
+        // sent.
         let mut writer = stream.try_clone().map_err(|error| error.to_string())?;
         std::thread::scope(|scope| {
             // A server that closes early does not read the rest, which is not the point here.

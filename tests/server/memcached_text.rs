@@ -1,10 +1,9 @@
-//! Plays the conversations in `tests/data/memcached` against live servers and compares every byte.
+//! Replays the transcripts in `tests/data/memcached` against live servers and compares every byte.
 //!
-//! The same files run against this server and, where it is installed, against memcached: what they
-//! claim is memcached's behaviour, not our idea of it.
-//! `crates/harness/src/transcript.rs` describes their format.
+//! The same files run against this server and, if installed, against memcached, so they describe
+//! memcached's actual behaviour. `crates/harness/src/transcript.rs` describes their format.
 //!
-//! `RINGLANE_TRANSCRIPT_ADDR=host:port` plays them to a server that is running already.
+//! `RINGLANE_TRANSCRIPT_ADDR=host:port` replays them against an already running server.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! What was acknowledged is there and unchanged, whatever the server does with its memory meanwhile.
+//! Tests that acknowledged items stay present and unchanged while the server manages its memory.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn values_stored_while_memory_is_given_back_are_there() {
         std::thread::sleep(Duration::from_millis(700));
         server.signal("STOP");
         for (number, sixth) in (round * IN_ROUND..).step_by(IN_ROUND / 6).zip(&mut clients) {
-            // As much as the sockets hold while nobody reads.
+            // The data must fit in the socket buffers while the server is not reading.
             let sockets = socket2::SockRef::from(sixth.socket());
             sockets.set_send_buffer_size(1 << 20).expect("a larger buffer");
             let mut stores = Vec::new();

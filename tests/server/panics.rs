@@ -1,8 +1,10 @@
-//! A core that fails ends the whole process, with a message and exit code 101: a node that went on
-//! would answer for the other cores' keys and hang for its own.
+//! Tests that a failing core ends the whole process, with a message and exit code 101.
 //!
-//! The failure comes from outside, so the server needs no means to fail on purpose: strace makes the
-//! kernel refuse one core's `io_uring_enter`.
+//! A node that kept running would serve the other cores' keys and hang on the keys of the failed
+//! core.
+//!
+//! The failure is injected from outside, so the server needs no hook to fail on purpose: strace
+//! makes the kernel reject one core's `io_uring_enter`.
 
 use std::net::{SocketAddr, TcpStream};
 use std::process::Stdio;

@@ -1,4 +1,5 @@
-//! Pinned databases: their keys are found whatever was pinned when they were saved.
+//! Tests that the keys of pinned databases are found after a restart, whichever databases were
+//! pinned when the keys were saved.
 
 use ringlane_harness::{Server, free_port};
 

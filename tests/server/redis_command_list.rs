@@ -1,4 +1,4 @@
-//! Every command of a real Redis is either implemented or listed as missing.
+//! Checks that every command of a real Redis is either implemented or listed as missing.
 
 use ringlane_harness::reference;
 use ringlane_harness::resp::command;

@@ -1,19 +1,19 @@
-//! Plays the conversations in `tests/data/redis` against live servers and compares every byte.
+//! Replays the transcripts in `tests/data/redis` against live servers and compares every byte.
 //!
-//! The same files run against this server, with one core and with two, and, where it is installed,
-//! against Redis: `RINGLANE_RENEW=1` writes its answers into them anew, so what they claim is Redis'
-//! behaviour, not our idea of it. A conversation reads
+//! The same files run against this server, with one core and with two, and against Redis if it is
+//! installed. `RINGLANE_RENEW=1` rewrites the files with the replies of Redis, so they describe
+//! Redis' actual behaviour. A transcript has this syntax:
 //!
 //! ```text
 //! # a comment; an empty line begins another connection
 //! > SET key "two words"        a command; in quotes \r \n \t \" \\ and \xHH
-//! +OK                          its answer, line by line
-//! ~:100                        only this server answers so
+//! +OK                          its reply, line by line
+//! ~:100                        the reply of this server, where it differs
 //! 2> PUBLISH channel message   a command of another client
-//! <                            the next message, for which nobody asks
+//! <                            the next unsolicited message
 //! ! sleep 1.1                  wait for this many seconds
-//! ! version 3                  HELLO 3, whose answer describes the server
-//! ! quiet PING                 a command that is not answered
+//! ! version 3                  HELLO 3, whose reply describes the server
+//! ! quiet PING                 a command that gets no reply
 //! ```
 
 use std::collections::HashSet;
@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use ringlane_harness::users::{USERS, guard_users};
 use ringlane_harness::{Server, free_port, reference, resp, scratch_dir};
 
-/// How long an answer may take before it counts as missing.
+/// How long a reply may take before it counts as missing.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One exchange, or what stands between two.
@@ -35,7 +35,8 @@ enum Line {
     Sleep(Duration),
     Version3,
     Quiet(String),
-    /// The command as written, sign included, the common answer, and another one of this server.
+    /// The command as written, including its marker, the common reply, and this server's reply if
+    /// it differs.
     Asks {
         command: String,
         reply: Vec<String>,
@@ -146,13 +147,13 @@ impl Connection {
         Self { stream, form }
     }
 
-    /// Sends a command and returns the lines of its answer.
+    /// Sends a command and returns the lines of its reply.
     fn ask(&mut self, command: &str) -> Vec<String> {
         self.send(command);
         self.next()
     }
 
-    /// The next answer or message.
+    /// Reads the next reply or message.
     fn next(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         self.value(&mut lines);
@@ -232,7 +233,8 @@ fn files(kind: Kind) -> Vec<PathBuf> {
     files
 }
 
-/// Plays all files for such a server. `hear` gets each answer with what the file says.
+/// Replays all files for this kind of server. `hear` receives each reply together with the file's
+/// expectation.
 fn play(
     address: &str,
     (form, kind): (Form, Kind),

@@ -1,4 +1,4 @@
-//! A transaction or script that meets a limit leaves nothing behind, on any core or on disk.
+//! Tests that a transaction or script that hits a limit is rolled back on every core and on disk.
 
 use ringlane_harness::{Client, Server, scratch_dir};
 

@@ -1,4 +1,4 @@
-//! Scripts on a real server: atomic over cores, bounded, under their user's rights, and kept.
+//! Tests scripts on a real server: atomicity across cores, limits, ACL permissions and persistence.
 
 use ringlane_harness::{Client, Server, resp};
 
@@ -8,7 +8,7 @@ pub fn start(flags: &[&str]) -> Server {
     Server::start(&[&ON, flags].concat())
 }
 
-/// The items of the next answer, separated by spaces.
+/// Returns the elements of the next reply, separated by spaces.
 fn reply(client: &mut Client) -> String {
     let line = client.line();
     match (line.as_bytes()[0], line[1..].parse::<usize>()) {

@@ -1,5 +1,7 @@
-//! The container's seccomp profile against the real server. `tuning/seccomp.py` compares the profile
-//! with the system calls that strace sees, and runs the server under it.
+//! Tests the container's seccomp profile against the real server.
+//!
+//! `tuning/seccomp.py` compares the profile with the system calls that strace sees, and runs the
+//! server under the profile.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! A node that restarts with its items, and what it does with snapshots that it cannot trust.
+//! Tests restarts from snapshots, and the handling of snapshots that a node cannot trust.
 
 use std::fs;
 use std::net::TcpStream;
@@ -37,7 +37,7 @@ pub(super) fn generation(directory: &Path, number: u32) -> PathBuf {
     directory.join(format!("snapshots/snapshot-{number:010}"))
 }
 
-/// The answer to a command of Redis: its line, or the string that follows that.
+/// Sends a Redis command and returns the reply: its line, or its bulk string.
 pub(super) fn redis(client: &mut Client, command: &str) -> String {
     client.send(&resp::command(&command.split(' ').collect::<Vec<_>>()));
     let line = client.line();

@@ -1,4 +1,5 @@
-//! Stored data that a node cannot use is never deleted: the node refuses to start, or sets it aside.
+//! Tests that stored data that a node cannot use is never deleted: the node refuses to start, or
+//! sets the data aside.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Streams come back with the ids that their entries were given, and with their groups.
+//! Tests that streams survive a restart with their entry ids and consumer groups.
 
 use ringlane_harness::Server;
 
@@ -18,7 +18,7 @@ fn entries_and_the_last_id_survive_in_the_log_and_in_a_snapshot() {
     assert_eq!(redis(&mut client, "XADD empty MAXLEN 0 7-7 field value"), "7-7");
     let mut reader = server.connect();
     assert_eq!(redis(&mut reader, "XGROUP CREATE long g 0"), "+OK");
-    // The rest of its answer is never read.
+    // The rest of this reply is never read.
     assert_eq!(redis(&mut reader, "XREADGROUP GROUP g ann COUNT 3 STREAMS long >"), "*1");
     assert_eq!(redis(&mut client, &format!("XACK long g {}", ids[50])), ":1");
     let check = |server: &Server| {

@@ -1,4 +1,5 @@
-//! TLS against the real server: who gets in, what passes, new certificates, and clients that mean harm.
+//! Tests TLS on the real server: client admission, data transfer, certificate renewal and malicious
+//! clients.
 
 mod scene;
 
@@ -39,7 +40,8 @@ fn values_of_any_length_and_core_pass_between_protocols_and_ports() {
             redis.expect(resp::command(&["GET", &key]).repeat(3), found.repeat(3));
             assert!(scene.ask_plainly(&format!("mg {key} v")) == found.replacen('$', "VA ", 1));
         }
-        // A record for each, and no more to come: all are answered.
+        // Each request has its own TLS record, and the client then closes its side. All requests
+        // must get replies.
         text.0.conn.set_buffer_limit(None);
         (0..2000).for_each(|_| text.0.conn.writer().write_all(b"mg a\r\n").unwrap());
         text.0.conn.send_close_notify();

@@ -1,4 +1,5 @@
-//! A node that goes on with the memory of the last process, however that has ended, and when it must not.
+//! Tests warm restart: a node takes over the memory of the previous process, however that process
+//! ended, unless the memory must not be used.
 
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
@@ -48,7 +49,8 @@ impl Home {
 
     /// Kills a node that has nothing to do.
     fn kill(&self, server: Server) {
-        // Each core answers this between two turns' maintenance, none of which finds work.
+        // Each core serves this request between the maintenance of two turns, neither of which
+        // finds work.
         server.stat("curr_items");
         server.signal("KILL");
         server.ended();
@@ -173,7 +175,8 @@ fn memory_that_is_stale_old_or_of_another_format_gives_way_to_the_snapshot() {
     gives_way(&["--allow-partial-load"], "has format 99");
     file().set_len(3 << 20).unwrap();
     gives_way(&["--allow-partial-load"], "is damaged");
-    // The first word of each ledger. A core has 2 MiB for that, and its items follow.
+    // Overwrites the first word of each core's restart metadata. A core has 2 MiB for the metadata,
+    // and its items follow.
     let cores: u64 = several_cores().parse().unwrap();
     let stride = (file().metadata().unwrap().len() - (2 << 20)) / cores;
     (0..cores).for_each(|core| file().write_all_at(&[0], (2 << 20) + core * stride).unwrap());

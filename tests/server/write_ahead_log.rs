@@ -1,4 +1,5 @@
-//! A node that logs its writes: killed, cut off from its power, and on a disk that is slow, full or failing.
+//! Tests a node with a write-ahead log under kills, power cuts, and a disk that is slow, full or
+//! failing.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -304,7 +305,7 @@ fn is_waiting(client: &mut Client) -> bool {
     peeked == Err(ErrorKind::WouldBlock)
 }
 
-/// A figure of the admin port, for which every core has to take a turn.
+/// Returns a metric from the admin port. The request needs a turn of every core.
 fn metric(admin: u16, name: &str) -> f64 {
     // On a busy machine a turn that logs long values can outlast the patience of that port.
     let mut replies = (0..30).map(|_| http::ask(&mut connect(admin), "GET /metrics", "", b""));
@@ -321,7 +322,8 @@ fn cores_go_on_during_a_sync_and_hold_all_answers_in_their_order() {
     let server = scene.start("always", &flags);
     converse(&server, &[("SET first 1", "+OK")]);
     scene.0.steer("slow", true);
-    // More than one turn sends at once. Each writes once more while its first answer is held.
+    // There are more replies than one turn sends at once. Each client writes again while its first
+    // reply is held back.
     let mut clients = Vec::new();
     for round in 1..3 {
         for number in 0..200 {
@@ -461,7 +463,7 @@ fn a_full_or_failing_disk_refuses_writes_until_it_is_mended() {
             send(&mut client, &["DEL nothing"])
                 && client.line_if_open().is_some_and(|it| it != ":0")
         });
-        // All cores answer this, so all have noticed.
+        // All cores take part in this reply, so all cores have noticed.
         assert_eq!(info(&server, "aof_last_write_status"), "err");
         assert_refusals(&server, web);
         assert!(

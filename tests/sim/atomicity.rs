@@ -1,4 +1,4 @@
-//! Multi-key writes are all-or-nothing under every fault. See `workload/transfers.rs`.
+//! Checks that multi-key writes are all-or-nothing under every fault. See `workload/transfers.rs`.
 //!
 //! ```text
 //! RINGLANE_SIM_FIRST=4711 RINGLANE_SIM_SEEDS=1 RINGLANE_SIM_TRACE=1 cargo test --test sim atomicity

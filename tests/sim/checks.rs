@@ -1,4 +1,5 @@
-//! What must hold: for every answer at once, and for all replicas once the faults are over.
+//! The simulation's consistency checks: for each reply as it arrives, and for all replicas once the
+//! faults have ended.
 
 use std::collections::HashMap;
 
@@ -43,9 +44,9 @@ impl Register {
         self.writes[write].asked = Instant::from_millis(u64::MAX);
     }
 
-    /// Whether a read asked for at `asked` may show `value` at `replied`: some write of it began
-    /// before the answer, and no write that began after that one's end was acknowledged before the
-    /// read began.
+    /// Checks that a read sent at `asked` may return `value` at `replied`. Some write of that value
+    /// must have begun before the reply, and no write that began after that write ended may have
+    /// been acknowledged before the read began.
     pub fn may_show(
         &self,
         value: Option<u64>,

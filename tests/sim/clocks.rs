@@ -1,4 +1,4 @@
-//! The clocks of a node that keeps cluster time.
+//! The system clock and the cluster time of a simulated node.
 
 use std::time::Duration;
 

@@ -1,10 +1,12 @@
-//! Lists, sets, hashes and sorted sets, packed and large, under all faults: see `workload/collections.rs`.
+//! Simulates lists, sets, hashes and sorted sets, packed and large, under all faults. See
+//! `workload/collections.rs`.
 //!
 //! ```text
 //! RINGLANE_SIM_SEED=4711 RINGLANE_SIM_COLLECTIONS=1 cargo test --test sim one_seed -- --nocapture
 //! ```
 //!
-//! With `=2` their elements are long; with `RINGLANE_SIM_DATA=1` nodes keep their data, see `disk.rs`.
+//! With `=2` the elements are long. With `RINGLANE_SIM_DATA=1` nodes keep their data; see
+//! `disk.rs`.
 
 use crate::options::{Options, Sabotage};
 use crate::workload::Shape;
@@ -24,7 +26,8 @@ fn with_data(seed: u64) -> Options {
     Options { keeps_data: true, long_elements: seed % 5 == 3, ..with_collections(seed) }
 }
 
-/// Runs so many seeds in a debug build, and so many otherwise. Returns how many, and their figures.
+/// Runs `counts.0` seeds in a debug build and `counts.1` otherwise. Returns the number of seeds and
+/// their statistics.
 fn run(counts: (u64, u64), options: fn(u64) -> Options) -> (u64, crate::options::Stats) {
     let count = if cfg!(debug_assertions) { counts.0 } else { counts.1 };
     let count = setting("RINGLANE_SIM_SEEDS").unwrap_or(count);

@@ -1,5 +1,7 @@
-//! What a real shard leaves behind, for runs with collections: its own log, snapshots that are taken in slices while it
-//! is used, and memory that outlives its process.
+//! The persistent state of a real shard in simulations with collections.
+//!
+//! The state consists of the shard's own write-ahead log, snapshots that are taken in slices while
+//! the shard is in use, and warm-restart memory.
 
 use std::cell::RefCell;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! Engines without sockets: however input is cut, and however many cores share the keys, a client
-//! gets the same bytes in the same order.
+//! Tests on socketless engines that a client gets the same bytes in the same order, however input
+//! is split and however many cores share the keys.
 
 use ringlane_protocol::Limits;
 use ringlane_seeded::prelude::*;
@@ -11,7 +11,8 @@ fn streamed_from(body_bytes_streamed: u32) -> Limits {
     Limits { body_bytes_streamed, ..Limits::default() }
 }
 
-/// What a node answers to `input`, which arrives in pieces, and what it has counted.
+/// Returns a node's replies to `input`, which arrives in pieces, followed by the node's command
+/// statistics.
 fn replies(settings: NodeSettings, input: &[u8], cuts: &[usize], choices: &[usize]) -> Vec<u8> {
     let mut node = TestNode::new(settings);
     node.talk(input, cuts, choices);
@@ -28,7 +29,7 @@ fn with_counts(node: TestNode) -> Vec<u8> {
     bytes
 }
 
-/// Commands whose answers hold no CAS token: those are given per core.
+/// Generates commands whose replies contain no CAS token, because tokens are assigned per core.
 fn command() -> impl Strategy<Value = String> {
     let key = || (0..12u32).prop_map(|n| format!("key{n}"));
     let keys = || prop::collection::vec(key(), 1..30).prop_map(|keys| keys.join(" "));
@@ -79,8 +80,8 @@ proptest! {
     }
 }
 
-/// Commands of few keys with values of very different lengths, so that what is too long for its
-/// allowance meets changes of the same key before and after it.
+/// Generates commands on a few keys with values of very different lengths, so that a value above
+/// the reply limit is read between changes of the same key.
 fn long_command() -> impl Strategy<Value = String> {
     let key = || (0..4u32).prop_map(|n| format!("key{n}"));
     let keys = || prop::collection::vec(key(), 1..8).prop_map(|keys| keys.join(" "));

@@ -1,6 +1,7 @@
-//! What a core leaves on its disk: all changes of its store, and its provenance from time to time.
+//! The simulated disk contents of a core: all changes to its store, and periodic recovery metadata.
 //!
-//! Cut anywhere, it stands for a snapshot of any age with a log that is torn.
+//! Truncated at any point, the journal represents a snapshot of any age with a torn write-ahead
+//! log.
 
 use std::collections::BTreeMap;
 

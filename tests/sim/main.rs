@@ -1,11 +1,12 @@
-//! Deterministic simulation: whole clusters on a virtual clock and a network that does its worst.
+//! Deterministic simulation of whole clusters on a virtual clock and a hostile network.
 //!
-//! Each seed makes a world of a few nodes with their real governors, coordinators, rosters, rings,
-//! hints and frames. Only sockets and clocks are not real. Messages are lost, delayed, reordered and
-//! duplicated; nodes are cut off one way or both, stop for a while, crash and come back without
-//! memory or with some of any age, join and leave; clocks differ by seconds. Clients record what they asked and what was answered,
-//! and after every answer it is checked against everything acknowledged before it began. Then the
-//! faults end, and within a minute all replicas must hold the same.
+//! Each seed creates a world of a few nodes with their real cluster managers, coordinators,
+//! rosters, rings, hints and frames. Only sockets and clocks are simulated. Messages are lost,
+//! delayed, reordered and duplicated. Nodes are cut off in one or both directions, pause, crash,
+//! restart without data or with data of any age, join and leave. Clocks differ by seconds. Clients
+//! record their requests and replies, and each reply is checked against everything that was
+//! acknowledged before its request began. Then the faults end, and all replicas must converge
+//! within a minute.
 //!
 //! ```text
 //! RINGLANE_SIM_SEEDS=100000 cargo test --release --test sim -- --nocapture
@@ -155,7 +156,8 @@ fn promises_hold_when_nodes_return_with_data_of_any_age_and_the_power_fails() {
     println!("{count} seeds: {totals:?}");
     assert!(totals.acknowledged > count * 50 && totals.restored > count);
     assert!(totals.power_cuts > 0 && totals.crashes > 0);
-    // A node that had been cut off founded a second cluster, by what the others had said before.
+    // Regression seed: a node that was cut off must not bootstrap a second cluster based on
+    // outdated reports of the other nodes.
     run_seeds(4464, 1, with_data);
 }
 
@@ -396,14 +398,16 @@ fn a_large_cluster_gossips_little_and_agrees_soon() {
     phases.iter().for_each(|phase| println!("{phase:?}"));
     for phase in phases {
         assert!(phase.took.as_secs() < 10 && phase.decisions <= 2 * nodes, "{}", phase.name);
-        // Each second a node tells all others its status, and each decision sends it the roster.
+        // A node sends its status to all other nodes every second, and receives the roster with
+        // each decision.
         let bytes = phase.bytes_per_second * phase.lasted.as_millis() as u64 / 1000;
         let bytes_max = nodes * (200 * (phase.lasted.as_secs() + 1) + 500 * phase.decisions);
         assert!(bytes < bytes_max, "{}", phase.name);
     }
 }
 
-/// Runs clusters where one replica answers a read. The first complaint.
+/// Runs clusters in which one replica serves a read. Returns the number of keys found, or the first
+/// failure.
 fn seek_copies(seeds: std::ops::Range<u64>, sabotage: Option<Sabotage>) -> Result<u32, String> {
     let found = seeds.map(|seed| {
         World::seek_copies(seed, sabotage).map_err(|why| format!("seed {seed}: {why}"))

@@ -1,4 +1,4 @@
-//! The network: when, how often and whether at all a frame arrives.
+//! The simulated network, which decides whether, when and how often a frame arrives.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -12,8 +12,8 @@ pub struct Network {
     random: Xoshiro256PlusPlus,
     /// Pairs of nodes of which the first cannot reach the second.
     cut: HashSet<(usize, usize)>,
-    /// Whether connections across a cut are refused in the name of who is there, as some firewalls
-    /// do.
+    /// Whether connections across a partition are refused on behalf of the destination, as some
+    /// firewalls do.
     pub refusing: bool,
     /// Of a thousand frames, how many are lost, and how many arrive twice.
     pub lost_per_mille: u32,

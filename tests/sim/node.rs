@@ -1,4 +1,4 @@
-//! One node of the simulated world: its governor, its cores, and what they want done.
+//! One simulated node: its cluster manager, its cores, and the effects that they request.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
@@ -29,7 +29,7 @@ use crate::clocks::Clocks;
 use crate::options::Sabotage;
 use crate::store::SimStore;
 
-/// The answer a client got, owned.
+/// The reply that a client received, in owned form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     Hit(Vec<u8>, u64),
@@ -42,9 +42,10 @@ pub enum Reply {
     NotFound,
     Deleted,
     Number(u64),
-    /// Too few replicas, or nobody can tell.
+    /// Too few replicas, or the outcome is unknown.
     Unclear,
-    /// Not performed: the value has this many bytes, more than the allowance. The request comes back.
+    /// Not executed, because the value has this many bytes, which exceeds the reply limit. The
+    /// request is returned.
     Over(u32, Vec<u8>),
     Data(Vec<u8>),
     Other,
@@ -126,7 +127,8 @@ pub struct Node {
     pub handed_over: bool,
     /// Latest view, for checks.
     pub view: Option<Arc<View>>,
-    /// Links without room for requests and long answers: from which core to which peer.
+    /// Links that have no capacity for requests and long responses, by source core and destination
+    /// peer.
     pub full: HashSet<(u16, Peer)>,
     /// Frames of one direction of a session: by own core, peer and its boot.
     sealers: HashMap<(u16, Peer, Boot), Sealer>,
@@ -371,7 +373,7 @@ impl Node {
         }
     }
 
-    /// Tells the governor something and does what follows inside the node.
+    /// Delivers an event to the cluster manager and applies its effects inside the node.
     pub fn on_manager(
         &mut self,
         event: manager::ManagerEvent<'_>,
@@ -433,7 +435,7 @@ impl Node {
         }
     }
 
-    /// Tells all cores of a link.
+    /// Delivers a link event to all cores.
     pub fn link(
         &mut self,
         event: LinkEvent,

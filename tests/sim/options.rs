@@ -1,4 +1,4 @@
-//! What a run is like, and what it has exercised.
+//! The options of a simulation run, and the statistics of the cases that the run has exercised.
 
 use std::time::Duration;
 
@@ -21,25 +21,28 @@ pub enum Sabotage {
     SkipRepair,
     /// A replica that is asked by another one has nothing.
     DenyCopies,
-    /// Whoever is asked to coordinate a read in place of another node answers without a quorum.
+    /// A node that is asked to coordinate a read in place of another node responds without a
+    /// quorum.
     TrustHedges,
     /// Copies that are to be made again are reported, and not sent.
     SendNoCopies,
-    /// Replicas are told that leases last no time, and so do not wait for their holders.
+    /// Replicas are informed that leases have zero duration, and so do not wait for the lease
+    /// holders.
     ShortenGrants,
-    /// A set or delete that is repeated elsewhere may still take place where it was sent first.
+    /// A set or delete that is retried elsewhere may still execute on the node that received it
+    /// first.
     UnfixVersions,
-    /// Nodes do not tell their zones.
+    /// Nodes do not advertise their zones.
     HideZones,
-    /// The governor is not told that tombstones are lost.
+    /// The cluster manager is not notified of lost tombstones.
     HideLostTombstones,
-    /// Cores do not tell that writes have missed a replica.
+    /// Cores do not report that writes have missed a replica.
     HideMissedReplicas,
     /// Replicas are sent one key of a transaction only.
     SendHalfTransactions,
     /// Data of any age is said to be current.
     TrustOldData,
-    /// Nodes do not remember who else had data.
+    /// Nodes do not remember which other nodes had data.
     ForgetMembers,
     /// A node that has lost the memory of a core does not say so.
     HideLostCores,
@@ -47,19 +50,19 @@ pub enum Sabotage {
     SyncNothing,
     /// A replica amends a large collection whatever its version is.
     IgnoreBases,
-    /// It repeats the commands of some amendments twice.
+    /// A replica applies the commands of some deltas twice.
     AmendTwice,
     /// It is sent SPOP instead of what was drawn.
     LeaveChanceToReplicas,
-    /// It skips searches and removals in amendments.
+    /// A replica skips the searches and removals in deltas.
     SkipRemovals,
-    /// Each part of a long answer shows the collection as it is by then.
+    /// Each part of a long reply reads the collection's current state.
     RereadParts,
     /// A shard loads its snapshot and not its log.
     SkipLog,
     /// It keeps only the first piece of a collection.
     SkipPieces,
-    /// It repeats only the first part of an amendment.
+    /// A replica applies only the first part of a delta.
     SkipParts,
     /// A coordinator leaves large collections as a transaction has made them that it undoes.
     KeepTrials,
@@ -81,7 +84,7 @@ pub struct Options {
     pub faults: bool,
     /// Whether the nodes keep their records in real shards.
     pub shards: bool,
-    /// Of a thousand frames, this many leave their link without room for a while.
+    /// Frames per thousand that leave their link without capacity for a while.
     pub congested_per_mille: u32,
     /// Values longer than this count as long.
     pub long_bytes: usize,
@@ -245,7 +248,7 @@ pub struct Stats {
     pub quorum_changes: u64,
     /// Nodes that were forgotten, and have dropped their records.
     pub redundant: u64,
-    /// Bytes of gossip, and of frames between governors.
+    /// Bytes of gossip, and of frames between cluster managers.
     pub manager_bytes: u64,
     pub events: u64,
 }

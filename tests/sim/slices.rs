@@ -1,8 +1,10 @@
-//! Transactions that take many turns, between which anything may happen: other requests, flushes, views, deaths.
+//! Simulates transactions that take many turns, between which anything may happen: other requests,
+//! flushes, view changes and node deaths.
 //!
-//! Slices are a few requests long here. Transactions on collections get further steps that should change nothing: a
-//! script renames a key to one that it makes up and back, or the key is copied away and back. And a [`Watch`] at each
-//! store fails the run if anything but the transaction uses a key that it has left half changed.
+//! Slices are a few requests long here. Transactions on collections get extra steps that should
+//! change nothing: a script renames a key to a made-up name and back, or the key is copied away and
+//! back. A [`Watch`] at each store fails the run if anything except the transaction uses a key that
+//! the transaction has left half changed.
 //!
 //! ```text
 //! RINGLANE_SIM_FIRST=4711 RINGLANE_SIM_SEEDS=1 cargo test --test sim slices -- --nocapture

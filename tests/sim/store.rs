@@ -1,5 +1,5 @@
-//! The stores of the simulated nodes: naive ones or real shards, either of which may break a rule on
-//! purpose.
+//! The stores of the simulated nodes: naive stores or real shards, either of which may break a rule
+//! on purpose.
 
 use ringlane_cluster::delta::SentDelta;
 use ringlane_cluster::map_store::MapStore;
@@ -52,7 +52,7 @@ impl SimStore {
         Self { turns: <_>::default(), kind, sabotage, journal: None, watch: <_>::default() }
     }
 
-    /// Saves the provenance of its records.
+    /// Saves the recovery metadata of the store's records.
     pub fn mark(&mut self, recovery_metadata: Option<RecoveryMetadata>) {
         recovery_metadata
             .into_iter()
@@ -89,7 +89,7 @@ impl SimStore {
         keys
     }
 
-    /// An amendment as a replica takes it that breaks a rule, made in `bytes`.
+    /// Returns a delta as a sabotaged replica would apply it, built in `bytes`.
     fn sabotaged<'r>(
         &mut self,
         key: Key<'_>,

@@ -1,4 +1,4 @@
-//! What is going to happen, and when.
+//! The scheduled events of the simulation, with their due times.
 
 use std::net::SocketAddr;
 
@@ -28,7 +28,7 @@ pub enum Happening {
         boot: Boot,
         lost: bool,
     },
-    /// There is room again on the link of this core with that one.
+    /// The link from this core to the peer has capacity again.
     PeerBuffer {
         core: u16,
         peer: Peer,
@@ -37,7 +37,7 @@ pub enum Happening {
         node: NodeKey,
         address: SocketAddr,
     },
-    /// A client asks for the next part of an answer.
+    /// A client requests the next part of a reply.
     ContinueReply {
         requester: ringlane_cluster::coordinator::ClientRef,
         next: ringlane_types::data::NextPart,

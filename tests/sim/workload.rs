@@ -1,4 +1,4 @@
-//! Clients: each sends one request after the other and records the answers.
+//! Simulated clients, each of which sends one request at a time and records the replies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +23,7 @@ mod transfers;
 pub use collections::{Command, Shape, TRANSACTION_BYTES_MAX, numbers_in};
 use transactions::Counting;
 
-/// A client's request that has not been answered.
+/// A client's request that awaits its reply.
 #[derive(Clone, Debug)]
 pub enum Asked {
     Read(String),
@@ -118,7 +118,7 @@ pub struct Workload {
     pub clients: Vec<Client>,
     registers: BTreeMap<String, Register>,
     counters: BTreeMap<String, Counter>,
-    /// Whether clients ask for transactions, and how many of these were performed.
+    /// Whether clients send transactions, and how many transactions were executed.
     pub has_transactions: bool,
     pub transactions: u64,
     pub collections: BTreeMap<String, collections::Collection>,
@@ -265,7 +265,7 @@ impl Workload {
         owned
     }
 
-    /// Client `number` gets an answer.
+    /// Delivers a reply to client `number`.
     pub fn replied(&mut self, number: usize, reply: &Reply, now: Instant) -> Result<(), String> {
         let Some((asked, began)) = self.clients[number].waiting.take() else {
             return Err(format!("client {number} was answered twice: {reply:?}"));

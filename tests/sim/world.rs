@@ -1,4 +1,4 @@
-//! The world: nodes, network and clients on one clock.
+//! The simulated world: nodes, network and clients on one virtual clock.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet};
@@ -66,7 +66,7 @@ pub struct World {
     fault_at: Instant,
     stats: Stats,
     broken: Option<String>,
-    /// The last answer to a request of `copies`, and that one's number.
+    /// The last reply to a request from `copies`, with the number of that request.
     sought: Option<(u32, Reply)>,
     /// Keys that were found there.
     found: u32,
@@ -197,7 +197,7 @@ impl World {
         }
     }
 
-    /// Tells the governor of node `at` something.
+    /// Delivers an event to the cluster manager of node `at`.
     fn report(&mut self, at: usize, event: ManagerEvent<'_>) {
         self.on(at, |node, now, linked, wants| node.on_manager(event, now, linked, wants));
     }
@@ -294,8 +294,8 @@ impl World {
         }
     }
 
-    /// Tells a node whether another one refuses connections: its process is gone, or somebody
-    /// between says so.
+    /// Notifies node `at` if another node refuses connections, because that node's process is gone
+    /// or a firewall in between refuses them.
     fn call(&mut self, at: usize, node: NodeKey, address: SocketAddr) {
         let Some(to) = self.nodes.iter().position(|other| other.address == address) else { return };
         let reaches = self.network.reaches(at, to) && self.network.reaches(to, at);
@@ -388,7 +388,7 @@ impl World {
         }
     }
 
-    /// A frame arrives at a core of node `at`, or at its governor.
+    /// Delivers a frame to a core of node `at`, or to its cluster manager.
     fn frame(&mut self, at: usize, from: Peer, from_boot: Boot, core: u16, bytes: &[u8]) {
         let Some(body) = self.nodes[at].open(from, from_boot, core, bytes) else { return };
         if core == NODE_CORE {
@@ -500,7 +500,7 @@ impl World {
         });
     }
 
-    /// Makes a read again that was put off, with room for the value as it was.
+    /// Retries a deferred read with a reply limit that fits the value's last known size.
     fn make_again(&mut self, requester: ClientRef, value_bytes: u32, request: &[u8]) {
         let at = self.asked[requester.connection as usize].1;
         let request = match codec::decode_request(request) {

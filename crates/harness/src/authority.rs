@@ -1,4 +1,4 @@
-//! A certificate authority for tests, with its files in a folder of its own.
+//! A certificate authority for tests, which keeps its files in its own directory.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,4 @@
-//! A blocking client that sends bytes and knows the memcached text protocol.
+//! A blocking test client for raw bytes and the memcached text protocol.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};

@@ -1,13 +1,13 @@
-//! A cluster of real processes, each node at an address of its own.
+//! Starts a cluster of real processes, each node at its own address.
 //!
 //! Nodes probe each other four times as often as by default, so gossip spreads and a killed node is
 //! detected sooner. A silent node still gets the default `--dead-after`, so a busy machine causes
-//! no more false deaths. A test that sets either flag, or that calls
+//! no additional false deaths. A test that sets either flag, or that calls
 //! [`Cluster::form_with_default_timers`], gets no such setting.
 //!
 //! By default every node would pin its first core to the first CPU, and the other CPUs would idle.
-//! The harness gives each node a CPU instead: a node with `-t 1` is pinned to it, and `{cpu}` in a
-//! flag stands for it, as in `--cpus {cpu},{cpu}`.
+//! The harness gives each node a CPU instead: a node with `-t 1` is pinned to that CPU, and `{cpu}`
+//! in a flag expands to its number, as in `--cpus {cpu},{cpu}`.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -129,7 +129,7 @@ impl Node {
         self.earlier_log.extend(self.process.take().map(|process| process.log()));
     }
 
-    /// Whether it runs and answers.
+    /// Whether the node's process exists and is not paused.
     pub fn is_up(&self) -> bool {
         self.process.is_some() && !self.stopped
     }
@@ -149,7 +149,7 @@ impl Node {
         self.client().stats_of("cluster")
     }
 
-    /// One figure of what it says of the cluster.
+    /// Returns one of the node's cluster statistics.
     pub fn stat(&self, name: &str) -> u64 {
         let view = self.view();
         let text = view.get(name).unwrap_or_else(|| panic!("no {name} in {view:?}"));
@@ -227,7 +227,7 @@ impl Node {
         }
     }
 
-    /// What the kernel says of each thread, to tell a hanging one from a busy one.
+    /// Returns the kernel's state of each thread, to distinguish a hung thread from a busy one.
     fn tasks(&self) -> Vec<String> {
         let directory = format!("/proc/{}/task", self.pid());
         let tasks = std::fs::read_dir(directory).into_iter().flatten().flatten();
@@ -293,7 +293,7 @@ impl Cluster {
         self.nodes.push(node);
     }
 
-    /// The nodes that run and answer.
+    /// The nodes that are running and not paused.
     pub fn up(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.is_up())
     }
@@ -303,7 +303,8 @@ impl Cluster {
         self.up().map(Node::address).collect()
     }
 
-    /// Waits until all that run agree on who is a member and miss nothing of what is theirs.
+    /// Waits until all running nodes agree on the membership and hold all of the data that they
+    /// own.
     pub fn wait_ready(&self) {
         let mut views = Vec::new();
         let begun = Instant::now();

@@ -48,7 +48,7 @@ fn cores() -> usize {
 /// Locks `wanted` of the `count` slot files of the lock `name`.
 fn acquire(name: &str, count: usize, wanted: usize) -> CpuGuard {
     // Only the holder of the queue lock collects slots, so two collectors cannot deadlock and
-    // shared tests cannot starve an exclusive one.
+    // shared tests cannot block an exclusive test indefinitely.
     let queue = shared_file(&format!("{name}-queue"));
     queue.lock().expect("the file system supports flock");
     let mut others: Vec<File> = (0..count).map(|n| shared_file(&format!("{name}-{n}"))).collect();

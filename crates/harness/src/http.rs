@@ -1,4 +1,4 @@
-//! A client of HTTP.
+//! An HTTP client for tests.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Ports and loopback addresses that no other running test has.
+//! Allocates ports and loopback addresses that no other running test uses.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::FileExt;

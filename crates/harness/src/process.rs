@@ -1,4 +1,4 @@
-//! A child process of a test: its log, its signals and its figures in `/proc`.
+//! A child process of a test: its log, its signals and its statistics in `/proc`.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,6 +1,7 @@
-//! The servers that Ringlane is compared with. Each function returns `None`, through
-//! [`require!`], if the server is not installed. An installed server that does not start fails the
-//! test.
+//! Starts the reference servers that Ringlane is compared with: Redis, Valkey and memcached.
+//!
+//! Each function returns `None`, through [`require!`], if the server is not installed. An installed
+//! server that does not start fails the test.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;

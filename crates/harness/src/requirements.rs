@@ -1,6 +1,6 @@
-//! Skipping a test whose requirement is missing: a tool, a reference server or a privilege.
+//! Skips a test whose requirement is missing: a tool, a reference server or a privilege.
 //!
-//! Every skip is written to the process's stderr, past the capture of the test runner, and is
+//! Every skip is written to the process's stderr, bypassing the test runner's capture, and is
 //! appended to `target/skipped-tests.txt`.
 
 use std::fmt::{Arguments, Display};

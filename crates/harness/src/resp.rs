@@ -1,4 +1,4 @@
-//! Commands of Redis' protocol.
+//! Encodes Redis commands as RESP.
 
 /// A command as an array of its words.
 pub fn command(words: &[impl AsRef<[u8]>]) -> Vec<u8> {

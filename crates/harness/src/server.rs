@@ -1,4 +1,4 @@
-//! One server on a port of 127.0.0.1.
+//! Starts one server on a port of 127.0.0.1.
 
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::ops::{Deref, DerefMut};
@@ -79,7 +79,7 @@ impl Server {
             let mut client = server.connect();
             client.send(&resp::command(&["INFO", "persistence"]));
             let bytes = client.line().strip_prefix('$').and_then(|bytes| bytes.parse().ok());
-            // Who has not logged in is not told.
+            // An unauthenticated client does not get the `INFO` text.
             bytes.is_none_or(|bytes| {
                 !String::from_utf8_lossy(&client.take(bytes)).contains("\nloading:1")
             })
@@ -96,7 +96,7 @@ impl Server {
         Client::new(TcpStream::connect(self.address()).expect("the server accepts"))
     }
 
-    /// One figure of `stats`, read over a connection of its own.
+    /// Returns one statistic of `stats`, read over a separate connection.
     pub fn stat(&self, name: &str) -> u64 {
         let stats = self.connect().stats();
         let text = stats.get(name).unwrap_or_else(|| panic!("no {name} in {stats:?}"));

@@ -1,4 +1,4 @@
-//! A system clock for servers that a test can set: see `shifted_clock.c`.
+//! Lets a test set the system clock that a server sees. See `shifted_clock.c`.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,4 +1,5 @@
-//! A disk below the log of a real node that a test can make slow, full or failing: see `steered_disk.c`.
+//! Lets a test make the disk under a real node's write-ahead log slow, full or failing. See
+//! `steered_disk.c`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,26 +1,28 @@
-//! Reads conversations and plays them to a server. A transcript reads
+//! Parses transcripts of memcached conversations and replays them against a server.
+//!
+//! A transcript has this syntax:
 //!
 //! ```text
 //! # a comment
-//! = a section: its own connection; at its end nothing unexpected may have been answered
-//! > set key 0 0 2             sent, with \r\n behind it
-//! >> raw bytes\n              sent as they are
-//! < STORED                    the next line answered, \r\n not shown
-//! << raw                      the next bytes answered
-//! <~ STAT cmd_get 5           lines answered up to this one, which comes before `END`
-//! <r VERSION \*               only this server answers so (also >r and >>r)
-//! <m VERSION 1.6.\*           only memcached 1.6.18 does, which is older than what we follow
+//! = a section: has its own connection; no unexpected reply may remain at its end
+//! > set key 0 0 2             sent, followed by \r\n
+//! >> raw bytes\n              sent unchanged
+//! < STORED                    the next reply line, \r\n not shown
+//! << raw                      the next reply bytes
+//! <~ STAT cmd_get 5           reply lines up to this one, which comes before `END`
+//! <r VERSION \*               applies only to Ringlane (also >r and >>r)
+//! <m VERSION 1.6.\*           only to memcached 1.6.18, which is older than the version we follow
 //! ! sleep 1.1                 wait for this many seconds
-//! ! close                     the server has closed the connection, without further answers
-//! ! on b                      go on with another connection, which is opened at its first use
+//! ! close                     the server has closed the connection, without further replies
+//! ! on b                      switch to another connection, which is opened at its first use
 //! ! leave                     do not check the end of this section
 //! ! options -M -m 64          first line only: start the server with these options
-//! ! only ringlane             what follows is not played to memcached; `! only all` ends it
+//! ! only ringlane             later lines are not sent to memcached, until `! only all`
 //! ```
 //!
-//! Escapes: `\r \n \t \0 \s \\ \xHH`, `\(text*250)` for repetitions
-//! (`\#` in it is the number of the repetition, from 0), `\[name]` for a number that is
-//! remembered (and sent again), `\[_]` for any number, `\*` for anything up to the end of the line.
+//! Escapes: `\r \n \t \0 \s \\ \xHH`, `\(text*250)` for repetitions (`\#` inside is the number of
+//! the repetition, from 0), `\[name]` for a number that is captured (and sent again), `\[_]` for
+//! any number, `\*` for anything up to the end of the line.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -28,10 +30,10 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// How long an answer may take before it counts as missing.
+/// How long a reply may take before it counts as missing.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Who is being talked to.
+/// The kind of server that a transcript is replayed against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// This server.
@@ -346,7 +348,7 @@ impl Player<'_> {
         Ok(self.connections.get_mut(&self.current).expect("it was inserted"))
     }
 
-    /// Nothing may be left unread on any connection: the next answer is that to a no-op.
+    /// Checks that no connection has unread replies: the next reply must be that of a no-op.
     fn end_section(&mut self) -> Result<(), String> {
         for (_, mut connection) in self.connections.drain() {
             if connection.checked_at_end {

@@ -1,4 +1,4 @@
-//! The users whom servers of tests know.
+//! The user accounts of test servers.
 
 use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt;

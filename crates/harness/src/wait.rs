@@ -1,4 +1,4 @@
-//! Waiting for a condition.
+//! Waits for a condition to hold.
 
 use std::time::{Duration, Instant};
 

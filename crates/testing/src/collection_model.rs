@@ -1,8 +1,10 @@
-//! Any bytes as commands on a list, a set, a hash and a sorted set: in a shard, and on naive ones.
+//! Model test that runs arbitrary bytes as list, set, hash and sorted-set commands on a shard and
+//! on naive collections.
 //!
-//! The bytes also choose the thresholds, whether commands get slices, how time passes and when expired fields are
-//! swept. At the end the shard's log is replayed into another shard, much later and with other thresholds and hashes,
-//! and so is a snapshot: both must have the same.
+//! The bytes also choose the thresholds, whether commands run in slices, how time passes and when
+//! expired fields are swept. At the end, the shard's write-ahead log is replayed into another
+//! shard, much later and with different thresholds and hashes, and so is a snapshot. Both must
+//! yield the same contents.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -37,10 +39,10 @@ struct Pair {
     is_sliced: bool,
 }
 
-/// Performs what `bytes` say.
+/// Executes the commands that `bytes` encode.
 ///
 /// # Panics
-/// If the shard answers anything else than the naive collections, or breaks an invariant.
+/// If the shard replies differently from the naive collections, or breaks an invariant.
 pub fn run(bytes: &[u8]) {
     let input = &mut Input(bytes);
     let (shard, elements) = (new_shard(input), Elements::choose(input));
@@ -86,7 +88,7 @@ fn new_shard(input: &mut Input<'_>) -> Shard {
 }
 
 impl Pair {
-    /// The words of the shard's answer.
+    /// Executes a command on the shard and returns the reply as a flat list of strings.
     fn ask(&mut self, function: KeyCommand, words: &[String]) -> Vec<String> {
         let (key, mut list) = (function.value_type().name().as_bytes(), Vec::new());
         words.iter().for_each(|word| Arguments::push(&mut list, word.as_bytes()));

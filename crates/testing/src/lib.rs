@@ -1,7 +1,6 @@
-//! Naive models of what the product does, and parts of a node without I/O, for property tests and
-//! fuzzing. No part of the product.
+//! Naive reference models and I/O-free parts of a node, for property tests and fuzzing.
 //!
-//! This crate is internal to Ringlane and has no stable API.
+//! This crate is not part of the product. It is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 

@@ -1,8 +1,9 @@
-//! Whether a history of one key could have happened one operation at a time.
+//! Checks whether the history of operations on one key is linearizable.
 //!
-//! The search is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) with Lowe's memory of
-//! states ("Testing for linearizability", 2017), as in Porcupine: take any operation that has begun before all others
-//! have ended, apply it, and go back if the rest cannot be explained.
+//! The search is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) with
+//! Lowe's memoization of states ("Testing for linearizability", 2017), as in Porcupine: pick any
+//! operation that began before all others ended, apply it, and backtrack if the rest cannot be
+//! explained.
 
 use std::collections::HashSet;
 
@@ -11,14 +12,14 @@ use std::collections::HashSet;
 pub enum Action {
     /// Stored this.
     Set(u64),
-    /// Added one, with this result if it was told.
+    /// Added one. Holds the result if the client received it.
     Increment(Option<u64>),
     /// Read this.
     Get(u64),
 }
 
 impl Action {
-    /// The number afterwards, if the operation can take place on `number`.
+    /// Returns the new number, or `None` if the operation is inconsistent with `number`.
     fn apply(self, number: u64) -> Option<u64> {
         match self {
             Action::Set(stored) => Some(stored),
@@ -41,7 +42,8 @@ pub struct Event {
     pub action: Action,
     /// When it was asked for.
     pub began: u64,
-    /// When it was answered; `None` after an error or without an answer: then it may take place at any later time.
+    /// When the reply arrived. `None` after an error or without a reply: the operation may then
+    /// take effect at any later time.
     pub ended: Option<u64>,
 }
 
@@ -61,7 +63,8 @@ pub fn excuse_early_reads(history: &mut [Event]) {
 pub fn is_linearizable(history: &[Event]) -> bool {
     let mut history = history.to_vec();
     history.sort_by_key(|event| event.began);
-    // A state: the number, how many operations have been looked at, and which of those are still to take place.
+    // A state is the number, the count of operations considered so far, and those among them that
+    // are not applied yet.
     let mut stack = vec![(0, 0, Vec::<usize>::new())];
     let mut seen = HashSet::new();
     while let Some((number, mut next, mut open)) = stack.pop() {

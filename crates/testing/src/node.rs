@@ -1,6 +1,8 @@
-//! A node without sockets: one engine per core, one connection to the first, and messages between
-//! cores as bytes. The rest of a server is played as a test demands: how input is cut, when other
-//! cores answer, what a turn may do and how much memory there is for connections.
+//! A socketless node for tests: one engine per core, one connection to the first core, and messages
+//! between cores as bytes.
+//!
+//! The test controls the rest of the server: how input is split, when other cores respond, how much
+//! work a turn may do and how much connection memory there is.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -27,7 +29,7 @@ pub const NOW: Instant = Instant::from_millis(1_800_000_000_000);
 pub const HASH_SEED: u64 = 42;
 /// Messages in transit from which connections are held back.
 const IN_TRANSIT_MAX: usize = 40;
-/// Most bytes that an answer without a value takes between cores, besides its key.
+/// Maximum size in bytes of a response without a value between cores, excluding its key.
 const SHORT_REPLY_BYTES: usize = 60;
 /// Rounds without an end after which a test fails.
 const ROUNDS_MAX: usize = 100_000;
@@ -113,7 +115,7 @@ pub struct NodeSettings {
     pub shard: ShardConfig,
     /// Limits of the decoder.
     pub limits: Limits,
-    /// Maximum unanswered requests.
+    /// Maximum number of requests that await a reply.
     pub pipeline_requests_max: usize,
     /// Maximum bytes that the pipeline may hold and await.
     pub pipeline_bytes_max: usize,
@@ -121,7 +123,7 @@ pub struct NodeSettings {
     pub quantum: i32,
     /// Longest value that there is connection memory for, in bytes.
     pub value_bytes_max: usize,
-    /// Answers that the client leaves unread, in bytes.
+    /// Reply bytes that the client leaves unread.
     pub unread_max: usize,
 }
 
@@ -150,7 +152,7 @@ pub struct TestNode {
     pub pending: Vec<u8>,
     /// What the client was sent.
     pub out: Replies,
-    /// The connection was told to end.
+    /// The engine has requested that the connection be closed.
     pub is_closed: bool,
     /// The most that the pipeline ever held, in bytes.
     pub held_max: usize,
@@ -195,7 +197,7 @@ impl TestNode {
         }
     }
 
-    /// From now on there is connection memory for answers of this many bytes.
+    /// Sets the largest reply, in bytes, for which there is connection memory.
     pub fn admit_replies(&mut self, bytes_max: usize) {
         self.in_transit.reply_bytes_max = bytes_max;
     }
@@ -276,7 +278,7 @@ impl TestNode {
         }
     }
 
-    /// Another core, of `choice`, answers some of the requests for it.
+    /// Lets another core, selected by `choice`, respond to some of its pending requests.
     pub fn deliver(&mut self, choice: usize) {
         self.carry();
         let messages = &mut self.in_transit.messages;
@@ -321,9 +323,9 @@ impl TestNode {
         self.held_max = self.held_max.max(self.session.pipeline.bytes_held());
     }
 
-    /// Sends `input` in pieces, with other cores answering in between as `choices` say, and then
-    /// reads until nothing moves any more. Everything is answered, but for a request that has not
-    /// wholly arrived.
+    /// Sends `input` in pieces, lets other cores respond in between as `choices` select, and then
+    /// reads until there is no more progress. Every request gets a reply, except one that is
+    /// incomplete.
     pub fn talk(&mut self, input: &[u8], cuts: &[usize], choices: &[usize]) {
         let mut choices = choices.iter().copied().cycle();
         let mut choice = || choices.next().expect("at least one choice");

@@ -1,10 +1,11 @@
-//! A node with a log of writes whose power is cut again and again.
+//! Simulates repeated power cuts on a node with a write-ahead log and checks each recovery.
 //!
-//! Real engines perform random writes of all kinds, transactions across cores, flushes and SWAPDB, while snapshots
-//! are taken and the disk fails. After a cut a node with other cores starts from what is left. It must have exactly
-//! the items of some moment at which no transaction was half done, and that moment must not be before the position
-//! that the writer has reported as synced, up to which `--fsync always` acknowledges. From a disk that lies it may
-//! have only a part of them, if it says so.
+//! Real engines execute random writes of all kinds, cross-core transactions, flushes and SWAPDB,
+//! while snapshots are taken and the disk fails. After a cut, a node with different cores starts
+//! from the remaining data. That node must have exactly the items of some moment at which no
+//! transaction was half done. The moment must not precede the position that the writer has reported
+//! as synced, up to which `--fsync always` acknowledges. If the disk falsely reports syncs, the
+//! node may have a subset of those items, provided that recovery reports a fault.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -310,7 +311,7 @@ impl Life {
         !*is_failing
     }
 
-    /// What the keeper of snapshots does, and `core` for it.
+    /// Simulates one step of the snapshot writer, and the copying that `core` does for it.
     fn save(&mut self, core: usize) {
         let Some((_, files)) = &mut self.process.saving else {
             let base = JournalBase { id: self.chance.0 | 1, begun: self.now };

@@ -1,9 +1,9 @@
-//! A naive shard: a map, and the rules as plainly as they can be written.
+//! A naive reference model of a shard: a map, with the rules written as plainly as possible.
 //!
-//! It knows nothing of memory. What it answers is what the shard must answer, with two exceptions
-//! that `run` allows for: an item may be missing when the shard has evicted since it was stored,
-//! and a store may find no memory. CAS tokens that the shard chooses are learnt from its answers
-//! and checked to be fresh.
+//! The model ignores memory. The shard must give the same responses, with two exceptions that `run`
+//! allows for: an item may be missing if the shard has evicted since the item was stored, and a
+//! store may run out of memory. CAS tokens that the shard chooses are learnt from its responses and
+//! checked to be fresh.
 
 mod run;
 
@@ -28,7 +28,7 @@ enum Cas {
     Fresh,
 }
 
-/// What a shard answered, or the model expects, in owned form.
+/// A shard's response, or the response that the model expects, in owned form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Reply {
     Hit(Found),
@@ -143,9 +143,8 @@ impl Reply {
         }
     }
 
-    /// The same answer as if the CAS token and the deadlines of `other` had been expected, where
-    /// they are what the model cannot know: a token the shard chose, or a far deadline that is kept
-    /// in whole seconds.
+    /// Copies from `other` the values that the model cannot predict: a CAS token that the shard
+    /// chose, or a distant deadline that is stored in whole seconds.
     fn allowing_for(mut self, other: &Reply) -> Self {
         let seconds = |mine: &mut Deadline, theirs: &Deadline| {
             if mine.as_millis() / 1000 * 1000 == theirs.as_millis() {

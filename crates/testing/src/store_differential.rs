@@ -1,8 +1,9 @@
-//! The shard and the naive store get the same calls and must agree about every answer and record.
+//! Differential test in which a shard and the naive replica store get the same calls and must agree
+//! on every response and record.
 //!
-//! With ample memory the shard forgets nothing but tombstones whose time has come. Otherwise it may
-//! have evicted what the map still has; whatever it shows must be what the map has. For proptest
-//! and fuzzing.
+//! With ample memory the shard drops only expired tombstones. Otherwise the shard may have evicted
+//! records that the map still has, but every record that it returns must match the map. Both
+//! proptest and the fuzzer use this module.
 
 use ringlane_cluster::map_store::MapStore;
 use ringlane_types::hash::HashSecret;
@@ -54,7 +55,8 @@ struct Walk {
     seen: BTreeSet<KeyBuf>,
 }
 
-/// Reads arbitrary bytes as calls, performs them on both stores, and panics where they disagree.
+/// Decodes arbitrary bytes into calls, executes them on both stores, and panics if the stores
+/// disagree.
 pub fn run(bytes: &[u8]) {
     let mut input = Input(bytes);
     let choice = input.byte() as usize;
@@ -140,7 +142,7 @@ impl Pair {
         ShardStore::new(&mut self.shard)
     }
 
-    /// Calls both stores, which must answer the same.
+    /// Calls both stores and checks that the results are equal.
     fn both<T: PartialEq + std::fmt::Debug>(
         &mut self,
         key: Key<'_>,

@@ -1,4 +1,4 @@
-//! What peers say about collections: their records in each form, and the messages of a catch-up.
+//! Generates peer messages about collections: their records in each form, and catch-up messages.
 
 use ringlane_cluster::delta::SentDelta;
 use ringlane_cluster::message::CollectionMessage;

@@ -1,4 +1,4 @@
-//! What peers say about leases.
+//! Generates peer messages about leases.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! Transactions that clients and peers ask for, and what peers say about their keys.
+//! Generates transactions from clients and peers, and peer messages about the keys of those
+//! transactions.
 
 use ringlane_cluster::message::{CommitState, Entry, KeyReport, ReplicaReport};
 use ringlane_types::call::{Arguments, Call, KeyCommand};

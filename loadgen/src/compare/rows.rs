@@ -1,9 +1,8 @@
-//! The rows of a comparison table, from flags or from a file.
+//! Reads the rows of a comparison table from flags or from a file.
 //!
-//! A line of the file is a name in quotes and flags of `run`, plus some additional ones:
+//! A line of the file holds a quoted name and flags of `run`, plus these additional flags:
 //! `--unix`, `--peak-of SERVER`, `--against-protocol PROTOCOL`, `--against-mix MIX` and
-//! `--goal 'METRIC:SERVER<=RATIO'`.
-//! Empty lines and lines that begin with `#` are ignored.
+//! `--goal 'METRIC:SERVER<=RATIO'`. Empty lines and lines that begin with `#` are ignored.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -75,7 +74,7 @@ pub(crate) struct Goal {
     bound: f64,
 }
 
-/// A ratio of two servers' figures.
+/// A statistic that is compared as a ratio between two servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Metric {
     /// Server CPU time per request.

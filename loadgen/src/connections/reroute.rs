@@ -1,8 +1,8 @@
-//! Adopts new routes while load runs: connections move to the current endpoints.
+//! Moves connections to the current endpoints when the routes change during a run.
 //!
-//! A connection whose endpoint stays is kept. Any other sends nothing more, closes when its answers
-//! have arrived (a node that no longer owns a key still answers for it), and is reopened at its new
-//! endpoint. Requests drawn for a removed endpoint are not lost: a job over all keys must be
+//! A connection whose endpoint remains is kept. Any other connection stops sending, closes once its
+//! replies have arrived (a node still serves a key that it no longer owns), and is reopened at its
+//! new endpoint. Requests drawn for a removed endpoint are not lost: a job over all keys must
 //! complete, and due requests of an open loop stay due.
 
 use std::collections::VecDeque;

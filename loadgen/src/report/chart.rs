@@ -1,4 +1,4 @@
-//! Line charts as SVG text: no script, no file beside the page.
+//! Renders line charts as self-contained SVG, without scripts or external files.
 
 use std::fmt::Write;
 
@@ -77,7 +77,7 @@ impl Chart<'_> {
         if points().next().is_none() {
             return format!("<p>{}: nothing was measured.</p>\n", escaped(self.title));
         }
-        // A second without answers has no latency, and is on the axis all the same.
+        // A second without replies has no latency, but still appears on the axis.
         let all = self.series.iter().flat_map(|series| &series.points).map(|p| p.0);
         let all = all.filter(|&x| self.x.scale.takes(x));
         let x = Placed::new(self.x.scale, all, LEFT, WIDTH - RIGHT);

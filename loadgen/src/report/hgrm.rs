@@ -1,4 +1,4 @@
-//! The `.hgrm` form of a histogram, which HdrHistogram's plotting tools read. Milliseconds.
+//! Writes a histogram in the `.hgrm` format of HdrHistogram's plotting tools, in milliseconds.
 
 use std::fmt::Write;
 

@@ -1,4 +1,4 @@
-//! One page with everything: readable offline, no script, nothing loaded.
+//! Renders all results as one HTML page that works offline, without scripts or external resources.
 
 use std::fmt::Write;
 
@@ -226,7 +226,7 @@ fn by_row(out: &mut String, runs: &[&Summary]) {
     }
 }
 
-/// Most lines that can still be told apart in one chart: each color twice.
+/// Maximum number of distinguishable lines in one chart: each color is used twice.
 const LINES_MAX: usize = 16;
 
 /// Latency at every percentile: the CDF, with its tail spread out.

@@ -1,4 +1,4 @@
-//! What is seen while a run goes on: a block that is redrawn on a terminal, plain lines elsewhere.
+//! Shows the progress of a run: a redrawn block on a terminal, and plain lines elsewhere.
 
 use std::io::Write;
 
@@ -38,7 +38,7 @@ impl LiveView {
         }
         let second = SecondSummary::of(moment);
         let mut err = std::io::stderr().lock();
-        // Nobody may be reading; the run goes on regardless.
+        // The output may have no reader. The run continues regardless.
         let _ = if self.terminal {
             let block = self.block(&second, moment);
             let up = if self.drawn > 0 { format!("\x1b[{}A", self.drawn) } else { String::new() };

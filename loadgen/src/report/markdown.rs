@@ -1,4 +1,4 @@
-//! A comparison as lines of text and as a page of Markdown.
+//! Renders a comparison of servers as lines of text and as a Markdown page.
 
 use std::fmt::Write;
 

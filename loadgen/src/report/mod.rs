@@ -1,4 +1,4 @@
-//! Results for people and programs.
+//! Writes results in human-readable and machine-readable formats.
 
 pub(crate) mod chart;
 pub(crate) mod hgrm;

@@ -1,4 +1,4 @@
-//! Results as lines of text.
+//! Renders results as lines of text.
 
 use std::fmt::Write;
 

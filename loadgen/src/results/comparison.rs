@@ -1,4 +1,5 @@
-//! The result of a comparison as plain data: medians over rounds, ratios within rounds, goals.
+//! The result of a comparison of servers as plain data: medians over rounds, ratios within rounds,
+//! and goals.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,7 @@ pub(crate) struct Comparison {
 pub(crate) struct RowResult {
     /// The workload's name.
     pub name: String,
-    /// Each server's figures.
+    /// Each server's statistics.
     pub servers: Vec<Stats>,
     /// The first server against each other one.
     pub ratios: Vec<Ratios>,
@@ -30,7 +31,7 @@ pub(crate) struct RowResult {
     pub goals: Vec<GoalResult>,
 }
 
-/// Figures of one server in one workload.
+/// Statistics of one server in one workload.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Stats {
     /// The server.
@@ -49,7 +50,7 @@ pub(crate) struct Stats {
     pub p99_9: Spread,
 }
 
-/// The first server's figures divided by another's, round by round.
+/// The first server's statistics divided by another server's, round by round.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Ratios {
     /// The other server.
@@ -102,7 +103,7 @@ impl Spread {
         Some(Self { median, low, high })
     }
 
-    /// Of one figure, which every round has.
+    /// Returns the spread of a statistic that every round has.
     pub(crate) fn each<T>(rounds: &[T], stat: impl Fn(&T) -> f64) -> Self {
         Self::of(rounds.iter().map(stat)).expect("there is at least one round")
     }

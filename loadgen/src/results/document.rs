@@ -1,4 +1,5 @@
-//! All results of one invocation: the content of the JSON file, and the source of text and HTML.
+//! All results of one invocation: the content of the JSON file, and the source of the text and HTML
+//! reports.
 
 use serde::{Deserialize, Serialize};
 

@@ -23,9 +23,9 @@ pub(crate) struct Summary {
     pub load: LoadFacts,
     /// Length of the recording in seconds.
     pub seconds: f64,
-    /// Requests answered.
+    /// Requests that received a reply.
     pub requests: u64,
-    /// Requests answered per second.
+    /// Replies received per second.
     pub requests_per_second: f64,
     /// Keys requested by gets and multigets, per second.
     pub keys_per_second: f64,
@@ -83,7 +83,7 @@ pub(crate) struct WorkloadFacts {
     pub multiget_keys: Option<usize>,
     /// Whether misses were filled.
     pub cache_aside: bool,
-    /// How strictly answers were checked.
+    /// How strictly replies were checked.
     pub verify: String,
     /// The seed.
     pub seed: u64,
@@ -104,7 +104,7 @@ pub(crate) struct LoadFacts {
     pub arrival: Option<String>,
     /// Connections.
     pub connections: usize,
-    /// Unanswered requests per connection.
+    /// Maximum outstanding requests per connection.
     pub pipeline: usize,
     /// When a closed-loop connection sent again.
     pub refill: Option<String>,
@@ -142,7 +142,7 @@ pub(crate) struct Percentiles {
 pub(crate) struct ClassSummary {
     /// `get hit`, `set` and so on.
     pub name: String,
-    /// Requests answered.
+    /// Requests that received a reply.
     pub requests: u64,
     /// Their latency.
     pub latency: Percentiles,
@@ -179,7 +179,7 @@ pub(crate) struct FaultSummary {
 pub(crate) struct SecondSummary {
     /// Its number, from 1.
     pub second: u64,
-    /// Requests answered.
+    /// Requests that received a reply.
     pub requests: u64,
     /// Latency, microseconds.
     pub p50: f64,

@@ -1,7 +1,8 @@
-//! The compact binary protocol, from the client's side.
+//! Client side of the compact binary protocol.
 //!
-//! The opaque of a request is the lower half of its (first) key's number, which reveals an answer
-//! to another request. Multigets are quiet: missing keys are not answered, as in the text protocol.
+//! The opaque of a request is the lower half of its (first) key's number, which exposes a reply
+//! that belongs to another request. Multigets are quiet: missing keys get no reply, as in the text
+//! protocol.
 
 use ringlane_protocol::compact::client::{EntryWriter, Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags;
@@ -58,7 +59,7 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
     }
 }
 
-/// Reads an answer. See [`ReplyDecoder::next`].
+/// Decodes a reply. See [`ReplyDecoder::next`].
 #[inline]
 pub(crate) fn decode(
     decoder: &mut ReplyDecoder,
@@ -108,7 +109,7 @@ pub(crate) fn decode(
                     decoder.more = head.more;
                     continue;
                 }
-                // All other answers are short and decoded whole.
+                // All other replies are short and are decoded whole.
                 let Some(value) = body.get(..value_bytes) else {
                     return Ok(Decoded::More { consumed: at });
                 };
@@ -138,7 +139,7 @@ pub(crate) fn decode(
     }
 }
 
-/// The outcome of a short answer.
+/// Returns the outcome of a short reply.
 fn outcome(
     workload: &Workload,
     asked: &Asked<'_>,
@@ -166,7 +167,7 @@ fn outcome(
 }
 
 impl ReplyDecoder {
-    /// The entry of a multiget that an answer names; the one key of a get.
+    /// Returns the multiget entry that a reply refers to, or the only key of a get.
     #[inline]
     fn at_index(
         &mut self,

@@ -1,5 +1,4 @@
-//! The first request of a connection to a server that wants to know its users, or that is to
-//! speak version 3 of Redis' protocol.
+//! The first request of a connection to a server that requires authentication or is to speak RESP3.
 
 use super::{Protocol, Trouble};
 use crate::workload::values::shown;
@@ -32,8 +31,8 @@ pub(crate) fn encode(protocol: Protocol, login: Option<&Login>, out: &mut Vec<u8
     true
 }
 
-/// Reads the answer: its length, or `None` if it has not wholly arrived. Any but that to a right password is
-/// trouble.
+/// Decodes the login reply and returns its length, or `None` if it is incomplete. Any reply except
+/// a successful login is an error.
 pub(crate) fn decode(protocol: Protocol, input: &[u8]) -> Result<Option<usize>, Trouble> {
     let refused = || Trouble::Unspoken {
         expected: "a welcome (is the password right, and does the server want one?)",

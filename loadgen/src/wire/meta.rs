@@ -1,7 +1,7 @@
-//! memcached's meta commands, from the client's side: `mg`, `ms`, `md`, `ma`, `mn`.
+//! Client side of memcached's meta commands: `mg`, `ms`, `md`, `ma` and `mn`.
 //!
-//! A multiget is a row of quiet gets that return their keys, ended by a no-op, as clients of this
-//! protocol write it.
+//! A multiget is a sequence of quiet gets that return their keys, ended by a no-op, as clients of
+//! this protocol send it.
 
 use super::{
     Asked, Decoded, ReplyDecoder, ReplyOutcome, Stage, Trouble, WireRequest, is_error_line,
@@ -60,7 +60,7 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
     }
 }
 
-/// Reads an answer. See [`ReplyDecoder::next`].
+/// Decodes a reply. See [`ReplyDecoder::next`].
 #[inline]
 pub(crate) fn decode(
     decoder: &mut ReplyDecoder,
@@ -164,7 +164,7 @@ fn ends_values(line: &[u8], command: WorkloadCommand) -> bool {
     }
 }
 
-/// Whether an increment has answered a number that can be right.
+/// Checks that the number returned by an increment is plausible.
 fn check_number(workload: &Workload, asked: &Asked<'_>, text: &[u8]) -> Result<(), Trouble> {
     let Some(value) = read_decimal(text) else { return Err(unspoken("a number", text)) };
     match workload.counted(&asked.keys[0], value) {

@@ -1,9 +1,9 @@
-//! Encodes requests and decodes answers.
+//! Encodes requests and decodes replies for the load generator.
 //!
-//! The server's decoders parse requests; a client parses answers, so it has its own decoders. They
-//! know the request, which makes them strict: an answer that is well-formed but does not belong to
-//! this request is an error too. Values are checked in place and in pieces as their bytes arrive,
-//! so that a long value is never assembled.
+//! The server's decoders parse requests, so the client has its own decoders for replies. These know
+//! the request, which makes them strict: a well-formed reply that does not belong to the request is
+//! an error too. Values are checked in place, piece by piece as their bytes arrive, so that a long
+//! value is never assembled.
 
 pub(crate) mod binary;
 pub(crate) mod login;
@@ -75,22 +75,22 @@ pub(crate) enum ReplyOutcome {
 /// What the bytes at hand yielded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Decoded {
-    /// The answer is not complete. `consumed` bytes are done with; the others must be shown again,
-    /// with more behind them.
+    /// The reply is incomplete. `consumed` bytes have been processed; the rest must be passed
+    /// again, followed by more input.
     More {
         /// Bytes used up.
         consumed: usize,
     },
-    /// The answer ended after `consumed` bytes.
+    /// The reply ended after `consumed` bytes.
     Done {
         /// Bytes used up.
         consumed: usize,
-        /// The answer.
+        /// The outcome of the reply.
         outcome: ReplyOutcome,
     },
 }
 
-/// An answer that must not be.
+/// An invalid reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Trouble {
     /// The other side does not speak the protocol, or lost its place in it.
@@ -100,11 +100,11 @@ pub(crate) enum Trouble {
         /// What came, shortened and escaped.
         received: String,
     },
-    /// A well-formed answer that is wrong.
+    /// A reply that is well-formed but wrong.
     Wrong(WrongReply),
 }
 
-/// A wrong answer with its evidence.
+/// A wrong reply with its evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WrongReply {
     /// The key that was asked for.
@@ -117,21 +117,21 @@ pub(crate) struct WrongReply {
     pub received: String,
 }
 
-/// The reader of one connection's answers: where it stands inside one.
+/// Decodes one connection's replies and keeps the position within the current reply.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplyDecoder {
     stage: Stage,
     check: Option<Check>,
     /// Bytes of the value that have not arrived.
     remaining: usize,
-    /// Values seen in this answer.
+    /// Values seen in this reply.
     hits: u32,
-    /// How far into the keys of a multiget the answer is.
+    /// The reply's position among the keys of a multiget.
     position: usize,
-    /// Binary: whether the answer goes on after the value. Redis: whether its number of values has been
-    /// read.
+    /// Binary: whether the reply continues after the value. Redis: whether the reply's number of
+    /// values has been read.
     more: bool,
-    /// Redis: the first error among the answers to a transaction.
+    /// Redis: the first error among the replies to a transaction.
     refusal: Option<String>,
 }
 
@@ -143,7 +143,7 @@ enum Stage {
     AfterValue,
 }
 
-/// The answer a decoder reads: to which request.
+/// The request whose reply is being decoded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Asked<'a> {
     /// What was asked.
@@ -152,7 +152,7 @@ pub(crate) struct Asked<'a> {
     pub keys: &'a [Wanted],
 }
 
-/// Longest line an answer may have; far above what any of the commands used brings.
+/// Maximum length of a reply line, far above the length that any of the commands used returns.
 const LINE_BYTES_MAX: usize = 2048;
 
 /// Appends a request to `out`.
@@ -172,7 +172,7 @@ pub(crate) fn encode(
 }
 
 impl ReplyDecoder {
-    /// Reads the answer to `asked` from `input`, which begins where the last call left off.
+    /// Decodes the reply to `asked` from `input`, which begins where the last call stopped.
     #[inline]
     pub(crate) fn next(
         &mut self,
@@ -257,7 +257,7 @@ impl ReplyDecoder {
         Ok(Some(2))
     }
 
-    /// Ends the answer: ready for the next.
+    /// Ends the current reply and prepares for the next.
     #[inline]
     fn finish(&mut self, consumed: usize) -> Decoded {
         let outcome = if self.hits > 0 { ReplyOutcome::Hit(self.hits) } else { ReplyOutcome::Miss };
@@ -270,8 +270,8 @@ impl ReplyDecoder {
         Decoded::Done { consumed, outcome }
     }
 
-    /// The place of `key` among the asked ones, behind those already answered. Servers answer a
-    /// multiget in its order and leave out what is missing.
+    /// Finds `key` among the requested keys that follow those already returned. Servers reply to a
+    /// multiget in request order and omit missing keys.
     #[inline]
     fn find_key(
         &mut self,

@@ -1,4 +1,4 @@
-//! Redis' protocol, versions 2 and 3, from the client's side.
+//! Client side of the Redis protocol, RESP2 and RESP3.
 
 use super::{
     Asked, Decoded, ReplyDecoder, ReplyOutcome, Stage, Trouble, WireRequest, line_bytes,
@@ -113,7 +113,7 @@ fn length(bytes: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Reads an answer, in the version that spells `null` so. See [`ReplyDecoder::next`].
+/// Decodes a reply. `null` is the protocol version's encoding of nil. See [`ReplyDecoder::next`].
 #[inline]
 pub(crate) fn decode(
     decoder: &mut ReplyDecoder,
@@ -209,8 +209,8 @@ fn refused(decoder: &mut ReplyDecoder, words: &[u8], consumed: usize) -> Decoded
     decoder.done(consumed, ReplyOutcome::Refused(words))
 }
 
-/// The lines that answer MULTI, each of `count` sets and EXEC, and then one for each set. Errors may
-/// take their places; one in the place of EXEC's is the last line.
+/// Decodes the reply lines of MULTI, `count` SETs and EXEC, followed by one result per SET. Any
+/// line may be an error; an error from EXEC is the last line.
 fn transaction(decoder: &mut ReplyDecoder, count: usize, input: &[u8]) -> Result<Decoded, Trouble> {
     const WANTED: &str = "+OK, +QUEUED for each set, and an array of +OK";
     let (exec, mut at) = (count + 1, 0);

@@ -1,4 +1,4 @@
-//! The readers of all protocols against answers as servers write them, whole and in pieces.
+//! Tests the reply decoders of all protocols on replies as servers send them, whole and split.
 
 use super::*;
 use crate::workload::tests::workload;
@@ -17,7 +17,7 @@ fn value(workload: &Workload, key: u64) -> Vec<u8> {
     value
 }
 
-/// What a server answers to a get or multiget of `asked` that finds `found`.
+/// Builds a server's reply to a get or multiget of `asked` that finds `found`.
 fn values_reply(protocol: Protocol, workload: &Workload, asked: &[u64], found: &[u64]) -> Vec<u8> {
     if protocol == Protocol::Binary {
         return binary_reply(workload, asked, found);
@@ -78,7 +78,7 @@ fn binary_reply(workload: &Workload, asked: &[u64], found: &[u64]) -> Vec<u8> {
     reply
 }
 
-/// Reads `reply` as it comes in pieces of at most `piece` bytes, with the next answer behind it.
+/// Decodes `reply` in pieces of at most `piece` bytes, followed by the next reply.
 fn read(
     protocol: Protocol,
     workload: &Workload,

@@ -1,4 +1,4 @@
-//! memcached's classic text commands, from the client's side.
+//! Client side of memcached's classic text commands.
 
 use super::{
     Asked, Decoded, ReplyDecoder, ReplyOutcome, Stage, Trouble, WireRequest, is_error_line,
@@ -52,7 +52,7 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
     out.extend_from_slice(b"\r\n");
 }
 
-/// Reads an answer. See [`ReplyDecoder::next`].
+/// Decodes a reply. See [`ReplyDecoder::next`].
 #[inline]
 pub(crate) fn decode(
     decoder: &mut ReplyDecoder,

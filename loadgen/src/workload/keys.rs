@@ -1,8 +1,8 @@
-//! Key number to key bytes: a prefix, then the number in zero-padded decimal.
+//! Formats a key number as key bytes: a prefix, then the number in zero-padded decimal.
 //!
-//! Keys have one length, so a reply's key can be compared with one fixed-size look, and they are
-//! plain decimal, so a person can type one. Writing a key is on the path of every request sent and
-//! every value checked; eight digits at a time are made with a handful of multiplications.
+//! All keys have the same length, so a reply's key needs only one fixed-size comparison. Keys are
+//! plain decimal, so a person can type them. A key is formatted for every request sent and every
+//! value checked, so eight digits at a time are computed with a few multiplications.
 
 use std::fmt;
 
@@ -64,7 +64,7 @@ impl KeySpace {
             return Err(KeysError::Prefix);
         }
         let needed = prefix.len() + (count - 1).max(1).ilog10() as usize + 1;
-        // One more byte tells counters from values.
+        // One more byte distinguishes counters from values.
         if key_bytes < needed + 1 {
             return Err(KeysError::TooShort { needed: needed + 1 });
         }

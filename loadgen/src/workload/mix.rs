@@ -1,4 +1,4 @@
-//! Which command comes next.
+//! The command mix of a workload, which chooses the next command by weight.
 
 use std::fmt;
 use std::str::FromStr;

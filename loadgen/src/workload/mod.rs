@@ -31,7 +31,7 @@ pub(crate) struct Workload {
     pub multiget_keys: usize,
     /// The exptime of sets in seconds, drawn for each; 0 means never.
     pub ttl_seconds: Sizes,
-    /// How strictly answers are checked.
+    /// How strictly replies are checked.
     pub verify: Verify,
     /// Distinguishes this run's values from those of others.
     pub writer: u32,
@@ -55,7 +55,8 @@ impl Workload {
         self.mix.weight(WorkloadCommand::Incr) > 0
     }
 
-    /// A request for `key` is about to be sent: what its answer will be checked against.
+    /// Returns the expectation against which the reply will be checked. Called just before a
+    /// request for `key` is sent.
     #[inline]
     pub(crate) fn wanted(&self, command: WorkloadCommand, key: u64) -> Wanted {
         let Some(versions) = &self.versions else { return Wanted { key, version: 0 } };
@@ -71,7 +72,7 @@ impl Workload {
         Wanted { key, version }
     }
 
-    /// A set or delete was answered.
+    /// Records the reply to a set or delete.
     #[inline]
     pub(crate) fn written(&self, key: u64) {
         if let Some(versions) = &self.versions {
@@ -79,7 +80,7 @@ impl Workload {
         }
     }
 
-    /// An increment was answered: with a value above `wanted`, or not.
+    /// Records the reply to an increment, and returns whether `value` is above `wanted`.
     pub(crate) fn counted(&self, wanted: &Wanted, value: u64) -> bool {
         match &self.versions {
             Some(versions) => {
@@ -97,7 +98,7 @@ impl Workload {
         }
     }
 
-    /// What is wrong with a value of this stamp in answer to `wanted`, if anything.
+    /// Returns the reason, if any, why a value with this stamp is a wrong reply to `wanted`.
     #[inline]
     pub(crate) fn stale(&self, wanted: &Wanted, stamp: Stamp) -> Option<String> {
         let versions = self.versions.as_ref()?;
@@ -128,7 +129,7 @@ pub(crate) struct Wanted {
     pub version: u64,
 }
 
-/// How strictly answers are checked.
+/// How strictly replies are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Verify {
     /// A value must belong to its key and be no older than the last write acknowledged before the

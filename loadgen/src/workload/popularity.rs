@@ -1,9 +1,9 @@
-//! Which key comes next: uniform, Zipf, a hot spot, or one after the other.
+//! Key popularity distributions, which choose the next key: uniform, Zipf, hot spot or sequential.
 //!
-//! Zipf numbers are drawn by rejection-inversion (W. Hörmann and G. Derflinger, 1996): exact for
-//! any count and exponent, a constant number of steps, no table. The usual shortcut of a
-//! precomputed zeta sum is exact only for the count it was computed for and excludes exponents
-//! around 1.
+//! Zipf numbers are drawn by rejection-inversion (W. Hörmann and G. Derflinger, 1996), which is
+//! exact for any count and exponent, takes a constant number of steps and needs no table. The usual
+//! shortcut, a precomputed zeta sum, is exact only for the count that it was computed for and
+//! excludes exponents around 1.
 
 use std::fmt;
 use std::str::FromStr;
@@ -90,8 +90,8 @@ enum Kind {
 }
 
 impl Draw {
-    /// Draws among `count` keys (at least 1). `stream` of `streams` tells the threads of a run
-    /// apart: sequential ones begin at different places.
+    /// Draws among `count` keys (at least 1). `stream` of `streams` identifies the thread, so that
+    /// sequential draws begin at a different key on each thread.
     pub(crate) fn new(popularity: Popularity, count: u64, stream: u64, streams: u64) -> Self {
         let kind = match popularity {
             Popularity::Uniform => Kind::Uniform,

@@ -1,4 +1,4 @@
-//! Distributions of sizes and spans: fixed, a range, or a weighted list.
+//! Distributions of sizes and durations: fixed, a range, or a weighted list.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,16 +1,17 @@
-//! Values derived from their keys, so that each reply can be verified on its own.
+//! Derives values from their keys, so that each reply can be verified on its own.
 //!
 //! ```text
 //! 0        8                16                                    length
 //! | key id | writer, version | pattern at an offset drawn from both ...
 //! ```
 //!
-//! The first word identifies the key, the second the run that wrote the value and the number of
-//! that write of the key; the rest is taken from a fixed random pattern at an offset that depends
-//! on the first two. A swapped value shows in the first word, a stale one in the second, a torn or
-//! damaged one in the rest. Checking is two words and a memory comparison, a few nanoseconds for a
-//! short value; a hash over the value would cost more and reveal less. Values under 16 bytes have
-//! no room for a version: they are the key's id, repeated.
+//! The first word identifies the key. The second identifies the run that wrote the value and the
+//! number of that write of the key. The rest is taken from a fixed random pattern at an offset that
+//! depends on the first two words. A swapped value is detected in the first word, a stale value in
+//! the second, and a torn or damaged value in the rest. A check compares two words and a memory
+//! range, which takes a few nanoseconds for a short value; a hash of the value would cost more and
+//! reveal less. Values under 16 bytes have no space for a version and consist of the key's id,
+//! repeated.
 
 use std::fmt::Write;
 
@@ -38,8 +39,8 @@ const fn pattern() -> [u8; 2 * WINDOW] {
     bytes
 }
 
-/// Who wrote a value: a number per run, and the version, which counts the writes of one key in
-/// that run from 0.
+/// Identifies the write of a value: a number per run, and the version, which counts the writes of
+/// one key in that run from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     /// The writing run.
@@ -202,7 +203,8 @@ impl Values {
     }
 }
 
-/// A wrong answer's bytes as one line of text: at most 48 bytes, escaped, with a mark if cut.
+/// Formats a wrong reply's bytes as one line of text: at most 48 bytes, escaped, and marked if
+/// truncated.
 pub(crate) fn shown(bytes: &[u8]) -> String {
     let mut text = String::new();
     for byte in bytes.iter().take(48) {

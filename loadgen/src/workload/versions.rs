@@ -1,17 +1,18 @@
-//! Tracks which values of a key a read may still return: catches stale answers.
+//! Detects stale replies by tracking which versions of a key a read may still return.
 //!
 //! Every write of a key takes the next version. Writes of one key that overlap in time may take
-//! effect in any order, so they form a cluster, from the first that is sent while none is in flight
-//! to the moment when none is in flight again. Any of a cluster's writes may be the last to take
-//! effect; all earlier ones were certainly overwritten. So once a cluster is over, a read that is
-//! sent afterwards must see its first version or a later one: that is the key's floor. A delete is
-//! a write without a value. A write whose answer never arrived may take effect at any time later;
-//! its cluster never ends, and the floor of its key stays where it is.
+//! effect in any order, so they form a group. A group begins with a write that is sent while no
+//! other is in flight, and ends when no write is in flight again. Any write of a group may be the
+//! last to take effect, but all earlier writes were certainly overwritten. A read that is sent
+//! after a group has ended must therefore see the group's first version or a later one: that
+//! version is the key's floor. A delete is a write without a value. A write whose reply never
+//! arrived may take effect at any later time, so its group never ends and the floor of its key
+//! stops advancing.
 //!
-//! This holds for a server that executes one command after the other on a key. Reads from replicas
+//! This holds for a server that executes the commands on a key one at a time. Reads from replicas
 //! that may lag need [`Verify::Content`](super::Verify::Content).
 //!
-//! A counter has a floor too: increments only grow it.
+//! A counter has a floor too, because increments only raise it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -59,7 +60,7 @@ impl Versions {
         before.last.wrapping_add(1)
     }
 
-    /// A write of `key` was answered.
+    /// Records the reply to a write of `key`.
     pub(crate) fn end_write(&self, key: u64) {
         self.update(key, |mut word| {
             if word.under_way == u8::MAX {
@@ -94,7 +95,7 @@ impl Versions {
         }
     }
 
-    /// An increment was answered with `value`.
+    /// Records that an increment returned `value`.
     pub(crate) fn counted(&self, counter: u64, value: u64) {
         // "Lost" is the largest value and stays.
         self.counters[counter as usize].fetch_max(value.min(COUNTER_LOST - 1), Ordering::Relaxed);

@@ -1,4 +1,5 @@
-//! The tool against a cluster of real nodes: one address is enough to ask each key at its owner.
+//! Tests `ringload` against a cluster of real nodes: one address is enough to send each key to its
+//! owner.
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -68,7 +69,7 @@ fn a_node_that_dies_is_not_asked_any_more_once_the_others_know() {
     let mut nodes = three(&["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"]).nodes;
     let path = std::env::temp_dir().join(format!("ringload-dies-{}.json", std::process::id()));
     let json = path.to_str().expect("plain");
-    // Replicas may answer a read beside a write in either way.
+    // Replicas may return the old or the new value for a read that is concurrent with a write.
     let flags = ["run", "--rate", "2000", "--seconds", "12", "--warmup", "0", "--json", json];
     let flags = [&flags[..], &["--verify", "content", "--timeout", "1s"]].concat();
     let mut run = ringload(nodes[0].address(), "binary", &flags);

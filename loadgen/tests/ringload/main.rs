@@ -1,4 +1,4 @@
-//! The tool as a whole, against servers that behave and servers that do not.
+//! End-to-end tests of `ringload` against correct and misbehaving servers.
 
 mod cluster;
 mod mock;

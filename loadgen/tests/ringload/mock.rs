@@ -1,4 +1,4 @@
-//! A small memcached server that can misbehave in one way.
+//! A small mock memcached server that can misbehave in one chosen way.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -13,13 +13,13 @@ pub enum Manner {
     Honest,
     /// It says STORED and keeps the first value of a key forever.
     Stale,
-    /// A get is answered with another key's value under the key asked for.
+    /// A get returns another key's value under the requested key.
     Swapped,
     /// One bit of every value is flipped.
     Damaged,
     /// It says something else than the protocol.
     Foreign,
-    /// It reads and never answers.
+    /// The server reads requests and never replies.
     Mute,
     /// It closes every connection after this many requests.
     Closes(u32),
@@ -49,7 +49,8 @@ pub fn start(manner: Manner) -> String {
                 let own = stream.local_addr();
                 let _ = serve(stream, manner, &store, &requests);
                 if is_dead(manner, &requests) {
-                    // Lets the listener see it, which nobody may be left to do.
+                    // Wakes the listener so that it notices, because no client may be left to
+                    // connect.
                     let _ = own.map(TcpStream::connect);
                 }
             });

@@ -1,4 +1,4 @@
-//! The tool against Debian's Redis, alone and as a cluster that redirects.
+//! Tests `ringload` against Debian's Redis, standalone and as a cluster that redirects.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -39,7 +39,7 @@ fn cluster() -> Option<[Server; 2]> {
     Some(nodes)
 }
 
-/// The address of somebody who says once, and wrongly, that `node` has all slots.
+/// Returns the address of a mock server that reports once, wrongly, that `node` has all slots.
 fn outdated_map(node: &Server) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();

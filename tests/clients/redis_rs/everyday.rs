@@ -1,4 +1,6 @@
-//! What users of redis-rs do; `everyday.py` says how it is run. The first argument is `resp2` or `resp3`.
+//! Exercises typical use of the redis-rs client.
+//!
+//! `everyday.py` describes how this program is run. The first argument is `resp2` or `resp3`.
 
 use std::collections::HashSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! A second process with the id of a node: by mistake, under a supervisor, or in its place.
+//! Tests a second process that has the id of an existing node: by mistake, under a supervisor, or
+//! as its replacement.
 
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::wait_for;

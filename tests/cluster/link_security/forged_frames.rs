@@ -1,4 +1,5 @@
-//! Datagrams and connections of somebody who knows the protocol, but is no member.
+//! Tests forged datagrams and connections from an outsider that knows the protocol but is not a
+//! member.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -80,7 +81,7 @@ impl Outsider {
         std::iter::from_fn(|| self.receive()).map(|bytes| bytes.len()).sum()
     }
 
-    /// Who the node says that it is.
+    /// Knocks and returns the identity that the node reports.
     fn knock(&mut self) -> Identity {
         let me = self.identity("outsider", 1);
         self.send(KNOCK, "outsider", |out| {
@@ -114,7 +115,8 @@ fn answers_that_were_not_asked_for_end_nobody() {
         });
         outsider.send(REFUSED, "outsider", |out| {
             out.put_u64(nonce);
-            // The place is taken, says whoever is at our address.
+            // The refusal claims that the node's place is taken by a process at the outsider's
+            // address.
             out.put_u8(6);
             out.put_address(me.gossip);
             out.put_u64(u64::MAX / 2);

@@ -1,4 +1,4 @@
-//! The log as a weapon: against the disk, and against those who write it.
+//! Tests that flooding the log output neither fills the disk nor blocks the threads that log.
 
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
@@ -28,7 +28,7 @@ fn datagrams_that_are_refused_leave_a_few_lines_each_minute() {
                 }
             }
         }
-        // When it answers it has read them all.
+        // Once the node replies, it has read all datagrams.
         assert_eq!(node.client().ask("get a"), "END");
         std::thread::sleep(Duration::from_millis(300));
         let said = node.log().len() - before;

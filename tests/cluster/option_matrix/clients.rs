@@ -1,4 +1,4 @@
-//! One client for each protocol, reduced to what the matrix asks.
+//! One minimal client per protocol for the option matrix.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -10,7 +10,7 @@ use ringlane_protocol::compact::opcode::request_flags::DETAILS;
 use ringlane_protocol::compact::{Opcode, Status, login_value};
 use ringlane_types::users::Credentials;
 
-/// Longest wait for an answer: a test that meets it has found a stream out of step.
+/// Reply timeout. A test that reaches it has found a desynchronized stream.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The protocols of the matrix.
@@ -27,7 +27,7 @@ impl Protocol {
     pub const ALL: [Self; 5] = [Self::Text, Self::Meta, Self::Classic, Self::Compact, Self::Redis];
 }
 
-/// A value as it was read, with its CAS token, where the protocol tells it.
+/// A value as it was read, with its CAS token if the protocol returns one.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Found {
     pub value: Vec<u8>,
@@ -81,7 +81,7 @@ impl Speaker {
         }
     }
 
-    /// Stores a value without a TTL; the CAS token of the answer, where the protocol tells it.
+    /// Stores a value without a TTL. Returns the CAS token if the protocol's reply has one.
     pub fn store(&mut self, key: &str, value: &[u8]) -> Result<Option<u64>, String> {
         match self.protocol {
             Protocol::Text => {
@@ -221,7 +221,7 @@ impl Speaker {
         }
     }
 
-    /// A line of the text protocol, sent and answered by one.
+    /// Sends one line of the text protocol and returns its one-line reply.
     pub fn line_of(&mut self, line: &str) -> Result<String, String> {
         self.send(&[line.as_bytes(), b"\r\n"])?;
         self.line()

@@ -1,5 +1,5 @@
-//! A small network inside the kernel: a bridge in one namespace, hosts in others, and rules that
-//! drop what arrives at a host.
+//! A small virtual network: a bridge in one namespace, hosts in others, and rules that drop a
+//! host's incoming packets.
 
 use std::fs::File;
 use std::io::Write;

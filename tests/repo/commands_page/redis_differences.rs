@@ -1,4 +1,4 @@
-//! How each Redis command differs from Redis 7.
+//! Lists how each Redis command differs from Redis 7.
 
 use ringlane_protocol::resp::RespCommand;
 

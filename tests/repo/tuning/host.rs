@@ -1,4 +1,4 @@
-//! A host made of files, and what the tool says of it.
+//! A mock host made of files, and the tuning tool's output for that host.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! The admin port has the same users.
+//! Tests that the admin port enforces the same ACL users.
 
 use ringlane_harness::ringlane;
 

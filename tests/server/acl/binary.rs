@@ -1,4 +1,4 @@
-//! Every command on keys of both binary protocols, with keys of every core and node.
+//! Tests ACLs for every key command of both binary protocols, with keys of every core and node.
 
 use ringlane_protocol::MemcachedCommand;
 use ringlane_protocol::compact::client::{EntryWriter, Frame, ResponseFrame};

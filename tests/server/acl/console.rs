@@ -1,4 +1,6 @@
-//! The console's login and its key browser, as the page asks for them. In a browser: `tests/clients/console.js`.
+//! Tests the console's login and key browser with the requests that the page sends.
+//!
+//! `tests/clients/console.js` tests them in a browser.
 
 use serde_json::{Value, json};
 

@@ -1,8 +1,9 @@
-//! Items over HTTP have the same users, and each request names its own.
+//! Tests that the HTTP item API enforces the same ACL users, with credentials on each request.
 
 use super::*;
 
-/// The statuses of the answers to pipelined requests, each a login and a line.
+/// Pipelines requests, each given as a login and a request line, and returns the statuses of the
+/// responses.
 fn statuses(port: u16, requests: &[(&str, &str)]) -> Vec<u16> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
     for (login, line) in requests {

@@ -1,4 +1,4 @@
-//! What `watch` and MONITOR show, to whom, and wherever the keys are.
+//! Tests which events `watch` and MONITOR report to which users, wherever the keys are stored.
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::net::TcpStream;
@@ -54,7 +54,8 @@ fn each_request_is_shown_once_with_its_outcome_wherever_its_key_is() {
         let mut watcher = Watcher::text(scene, "fetchers mutations deletions");
         let (mut requests, mut expected) = (String::new(), Vec::new());
         for number in 0..40 {
-            // Long ones are received apart, and asked for again when there is room.
+            // Long values are received separately, and their reads are repeated when there is space
+            // for the reply.
             let (key, size) = (format!("k{number}"), if number % 4 == 0 { 200_000 } else { 3 });
             requests += &set(&key, &"v".repeat(size));
             requests += &format!("get {key}\r\nadd {key} 0 0 1\r\nv\r\n");

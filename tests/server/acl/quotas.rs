@@ -1,4 +1,4 @@
-//! What one address or user may use, while others go on.
+//! Tests the quotas of one address or user, and that other clients are still served.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -97,7 +97,7 @@ fn an_address_has_so_many_requests_in_flight_and_one_for_each_connection() {
     std::thread::sleep(Duration::from_millis(200));
     let begun = stat(&near, "requests");
     far.0.signal("CONT");
-    // Those before the first key of the other node have been answered.
+    // The requests before the first key of the other node have completed.
     assert!(begun < 60, "{begun} requests were begun");
     guests.iter_mut().for_each(|guest| (0..200).for_each(|_| assert_eq!(guest.line(), "$-1")));
 }

@@ -1,4 +1,6 @@
-//! The console's files and the pages of JSON, on nodes without users. With users: `tests/server/acl/console.rs`.
+//! Tests the console's files and the JSON endpoints on nodes without users.
+//!
+//! `tests/server/acl/console.rs` has the tests with users.
 
 use std::time::Instant;
 
@@ -228,7 +230,8 @@ fn a_node_that_is_being_filled_is_not_ready_until_a_higher_rate_has_ended_that()
     let second = Node::start_with(&slowly);
     let is_copying = || second.json("/cluster/status")["arriving_share"].as_f64() > Some(0.0);
     second.server.wait_for("the transfer", |_| is_copying());
-    // Its share takes 20 s at this rate. By the second MB the governor knows all that the cores have settled.
+    // The node's share takes 20 s at this rate. By the second MB, the cluster manager knows
+    // everything that the cores have reported as settled.
     let filled = || second.json("/cluster/status")["filled_bytes"].as_u64();
     second.server.wait_for("2 MB", |_| filled() > Some(2_000_000));
     let (status, body) = second.page("/ready");

@@ -1,4 +1,5 @@
-//! The dashboard of `tuning/monitoring`, made from a table. `RINGLANE_RENEW=1` writes it anew.
+//! Generates the dashboard in `tuning/monitoring` from a table. `RINGLANE_RENEW=1` rewrites the
+//! file.
 
 use serde_json::{Value, json};
 

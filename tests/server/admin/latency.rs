@@ -1,4 +1,4 @@
-//! The times that the server takes of its calls, as each protocol and page shows them.
+//! Tests the server's command latency statistics, as each protocol and endpoint reports them.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::Node;
 
-/// Sends a command of Redis and reads its answer; strings that are no numbers stay strings.
+/// Sends a Redis command and reads its reply as JSON. Integer replies become numbers, and strings
+/// stay strings.
 pub fn redis(client: &mut Client, command: &str) -> Value {
     client.send(&resp::command(&command.split(' ').collect::<Vec<_>>()));
     redis_reply(client)
@@ -117,7 +118,8 @@ fn the_time_in_which_a_client_sends_a_value_is_not_the_nodes() {
     let calls = "ringlane_command_calls_total{protocol=\"text\",command=\"set\"}";
     node.server.wait_for("the store to begin", |_| node.metrics().contains_key(calls));
     std::thread::sleep(Duration::from_millis(100));
-    // Every core answers for the page, so the turn that finds the last bytes begins after this.
+    // Every core responds to the metrics request, so the turn that reads the last bytes begins
+    // after this point.
     let resumed = Instant::now();
     node.metrics();
     client.send(&[&[b'v'; 50_000], b"\r\n".as_slice()].concat());

@@ -1,4 +1,4 @@
-//! What the log says, and what it never does.
+//! Tests the content of the log output, and that keys, values and passwords never appear in it.
 
 use std::fs::{self, File};
 

@@ -1,4 +1,5 @@
-//! What takes the memory, and how calls end, as each protocol and page shows it.
+//! Tests the statistics of memory use and command outcomes, as each protocol and endpoint reports
+//! them.
 
 use std::collections::HashMap;
 

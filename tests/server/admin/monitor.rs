@@ -1,4 +1,4 @@
-//! `watch` and MONITOR: the forms of their lines, and what becomes of a watcher that does not read.
+//! Tests `watch` and MONITOR: their line formats, and the handling of a watcher that does not read.
 
 use std::io::{BufRead, BufReader, Lines};
 use std::net::TcpStream;

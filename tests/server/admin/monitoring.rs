@@ -1,4 +1,5 @@
-//! The alerts and the dashboard of `tuning/monitoring`, against the real `/metrics` and a real Prometheus.
+//! Tests the alerts and the dashboard in `tuning/monitoring` against the real `/metrics` and a real
+//! Prometheus.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,7 +22,8 @@ fn read(name: &str) -> String {
     fs::read_to_string(folder().join(name)).expect(name)
 }
 
-/// A node that has every family: it is in a cluster, has a certificate and has answered an error.
+/// Starts a node that exports every metric family: it is in a cluster, has a certificate and has
+/// returned an error.
 fn full_node() -> Node {
     let authority = Authority::new();
     let (pem, tls_port) = (authority.issue("node"), free_port().to_string());
@@ -58,7 +60,7 @@ impl Prometheus {
         Some(Self { process: Process::spawn(&mut command), port, folder: own })
     }
 
-    /// The data of an answer of its API; null while it starts.
+    /// Returns the data of a Prometheus API response, or null while Prometheus is starting.
     fn ask(&self, path: &str) -> Value {
         let Ok(socket) = std::net::TcpStream::connect(("127.0.0.1", self.port)) else {
             return Value::Null;

@@ -1,4 +1,6 @@
-//! Settings that change while a node runs, by each of the ways. With users: `tests/server/acl/admin.rs`.
+//! Tests each way of changing settings at runtime.
+//!
+//! `tests/server/acl/admin.rs` has the tests with users.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The slow log, as each protocol and page shows it.
+//! Tests the slow log, as each protocol and endpoint reports it.
 
 use serde_json::{Value, json};
 
@@ -68,7 +68,7 @@ fn a_call_for_another_core_waits_for_its_answer() {
     let metrics = node.metrics();
     let of_cores = metrics.iter().filter(|(name, _)| name.starts_with("ringlane_core_forwarded"));
     let forwarded = of_cores.map(|(_, count)| *count as usize).sum::<usize>();
-    // An answer can be back within the turn that has asked for it.
+    // A response can arrive within the turn that sent its request.
     assert!((1..=forwarded).contains(&count("answer")), "{entries:?}");
     assert_eq!(entries.len(), 60);
 }

@@ -1,4 +1,4 @@
-//! The times of the cores' loops, and their stalls.
+//! Tests the timing statistics and stall reports of the cores' event loops.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

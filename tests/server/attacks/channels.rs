@@ -1,4 +1,4 @@
-//! Subscribers that do not read, and too many subscriptions.
+//! Pub/Sub attacks: subscribers that do not read, and too many subscriptions.
 
 use std::io::Read;
 use std::net::TcpStream;
@@ -88,7 +88,7 @@ fn million(scene: &Scene, _: &mut Noise) {
     }
 }
 
-/// Each time the table changes on both sides, and other cores are told.
+/// Each round changes the subscription table on both sides, and other cores are notified.
 fn storm(scene: &Scene, _: &mut Noise) {
     let streams = scene.connect_many(32);
     std::thread::scope(|scope| {

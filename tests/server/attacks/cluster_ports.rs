@@ -1,4 +1,4 @@
-//! Outsiders at the ports that are for other nodes: garbage, forgeries, and floods of both.
+//! Attacks by outsiders on the cluster ports: garbage, forgeries, and floods of both.
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
@@ -47,7 +47,8 @@ fn socket(scene: &Scene) -> UdpSocket {
     socket
 }
 
-/// Refused quietly: without a line of log each, and without answers longer than what was sent.
+/// Bad datagrams are rejected quietly: without a log line for each, and without replies that are
+/// longer than the input.
 fn datagrams(scene: &Scene, noise: &mut Noise) {
     let socket = socket(scene);
     socket.set_nonblocking(true).expect("a socket");
@@ -96,7 +97,7 @@ fn streams(scene: &Scene, noise: &mut Noise) {
     }
 }
 
-/// Many who begin to shake hands and leave it at that.
+/// Many connections begin a handshake and never finish it.
 fn handshakes(scene: &Scene, _: &mut Noise) {
     let mut streams: Vec<TcpStream> =
         (0..400).filter_map(|_| TcpStream::connect(scene.cluster).ok()).collect();
@@ -105,13 +106,15 @@ fn handshakes(scene: &Scene, _: &mut Noise) {
         push(stream, &announced[..i % (announced.len() + 1)]);
     }
     sleep(Duration::from_secs(1));
-    // The others are still heard: a datagram is answered, or silently refused, but the node lives.
+    // Other senders still get through: a datagram gets a reply or is silently rejected, and the
+    // node stays alive.
     for stream in &mut streams {
         let _ = stream.write(b"x");
     }
 }
 
-/// "Another process runs as you, and it is younger": believed from anybody, it ends the node.
+/// Forges the claim that a newer process has the node's id. A node that accepted this claim from
+/// any sender would exit.
 fn forged_welcome(scene: &Scene, _: &mut Noise) {
     let socket = socket(scene);
     let mut chunk = [0; 4096];
@@ -124,7 +127,7 @@ fn forged_welcome(scene: &Scene, _: &mut Noise) {
         bytes.extend([0; 4]);
         [bytes, address.clone(), address].concat()
     };
-    // Asked with wrong terms, a node may tell the right ones.
+    // A node may reply to wrong terms with the right ones.
     socket.send(&envelope(1, [0, 0], 1, 1, &[0; 400])).expect("it is sent");
     let mut terms = [0; 2];
     if socket.recv(&mut chunk).is_ok() {

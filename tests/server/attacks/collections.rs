@@ -1,4 +1,5 @@
-//! Short commands that ask much of a collection, and clients that wait for many keys.
+//! Attacks on collections: short commands that cause much work, and clients that block on many
+//! keys.
 
 use std::time::Duration;
 

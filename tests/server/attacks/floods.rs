@@ -1,5 +1,5 @@
-//! More than a client would ask for: the smallest commands, the longest lines, nothing but silence,
-//! chosen keys, and queues between cores filled to the brim.
+//! Flood attacks: the smallest commands, the longest lines, commands without replies, colliding
+//! keys, and full queues between cores.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -148,9 +148,9 @@ fn connections(scene: &Scene, noise: &mut Noise) {
     }
 }
 
-/// Keys that have one hash under the seed that the node tells: XXH3 of 17 to 128 bytes multiplies
-/// each half with a secret, to which the seed is added, and nothing is left of the other half where
-/// that is zero.
+/// Sends keys that collide under the seed that the node publishes. For 17 to 128 bytes, XXH3 mixes
+/// each half with a secret plus the seed and multiplies the halves, so a half that becomes zero
+/// cancels the other half.
 fn colliding_keys(scene: &Scene, _: &mut Noise) {
     const SECRET: u64 = u64::from_le_bytes([0xb8, 0xfe, 0x6c, 0x39, 0x23, 0xa4, 0x4b, 0xbe]);
     const STORED: u64 = 12_000;

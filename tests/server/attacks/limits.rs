@@ -1,4 +1,5 @@
-//! At the limits: of connections, of files, of the admin pages, and with a log that nobody reads.
+//! Attacks at the limits of connections, file descriptors and the admin port, and with log output
+//! that is never read.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -24,7 +25,7 @@ fn crowd(scene: &Scene, _: &mut Noise) {
             push(stream, b"get witness:1\r\n");
         }
         sleep(Duration::from_millis(200));
-        // Each is served or told why not.
+        // Each connection is either served or refused with a reason.
         let (mut served, mut refused) = (0, 0);
         for stream in &mut streams {
             let mut reply = [0; 256];
@@ -49,7 +50,7 @@ fn out_of_files(scene: &Scene, _: &mut Noise) {
     let (used, took) = (scene.server.cpu_time() - before, begun.elapsed());
     assert!(used < took / 2 || !judges(), "{used:?} of CPU in {took:?} while no file is free");
     drop(streams);
-    // There is room again.
+    // The server accepts connections again.
     let replied = || {
         let mut stream = scene.connect(0);
         stream.set_read_timeout(Some(Duration::from_secs(1))).expect("a timeout");
@@ -63,7 +64,7 @@ fn out_of_files(scene: &Scene, _: &mut Noise) {
     }
 }
 
-/// Health checks are answered while others hold as many admin connections as they can.
+/// Health checks are served while other clients hold as many admin connections as they can.
 fn slow_admin(scene: &Scene, _: &mut Noise) {
     let mut slow: Vec<TcpStream> =
         (0..100).filter_map(|_| TcpStream::connect(scene.admin).ok()).collect();

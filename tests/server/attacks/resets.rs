@@ -1,4 +1,4 @@
-//! Clients that reset their connections in every state, and that close only one half.
+//! Attacks by clients that reset their connections in every state, or half-close them.
 
 use std::io::Read;
 use std::net::{Shutdown, TcpStream};
@@ -82,7 +82,7 @@ fn resets_of_readers(scene: &Scene, noise: &mut Noise) {
     }
 }
 
-/// Those that send no more get their answers, and the end.
+/// A client that half-closes its connection gets its replies, followed by end of stream.
 fn half_closed(scene: &Scene, _: &mut Noise) {
     for state in states(scene) {
         let mut streams: Vec<TcpStream> = scene.connect_many(6);

@@ -1,9 +1,9 @@
-//! The server under attack, and what must not change by it.
+//! The server under attack, and the checks of the state that an attack must not change.
 //!
-//! Beside each attack a bystander asks for its own items every two milliseconds. What counts is how
-//! long after the moment at which it wanted to ask it has its answers, so that a stall of the server
-//! counts for every request that would have fallen into it. Afterwards memory, descriptors,
-//! connections, the log and all items are looked at.
+//! During each attack a bystander requests its own items every two milliseconds. Latency is
+//! measured from the intended send time, so a server stall counts against every request that was
+//! due during the stall. Afterwards memory, descriptors, connections, the log and all items are
+//! checked.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -24,8 +24,8 @@ use super::p99_max;
 
 /// Memory for items of every server here.
 const MEMORY_BYTES: u64 = 64 << 20;
-/// What may wait in a node at once outside of that: answers that are not read and uploads that do not
-/// go on, and as much again of what was sent before anybody had to wait.
+/// Maximum bytes that a node may buffer outside item memory: unread replies and stalled uploads,
+/// plus the same amount for data that was sent before any client had to wait.
 const WAITING_BYTES_MAX: u64 = 128 << 20;
 /// Tables that grow with connections, buffers of the kernel that were never used before, and what the
 /// allocator keeps. No more than that may be left after an attack.
@@ -54,7 +54,7 @@ pub enum Setup {
     FewConnections,
     /// As many files as are open, and a few.
     FewFiles,
-    /// The same, and nobody reads the log, which is full.
+    /// Like `FewFiles`, and the log output is a full pipe that is never read.
     DeafLog,
     /// A node with cluster ports on loopback, without a key.
     Cluster,
@@ -82,7 +82,7 @@ pub struct Scene {
     large: [String; 2],
     half: [String; 2],
     log: PathBuf,
-    /// Keeps a pipe that nobody reads.
+    /// Keeps open a pipe that is never read.
     _pipe: Option<std::io::PipeReader>,
     /// Memory of the empty server.
     fixed_bytes: u64,
@@ -125,7 +125,7 @@ impl std::fmt::Display for Stats {
     }
 }
 
-/// Figures that must be the same afterwards.
+/// Values that must be the same after an attack.
 struct Level {
     descriptors: Vec<String>,
     connections: u64,
@@ -310,7 +310,7 @@ impl Scene {
         let (waits, attacked) = bystander.watch(forgotten, || {
             std::thread::scope(|scope| {
                 let attacking = scope.spawn(|| {
-                    // Otherwise the tests that run beside this one would starve the attack.
+                    // Otherwise concurrent tests would leave the attack no CPU time.
                     if p99_max().is_some() {
                         give_way();
                     }
@@ -405,8 +405,9 @@ impl Scene {
     }
 }
 
-/// Has this thread, and those that it starts, run only when nobody else wants the CPU. Server, bystander
-/// and attackers share the machine, and what is measured is the server.
+/// Makes this thread, and the threads that it starts, run only when the CPU is otherwise idle. The
+/// server, the bystander and the attackers share the machine, and only the server is to be
+/// measured.
 fn give_way() {
     let thread = rustix::thread::gettid().to_string();
     let idle = Command::new("chrt").args(["--idle", "-p", "0", &thread]).status();
@@ -427,7 +428,7 @@ fn value_of(key: &str, bytes: usize) -> Vec<u8> {
     key.bytes().chain(*b"|").cycle().take(bytes).collect()
 }
 
-/// What HELLO tells.
+/// Returns the reply to HELLO.
 fn hello(address: SocketAddr) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).expect("the server accepts");
     let mut frame = Vec::new();
@@ -445,7 +446,7 @@ fn hello(address: SocketAddr) -> Vec<u8> {
     }
 }
 
-/// Somebody who just wants its items.
+/// An ordinary client that requests its own items during an attack.
 struct Bystander {
     clients: Vec<Client>,
 }
@@ -493,8 +494,8 @@ impl Bystander {
     }
 }
 
-/// How long answers took, from short to long: the server's, and those of an echo in this process, which
-/// waits for nothing but the CPU.
+/// Reply latencies in ascending order: those of the server, and those of an in-process echo that
+/// waits only for the CPU.
 struct Waits {
     waits: Vec<Duration>,
     control: Vec<Duration>,

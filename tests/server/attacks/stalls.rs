@@ -1,4 +1,4 @@
-//! Clients that do not go on: they send and never read, or leave off in the middle.
+//! Attacks by stalled clients, which send and never read, or stop in the middle of a request.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -24,7 +24,8 @@ pub const ATTACKS: [Attack; 11] = [
     Attack { name: "the price of the stalled", setup: Setup::Plain, run: price },
 ];
 
-/// A connection that has had short answers so often that many requests are let go at once.
+/// Returns a connection that has had so many short replies that the server dispatches many of its
+/// requests at once.
 fn trusted(scene: &Scene, core: usize) -> TcpStream {
     let mut stream = scene.connect(core);
     for _ in 0..4 {
@@ -51,7 +52,7 @@ fn unread_own(scene: &Scene, _: &mut Noise) {
     unread(scene, 0);
 }
 
-/// Each sends as much as its socket takes, and reads none of the short answers.
+/// Each client sends as much as its socket accepts, and reads none of the short replies.
 fn deaf_pipelines(scene: &Scene, _: &mut Noise) {
     let requests = b"get witness:9\r\n".repeat(40_000);
     let mut deaf = scene.connect_many(800);
@@ -194,7 +195,8 @@ fn price(scene: &Scene, _: &mut Noise) {
     for (i, stream) in mute.iter_mut().enumerate() {
         push(stream, format!("set mute:{} 0 0 100000\r\nhalf", i % 30).as_bytes());
     }
-    // Until sockets are full and who holds memory that others want has been closed.
+    // Waits until the sockets are full and the connections that hold contended memory have been
+    // closed.
     let limit = without + SPAN / 10;
     let mut with: Vec<Duration> = Vec::new();
     while with.last().is_none_or(|with| *with > limit) {

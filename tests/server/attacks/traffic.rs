@@ -1,4 +1,4 @@
-//! Ways of attackers to send and to read.
+//! Helpers with which the attacks send and read.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -21,9 +21,8 @@ pub fn push(stream: &mut TcpStream, bytes: &[u8]) -> usize {
     sent
 }
 
-/// Sends `bytes` again and again for so long, and throws answers away as they come. Then goes on to
-/// read until all that was sent as a whole is answered, which `reply_ends` counts in a chunk; how
-/// many answers there were.
+/// Sends `bytes` repeatedly for `span`, and discards replies as they arrive. Returns the number of
+/// bytes received.
 pub fn pour(stream: &mut TcpStream, bytes: &[u8], span: Duration) -> u64 {
     stream.set_nonblocking(true).expect("a socket");
     let begun = Instant::now();
@@ -50,7 +49,7 @@ pub fn pour(stream: &mut TcpStream, bytes: &[u8], span: Duration) -> u64 {
     received
 }
 
-/// Sends all of it, while answers are thrown away; then reads until `end` has come.
+/// Sends all of `bytes` while discarding replies, then reads until `end` has arrived.
 pub fn exchange(stream: &mut TcpStream, bytes: &[u8], end: &[u8]) {
     const PATIENCE: Duration = Duration::from_secs(120);
     stream.set_nonblocking(true).expect("a socket");

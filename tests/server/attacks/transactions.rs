@@ -1,4 +1,5 @@
-//! Transactions that are never ended, that want everything, and whose answers nobody reads.
+//! Attacks with transactions that never end, that watch or lock many keys, or whose replies are
+//! never read.
 
 use std::time::Duration;
 

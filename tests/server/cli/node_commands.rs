@@ -1,4 +1,4 @@
-//! The commands that look at a running node, through each of its ports.
+//! Tests the subcommands that inspect a running node, through each of its ports.
 
 use std::io::Write;
 

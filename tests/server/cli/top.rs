@@ -1,4 +1,4 @@
-//! `ringlane top` in a real terminal: tmux types the keys and reads the screen.
+//! Tests `ringlane top` in a real terminal, where tmux sends the keys and captures the screen.
 
 use ringlane_harness::{Server, has_tool, require};
 

@@ -1,4 +1,5 @@
-//! A client that keeps lists and hashes, whose blocks share the pages with everybody's strings.
+//! A client that maintains lists and hashes, whose blocks share slab pages with the strings of all
+//! other clients.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
@@ -11,10 +12,11 @@ use super::worker::Shared;
 
 /// Lists, and as many hashes.
 const KEYS: usize = 8;
-/// Elements of each: enough for a tree of blocks, and few enough to be read in one answer.
+/// Maximum elements per collection: enough for a tree of blocks, and few enough to be read in one
+/// reply.
 const ELEMENTS_MAX: usize = 600;
 
-/// The client, and what it was told is stored.
+/// The client, and the contents that the server has acknowledged.
 pub struct Collector<'s> {
     shared: &'s Shared,
     client: Client,
@@ -88,7 +90,7 @@ impl<'s> Collector<'s> {
         if self.number(&[b"HSET", &name, &field, &value]).is_none() {
             return;
         }
-        // An evicted hash begins anew with this field.
+        // An evicted hash is recreated with only this field.
         if self.shared.evicts && self.number(&[b"HLEN", &name]) == Some(1) {
             self.hashes[key].clear();
         }
@@ -106,14 +108,14 @@ impl<'s> Collector<'s> {
         assert!(self.hashes[key] == hash || evicts && hash.is_empty(), "hash {key} has changed");
     }
 
-    /// The first line of the answer.
+    /// Sends a command and returns the first line of its reply.
     fn ask(&mut self, words: &[&[u8]]) -> String {
         self.client.send(&command(words));
         self.shared.replies.fetch_add(1, Ordering::Relaxed);
         self.client.line()
     }
 
-    /// The answer, unless the command was refused for lack of memory where that may be.
+    /// Returns the integer reply, or `None` for an OOM error in a phase that allows eviction.
     fn number(&mut self, words: &[&[u8]]) -> Option<usize> {
         let line = self.ask(words);
         (!(line.starts_with("-OOM") && self.shared.evicts)).then(|| count(&line, ':'))

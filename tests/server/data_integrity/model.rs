@@ -1,14 +1,14 @@
-//! What a server must answer, as far as its acknowledgements say.
+//! A model of the replies that a server may give, based on its earlier acknowledgements.
 //!
-//! A key has a set of candidates: the states it may be in. Mostly there is one. There are more when a
-//! deadline is near, when something may have been evicted, or when a connection was reset with
-//! requests on their way. Each answer leaves those candidates that explain it; an answer that none
-//! explains is the server's fault.
+//! A key has a set of candidates: the states that it may be in. Usually there is one candidate.
+//! There are more when a deadline is near, when the item may have been evicted, or when a
+//! connection was reset with requests in flight. Each reply keeps only the candidates that explain
+//! it. A reply that no candidate explains is a server bug.
 
 use std::time::{Duration, Instant};
 
-/// How far the server's deadline may be from what the client can tell. Far more than it should, for
-/// machines that let a process wait.
+/// How far the server's deadline may differ from the client's estimate. The margin is generous, for
+/// machines that delay a process.
 const SLACK: Duration = Duration::from_millis(1500);
 /// Candidates of one key beyond which something is wrong with the test itself.
 const CANDIDATES_MAX: usize = 300;
@@ -36,7 +36,8 @@ const UNIT: usize = 16;
 /// Odd, so that each offset looks different; and never zeros.
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// One unit of a stream: who it belongs to, and where in it it stands.
+/// Returns one unit of a value's byte stream, which encodes the key, the version and the unit's
+/// position.
 fn unit(key: u32, version: u32, number: u64) -> [u8; UNIT] {
     let owner = u64::from(key) << 32 | u64::from(version);
     let mut bytes = [0; UNIT];
@@ -110,7 +111,7 @@ pub struct Request {
     /// Its place in the worker's table.
     pub index: u32,
     pub kind: Kind,
-    /// The client does not want to be answered.
+    /// The client has asked for no reply.
     pub quiet: bool,
 }
 
@@ -164,7 +165,7 @@ pub enum Token {
     Unknown,
 }
 
-/// When a request was sent and its answer was there.
+/// When a request was sent and when its reply arrived.
 #[derive(Clone, Copy, Debug)]
 pub struct Span {
     pub sent: Instant,
@@ -234,7 +235,8 @@ impl Entry {
         self.history.push(what());
     }
 
-    /// The request may have been performed, and may yet be until the end of `span`.
+    /// Records a request with an unknown outcome: it may have been executed, or may still execute
+    /// until the end of `span`.
     pub fn lose(&mut self, key: u32, kind: Kind, span: Span, evicts: bool) {
         for candidate in self.possible(span, evicts) {
             for (_, next) in outcomes(key, kind, &candidate, Token::Unknown, span) {
@@ -272,8 +274,8 @@ impl Entry {
         possible
     }
 
-    /// Takes in an answer; what is wrong with it if nothing explains it. With `evicts` any item may
-    /// have gone before.
+    /// Applies a reply to the model, and describes the violation if no candidate explains the
+    /// reply. With `evicts`, any item may have been evicted beforehand.
     pub fn replied(
         &mut self,
         key: u32,
@@ -316,7 +318,8 @@ impl Entry {
     }
 }
 
-/// What a server may answer to a request that meets `before`, and what is there then.
+/// Returns the replies that a server may give to a request in state `before`, each with the
+/// resulting state.
 #[expect(clippy::too_many_lines, reason = "one arm per command")]
 fn outcomes(
     key: u32,

@@ -1,4 +1,4 @@
-//! A connection that writes and reads at once, so that long pipelines cannot block both sides.
+//! A connection that writes and reads concurrently, so that long pipelines cannot deadlock.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;
 
-/// Longest wait for an answer: whoever meets it has found a hang.
+/// Reply timeout. A test that reaches it has found a hang.
 const PATIENCE: Duration = Duration::from_secs(40);
 
 /// One connection.
@@ -27,7 +27,7 @@ impl Pipe {
         Self { stream, outgoing: Vec::new(), sent: 0, incoming: Vec::new(), taken: 0 }
     }
 
-    /// Bytes to be sent while answers are waited for.
+    /// Queues bytes to be sent while the client waits for replies.
     pub fn queue(&mut self, bytes: &[u8]) {
         self.outgoing.drain(..self.sent);
         self.sent = 0;

@@ -1,4 +1,5 @@
-//! Requests and answers in each of the server's protocols, in one vocabulary.
+//! Encodes requests and decodes replies of each of the server's protocols, with one common
+//! representation.
 
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags::DETAILS;
@@ -52,7 +53,7 @@ impl Protocol {
         }
     }
 
-    /// Reads the answer to a request of this kind.
+    /// Reads the reply to a request of this kind.
     pub fn decode(self, pipe: &mut Pipe, name: &str, kind: Kind) -> Outcome {
         match self {
             Protocol::Text => text_reply(pipe, name, kind),
@@ -122,7 +123,7 @@ fn text(key: u32, name: &str, request: Request, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// The answers of the text protocol that are one word.
+/// Decodes the one-word replies of the text protocol.
 fn word(line: &str) -> Outcome {
     match line {
         "STORED" => Outcome::Stored,

@@ -1,5 +1,5 @@
-//! One client: it owns some keys, changes them over all of its connections and remembers every
-//! answer.
+//! One client of the integrity test, which owns some keys, changes them over all of its connections
+//! and records every reply.
 
 use std::net::SocketAddr;
 use std::sync::RwLock;
@@ -35,7 +35,7 @@ const BURSTS_BYTES_MAX: usize = 200 << 20;
 /// Every this many keys is a counter.
 const COUNTER_EVERY: u32 = 8;
 
-/// What all clients of a phase share with the one who leads them.
+/// State that all clients of a phase share with the leading thread.
 pub struct Shared {
     pub address: SocketAddr,
     /// Held for reading during each batch, for writing while the leader wants silence.
@@ -73,7 +73,7 @@ pub struct Worker<'s> {
     /// There is as much as there should be.
     crowded: bool,
     burst_bytes: usize,
-    /// Bytes since somebody looked.
+    /// Bytes moved since the last check.
     moved: usize,
     batches: u32,
 }
@@ -116,7 +116,7 @@ impl<'s> Worker<'s> {
                 std::thread::sleep(Duration::from_millis(5));
             }
             drop(silence);
-            // Others who want the gate get it.
+            // Lets other threads acquire the gate.
             std::thread::yield_now();
         }
         let silence = self.shared.gate.read().expect("nobody panics with it");
@@ -303,7 +303,8 @@ impl<'s> Worker<'s> {
         }
         let mut requests = self.requests(self.pipes[pipe].0);
         if any == 99 {
-            // Each may or may not take place, which doubles what the model must allow for its key.
+            // Each request may or may not execute, which doubles the states that the model must
+            // allow for its key.
             let mut earlier = Vec::new();
             requests.retain(|request| {
                 earlier.push(request.index);
@@ -331,7 +332,7 @@ impl<'s> Worker<'s> {
         self.collect(pipe, requests, sent);
     }
 
-    /// Reads the answers to requests and takes them in.
+    /// Reads the replies to `requests` and applies them to the model.
     fn collect(&mut self, pipe: usize, requests: &[Request], sent: Instant) {
         let mut outcomes = Vec::new();
         for request in requests {
@@ -414,8 +415,9 @@ impl<'s> Worker<'s> {
         }
     }
 
-    /// New keys over all connections at once, without waiting for answers in between; then all of
-    /// them are read. Values of one burst are of one length, so that they need pages of their own.
+    /// Stores new keys over all connections at once, without waiting for replies in between, and
+    /// then reads them all. The values of one burst have the same length, so that they need their
+    /// own slab pages.
     fn burst(&mut self) {
         if !self.shared.evicts && self.burst_bytes > BURSTS_BYTES_MAX {
             return;

@@ -1,11 +1,11 @@
-//! Commands on lists, sets, hashes and sorted sets at their largest.
+//! Worst-case list, set, hash and sorted-set commands for the event-loop latency test.
 
 use ringlane_protocol::resp::RespCommand;
 use ringlane_protocol::resp::RespCommand::*;
 
 /// Requests of a flood.
 const FLOOD: usize = 2000;
-/// Times that a command with a very long answer or argument is sent.
+/// Repetitions of a command with a very long reply or argument.
 const FEW: usize = 5;
 
 /// What makes a stream.

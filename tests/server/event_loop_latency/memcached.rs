@@ -1,5 +1,5 @@
-//! Each command of memcached's table and of the compact protocol at its largest, and the forms that
-//! commands have in the classic binary protocol.
+//! Tests event-loop latency with the worst case of each memcached and compact-protocol command,
+//! including the classic binary forms.
 
 use ringlane_harness::Server;
 use ringlane_protocol::MemcachedCommand::*;
@@ -54,7 +54,8 @@ fn largest(command: MemcachedCommand) -> &'static [(usize, &'static str)] {
         FlushAll => &[(FLOOD, "flush_all 1000"), (FEW, "flush_all")],
         Verbosity => &[(FLOOD, "verbosity 2")],
         CacheMemlimit => &[(FEW, "cache_memlimit 100; cache_memlimit 512")],
-        // Refused: it is switched off. A watcher would never be answered again.
+        // `shutdown` is disabled, so it is rejected. A connection that became a watcher would get
+        // no further replies.
         Shutdown => &[(FLOOD, "shutdown")],
         Watch => &[(FLOOD, "watch nothing"), (1, "watch {names}")],
         Lru => &[(FLOOD, "lru tune 10 25 0.1 2.0"), (1, "lru {names}")],
@@ -88,7 +89,7 @@ fn text(lines: &str) -> Vec<u8> {
     lines.split("; ").flat_map(line).collect()
 }
 
-/// Sends lines, and reads until all are answered or the server closes.
+/// Sends lines, and reads until all replies have arrived or the server closes the connection.
 fn ask(server: &Server, lines: &[u8]) {
     let requests = [lines, b"md none Othat-was-all\r\n"].concat();
     converse(server, &requests, b" Othat-was-all\r\n");
@@ -172,8 +173,8 @@ fn commands_of_the_classic_binary_protocol_are_short_turns_at_their_largest() {
 /// A header of the compact protocol.
 const HEAD: usize = 12;
 
-/// What a command of the compact protocol does most with: what is sent, and how many bytes that is
-/// answered with where that is the same everywhere.
+/// Returns the worst-case input for a compact-protocol command, and the length of its replies in
+/// bytes if that is constant.
 fn frames(opcode: Opcode) -> (Vec<u8>, Option<usize>) {
     let value = vec![b'v'; LONG];
     let keyed = |opcode| Frame { key: &KEY, flags: QUIET, ..Frame::new(opcode, 0) };
@@ -203,7 +204,7 @@ fn frames(opcode: Opcode) -> (Vec<u8>, Option<usize>) {
             (flood(encoded(Frame { value: &[0], ..Frame::new(opcode, 0) })), Some(FLOOD * HEAD))
         }
         Opcode::Get => ([set, one(b"")].concat(), Some(HEAD + LONG)),
-        // Its last answer has a position.
+        // The last reply carries an entry index.
         Opcode::Mget => (entries(QUIET, 2 << 20, &|all| all.get(b"no")), Some(HEAD + 4)),
         Opcode::Mset => (entries(QUIET, 32 << 10, &|all| all.set(&short)), Some(HEAD + 4)),
         Opcode::Mdelete => (entries(SUMMARY, 2 << 20, &|all| all.get(b"no")), None),

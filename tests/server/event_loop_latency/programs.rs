@@ -1,4 +1,4 @@
-//! Commands on several collections at their largest.
+//! Worst-case commands on several collections for the event-loop latency test.
 
 use ringlane_protocol::resp::RespCommand;
 use ringlane_protocol::resp::RespCommand::*;

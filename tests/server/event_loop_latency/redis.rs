@@ -1,4 +1,4 @@
-//! Each command of Redis' table at its largest.
+//! Tests event-loop latency with the worst case of each command in the Redis command table.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use super::{fill, is_short, judge, longest_turn_after, measured};
 const FLOOD: usize = 2000;
 /// Times that a command with a long key is sent.
 const LONG: usize = 30;
-/// Times that a command with a very long answer or argument is sent.
+/// Repetitions of a command with a very long reply or argument.
 const FEW: usize = 5;
 
 /// What a command does most with: how often it is sent, and its words. Those in braces stand for many or
@@ -92,7 +92,7 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         GeoRadiusByMember => &[(FEW, "GEORADIUSBYMEMBER ranking member:7 9 km DESC")],
         GeoRadiusByMemberRo => &[(FEW, "GEORADIUSBYMEMBER_RO ranking member:7 9 km")],
         Dump => &[(FLOOD, "DUMP a"), (FEW, "DUMP million")],
-        // What is no copy is told by its hash, at the price of one that is.
+        // An invalid payload is detected by its hash, which costs as much as for a valid payload.
         Restore => &[(FEW, "RESTORE {key} 0 {value}"), (FEW, "RESTORE new 0 {value}")],
         Lcs => &[(LONG, "LCS some more"), (FEW, "LCS million million LEN")],
         BitField => &[(FEW, "BITFIELD million {fields}"), (FLOOD, "BITFIELD a SET u63 7000000 7")],
@@ -345,7 +345,7 @@ fn encode(commands: &str) -> Vec<u8> {
     commands.split("; ").map(encode).collect::<Vec<Vec<u8>>>().concat()
 }
 
-/// Sends commands, and reads until all are answered or the server closes.
+/// Sends commands, and reads until all replies have arrived or the server closes the connection.
 fn converse(server: &Server, commands: &[u8]) {
     let last = command(&["PING", "that was all"]);
     let requests = [&command(&["HELLO", "3"]), commands, &last].concat();

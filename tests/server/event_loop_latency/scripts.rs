@@ -1,4 +1,4 @@
-//! Commands about scripts at their largest.
+//! Worst-case scripting commands for the event-loop latency test.
 
 use ringlane_protocol::resp::RespCommand;
 use ringlane_protocol::resp::RespCommand::*;

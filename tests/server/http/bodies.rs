@@ -1,4 +1,4 @@
-//! Bodies in chunks and in JSON, batches, and ranges.
+//! Tests chunked and JSON bodies, batches and ranges in the HTTP item API.
 
 use ringlane_harness::http::{ask_json, batch};
 use serde_json::{Value, json};

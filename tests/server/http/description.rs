@@ -1,4 +1,5 @@
-//! The served description against the server: every answer is described, and everything described is answered.
+//! Checks the served API description against the server: every response is described, and
+//! everything described is served.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use super::*;
 
 /// Statuses that take users, a failing cluster or a full node, and have their tests with those.
 const ELSEWHERE: [&str; 6] = ["401", "429", "503", "504", "507", "default"];
-/// Fields of every answer, or of its framing.
+/// Headers that belong to every response or to its framing.
 const COMMON: [&str; 6] = [
     "Cache-Control",
     "Connection",
@@ -57,7 +58,7 @@ const REQUESTS: &[(&str, &str, &str)] = &[
 
 struct Description {
     root: Value,
-    /// Operations with the statuses that they were answered with, and with the parameters that they took.
+    /// The operations seen, with the statuses that they returned and the parameters that they took.
     seen: BTreeSet<(String, String)>,
 }
 

@@ -26,7 +26,7 @@ impl Scene {
         TlsClient::connect(self.tls_port, "node", config)
     }
 
-    /// What the plain port answers.
+    /// Sends a request to the plain port and returns the reply.
     pub fn ask_plainly(&self, request: &str) -> String {
         let mut plain = TcpStream::connect(self.server.address()).expect("the server listens");
         plain.write_all(format!("{request}\r\nquit\r\n").as_bytes()).expect("the server reads");

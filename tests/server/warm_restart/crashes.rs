@@ -1,4 +1,5 @@
-//! Processes that are killed at random while a client writes, which knows what each key may hold afterwards.
+//! Tests warm restart by killing the process at random while a client writes and tracks the values
+//! that each key may hold.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A node that starts on a full disk.
+//! Tests a node that starts on a full disk.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Transactions that the log has to hold back, and those that it must not.
+//! Tests which transactions the write-ahead log must hold back, and which it must not.
 
 use ringlane_harness::free_port;
 

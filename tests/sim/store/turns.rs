@@ -1,4 +1,4 @@
-//! What a real shard with collections does between requests, and across restarts.
+//! Simulates the work of a real shard with collections between requests and across restarts.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -102,7 +102,8 @@ impl SimStore {
         is_warm
     }
 
-    /// Performs a request. Panics if that would have to finish a backlog, which takes a long turn.
+    /// Executes a request. Panics if the request would have to finish a backlog, which takes a long
+    /// turn.
     pub(super) fn execute_in_time(
         &mut self,
         request: &Request<'_>,
@@ -111,7 +112,7 @@ impl SimStore {
         response: &mut Vec<u8>,
     ) {
         let (start, key) = (response.len(), request.full_key());
-        // The rest of a long answer is of an earlier version.
+        // The rest of a long reply comes from an earlier version.
         if !matches!(request.operation, Operation::Call(it) if it.function == KeyCommand::ContinueReply)
         {
             self.watch.allow(Some(key));
@@ -127,7 +128,7 @@ impl SimStore {
         {
             return self.with(|store| store.execute(request, version, now, response));
         }
-        // The command is performed anew for each part, and those before it are skipped.
+        // The command is executed again for each part, and the earlier parts are skipped.
         let named = NextPart::named_by(call.arguments).map(|it| NextPart { holder: None, ..it });
         let known = self.turns.tickets.iter().find(|it| Some(it.0) == named).cloned();
         let (function, arguments, given) =

@@ -1,5 +1,7 @@
-//! Queues, sets, hashes and sorted sets that grow beyond the packed form and shrink to nothing, again and again. Each
-//! element is added once, so whatever is lost, doubled or out of order shows.
+//! A workload of queues, sets, hashes and sorted sets that repeatedly grow beyond the packed form
+//! and shrink to empty.
+//!
+//! Each element is added once, so any lost, duplicated or reordered element is detected.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +23,7 @@ pub use commands::{Command, Shape, numbers_in};
 /// A collection grows to about this many elements, or long ones.
 const LENGTH_MAX: usize = 100;
 const LONG_LENGTH_MAX: usize = 50;
-/// Bytes of a transaction's answers beyond which it is undone.
+/// Total reply bytes beyond which a transaction is rolled back.
 pub const TRANSACTION_BYTES_MAX: usize = 24 << 10;
 
 /// One element.
@@ -31,7 +33,8 @@ struct Element {
     /// When adding it was acknowledged, and when taking it.
     added: Option<Instant>,
     taken: Option<Instant>,
-    /// How many commands that were, or may have been, performed remove it; and since when it is known to be gone.
+    /// The number of executed, or possibly executed, commands that remove the element, and the time
+    /// since which it is known to be gone.
     removals: u32,
     removed: Option<Instant>,
 }
@@ -41,7 +44,7 @@ impl Element {
         self.taken.into_iter().chain(self.removed).any(|at| at < time)
     }
 
-    /// Whether it was there at `time`, and nobody is known to have taken it since.
+    /// Whether the element was present at `time`, and no client is known to have taken it since.
     fn was_there_at(&self, time: Instant) -> bool {
         self.added.is_some_and(|at| at < time) && self.taken.is_none()
     }
@@ -51,10 +54,11 @@ impl Element {
 #[derive(Debug, Default)]
 pub struct Collection {
     elements: BTreeMap<u64, Element>,
-    /// How many elements requests may have taken that are not answered, or whose outcome is unknown.
+    /// How many elements may have been taken by requests that await a reply or have an unknown
+    /// outcome.
     may_be_taken: usize,
     is_shrinking: bool,
-    /// What a read has shown last, and nobody has been asked to remove since.
+    /// The elements that the last read returned and that no request has tried to remove since.
     shown: Vec<u64>,
     counter: Counter,
 }
@@ -153,7 +157,8 @@ impl Workload {
         let count = counts[self.random.random_range(0..5)];
         let mut commands: Vec<_> = (0..count).map(|_| self.command(number, now)).collect();
         if count == 5 {
-            // Their answers are too long if the collection is, and all is undone.
+            // If the collection is long, these replies exceed the limit and the whole transaction
+            // is rolled back.
             commands.extend(vec![Command::Show(commands[0].key().clone()); 4]);
         }
         let owned = match count {
@@ -216,7 +221,7 @@ impl Workload {
         Command::Remove(key, numbers)
     }
 
-    /// Whether the answer to these commands agrees with everything acknowledged before.
+    /// Checks the reply to these commands against everything that was acknowledged before.
     pub(super) fn check_commands(
         &mut self,
         commands: &[Command],
@@ -242,7 +247,7 @@ impl Workload {
         Ok(())
     }
 
-    /// The same for one of them, without an answer if it was not performed.
+    /// Checks one command in the same way. `data` is `None` if the command was not executed.
     fn check_command(
         &mut self,
         command: &Command,

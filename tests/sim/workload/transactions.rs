@@ -1,4 +1,5 @@
-//! Transactions that count on two keys and store a third, which others set and read meanwhile.
+//! A workload of transactions that increment two keys and set a third, while other clients set and
+//! read these keys.
 
 use rand::RngExt;
 use ringlane_types::data::EncodedResp;
@@ -18,7 +19,7 @@ fn keys_of(number: u32) -> [String; 3] {
     ["a", "b", "c"].map(|name| format!("{{t}}{name}-{number}"))
 }
 
-/// A transaction that has not been answered.
+/// A transaction that awaits its reply.
 #[derive(Clone, Debug)]
 pub struct Counting {
     number: u32,
@@ -90,7 +91,7 @@ impl Workload {
         (Asked::Transaction(Counting { number, write, base }), owned)
     }
 
-    /// Whether the answer to a transaction agrees with everything acknowledged before.
+    /// Checks the reply to a transaction against everything that was acknowledged before.
     pub(super) fn check_transaction(
         &mut self,
         &Counting { number, write, base }: &Counting,

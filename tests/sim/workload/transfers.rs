@@ -1,6 +1,6 @@
-//! Invariants over several keys: each job is in exactly one list, and debits equal credits.
+//! A workload with multi-key invariants: each job is in exactly one list, and debits equal credits.
 //!
-//! Transactions change two of the keys. Single-key writes that keep the invariant run beside them,
+//! Transactions change two of the keys. Single-key writes that keep the invariant run concurrently,
 //! so that half of a transaction can be overwritten. An audit reads all keys in one transaction.
 
 use rand::RngExt;

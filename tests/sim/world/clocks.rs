@@ -1,4 +1,5 @@
-//! System clocks that differ and step: locks, corrections, and the order of flushes and writes.
+//! Scenarios with system clocks that differ and step: locks, clock corrections, and the order of
+//! flushes and writes.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! Where one replica answers a read: as long as a key has a copy, every node finds it. And the copies
-//! of a dead node are made again before the next one dies.
+//! Scenarios in which one replica serves a read: every node must find a key as long as the key has
+//! a copy.
+//!
+//! The copies of a dead node must also be re-replicated before the next node dies.
 
 use std::time::Duration;
 
@@ -22,12 +24,13 @@ pub(super) const SEEKER: u32 = u32::MAX;
 const AGREED_WITHIN: Duration = Duration::from_secs(60);
 /// Copies of the last write are everywhere by then.
 const SPREAD_AFTER: Duration = Duration::from_secs(8);
-/// Nearly all reads are answered within this time although a node has stopped: a forwarded one and its
-/// quorum may both have to be hedged.
+/// Nearly all reads complete within this time although a node has stopped. Both a forwarded read
+/// and its quorum may have to be hedged.
 const HEDGED_WITHIN: Duration = Duration::from_millis(25);
 /// The others, some of whose frames are slow.
 const LATE_FRAMES_WITHIN: Duration = Duration::from_millis(250);
-/// An error says that a node cannot tell yet; the client asks again this often.
+/// Maximum attempts of a client while a node returns errors because it cannot determine the result
+/// yet.
 const TRIES: u32 = 100;
 
 impl World {
@@ -103,8 +106,8 @@ impl World {
         cores.map(|core| core.store.keys(now).len()).sum()
     }
 
-    /// A node stops: reads through all others find every key as soon as a hedge is answered, until gossip
-    /// declares it dead, and after that.
+    /// Stops a node. Reads through all other nodes must find every key as soon as a hedged request
+    /// returns, both before and after gossip declares the node dead.
     pub fn read_past_a_stopped_node(seed: u64) -> Result<(), String> {
         let quorums = [(3, 2, 2), (2, 1, 1)][seed as usize % 2];
         let replication = Replication::new(quorums.0, quorums.1, quorums.2).expect("valid");
@@ -217,7 +220,7 @@ impl World {
         Ok(())
     }
 
-    /// What node `at` answers, as soon as it is no error.
+    /// Retries a request at node `at` and returns the first reply that is not an error.
     pub(super) fn seek(&mut self, at: usize, number: u32, kind: Kind) -> Result<Reply, String> {
         self.seek_up_to(TRIES, at, number, kind)
     }

@@ -1,4 +1,5 @@
-//! What is done to the nodes: cuts, crashes, pauses, joins, leaves, weights and lost links.
+//! Injects faults into the simulated nodes: partitions, crashes, pauses, joins, leaves, weight
+//! changes and lost links.
 
 use std::time::Duration;
 
@@ -122,7 +123,8 @@ impl World {
         self.has_all_copies() && (away == 0 || few)
     }
 
-    /// A client of node `at` flushes a database that no other uses: nobody else may notice.
+    /// A client of node `at` flushes a database that no other client uses. The flush must not
+    /// affect any other client.
     fn flush_another(&mut self, at: usize) {
         if !self.nodes[at].running || self.nodes[at].stopped_until > self.now {
             return;
@@ -143,7 +145,8 @@ impl World {
         });
     }
 
-    /// Node `from` tells node `to` of a flush, a write, a promise and a deletion of another time.
+    /// Node `from` sends node `to` a flush, a write, a promise and a deletion with a version from
+    /// the future.
     fn lie(&mut self, from: usize, to: usize) {
         let liar = &self.nodes[from];
         let Some(roster) = liar.manager.roster() else { return };
@@ -203,7 +206,8 @@ impl World {
         }
     }
 
-    /// A process ends. Others hear of it at once, or only when it does not answer.
+    /// Ends a node's process. Other nodes notice either at once or only when the node fails to
+    /// respond.
     pub(super) fn end(&mut self, at: usize) {
         self.count(at);
         self.nodes[at].running = false;

@@ -1,4 +1,5 @@
-//! Outages that chance would take too long to arrange: of a zone, of a quorum, of tombstones, and a drain.
+//! Scripted outages that random faults would take too long to produce: the loss of a zone, a quorum
+//! or tombstones, and a drain.
 
 use std::time::Duration;
 
@@ -42,7 +43,8 @@ impl World {
         world.all_are_found("after the drain")
     }
 
-    /// A node that is cut off refuses reads, but for those that take a stale value; then it catches up.
+    /// A node that is cut off refuses reads, except those that accept a stale value, and then
+    /// catches up.
     pub fn read_in_a_minority(seed: u64) -> Result<(), String> {
         let mut world = Self::with_copies(seed, strict(seed, 3, None))?;
         world.network.partition(&[0], 3, false);
@@ -111,7 +113,8 @@ impl World {
         Ok(())
     }
 
-    /// A node stops for a moment: a delete that it was to coordinate takes place at once, and spares the next value.
+    /// A node pauses briefly. A delete that this node was to coordinate must execute promptly, and
+    /// must not remove the key's next value.
     pub fn delete_past_a_stopped_node(seed: u64, sabotage: Option<Sabotage>) -> Result<(), String> {
         let mut world = Self::with_copies(seed, strict(seed, 3 + seed as usize % 3, sabotage))?;
         for number in 0..8 {
@@ -183,7 +186,8 @@ impl World {
         }
     }
 
-    /// Time passes in which the cores tell their governors how far their writes are replicated.
+    /// Advances time while the cores report to their cluster managers how far their writes are
+    /// replicated.
     fn pass_reporting(&mut self, time: Duration) -> Result<(), String> {
         for _ in 0..time.as_secs() {
             for at in 0..self.nodes.len() {

@@ -1,4 +1,4 @@
-//! Partitions that outlast `--forget-after`, while any subset of the nodes restarts.
+//! Scenarios with partitions that outlast `--forget-after`, while any subset of the nodes restarts.
 
 use std::ops::Range;
 use std::time::Duration;

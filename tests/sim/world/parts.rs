@@ -1,4 +1,5 @@
-//! Answers that come in parts, or later: the client asks for each part after a while, as one that reads slowly.
+//! Handles replies that arrive in parts or are deferred: the simulated client requests each part
+//! after a delay, like a slow reader.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ use crate::timeline::Happening;
 pub(super) type Following = (KeyBuf, Option<Vec<u8>>);
 
 impl World {
-    /// The whole answer that this one completes. `None` if more is asked for.
+    /// Returns the complete reply if `reply` is its last part, or `None` if another part is
+    /// requested.
     pub(super) fn gather_parts(&mut self, requester: ClientRef, reply: &Reply) -> Option<Reply> {
         let client = requester.connection as usize;
         let Some((_, parts)) = self.following.get_mut(&(client, requester.generation)) else {
@@ -45,7 +47,8 @@ impl World {
                 self.stats.replied_later += 1;
                 reply.clone()
             }
-            // Its connection is closed, or it is told that the outcome is unknown.
+            // The client's connection is closed, or the client is notified that the outcome is
+            // unknown.
             (None, _) if parts.is_some() => Reply::Unclear,
             (None, _) => reply.clone(),
         };

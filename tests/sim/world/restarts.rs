@@ -1,4 +1,5 @@
-//! Nodes that come back with their data: one of them, one after the other, and all.
+//! Scenarios in which nodes restart with their data: a single node, a rolling restart, and all
+//! nodes at once.
 
 use std::time::Duration;
 
@@ -47,7 +48,8 @@ impl World {
         }
     }
 
-    /// Node `at` has ended within a change of one core, of whose memory only the provenance is left.
+    /// Simulates that node `at` died while one core was in the middle of a write. Only the recovery
+    /// metadata of that core's memory remains.
     fn lose_core(&mut self, at: usize) {
         let core = self.random.random_range(0..self.nodes[at].cores.len());
         let Some(journal) = &mut self.nodes[at].cores[core].store.journal else { return };
@@ -80,7 +82,7 @@ impl World {
         }
     }
 
-    /// All nodes are told to leave at once. The first are back before the last have ended.
+    /// Stops all nodes gracefully at once. The first nodes are back before the last have exited.
     pub(super) fn restart_all(&mut self) {
         self.trace(|| "all are restarted".into());
         self.stats.power_cuts += 1;
@@ -144,7 +146,7 @@ impl World {
         let quorums = if seed % 8 < 4 { (3, 2, 2) } else { (1, 1, 1) };
         let mut world = Self::with_copies(seed, keeping(seed, quorums, sabotage))?;
         if seed % 4 == 1 {
-            // Tombstones are held for a while after the founding, as after any change of the roster.
+            // Tombstones are held for a while after bootstrap, as after any change of the roster.
             world.pass(Duration::from_secs(150))?;
         }
         world.stop(0, false)?;
@@ -266,7 +268,7 @@ impl World {
         world.end(0);
         world.pass(Duration::from_secs(8))?;
         world.delete(0..KEYS / 2)?;
-        // Its provenance may be older than its last tombstone.
+        // The node's recovery metadata may be older than its last tombstone.
         world.pass(Duration::from_millis(seed % 3 * 1000))?;
         (1..world.nodes.len()).for_each(|at| world.end(at));
         world.lose_core(1);

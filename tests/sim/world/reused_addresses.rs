@@ -1,4 +1,4 @@
-//! Two clusters with the same name and settings on one network.
+//! A scenario with two clusters that have the same name and settings on one network.
 
 use std::time::Duration;
 

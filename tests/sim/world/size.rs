@@ -1,4 +1,4 @@
-//! A large cluster: what its nodes say to each other, and how long they take to agree.
+//! Measures the traffic between the nodes of a large cluster, and the time that they take to agree.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub struct Phase {
     pub lasted: Duration,
     /// Changes of the roster.
     pub decisions: u64,
-    /// Gossip and messages between governors, sent by an average node.
+    /// Gossip and messages between cluster managers, sent by an average node.
     pub bytes_per_second: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What a node is started with.
+//! Starts a simulated node with its settings.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! How the world stands: whether it is whole, what is still wrong, and what has been counted.
+//! Inspects the simulated world: its health, its remaining inconsistencies and its statistics.
 
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::store::ReplicaStore;

@@ -1,4 +1,4 @@
-//! Graceful stops during range transfers, and `cluster forget`.
+//! Scenarios with graceful stops during range transfers, and with `cluster forget`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Arbitrary bytes as commands on collections.
+//! Decodes arbitrary bytes into commands on collections.
 
 use crate::shard_model::Input;
 use ringlane_types::call::KeyCommand::{self, *};

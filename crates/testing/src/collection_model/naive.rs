@@ -1,6 +1,8 @@
-//! A list, a set, a hash and a sorted set from the standard library, and what commands answer of them.
+//! Reference implementations of the list, set, hash and sorted-set commands on standard-library
+//! collections.
 //!
-//! An answer is a list of words: its strings and numbers, whatever lists they are in. Nothing is `_`, any error `-`.
+//! A reply is flattened into a list of its strings and numbers, whatever their nesting. Nil is `_`,
+//! and any error is `-`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +43,7 @@ fn chosen<T: Clone>(all: &[T], is_chosen: impl Fn(usize) -> bool) -> Vec<T> {
 }
 
 impl Naive {
-    /// Performs a command whose arguments are well formed.
+    /// Executes a command whose arguments are well formed.
     pub(super) fn execute(
         &mut self,
         function: KeyCommand,

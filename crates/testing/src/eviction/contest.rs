@@ -1,7 +1,7 @@
-//! Compares all policies on the same traces and checks their strengths.
+//! Compares all eviction policies on the same traces and checks the strengths of each.
 //!
-//! Read, and store on a miss; hit ratios over the second half. Identical on every machine, and
-//! listed in `docs/performance.md`.
+//! Each request is a read, followed by a store on a miss. Hit ratios cover the second half of a
+//! trace. They are identical on every machine and are listed in `docs/performance.md`.
 
 use super::table::assert_documented;
 use super::trace::Zipf;

@@ -1,4 +1,4 @@
-//! Caches of items of different sizes, in the exact order of their policy.
+//! Reference caches for variable-size items that evict in the exact order of their policy.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,4 +1,4 @@
-//! Hit ratios of the eviction policies: against each other and against their exact versions.
+//! Compares the hit ratios of the eviction policies with each other and with their exact versions.
 
 mod contest;
 mod exact;

@@ -1,7 +1,7 @@
-//! Compares the policies with their exact versions on Zipf traces.
+//! Compares the eviction policies with their exact versions on Zipf traces.
 //!
-//! The exact cache gets the shard's observed capacity in items; both then serve the same trace
-//! (read, and store on a miss), and hit ratios are taken over its second half.
+//! The exact cache gets the shard's observed capacity in items. Both then serve the same trace
+//! (read, and store on a miss), and hit ratios cover its second half.
 
 use super::trace::Zipf;
 use ringlane_shard::{Eviction, Shard, ShardConfig};

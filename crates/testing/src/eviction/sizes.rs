@@ -1,4 +1,4 @@
-//! Values of 50 B to 50 KB, against exact caches of the same size.
+//! Compares eviction with exact caches of the same size, for values of 50 B to 50 KB.
 
 use super::exact::{Exact, Order};
 use super::table::assert_documented;

@@ -1,7 +1,8 @@
-//! The figures in `docs/performance.md`.
+//! Checks measured hit ratios against the numbers in `docs/performance.md`.
 
 const PAGE: &str = include_str!("../../../../docs/performance.md");
-/// How many points a figure may be off: each change of the item layout moves them a little.
+/// Allowed deviation in percentage points. Each change of the item layout shifts the hit ratios
+/// slightly.
 const TOLERANCE: f64 = 1.0;
 
 /// Panics unless the row that begins with `label` has these hit ratios.

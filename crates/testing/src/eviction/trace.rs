@@ -1,4 +1,4 @@
-//! What is requested, with fixed seeds.
+//! Generates request traces for the eviction tests, with fixed seeds.
 
 /// Draws keys 0 to `keys` - 1 with probability proportional to 1 / rank^skew.
 pub(super) struct Zipf {

@@ -1,4 +1,4 @@
-//! What clients send: writes of every kind to a few keys.
+//! Generates the client commands of the power-cut tests: writes of every kind to a few keys.
 
 use super::Chance;
 use super::cores::{DATABASES, KEYS};
@@ -87,7 +87,7 @@ pub(super) fn transaction(chance: &mut Chance) -> Vec<u8> {
     [bytes, resp(&["EXEC".into()])].concat()
 }
 
-/// A value that takes the room of others, in any slab class.
+/// Returns a SET whose value displaces other items, in any slab class.
 pub(super) fn filler(key: &str, chance: &mut Chance) -> Vec<u8> {
     resp(&["SET".into(), key.into(), "f".repeat(100 + chance.below(1500))])
 }

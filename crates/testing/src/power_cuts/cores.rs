@@ -1,4 +1,4 @@
-//! The engines of one process: what they hold, how they take commands, and how they start from what is on a disk.
+//! The engines of one simulated process: their items, command execution and recovery from disk.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -39,7 +39,8 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// A collection that a long command is in the middle of. Nobody can look at it, so it stands for anything.
+    /// A collection on which a long command is in progress. No client can read it, so it matches
+    /// any contents.
     pub(super) const UNKNOWN: Self = Self {
         deadline: Deadline::NEVER,
         version: u64::MAX,

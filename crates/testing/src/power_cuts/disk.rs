@@ -1,4 +1,5 @@
-//! A disk that does its worst. Of what is not synced, a power cut keeps any sectors, in any order, and any length.
+//! A simulated worst-case disk: of unsynced data, a power cut keeps any sectors, in any order, and
+//! any length.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -21,8 +21,8 @@ mod self_eviction;
 
 pub(crate) use input::Input;
 
-/// Interprets `bytes` as a configuration and operations, performs them on a shard and on the
-/// model, and panics where they disagree or an invariant breaks. Any bytes will do.
+/// Interprets `bytes` as a configuration and operations, executes them on a shard and on the model,
+/// and panics if the two disagree or an invariant breaks. Any bytes are valid input.
 pub fn run(bytes: &[u8]) {
     run_with(&HashSecret::of_seed(11), bytes);
 }
@@ -302,7 +302,7 @@ impl<'a> Pair<'a> {
             cas: (options & 32 != 0).then(|| input.cas(self, &key)).flatten(),
         };
         self.execute(&key, Operation::Delete(delete), None);
-        // The new token is in no answer.
+        // The response does not contain the new token.
         let inspect = Get { purpose: Purpose::Inspect, no_use: true, ..Get::default() };
         self.execute(&key, Operation::Get(inspect), None);
     }
@@ -336,7 +336,7 @@ impl<'a> Pair<'a> {
         }
         let call = Call::new(function, Arguments(&list));
         self.execute(&key, Operation::Call(call), None);
-        // The new token and deadline are in no answer.
+        // The response does not contain the new token and deadline.
         let inspect = Get { purpose: Purpose::Inspect, no_use: true, ..Get::default() };
         self.execute(&key, Operation::Get(inspect), None);
     }
@@ -446,8 +446,8 @@ impl<'a> Pair<'a> {
         })
     }
 
-    /// Performs an operation on both and compares. A staged or refused value is given to the model
-    /// as `value`.
+    /// Executes an operation on the shard and the model, and compares the results. A staged or
+    /// refused value is passed to the model as `value`.
     fn execute(&mut self, key: &[u8], operation: Operation<'_>, value: Option<&[u8]>) {
         let model_operation = match (&operation, value) {
             (Operation::Store(store), Some(value)) => {
@@ -500,7 +500,8 @@ impl<'a> Pair<'a> {
         assert_eq!(self.comparable_counters(), self.model.counters, "{operation:?}");
     }
 
-    /// The shard had no room: allowed where nothing may be evicted, or much is held.
+    /// Handles an out-of-memory response, which is allowed only if eviction is off or items are
+    /// pinned.
     fn out_of_memory(
         &mut self,
         key: &[u8],

@@ -1,4 +1,5 @@
-//! What is asked of a collection, and what its answers say. The name of its key tells what it is.
+//! The commands of the collection workload, and the decoding of their replies. A key's name
+//! determines its collection type.
 
 use ringlane_types::call::{Arguments, KeyCommand, integer};
 use ringlane_types::data::{DataItem, EncodedResp};
@@ -7,11 +8,11 @@ use crate::workload::{Kind, Owned};
 
 /// Twenty of them are more than a packed collection holds.
 const ELEMENT_BYTES: usize = 100;
-/// Forty of these are answered in parts, and searched or removed in slices.
+/// Forty elements of this size are returned in parts, and are searched or removed in slices.
 const LONG_ELEMENT_BYTES: usize = 8000;
 /// An element begins with its number.
 const DIGITS: usize = 10;
-/// The field of a hash that counts, and what is added to its value to tell it from the numbers of elements.
+/// The counter field of a hash, and the offset that distinguishes its value from element numbers.
 const COUNTER: &str = "count";
 pub const COUNTED: u64 = 1 << 40;
 
@@ -107,7 +108,8 @@ impl Command {
     }
 }
 
-/// The elements in an answer. `u64::MAX` stands for one with a wrong field or score, or for a wrong number of them.
+/// Returns the element numbers in a reply. `u64::MAX` marks an element with a wrong field or score,
+/// or a wrong element count.
 pub fn numbers_in(data: &[u8]) -> Vec<u64> {
     let number = |text: &[u8]| {
         let digits = str::from_utf8(&text[..text.len().min(DIGITS)]).ok();

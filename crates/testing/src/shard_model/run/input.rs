@@ -1,4 +1,4 @@
-//! Arbitrary bytes read as keys, values, deadlines and tokens.
+//! Decodes arbitrary bytes into keys, values, deadlines and CAS tokens.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Items that are being sent: they stay as they were, whatever happens to their keys.
+//! Checks that pinned items, whose values are being sent, stay unchanged whatever happens to their
+//! keys.
 
 use std::ops::Range;
 

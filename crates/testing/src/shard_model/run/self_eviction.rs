@@ -1,8 +1,8 @@
-//! Writes that evict their own item.
+//! Detects writes that evict their own item.
 //!
-//! A write makes room in the index before it looks up its key, so it may evict the item that it was
-//! about to change. The reply does not always reveal that: appending to an empty value and creating
-//! the value return the same length, but leave different flags and deadlines.
+//! A write frees space in the index before it looks up its key, so it may evict the item that it
+//! was about to change. The reply does not always reveal that: appending to an empty value and
+//! creating the value return the same length, but leave different flags and deadlines.
 
 use super::{Pair, Reply};
 
