@@ -36,9 +36,8 @@ fn get(client: &mut Client, key: &str) -> Vec<u8> {
 
 /// Keys that `node` keeps alone, found through another one.
 fn keys_of(cluster: &Cluster, node: usize, count: usize) -> Vec<String> {
-    let (mut client, mut snapshot_writer) =
-        (cluster.nodes[0].client(), cluster.nodes[node].client());
-    let mut items = || snapshot_writer.stats()["curr_items"].clone();
+    let (mut client, mut replica) = (cluster.nodes[0].client(), cluster.nodes[node].client());
+    let mut items = || replica.stats()["curr_items"].clone();
     let mut before = items();
     let mut keys = Vec::new();
     for number in 0.. {

@@ -331,33 +331,28 @@ fn no_client_of_a_cluster_keeps_what_has_changed() {
 #[test]
 fn a_client_hears_of_each_key_that_changes_on_other_nodes_and_forgets_all_when_one_dies() {
     let mut cluster = cluster(["1", "1", "1"]);
-    let mut snapshot_writer = CachingClient::new(cluster.nodes[0].address(), "CLIENT TRACKING ON");
+    let mut caching = CachingClient::new(cluster.nodes[0].address(), "CLIENT TRACKING ON");
     let keys: Vec<Vec<u8>> = (0..40).map(|n| format!("key:{n}").into_bytes()).collect();
     // When the other nodes begin to send invalidations, they first invalidate the client's whole
     // cache.
-    let keep_all = |snapshot_writer: &mut CachingClient| {
-        while snapshot_writer.listen(SILENCE)
-            || !keys.iter().all(|key| snapshot_writer.kept.contains_key(key))
-        {
-            if snapshot_writer.asked.is_empty() && snapshot_writer.kept.len() < keys.len() {
-                snapshot_writer.ask_for(keys.clone());
+    let keep_all = |caching: &mut CachingClient| {
+        while caching.listen(SILENCE) || !keys.iter().all(|key| caching.kept.contains_key(key)) {
+            if caching.asked.is_empty() && caching.kept.len() < keys.len() {
+                caching.ask_for(keys.clone());
             }
         }
     };
-    keep_all(&mut snapshot_writer);
+    keep_all(&mut caching);
     for (number, key) in keys.iter().enumerate() {
         cluster.nodes[number % 4].client().store(str::from_utf8(key).expect("text"), b"new");
-        while snapshot_writer.kept.contains_key(key) {
-            assert!(
-                snapshot_writer.listen(Duration::from_secs(10)),
-                "it is not told of key {number}"
-            );
+        while caching.kept.contains_key(key) {
+            assert!(caching.listen(Duration::from_secs(10)), "it is not told of key {number}");
         }
-        assert_eq!(snapshot_writer.kept.len(), keys.len() - number - 1, "it keeps the others");
+        assert_eq!(caching.kept.len(), keys.len() - number - 1, "it keeps the others");
     }
-    keep_all(&mut snapshot_writer);
+    keep_all(&mut caching);
     cluster.nodes[2].kill();
-    while !snapshot_writer.kept.is_empty() {
-        assert!(snapshot_writer.listen(Duration::from_secs(20)), "it keeps values of a dead node");
+    while !caching.kept.is_empty() {
+        assert!(caching.listen(Duration::from_secs(20)), "it keeps values of a dead node");
     }
 }

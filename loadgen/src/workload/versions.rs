@@ -170,7 +170,7 @@ mod tests {
         let versions = Versions::new(1, 0);
         versions.begin_write(0);
         versions.end_write(0);
-        versions.begin_write(0); // never answered
+        versions.begin_write(0); // never acknowledged
         for _ in 0..1_000 {
             versions.begin_write(0);
             versions.end_write(0);

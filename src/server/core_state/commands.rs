@@ -293,6 +293,7 @@ impl CoreState {
         // After a settings change, a core's reply guarantees that the change is in effect on that
         // core.
         self.poll_settings();
+        let now = self.now;
         match query {
             CoreQuery::FollowSettings => CoreReply::Done,
             CoreQuery::Stats => CoreReply::Stats(Box::new(self.stats())),
@@ -303,9 +304,7 @@ impl CoreState {
             CoreQuery::Prefixes => CoreReply::Prefixes(Box::new(
                 self.engine.response_hooks.prefixes.clone().unwrap_or_default(),
             )),
-            CoreQuery::Survey(at) => {
-                CoreReply::Survey(self.big_keys.ask(&self.engine, at, self.now))
-            }
+            CoreQuery::Survey(at) => CoreReply::Survey(self.big_keys.ask(&self.engine, at, now)),
             CoreQuery::CountPrefixes(on) => {
                 // What has been counted remains visible.
                 self.engine.response_hooks.prefixes.get_or_insert_default().switch(on);
@@ -352,7 +351,6 @@ impl CoreState {
             CoreQuery::Keys(query) => CoreReply::Slice(self.list_keys(&query)),
             CoreQuery::Items(ItemsQuery { dump, classes, mut cursor, limit }) => {
                 let (mut lines, mut count) = (Vec::new(), 0);
-                let now = self.now;
                 let visit = |hit: &Hit<'_>| {
                     if classes.include(hit.class) && !hit.deadline.is_past(now) {
                         dump.item(hit, now, &mut lines);

@@ -67,8 +67,8 @@ fn scan_each_node(cluster: &mut ClusterConnection) -> RedisResult<HashSet<String
         while let Some(at) = cursor {
             let mut scan = redis::cmd("SCAN");
             scan.arg(at).arg("MATCH").arg("key:*").arg("COUNT").arg(100);
-            let answer = cluster.route_command(&scan, RoutingInfo::SingleNode(node.clone()))?;
-            let (next, keys): (u64, Vec<String>) = redis::from_redis_value(answer)?;
+            let reply = cluster.route_command(&scan, RoutingInfo::SingleNode(node.clone()))?;
+            let (next, keys): (u64, Vec<String>) = redis::from_redis_value(reply)?;
             found.extend(keys);
             cursor = (next != 0).then_some(next);
         }
