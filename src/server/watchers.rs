@@ -1,9 +1,9 @@
 //! The node-wide registry of `watch` and MONITOR clients, with the lines queued for each.
 //!
-//! A core hands over the lines of a turn in one piece before it sends that turn's replies. So a
-//! command that is sent after another command's reply also appears after that command. Rejected
-//! alternative: mesh messages. A turn handles only a few of those, so the messages of node commands
-//! would queue behind the lines.
+//! A core hands over the lines of an event-loop iteration in one piece before it sends that
+//! iteration's replies. A command that is sent after another command's reply therefore also
+//! appears after that command. Rejected alternative: the message queues between cores. An iteration
+//! takes only a few messages, so commands such as INFO would queue behind the lines.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -10,8 +10,8 @@
 //! A: Compare (digests) -> B: Compared, or Listing -> A: Merge ..., Want -> B: Merge ...
 //! ```
 //!
-//! The node with the smaller key starts the round. All scans are incremental. The newest writes are
-//! skipped, since they may be in progress. Tombstones that are about to expire are skipped too:
+//! The node with the smaller `NodeKey` starts the round. All scans are incremental. The newest writes
+//! are skipped, since they may be in progress. Tombstones that are about to expire are skipped too:
 //! replicas drop them at different times and would send them back and forth.
 
 use std::time::Duration;

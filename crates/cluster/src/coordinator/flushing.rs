@@ -7,9 +7,10 @@
 //! writes. The second delivers the flush, so every write after the client's reply has a newer
 //! version.
 //!
-//! A member that does not reply cannot block a flush. In a strict cluster, fewer than W silent
-//! members cannot acknowledge a write alone, and the other replicas make them retry with a newer
-//! version. Otherwise the barrier lasts until the clocks have passed the flush's version.
+//! A member that does not reply cannot block a flush. With W + R > N and fewer than W silent
+//! members, those cannot acknowledge a write alone, and the other replicas make them retry with a
+//! newer version. With more silent members or weaker quorums, the barrier instead lasts until the
+//! clocks have passed the flush's version.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -2,13 +2,13 @@
 //!
 //! Tombstones have a memory budget. If tombstones from after a member's death are lost, its return
 //! could restore deleted keys. The member is therefore forgotten early, provided that an operator
-//! could forget it without force. A node that learns that it was forgotten drops its data as soon
-//! as the members are known to have everything, and then copies its ranges again.
+//! could forget it without force. A node that learns that it was forgotten drops its data once the
+//! members are known to hold all records, and then copies its ranges again.
 //!
 //! Gossip may be wrong for seconds, so such a member is not treated like a long-dead member: its
-//! removal needs the votes of a majority, and waits until the others have copied the ranges from
-//! the last decision. The removal of an already replaced member does not wait, since it moves no
-//! range.
+//! removal needs the votes of a majority, and waits until the others have finished the range
+//! transfers of the last membership change. The removal of an already replaced member does not
+//! wait, since it moves no range.
 
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
-//! Runs [programs](ringlane_types::program) (multi-key commands as state machines) as legs of a
-//! transaction's [script](super::script), alone or within EXEC.
+//! Runs [programs](ringlane_types::program) (multi-key commands as state machines) as steps of a
+//! [transaction](super::script), alone or within EXEC.
 //!
-//! A program's keys are locked on the way up by its *claims*: requests that are never executed.
-//! Once all locks are held, the transaction moves to the core of each request that the program
-//! issues, and waits for no other transaction.
+//! The transaction first visits the cores in ascending order and locks the program's keys through
+//! *claims*: requests that are never executed. Once all locks are held, it moves to the core of
+//! each request that the program issues, and waits for no other transaction.
 //!
-//! A program that runs alone starts with a small capacity, and returns to the client's core for
-//! more if it runs out before changing anything. Among other commands a program cannot restart, so
-//! its capacity is estimated from the sizes of its keys' values.
+//! A program that runs alone starts with little memory for its working data and reply. If that
+//! runs out before the first write, it restarts at the client's core with more. Among other
+//! commands a program cannot restart, so its memory is estimated from the sizes of its values.
 //!
 //! In a cluster, a program on keys of one hash tag is a single request, which the keys' coordinator
 //! runs. For other programs see [`fan_out`](super::fan_out).
