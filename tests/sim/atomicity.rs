@@ -100,6 +100,11 @@ fn a_write_that_has_not_seen_an_intent_does_not_replace_one_of_its_keys() {
 }
 
 #[test]
+fn a_record_in_a_reply_does_not_replace_a_key_of_an_intent() {
+    run_seeds(302_447, 1, with_counters);
+}
+
+#[test]
 fn a_restarted_node_issues_versions_above_those_in_its_log() {
     run_seeds(214_675, 1, with_counters);
 }

@@ -125,9 +125,10 @@ impl Coordinator {
         }
     }
 
-    /// Whether a write of `from` that was computed from `base` must wait, because it would replace
-    /// an undecided record that the sender may never have seen. If the sender then lost its data,
-    /// no report could establish whether the write builds on the intent.
+    /// Whether a record of `from` must wait, because it would replace an undecided record that the
+    /// sender may never have seen. If the sender then lost its data, no report could establish
+    /// whether the record builds on the intent. `base` is the base of a guarded write, or else the
+    /// record's own version.
     #[cold]
     pub(super) fn would_bury_intent<S: ReplicaStore, O>(
         &mut self,

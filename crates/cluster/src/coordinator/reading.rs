@@ -281,6 +281,12 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> State<Version> {
         match *outcome {
+            ReadOutcome::Record(record)
+                if !self.intents.is_empty()
+                    && self.would_bury_intent(from, (key, record.version), turn) =>
+            {
+                State::Unasked
+            }
             ReadOutcome::Record(record) => {
                 if self.clock.observe(record.version, turn.now).is_err() {
                     return State::Failed;

@@ -75,6 +75,10 @@ impl Coordinator {
                     }
                     return true;
                 };
+                if this.would_bury_intent(from, (key, record.version), turn) {
+                    is_behind = true;
+                    return true;
+                }
                 this.record_sighting(key, record.version, from);
                 let lead = CatchUpTarget::urgent(from, record.version);
                 match this.background_tasks().shared.merge(key, &record, lead, turn) {
@@ -85,7 +89,7 @@ impl Coordinator {
                 true
             });
             if are_taken && is_behind {
-                // It is asked again when the collections are here.
+                // The replica is asked again after the catch-up or the intent's decision.
                 read.replicas.on_reply(from.node, State::Unasked);
                 return Step::Wait;
             }
