@@ -295,7 +295,7 @@ impl Coordinator {
         Self {
             topology: Topology::new(me, boot, &settings, peers, hasher()),
             clock: VersionClock::new(TieBreaker::of_slot(0), settings.retention.drift),
-            operations: Operations::new(settings.operations_max),
+            operations: Operations::new(settings.operations_max, boot),
             key_queues: KeyQueues::new(hasher()),
             capacity_queues: CapacityQueues::new(hasher()),
             checks: VecDeque::new(),

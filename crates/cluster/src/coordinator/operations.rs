@@ -2,7 +2,8 @@
 //!
 //! The table has a fixed number of slots. An operation reuses the memory of an earlier operation,
 //! so a busy core allocates nothing for it. An id consists of a slot and that slot's use count, so
-//! a reply to an operation that has ended matches nothing.
+//! a reply to an operation that has ended matches nothing. Each incarnation of a node starts the
+//! count at another number, because a peer may still reply to a request of the former process.
 //!
 //! While an operation is being processed it is *lent*: moved out of the table, so that the
 //! coordinator can be borrowed at the same time. One function borrows operations
@@ -10,6 +11,7 @@
 //! that nothing is lent between turns, because a forgotten operation would leak its slot
 //! permanently.
 
+use super::super::identity::Boot;
 use super::super::message::OperationId;
 use super::operation::{Operation, Origin, Progress, RequestInfo};
 use super::phase::Phase;
@@ -26,6 +28,8 @@ pub(super) struct Operations {
     #[expect(clippy::vec_box, reason = "boxes move between here and the slots as they are")]
     spare: Vec<Box<Operation>>,
     limit: usize,
+    /// The use count of a new slot.
+    first_use: u32,
     /// How many are out of their slots.
     lent: usize,
     /// Bytes of keys, requests, responses and former values that they hold.
@@ -58,10 +62,12 @@ fn id_of(slot: usize, times: u32) -> OperationId {
 }
 
 impl Operations {
-    /// A table for up to `limit` operations.
-    pub(super) fn new(limit: usize) -> Self {
+    /// A table for up to `limit` operations of the process that has started as `boot`.
+    pub(super) fn new(limit: usize, boot: Boot) -> Self {
         assert!(limit <= 1 << OperationId::SLOT_BITS, "an id has bits for each slot");
-        Self { limit, ..Self::default() }
+        // Fibonacci hashing spreads start times that are close together over all counts.
+        let first_use = (boot.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) as u32;
+        Self { limit, first_use, ..Self::default() }
     }
 
     /// Whether the limit is reached.
@@ -91,7 +97,7 @@ impl Operations {
         }
         let at = self.free.pop().map_or(self.slots.len(), |at| at as usize);
         if at == self.slots.len() {
-            self.slots.push(Slot::default());
+            self.slots.push(Slot { times: self.first_use, ..Slot::default() });
         }
         let slot = &mut self.slots[at];
         assert!(slot.operation.is_none() && slot.held_bytes == 0, "a free slot is empty");
@@ -217,7 +223,7 @@ mod tests {
 
     #[test]
     fn an_answer_to_an_operation_that_is_over_finds_nobody() {
-        let mut operations = Operations::new(1);
+        let mut operations = Operations::new(1, Boot(1));
         let operation = operations.begin(ASKED).unwrap();
         let first = operation.task.id;
         assert!(operations.begin(ASKED).is_none(), "the table is full");
@@ -236,7 +242,7 @@ mod tests {
     #[test]
     fn a_slot_given_out_again_shows_nothing_of_its_former_operation() {
         let new = format!("{:?}", Operation::new(id_of(0, 2), ASKED));
-        let mut operations = Operations::new(4);
+        let mut operations = Operations::new(4, Boot(0));
         let mut operation = operations.begin(ASKED).unwrap();
         let task = &mut operation.task;
         task.key.set(Key { database: Database::from_bits(5), bytes: b"former" });
@@ -250,5 +256,14 @@ mod tests {
         let operation = operations.begin(ASKED).unwrap();
         assert_eq!(format!("{operation:?}"), new);
         operations.give_back(operation, Progress::Waits);
+    }
+
+    #[test]
+    fn a_reply_to_the_former_process_matches_no_operation() {
+        let ids = [0, 1, 157].map(|millis| {
+            let mut operations = Operations::new(1, Boot(1_700_000_000_000 + millis));
+            times_of(operations.begin(ASKED).unwrap().task.id)
+        });
+        assert!(ids[1..].iter().all(|later| later.abs_diff(ids[0]) > 1 << 20), "{ids:?}");
     }
 }
