@@ -130,6 +130,17 @@ fn discarded_data_does_not_block_the_admission_of_its_node() {
 }
 
 #[test]
+fn a_restarted_node_takes_no_reply_of_its_former_process() {
+    run_seeds(445_002, 1, with_counters);
+    run_seeds(454_794, 1, with_counters);
+}
+
+#[test]
+fn an_unconfirmed_write_of_the_former_view_overwrites_no_transaction() {
+    run_seeds(414_964, 1, with_counters);
+}
+
+#[test]
 fn a_rollback_never_drops_the_last_copy_of_a_record() {
     // 29: a committed intent lay under an aborted one. 98, 160 and 320: two aborted intents had
     // replaced all copies. 112 and 161: the only other replica had restarted empty.

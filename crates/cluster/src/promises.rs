@@ -12,6 +12,10 @@
 //! keys, so that their memory is constant and they need not be revoked. A write that is older than
 //! the merged promises may be refused because of another key's promise, but only once: the refusal
 //! carries the version, and the writer retries with a newer one.
+//!
+//! A node that gains a range inherits the promises of the former holders as one *floor*, below which
+//! it promises nothing. An unconfirmed write of the former view is therefore older than every write
+//! that is computed without it, and cannot overwrite that write when a repair delivers it.
 
 use super::version::Version;
 
@@ -30,6 +34,10 @@ pub struct Promises {
     /// A ring: the promise with number `n`, from 1, is at `(n - 1) % LATEST_MAX`.
     latest: Vec<Promise>,
     count: u64,
+    /// The newest promise that former holders of this core's ranges have made.
+    floor: Version,
+    /// The newest promise that this core has made or inherited under earlier views.
+    bequest: Version,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -84,9 +92,28 @@ impl Promises {
     /// # Errors
     /// If another node has been promised a newer version; it is returned, and nothing is promised.
     pub fn make(&mut self, hash: u64, version: Version) -> Result<(), Version> {
+        if version < self.floor {
+            return Err(self.floor);
+        }
         self.against(hash, version).map_or(Ok(()), Err)?;
         self.add(hash, version);
         Ok(())
+    }
+
+    /// Ends the current view, whose promises new replicas will inherit.
+    pub(crate) fn end_view(&mut self) {
+        self.bequest = self.slots.iter().map(|slot| slot.all.any).fold(self.bequest, Version::max);
+    }
+
+    /// The floor for a node that copies records from this core.
+    pub(crate) fn bequest(&self) -> Version {
+        self.bequest
+    }
+
+    /// Takes over the promises of a former holder.
+    pub(crate) fn inherit(&mut self, floor: Version) {
+        self.floor = self.floor.max(floor);
+        self.bequest = self.bequest.max(floor);
     }
 
     /// Refuses the writes of all nodes up to `version`. Returns the newest version that it promised.

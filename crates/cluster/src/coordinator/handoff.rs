@@ -8,6 +8,7 @@ use arrayvec::ArrayVec;
 use super::super::identity::NodeKey;
 use super::super::link::Peer;
 use super::super::message::Message;
+use super::super::record::{Content, Record};
 use super::super::store::ReplicaStore;
 use super::operation::Task;
 use super::transaction_keys::Decision;
@@ -87,6 +88,20 @@ impl Coordinator {
                 Message::Merge { ticket, key, record: *record }.write(out);
             }
         });
+    }
+
+    /// Whether a strict cluster ignores a hint because its sender is no longer a replica of the key.
+    ///
+    /// Range transfers have carried the sender's acknowledged writes. An unconfirmed write may have
+    /// been promised by the sender alone, and would overwrite what the present replicas have computed
+    /// without it. A deletion is always delivered, since its tombstone may expire afterwards.
+    pub(super) fn is_outdated_hint(&self, from: Peer, key: Key<'_>, record: &Record<'_>) -> bool {
+        let Some(view) = self.view().filter(|_| self.settings.replication.is_strict()) else {
+            return false;
+        };
+        let sender = view.roster().member(from.node).filter(|member| !member.is_replaced());
+        !matches!(record.content, Content::Deleted)
+            && sender.is_some_and(|it| !view.holds(it.key, it.boot, self.point_of(key)))
     }
 
     /// A replica has stored what it was sent under `ticket`, or holds something newer.

@@ -95,6 +95,7 @@ impl Coordinator {
         self.replica_selector.on_view(&view);
         self.leases.end_all();
         self.grants.on_view();
+        self.promises.end_view();
         topology.set_view(view);
         self.restart_recoveries();
         let BackgroundTasks { transfers, anti_entropy, mut shared, .. } = self.background_tasks();

@@ -15,6 +15,9 @@ use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
+/// The first link version with [`NodeMessage::PromiseFloor`].
+const FLOOR_LINK_VERSION: u16 = 18;
+
 impl Coordinator {
     /// Handles a message about a key.
     pub(super) fn data_message<S: ReplicaStore, O: Effects>(
@@ -50,6 +53,14 @@ impl Coordinator {
                 {
                     self.act(from, bytes, message, turn);
                 }
+            }
+            Message::Merge { ticket, key, record }
+                if ticket != 0 && self.is_outdated_hint(from, key, &record) =>
+            {
+                turn.effects
+                    .buffer_for(from)
+                    .into_iter()
+                    .for_each(|out| Message::Merged { ticket }.write(out));
             }
             // A hint is sent again, and anti-entropy makes up for a repair.
             Message::Merge { key, record, .. }
@@ -91,6 +102,9 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let is_leased = self.grants.delay_transfer(None, turn.now);
+        if let NodeMessage::Pull { cursor: 0, .. } = message {
+            self.send_promise_floor(from, turn.effects);
+        }
         let BackgroundTasks { transfers, range_source, anti_entropy, mut shared } =
             self.background_tasks();
         let shared = &mut shared;
@@ -122,6 +136,11 @@ impl Coordinator {
             }
             NodeMessage::Wait(ref note) => Self::take_wait_note(from, note.clone(), turn.effects),
             NodeMessage::Memory(pressure) => self.full_replicas.on_notice(from, pressure, turn.now),
+            NodeMessage::PromiseFloor(floor) => {
+                if self.clock.observe(floor, turn.now).is_ok() {
+                    self.promises.inherit(floor);
+                }
+            }
             NodeMessage::Track => self.track(from, turn.now, turn.effects),
             NodeMessage::Changed { key } => self.changed(key, turn.now, turn.effects),
             _ => self.counters.malformed += 1,
@@ -178,6 +197,7 @@ impl Coordinator {
                 }
             }
             Message::Fetch { operation, key, .. } => {
+                self.send_promise_floor(from, turn.effects);
                 self.reply_with_record(from, operation, key, Version::NONE, turn);
             }
             _ => unreachable!("only these ask about a record"),
@@ -281,6 +301,17 @@ impl Coordinator {
         self.promises.make(hash, version).map_err(ReadOutcome::Promised)?;
         debug_assert!(self.promises.against(hash, version).is_none(), "whoever asked may write");
         Ok(())
+    }
+
+    /// Hands the promises of earlier views to a new replica, ahead of the records that it copies.
+    fn send_promise_floor(&self, to: Peer, effects: &mut impl Effects) {
+        let floor = self.promises.bequest();
+        if floor != Version::NONE
+            && self.view().is_some_and(|it| it.roster().link_version() >= FLOOR_LINK_VERSION)
+            && let Some(out) = effects.buffer_for(to)
+        {
+            NodeMessage::PromiseFloor(floor).write(out);
+        }
     }
 
     fn take_write<S: ReplicaStore, O: Effects>(

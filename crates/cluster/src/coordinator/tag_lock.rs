@@ -215,10 +215,11 @@ impl Coordinator {
         let is_held = |key| self.holding.holds(self.point_of(key));
         let is_frozen = |id| self.operations.get(id).is_some_and(|it| self.holding.freezes(it));
         if NodeMessage::is_one(bytes) {
-            use NodeMessage::{Changed, Flush, FlushReply, FlushRequest, Publish, Track, Wait};
+            use NodeMessage::*;
             let message = NodeMessage::read(bytes);
             !matches!(message, Ok(Flush { .. } | FlushRequest { .. } | FlushReply { .. }))
                 && !matches!(message, Ok(Publish { .. } | Wait(_) | Track | Changed { .. }))
+                && !matches!(message, Ok(PromiseFloor(_)))
         } else if LeaseMessage::is_one(bytes) {
             matches!(LeaseMessage::read(bytes), Ok(LeaseMessage::Lease { key, .. }) if is_held(key))
         } else if TransactionMessage::is_one(bytes) {

@@ -107,6 +107,9 @@ pub enum NodeMessage<'b> {
     },
     /// The sending core's memory pressure. Link version 18 introduced it.
     Memory(MemoryPressure),
+    /// Precedes the records of a range transfer: the newest version that the sending core has promised
+    /// under earlier views. Link version 18 introduced it.
+    PromiseFloor(Version),
     /// The sender has applied a [`NodeMessage::FlushRequest`].
     FlushReply {
         /// The ticket of the request.
@@ -248,6 +251,10 @@ impl<'b> NodeMessage<'b> {
                 flushed.write(out);
             }
             NodeMessage::Memory(pressure) => out.put(&[NODE_TAGS + 163, *pressure as u8]),
+            NodeMessage::PromiseFloor(version) => {
+                out.put_u8(NODE_TAGS + 153);
+                out.put_u64(version.0);
+            }
             NodeMessage::FlushReply { ticket, newest } => {
                 out.put_u8(NODE_TAGS + 161);
                 out.put_u64(*ticket);
@@ -373,6 +380,7 @@ impl<'b> NodeMessage<'b> {
             }
             164 => NodeMessage::Usage(NodeUsage::read(&mut reader)?),
             152 => NodeMessage::Leave(LeaveMessage::read(&mut reader)?),
+            153 => NodeMessage::PromiseFloor(Version(reader.u64()?)),
             _ => return Err(CodecError::Unknown),
         };
         reader.end()?;

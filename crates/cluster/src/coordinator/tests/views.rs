@@ -38,3 +38,52 @@ fn the_next_attempt_of_a_write_that_was_handed_back_is_newer() {
     let Message::Forward(again) = said.first() else { panic!("not forwarded again") };
     assert_eq!(again.after, version);
 }
+
+/// The reply to a request for a promise of `version`, if the promise is refused.
+fn refused_promise(bench: &mut Bench, version: Version) -> Option<Version> {
+    let (stamp, key) = (bench.coordinator.topology.stamp(), b"k".into());
+    let (operation, known) = (OperationId(1), Version::NONE);
+    match bench.hear(&Message::Read { operation, stamp, known, promise: version, key }).first() {
+        Message::ReadReply { outcome: ReadOutcome::Promised(newer), .. } => Some(newer),
+        _ => None,
+    }
+}
+
+#[test]
+fn a_new_replica_inherits_the_promises_of_a_former_one() {
+    let three = || Bench::with_replication(3, Replication::new(3, 2, 2).expect("valid"));
+    let (mut former, mut new) = (three(), three());
+    let promised = Version::at(NOW.after(Duration::from_secs(2)));
+    assert_eq!(refused_promise(&mut former, promised), None);
+    let change = RosterChange::Replace { key: former.me, boot: Boot(1) };
+    let roster = former.view.roster().with([&change]).expect("others are left");
+    let (roster, ring) = (Arc::new(roster.at_link_version(18)), former.view.ring().parameters());
+    let view = Arc::new(View::new(roster, ring).expect("a ring"));
+    let epoch = view.epoch();
+    former.with(|coordinator, turn| coordinator.view_changed(view, turn));
+    let said = former.hear(&Message::Fetch { operation: OperationId(2), epoch, key: b"k".into() });
+    let from = Peer { node: new.others[0], core: 0 };
+    for message in Messages::new(&said.messages).flatten() {
+        new.with(|coordinator, turn| coordinator.message(from, message, turn));
+    }
+    assert_eq!(refused_promise(&mut new, Version::at(NOW)), Some(promised));
+    assert!(new.coordinator.next_version(NOW) > promised);
+}
+
+#[test]
+fn a_hint_from_a_former_replica_is_confirmed_and_ignored() {
+    let mut bench = four();
+    let (view, me, sender) = (bench.view.clone(), bench.me, bench.others[0]);
+    for is_replica in [false, true] {
+        let fits = |key: &String| {
+            let point = view.ring().point_of(key.as_bytes());
+            view.holds(me, Boot(1), point) && view.holds(sender, Boot(1), point) == is_replica
+        };
+        let key = (0..).map(|number: u32| format!("key{number}")).find(fits).expect("one");
+        let (key, record) =
+            (key.as_bytes().into(), Record::live(Version::at(NOW), b"v", Deadline::NEVER));
+        let said = bench.hear(&Message::Merge { ticket: 5, key, record });
+        assert!(matches!(said.first(), Message::Merged { ticket: 5 }));
+        assert_eq!(bench.store.read(key, NOW).is_some(), is_replica);
+    }
+}
