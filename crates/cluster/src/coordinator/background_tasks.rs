@@ -16,6 +16,10 @@ pub(super) struct BackgroundTasks<'c> {
 }
 
 impl Coordinator {
+    pub(super) fn shared(&mut self) -> Shared<'_> {
+        self.background_tasks().shared
+    }
+
     pub(super) fn background_tasks(&mut self) -> BackgroundTasks<'_> {
         BackgroundTasks {
             transfers: &mut self.transfers,
@@ -25,7 +29,8 @@ impl Coordinator {
                 settings: &self.settings,
                 topology: &mut self.topology,
                 attempts: &mut self.attempts,
-                intents: &self.intents,
+                intents: &mut self.intents,
+                evidence: &mut self.evidence,
                 catch_ups: &mut self.catch_ups,
                 clock: &mut self.clock,
                 timers: &mut self.timers,

@@ -12,7 +12,8 @@
 //! ```
 //!
 //! Received data is merged like a repair and acknowledges no write: the write is resent and checked
-//! as usual.
+//! as usual. A record of any size that would replace an undecided transaction's is also fetched
+//! this way, once that transaction is decided.
 //!
 //! Rejected alternative: pushing the pieces, which needs a second kind of flow control besides the
 //! receiver's pace.
@@ -32,7 +33,7 @@ use super::operation::Operation;
 use super::phase::Phase;
 use super::range_transfer::Arrival;
 use super::replicas::{Replicas, State};
-use super::{Coordinator, Effects, Timer, Turn};
+use super::{CHECK_EVERY, Coordinator, Effects, Timer, Turn};
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
@@ -45,6 +46,8 @@ const REST: Duration = Duration::from_secs(10);
 enum Next {
     Piece,
     StartOver,
+    /// The record would replace an intent, so it is requested again after a pause.
+    Postpone,
     /// The source has nothing more.
     Done,
     /// It cannot be stored.
@@ -107,6 +110,12 @@ impl Coordinator {
             (catch_up.needs_whole, catch_up.stages) = (false, None);
             return Next::StartOver;
         }
+        let source = catch_up.lead.source;
+        if catch_up.stages.is_none()
+            && self.shared().would_bury_intent(source, (key, record.version), turn)
+        {
+            return Next::Postpone;
+        }
         let Some(import) = turn.store.import(key, catch_up.import, content, turn.now) else {
             return Next::Rest;
         };
@@ -143,6 +152,9 @@ impl Coordinator {
             if catch_up.stages == Some(Staging::Base) {
                 self.keep_staged(catch_up, &record, turn);
                 return Next::Done;
+            }
+            if self.shared().would_bury_intent(catch_up.lead.source, (key, record.version), turn) {
+                return Next::Postpone;
             }
             match turn.store.merge(key, &record, turn.now) {
                 Merged::Stored => self.remember(key, &record, turn.now),
@@ -181,7 +193,10 @@ impl Coordinator {
             self.wake_recovery(key.get());
         }
         if !is_over {
-            self.ask_source(&mut catch_up, turn);
+            match next {
+                Next::Postpone => catch_up.due = turn.now.after(CHECK_EVERY),
+                _ => self.ask_source(&mut catch_up, turn),
+            }
             self.catch_ups.running.push(catch_up);
         } else if is_stored
             && lead.hint != 0
@@ -291,7 +306,7 @@ impl Coordinator {
         lead: CatchUpTarget,
         now: Instant,
     ) -> State<Version> {
-        self.background_tasks().shared.catch_up(key, lead, now);
+        self.shared().catch_up(key, lead, now);
         match self.catch_ups.has(key) {
             true => State::Arriving(lead.version),
             false if self.catch_ups.is_resting(key, now) => State::Failed,

@@ -125,30 +125,6 @@ impl Coordinator {
         }
     }
 
-    /// Whether a record of `from` must wait, because it would replace an undecided record that the
-    /// sender may never have seen. If the sender then lost its data, no report could establish
-    /// whether the record builds on the intent. `base` is the base of a guarded write, or else the
-    /// record's own version.
-    #[cold]
-    pub(super) fn would_bury_intent<S: ReplicaStore, O>(
-        &mut self,
-        from: Peer,
-        (key, base): (Key<'_>, Version),
-        turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        let (point, held) = (self.point_of(key), turn.held_version(key));
-        let intent = self.intents.get_mut(point, held);
-        if intent.is_none_or(|intent| intent.coordinator == from.node) {
-            return false;
-        }
-        if base == held {
-            self.record_sighting(key, held, from);
-        } else if base > held {
-            self.doubt(point);
-        }
-        base > held
-    }
-
     /// Whether intents and their waiters have reached the limit of `--operation-memory`.
     pub(super) fn are_intents_full(&self) -> bool {
         self.intents.bytes() > self.settings.operation_bytes_max
@@ -431,7 +407,7 @@ impl Coordinator {
                     && matches!(write.replicas.reply_of(node), Some(Ack::Conflict | Ack::Unreached))
             };
             intent.witnesses.retain(|(node, _)| !has_not_applied(*node));
-            self.doubt(point);
+            self.shared().doubt(point);
         }
         Step::Wait
     }

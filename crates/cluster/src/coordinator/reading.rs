@@ -281,27 +281,18 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> State<Version> {
         match *outcome {
-            ReadOutcome::Record(record)
-                if !self.intents.is_empty()
-                    && self.would_bury_intent(from, (key, record.version), turn) =>
-            {
-                State::Unasked
-            }
             ReadOutcome::Record(record) => {
-                if self.clock.observe(record.version, turn.now).is_err() {
+                let lead = CatchUpTarget::urgent(from, record.version);
+                let Some(merged) = self.shared().merge(key, &record, lead, turn) else {
                     return State::Failed;
-                }
+                };
                 self.record_sighting(key, record.version, from);
-                match turn.store.merge(key, &record, turn.now) {
+                match merged {
                     Merged::Stored | Merged::Same | Merged::Older(_) => {
                         State::Replied(record.version)
                     }
                     Merged::TooLarge | Merged::NoMemory => State::Failed,
-                    Merged::Behind => self.await_arrival(
-                        key,
-                        CatchUpTarget::urgent(from, record.version),
-                        turn.now,
-                    ),
+                    Merged::Behind => self.await_arrival(key, lead, turn.now),
                 }
             }
             ReadOutcome::Same => State::Replied(known),
@@ -331,7 +322,7 @@ impl Coordinator {
             if replica.node == self.topology.me || version == newest {
                 continue;
             }
-            if self.background_tasks().shared.send_record(replica.node, key, turn) {
+            if self.shared().send_record(replica.node, key, turn) {
                 self.counters.read_repairs += 1;
             }
         }

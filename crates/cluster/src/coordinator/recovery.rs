@@ -84,19 +84,11 @@ impl Coordinator {
         in_doubt.map(|(_, tag)| tag.iter().count()).sum()
     }
 
-    /// Starts recovery of the tag at `point` with the next tick.
-    pub(super) fn doubt(&mut self, point: Point) {
-        if let Some(tag) = self.intents.tag_mut(point).filter(|tag| !tag.is_in_doubt) {
-            tag.is_in_doubt = true;
-            self.timers.bring_forward(Timer::Recovery, Instant::default());
-        }
-    }
-
     /// Starts recovery of every tag that has an intent for which `is_affected` holds.
     pub(super) fn doubt_all(&mut self, is_affected: impl Fn(&Intent) -> bool) {
         let affected = self.intents.tags().filter(|(_, tag)| tag.iter().any(&is_affected));
         for point in Vec::from_iter(affected.map(|(point, _)| point)) {
-            self.doubt(point);
+            self.shared().doubt(point);
         }
     }
 

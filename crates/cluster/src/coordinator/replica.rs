@@ -62,14 +62,10 @@ impl Coordinator {
                     .into_iter()
                     .for_each(|out| Message::Merged { ticket }.write(out));
             }
-            // A hint is sent again, and anti-entropy makes up for a repair.
-            Message::Merge { key, record, .. }
-                if !self.intents.is_empty()
-                    && self.would_bury_intent(from, (key, record.version), turn) => {}
             Message::Merge { ticket, key, record } => {
                 let lead =
                     CatchUpTarget { hint: ticket, ..CatchUpTarget::of(from, record.version) };
-                let merged = self.background_tasks().shared.merge(key, &record, lead, turn);
+                let merged = self.shared().merge(key, &record, lead, turn);
                 if matches!(merged, Some(Merged::Stored | Merged::Behind)) {
                     self.record_sighting(key, record.version, from);
                 }
@@ -217,7 +213,7 @@ impl Coordinator {
             Message::Read { key, known, .. } => (key, known),
             Message::Fetch { key, .. } => (key, Version::NONE),
             Message::Write { key, guard: Some(base), .. }
-                if self.would_bury_intent(from, (key, base), turn) =>
+                if self.shared().would_bury_intent(from, (key, base), turn) =>
             {
                 self.reply_not_ready(from, bytes, turn);
                 return true;
@@ -378,11 +374,7 @@ impl Coordinator {
             }
             Merged::Stored | Merged::Same => WriteOutcome::Applied,
             Merged::Behind => {
-                self.background_tasks().shared.catch_up(
-                    key,
-                    CatchUpTarget::urgent(from, record.version),
-                    now,
-                );
+                self.shared().catch_up(key, CatchUpTarget::urgent(from, record.version), now);
                 WriteOutcome::Behind
             }
             Merged::Older(version) => {

@@ -58,7 +58,7 @@ impl Coordinator {
         let is_other = |it: &mut CatchUp| it.key.get() == key && it.stages != Some(staging);
         let replaced = self.catch_ups.running.extract_if(.., is_other);
         replaced.filter_map(|it| it.import).for_each(|import| turn.store.abandon(import));
-        self.background_tasks().shared.catch_up(key, lead, turn.now);
+        self.shared().catch_up(key, lead, turn.now);
         if let Some(catch_up) = self.catch_ups.running.iter_mut().find(|it| it.key.get() == key) {
             catch_up.stages = Some(staging);
         }

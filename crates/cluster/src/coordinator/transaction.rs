@@ -71,17 +71,13 @@ impl Coordinator {
                     };
                     if is_atomic && turn.store.read(key, turn.now).is_some_and(is_needed) {
                         is_stale = true;
-                        this.background_tasks().shared.send_record(from.node, key, turn);
+                        this.shared().send_record(from.node, key, turn);
                     }
                     return true;
                 };
-                if this.would_bury_intent(from, (key, record.version), turn) {
-                    is_behind = true;
-                    return true;
-                }
                 this.record_sighting(key, record.version, from);
                 let lead = CatchUpTarget::urgent(from, record.version);
-                match this.background_tasks().shared.merge(key, &record, lead, turn) {
+                match this.shared().merge(key, &record, lead, turn) {
                     None | Some(Merged::TooLarge | Merged::NoMemory) => return false,
                     Some(Merged::Behind) => is_behind = true,
                     Some(_) => state.known = state.known.max(record.version),

@@ -164,7 +164,7 @@ impl Coordinator {
             return self.clear_message(from, bytes, keys, turn);
         };
         let mut written = Entry::all(entries).filter(|entry| entry.record.is_some());
-        if written.any(|it| self.would_bury_intent(from, (it.key, it.known), turn)) {
+        if written.any(|it| self.shared().would_bury_intent(from, (it.key, it.known), turn)) {
             return Clearance::Refuse;
         }
         let tag = Entry::all(entries).next().and_then(|first| self.intents.tag_of(first.key));
@@ -349,11 +349,7 @@ impl Coordinator {
             return !self.stage(from, key, record.version, turn);
         }
         if is_behind {
-            self.background_tasks().shared.catch_up(
-                key,
-                CatchUpTarget::urgent(from, record.version),
-                turn.now,
-            );
+            self.shared().catch_up(key, CatchUpTarget::urgent(from, record.version), turn.now);
         }
         is_behind
     }
