@@ -160,11 +160,14 @@ impl Tally<'_> {
         self.has_conflict(intent) || successors.any(|it| self.has_conflict(it))
     }
 
-    /// Whether a replica without `intent` has a write of its keys that the intent has not seen.
+    /// Whether a replica without `intent` has a write of its keys that the intent has not seen, or
+    /// this replica had one when the intent arrived.
     fn has_conflict(&self, intent: &Intent) -> bool {
         let others = self.respondents.iter().filter(|it| !it.holds(intent));
-        others.filter_map(|it| it.report).any(|(_, report)| {
-            intent.keys.iter().any(|(key, base)| self.state(report, key).stored > *base)
+        let reports = others.filter_map(|it| it.report);
+        intent.keys.iter().any(|(key, base)| {
+            *base > intent.version
+                || reports.clone().any(|(_, report)| self.state(report, key).stored > *base)
         })
     }
 
