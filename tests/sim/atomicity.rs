@@ -146,6 +146,11 @@ fn a_newer_write_that_precedes_an_intent_is_a_conflict_after_a_restart() {
 }
 
 #[test]
+fn two_coordinators_that_hold_intents_of_each_other_both_roll_back() {
+    run_seeds(450_431, 1, with_counters);
+}
+
+#[test]
 fn a_rollback_never_drops_the_last_copy_of_a_record() {
     // 29: a committed intent lay under an aborted one. 98, 160 and 320: two aborted intents had
     // replaced all copies. 112 and 161: the only other replica had restarted empty.

@@ -201,6 +201,7 @@ impl Coordinator {
             needs_staging: needs_staging(&transaction.entries),
             deadline: None,
             stored_parts: 0,
+            is_discarded: false,
         };
         transaction.decision = Decision::Pending;
         self.open_intent(task.asked.point, intent, turn);
@@ -276,6 +277,7 @@ impl Coordinator {
             needs_staging,
             deadline: Some(turn.now.after(timeout)),
             stored_parts: 0,
+            is_discarded: false,
         };
         self.timers.bring_forward(Timer::Recovery, turn.now.after(timeout));
         self.open_intent(point, intent, turn);

@@ -43,6 +43,8 @@ pub(super) struct Intent {
     pub predecessors: Vec<Version>,
     /// Replicas must copy a large collection as this transaction left it.
     pub needs_staging: bool,
+    /// Its coordinator, this core, has ruled against it. The rollback may wait for other intents.
+    pub is_discarded: bool,
     /// When recovery starts, unless an operation starts it.
     pub deadline: Option<Instant>,
     /// The number of items that hold it in the store.

@@ -337,7 +337,15 @@ impl Coordinator {
             return false;
         }
         let (intents, tally) = (self.intents_at(point), self.tally(point, recovery));
-        if intents.iter().any(|intent| tally.rule(intent, &[], false) != Ruling::Discard) {
+        let is_open = |intent: &&Intent| tally.rule(intent, &[], false) != Ruling::Discard;
+        if intents.iter().any(|intent| is_open(&intent)) {
+            // Two coordinators that hold each other's intents would wait for each other's rollback.
+            let own = || intents.iter().filter(|it| it.coordinator == self.topology.me);
+            if own().find(is_open).is_none() {
+                for version in own().map(|intent| intent.version) {
+                    self.intents.get_mut(point, version).expect("it is open").is_discarded = true;
+                }
+            }
             return false;
         }
         let written =

@@ -57,7 +57,7 @@ pub enum IntentMessage<'b> {
 pub struct ReplicaReport {
     /// The digest of the replica's view.
     pub stamp: u64,
-    /// The replica's own intents on the tag.
+    /// The replica's own intents on the tag, except those that it has discarded as their coordinator.
     pub intents: Vec<Version>,
     /// The state of each key, in the order of the inquiry.
     pub keys: Vec<KeyReport>,

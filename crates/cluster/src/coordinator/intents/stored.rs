@@ -135,6 +135,7 @@ impl Intent {
             version,
             coordinator,
             operation: None,
+            is_discarded: false,
             witnesses: witnesses.into_iter().take(REPLICAS_MAX).collect(),
             keys,
             undo,
@@ -165,6 +166,7 @@ mod tests {
             version: Version(version),
             coordinator: NodeKey(2),
             operation: None,
+            is_discarded: false,
             witnesses: [(NodeKey(3), Boot(4))].into_iter().collect(),
             keys: (0..key_count).map(|number| (key(number), Version(6))).collect(),
             undo: (0..key_count)

@@ -48,7 +48,8 @@ impl Coordinator {
         report.sightings = self.sightings_of(entries);
         let tag = self.intents.tag(point);
         let bases = tag.map(|tag| tag.bases()).unwrap_or_default();
-        report.intents.extend(tag.iter().flat_map(|tag| tag.iter()).map(|it| it.version));
+        let held = tag.iter().flat_map(|tag| tag.iter()).filter(|it| !it.is_discarded);
+        report.intents.extend(held.map(|it| it.version));
         for Entry { key, .. } in Entry::all(entries) {
             // The asking node may restore its record from this one, so it must not be undone.
             self.attempts.expose(key);

@@ -114,6 +114,9 @@ impl Tally<'_> {
         {
             return Ruling::Commit;
         }
+        if intent.is_discarded {
+            return Ruling::Discard;
+        }
         let is_unchanged = |(it, boot): (&Respondent<'_>, Boot)| {
             it.replica == Some(boot) && it.report.is_none_or(|(sender, _)| sender == boot)
         };
