@@ -151,6 +151,11 @@ fn two_coordinators_that_hold_intents_of_each_other_both_roll_back() {
 }
 
 #[test]
+fn a_member_of_two_returns_with_data_that_names_a_node_which_has_left() {
+    run_seeds(453_229, 1, with_counters);
+}
+
+#[test]
 fn a_rollback_never_drops_the_last_copy_of_a_record() {
     // 29: a committed intent lay under an aborted one. 98, 160 and 320: two aborted intents had
     // replaced all copies. 112 and 161: the only other replica had restarted empty.

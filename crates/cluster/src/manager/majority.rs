@@ -130,7 +130,10 @@ impl ClusterManager {
         // A node that left the roster by a graceful stop breaks the tie that it has caused.
         let breaks_tie = 2 * members.iter().filter(|it| attends(it.key)).count() == members.len()
             && self.waiting_data().any(includes_roster);
-        // No roster was decided without half of the members, so a larger one is an earlier one.
+        // No roster was decided without half of the members, so a larger one is an earlier one. So is
+        // that of data from before the latest decision.
+        let precedes =
+            |data: &RecoveryMetadata| includes_roster(data) || data.current_until < self.decided_at;
         let has_half = 2 * members.iter().filter(|it| self.is_present(it)).count() >= members.len();
         // Data from before a boot that the roster names cannot know of a later roster.
         let is_earlier = |data: &RecoveryMetadata| {
@@ -140,7 +143,7 @@ impl ClusterManager {
         (breaks_tie || self.missing_for_majority(&ids, attends).is_empty())
             && self
                 .waiting_data()
-                .filter(|data| !(has_half && !breaks_tie && includes_roster(data)))
+                .filter(|data| !(has_half && !breaks_tie && precedes(data)))
                 .filter(|data| !is_earlier(data))
                 .all(|data| self.missing_for_majority(&data.members, attends).is_empty())
     }
