@@ -156,6 +156,11 @@ fn a_member_of_two_returns_with_data_that_names_a_node_which_has_left() {
 }
 
 #[test]
+fn a_power_cut_right_after_a_graceful_stop_needs_only_a_forget() {
+    run_seeds(475_931, 1, with_counters);
+}
+
+#[test]
 fn a_rollback_never_drops_the_last_copy_of_a_record() {
     // 29: a committed intent lay under an aborted one. 98, 160 and 320: two aborted intents had
     // replaced all copies. 112 and 161: the only other replica had restarted empty.

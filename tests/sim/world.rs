@@ -156,6 +156,7 @@ impl World {
             while self.now < until {
                 self.step(until)?;
             }
+            self.forget_departed_nodes();
             match self.differences() {
                 None => {
                     self.gather();

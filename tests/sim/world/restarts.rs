@@ -69,6 +69,21 @@ impl World {
         2 * staying > listed.len() && !self.options.forgets_early && self.is_healthy()
     }
 
+    /// Acts as the operator who reads that a restarted cluster waits for a node which has left. The
+    /// other nodes may have lost power before they recorded that the node's data was handed over.
+    pub(super) fn forget_departed_nodes(&mut self) {
+        let departed = self.nodes.iter().filter(|node| node.leaving && !node.running);
+        for (id, key) in Vec::from_iter(departed.map(|node| (node.id.clone(), node.key()))) {
+            let advice = format!("waiting for {id}, which held data");
+            for at in 0..self.nodes.len() {
+                let node = &self.nodes[at];
+                if node.running && node.manager.awaits().is_some_and(|it| it.starts_with(&advice)) {
+                    self.report(at, ManagerEvent::Forget(key));
+                }
+            }
+        }
+    }
+
     /// All nodes end at once, and start again within seconds of each other, or much later.
     pub(super) fn cut_power(&mut self) {
         self.trace(|| "the power fails".into());
