@@ -506,6 +506,7 @@ impl ClusterManager {
                 self.horizon_reported((lineage, before), now, effects)
             }
             NodeMessage::Clock { time, system } => self.clock_received(from, time, system, effects),
+            NodeMessage::SystemClock(system) => self.system_clock_received(from, system),
             NodeMessage::Leave(message) => self.leave_message(from, message, effects),
             NodeMessage::Usage(usage) => drop(self.usage.insert(from, usage)),
             NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),

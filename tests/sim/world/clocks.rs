@@ -170,6 +170,18 @@ fn the_cluster_time_follows_a_majority_of_the_system_clocks() {
 }
 
 #[test]
+fn the_fastest_clock_does_not_set_the_time_of_a_new_cluster() {
+    for seed in 0..4 * SEEDS {
+        let world = World::with_copies(seed, Options { nodes: 3, ..skewed(seed) }).unwrap();
+        let clocks = world.nodes.iter().flat_map(|node| &node.clocks);
+        let mut skews = Vec::from_iter(clocks.map(|it| it.system_skew));
+        skews.sort_unstable();
+        let offset = world.nodes[0].time(world.now).millis_after(world.now);
+        assert!(offset < skews[1] + 1500, "seed {seed}: {offset} ms with {skews:?}");
+    }
+}
+
+#[test]
 fn a_flush_removes_all_earlier_writes_and_no_later_one() {
     for seed in 0..SEEDS {
         World::write_around_flushes(seed, true).unwrap_or_else(|why| panic!("seed {seed}: {why}"));

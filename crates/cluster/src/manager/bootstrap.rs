@@ -62,6 +62,8 @@ enum Obstacle {
     Unreturned(Vec<String>),
     /// A live node has data that is far ahead of this node's clock, and would have to drop it.
     ClockBehind(Arc<str>),
+    /// This node's time is ahead of most of the other nodes, and slows down.
+    ClockAhead,
     /// Of the nodes that have met, the node with the lowest address bootstraps the cluster.
     NotFirst(Arc<str>),
 }
@@ -90,6 +92,9 @@ impl fmt::Display for Obstacle {
             Obstacle::ClockBehind(id) => {
                 write!(text, "the data of {id} is far ahead of this node's clock: check NTP")
             }
+            Obstacle::ClockAhead => text.write_str(
+                "this node's clock is ahead of the others, so it waits for them: check NTP",
+            ),
             Obstacle::NotFirst(id) => write!(text, "waiting for {id} to found it"),
         }
     }
@@ -122,7 +127,8 @@ impl ClusterManager {
             .obstacle(now, bootstrap.started)
             .or_else(|| self.unheard_beside_data(now).map(Obstacle::Unheard));
         let clock_behind = || self.node_with_data_ahead(now).map(Obstacle::ClockBehind);
-        bootstrap.obstacle = bootstrap.obstacle.or_else(clock_behind);
+        let clock_ahead = || self.is_ahead_of_the_others().then_some(Obstacle::ClockAhead);
+        bootstrap.obstacle = bootstrap.obstacle.or_else(clock_behind).or_else(clock_ahead);
         bootstrap.refusal.take_if(|(by, _)| self.living().any(|it| it.identity.gossip == *by));
         if let (Some(Obstacle::Missing(_) | Obstacle::TooFew { .. }), Some((_, sentence))) =
             (&bootstrap.obstacle, &bootstrap.refusal)

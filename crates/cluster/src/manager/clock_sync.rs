@@ -10,6 +10,9 @@
 //! 3. Members slew towards the majority of their system clocks. One wrong clock therefore has no
 //!    effect, and corrected clocks are followed.
 //!
+//! Before a bootstrap, the nodes that have met follow the majority of their system clocks too, so
+//! that the first node's clock does not become the cluster time.
+//!
 //! Rejected alternative: relative TTLs on links. Replicas would store different expiry times for
 //! one version.
 
@@ -67,6 +70,38 @@ impl ClusterManager {
         let ClockReading { time, system, .. } = self.clock_sync.own?;
         let is_sent = self.roster()?.link_version() >= CLOCK_LINK_VERSION && !self.is_joining();
         is_sent.then_some(NodeMessage::Clock { time, system })
+    }
+
+    /// The message that a node without a cluster sends before its status.
+    pub(super) fn system_clock_message(&self) -> Option<NodeMessage<'static>> {
+        let is_sent = self.roster().is_none() && self.common_link_version() >= CLOCK_LINK_VERSION;
+        self.clock_sync.own.filter(|_| is_sent).map(|own| NodeMessage::SystemClock(own.system))
+    }
+
+    /// Handles the system clock of `from`, which has no cluster.
+    pub(super) fn system_clock_received(&mut self, from: NodeKey, system: Instant) {
+        if let Some(own) = self.clock_sync.own
+            && self.roster().is_none()
+            && self.known.contains_key(&from)
+            && system.distance(own.system) <= self.settings.membership.clocks_differ_max
+        {
+            self.clock_sync
+                .origins
+                .insert(from, origin_millis(&own) + system.millis_after(own.time));
+        }
+    }
+
+    /// How far most system clocks of this node and the other live nodes are ahead of its time.
+    fn offset_before_bootstrap(&self) -> i64 {
+        let nodes = self.living().map(|it| it.identity.key).chain([self.identity().key]);
+        let skews = Vec::from_iter(nodes.filter_map(|node| self.clock_skew_millis(node)));
+        let count = skews.len();
+        majority_offset(skews, count)
+    }
+
+    /// Whether this node's time is too far ahead of most system clocks to become the cluster time.
+    pub(super) fn is_ahead_of_the_others(&self) -> bool {
+        self.living().next().is_some() && self.offset_before_bootstrap() < -SKEW_WARNING_MILLIS
     }
 
     /// How far the system clock of `node` is ahead of the cluster time, if that is known.
@@ -183,21 +218,22 @@ impl ClusterManager {
         });
     }
 
-    /// A node that hears no member has only its system clock.
+    /// A node that hears no member has only the system clocks.
     fn track_system_clock(&mut self, own: &ClockReading, effects: &mut Vec<ManagerEffect>) {
         if self.clock_sync.lead.is_some_and(|(_, heard)| own.uptime < heard + MEMBER_TIMEOUT) {
             return;
         }
-        let skew = own.skew_millis();
+        self.clock_sync.origins.retain(|node, _| self.known.contains_key(node));
+        let skew = self.offset_before_bootstrap();
         if skew > DEAD_BAND_MILLIS {
-            self.advance_clock(own.system, effects);
+            self.advance_clock(own.time.after(Duration::from_millis(skew.unsigned_abs())), effects);
         }
         if skew.abs() > DEAD_BAND_MILLIS {
             // The last comparison with a member no longer holds.
             self.clock_sync.lead.iter_mut().for_each(|(lead, _)| *lead = i64::MAX);
         }
         slow_down(if skew < -DEAD_BAND_MILLIS { -skew } else { 0 }, effects);
-        self.warn_of_skew(skew.min(0), effects, |skew| {
+        self.warn_of_skew(skew.max(own.skew_millis()).min(0), effects, |skew| {
             format!(
                 "the system clock is {skew} this node's time, which slows down until they agree: \
                  restart the node to apply the correction at once"

@@ -111,6 +111,7 @@ impl ClusterManager {
         let (settled, flushed) = (self.rebalancing.own_settled(), self.flushed);
         let hot = &self.hot_here.to_bytes();
         let (mut status, mut horizon) = (Vec::new(), Vec::new());
+        self.system_clock_message().iter().for_each(|message| message.write(&mut status));
         self.recollection().iter().for_each(|message| message.write(&mut status));
         NodeMessage::Status { stamp, epoch, settled, flushed, hot }.write(&mut status);
         self.clock_message().iter().for_each(|message| message.write(&mut status));

@@ -110,6 +110,8 @@ pub enum NodeMessage<'b> {
     /// Precedes the records of a range transfer: the newest version that the sending core has promised
     /// under earlier views. Link version 18 introduced it.
     PromiseFloor(Version),
+    /// The system clock of a node without a cluster. Link version 18 introduced it.
+    SystemClock(Instant),
     /// The sender has applied a [`NodeMessage::FlushRequest`].
     FlushReply {
         /// The ticket of the request.
@@ -251,6 +253,10 @@ impl<'b> NodeMessage<'b> {
                 flushed.write(out);
             }
             NodeMessage::Memory(pressure) => out.put(&[NODE_TAGS + 163, *pressure as u8]),
+            NodeMessage::SystemClock(time) => {
+                out.put_u8(NODE_TAGS + 154);
+                out.put_u64(time.as_millis());
+            }
             NodeMessage::PromiseFloor(version) => {
                 out.put_u8(NODE_TAGS + 153);
                 out.put_u64(version.0);
@@ -380,6 +386,7 @@ impl<'b> NodeMessage<'b> {
             }
             164 => NodeMessage::Usage(NodeUsage::read(&mut reader)?),
             152 => NodeMessage::Leave(LeaveMessage::read(&mut reader)?),
+            154 => NodeMessage::SystemClock(Instant::from_millis(reader.u64()?)),
             153 => NodeMessage::PromiseFloor(Version(reader.u64()?)),
             _ => return Err(CodecError::Unknown),
         };
