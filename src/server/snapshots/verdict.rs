@@ -55,7 +55,9 @@ impl Omission {
             Some(written) if written.max_each(limits(config)) != limits(config) => {
                 let DataLimits { memory_bytes, item_bytes, databases } = written;
                 let mebibytes = memory_bytes.div_ceil(1 << 20);
-                text += &format!(", which were {mebibytes}MiB, {item_bytes} and {databases}");
+                text += &format!(
+                    ", which were {mebibytes}MiB, {item_bytes} and {databases} when the data was written"
+                );
                 Cause::LowerLimits
             }
             Some(_) if is_eviction => return None,
