@@ -161,6 +161,11 @@ fn a_power_cut_right_after_a_graceful_stop_needs_only_a_forget() {
 }
 
 #[test]
+fn a_former_replica_keeps_its_records_for_a_node_that_returns_unsettled() {
+    run_seeds(531_946, 1, with_counters);
+}
+
+#[test]
 fn a_rollback_never_drops_the_last_copy_of_a_record() {
     // 29: a committed intent lay under an aborted one. 98, 160 and 320: two aborted intents had
     // replaced all copies. 112 and 161: the only other replica had restarted empty.

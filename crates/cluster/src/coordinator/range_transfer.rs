@@ -68,6 +68,8 @@ pub(super) struct RangeTransfers {
     synced_cores: BTreeMap<Peer, u64>,
     /// Where the search for records that this node no longer owns continues.
     sweep: Option<u64>,
+    /// The members that were dead when the sweep began, and so may not have copied their ranges.
+    unsettled: Vec<NodeKey>,
     /// When the latest view took effect. It may name members that gossip has not shown yet.
     view_since: Instant,
     /// This node is stopping with most others, which will return with their data.
@@ -153,6 +155,7 @@ impl RangeTransfers {
             rebalanced: 0,
             synced_cores: BTreeMap::new(),
             sweep: None,
+            unsettled: Vec::new(),
             view_since: Instant::default(),
             is_cluster_stopping: false,
         }
@@ -226,6 +229,8 @@ impl RangeTransfers {
         if own.is_some_and(RosterMember::is_replaced) {
             return;
         }
+        let is_dead = |it: &&RosterMember| !shared.topology.peers.is_alive(it.key, it.boot);
+        self.unsettled = view.roster().members().iter().filter(is_dead).map(|it| it.key).collect();
         self.sweep = Some(0);
         // A sweep goes on in every call; there is always one soon.
         shared.timers.set(Timer::Sweep, Some(Instant::default()));
@@ -404,6 +409,7 @@ impl RangeTransfers {
                 && view.ring().replicas(point).iter().all(|node| {
                     let member = view.member(*node);
                     topology.peers.is_alive(member.key, member.boot)
+                        && !self.unsettled.contains(&member.key)
                 });
             if theirs {
                 others.push((KeyBuf::from(scanned.key), scanned.record.version));

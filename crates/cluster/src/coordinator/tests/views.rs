@@ -87,3 +87,23 @@ fn a_hint_from_a_former_replica_is_confirmed_and_ignored() {
         assert_eq!(bench.store.read(key, NOW).is_some(), is_replica);
     }
 }
+
+#[test]
+fn a_sweep_spares_the_ranges_of_a_node_that_was_dead_when_it_began() {
+    for was_alive in [false, true] {
+        let mut bench = four();
+        let (view, me, other) = (bench.view.clone(), bench.me, bench.others[0]);
+        let is_elsewhere =
+            |key: &String| !view.holds(me, Boot(1), view.ring().point_of(key.as_bytes()));
+        let key = (0..).map(|number: u32| format!("key{number}")).find(is_elsewhere).expect("one");
+        let key = key.as_bytes().into();
+        bench.store.merge(key, &Record::live(Version::at(NOW), b"v", Deadline::NEVER), NOW);
+        bench.with(|coordinator, turn| {
+            coordinator.liveness(other, Boot(1), was_alive, turn);
+            coordinator.notice(ManagerNotice::Rebalanced(view.epoch()), turn);
+            coordinator.liveness(other, Boot(1), true, turn);
+            coordinator.tick(turn);
+        });
+        assert_eq!(bench.store.read(key, NOW).is_none(), was_alive);
+    }
+}
