@@ -166,6 +166,11 @@ fn a_former_replica_keeps_its_records_for_a_node_that_returns_unsettled() {
 }
 
 #[test]
+fn a_rival_bootstrap_copies_no_records_and_so_accepts_no_write() {
+    run_seeds(502_391, 1, with_lists);
+}
+
+#[test]
 fn a_rollback_never_drops_the_last_copy_of_a_record() {
     // 29: a committed intent lay under an aborted one. 98, 160 and 320: two aborted intents had
     // replaced all copies. 112 and 161: the only other replica had restarted empty.

@@ -50,9 +50,9 @@ impl RangeSource {
         let Some(placement) = &shared.topology.placement else { return };
         let incomplete = placement.transfers.iter().any(|transfer| transfer.epoch() < epoch);
         let Some(facts) = shared.topology.facts(from.node) else { return };
-        let is_outlived =
-            shared.topology.has_outlived(epoch, from.node, turn.store.tombstone_horizon());
-        if placement.view.epoch() < epoch || incomplete || is_outlived {
+        let is_served =
+            shared.topology.serves_transfer(epoch, from.node, turn.store.tombstone_horizon());
+        if placement.view.epoch() < epoch || incomplete || !is_served {
             return;
         }
         let is_exchange = shared.topology.restored_with(epoch, shared.topology.me).is_some()

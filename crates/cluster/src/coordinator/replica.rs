@@ -38,8 +38,11 @@ impl Coordinator {
                 }
             }
             Message::Fetch { epoch, .. }
-                if self.topology.has_outlived(epoch, from.node, turn.store.tombstone_horizon()) => {
-            }
+                if !self.topology.serves_transfer(
+                    epoch,
+                    from.node,
+                    turn.store.tombstone_horizon(),
+                ) => {}
             Message::Fetch { operation, epoch, key } => {
                 if self.view().is_none_or(|view| view.epoch() < epoch)
                     || self.grants.delay_transfer(Some(key), turn.now)

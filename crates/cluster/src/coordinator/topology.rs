@@ -143,6 +143,14 @@ impl Topology {
         self.restored_with(epoch, node).is_some_and(|since| since < horizon)
     }
 
+    /// Whether `node` may copy records from here for the roster of `epoch`. A node that is not on this
+    /// node's roster of that epoch has bootstrapped a rival cluster, which must not start to serve.
+    pub(super) fn serves_transfer(&self, epoch: u64, node: NodeKey, horizon: Instant) -> bool {
+        let view = self.history.iter().find(|view| view.epoch() == epoch);
+        view.is_none_or(|view| view.roster().member(node).is_some())
+            && !self.has_outlived(epoch, node, horizon)
+    }
+
     /// Whether this node alone holds the keys at `point`, and all of them have been copied.
     #[inline]
     pub(super) fn is_sole_replica(&self, point: Point) -> bool {
