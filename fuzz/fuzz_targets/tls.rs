@@ -12,7 +12,7 @@ use rustls::{ALL_VERSIONS, ClientConfig, ClientConnection};
 
 use ringlane_config::tls::{CertificateFiles, TlsConfig};
 use ringlane_tls::Tls;
-use ringlane_tls::layer::{Layer, ReceiveOutcome, Steps};
+use ringlane_io::layer::{Layer, ReceiveOutcome, Steps};
 
 const HELD_BYTES_MAX: usize = 64 << 10;
 

@@ -26,13 +26,13 @@ use super::sampler::Sampler;
 use super::transport::Transport;
 use ringlane_config::Config;
 use ringlane_engine::{BigKeysScan, Engine, Outbox, Progress, Session, Stop};
+use ringlane_io::loans;
 use ringlane_metrics::latency::{HandOver, StallCause, Stopwatch};
 use ringlane_metrics::stats::rates::OutcomeHistory;
 use ringlane_metrics::stats::{ConnectionCounters, ConnectionStats};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::{Context, Limits};
 use ringlane_pubsub::ChangedKeys;
-use ringlane_sys::loans;
 use ringlane_sys::net_ring::{SendBuffer, Token};
 use ringlane_types::time::Instant;
 

@@ -23,9 +23,9 @@ use ringlane_cluster::frame::Opener;
 use ringlane_cluster::handshake::LinkSession;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer};
+use ringlane_io::loans;
 use ringlane_metrics::latency::LatencyHistogram;
 use ringlane_metrics::stats::LinkCounters;
-use ringlane_sys::loans;
 use ringlane_sys::net_ring::{NetEvent, NetRing, SendBuffer, SendOutcome, Token};
 
 mod arriving;

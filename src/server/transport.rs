@@ -10,9 +10,9 @@
 use std::mem;
 
 use ringlane_config::TransportKind;
+use ringlane_io::layer::Layer;
 use ringlane_sys::net_ring::SendBuffer;
 use ringlane_tls::Tls;
-use ringlane_tls::layer::Layer;
 
 #[cfg(test)]
 mod scrambler;

@@ -74,7 +74,7 @@ const UNSAFE_ALLOWED: [&str; 19] = [
     "crates/sys/src/net_ring.rs",
     "crates/sys/src/net_ring/buffers.rs",
     "crates/sys/src/net_ring/queue.rs",
-    "crates/sys/src/net_ring/send_buffer.rs",
+    "crates/io/src/send_buffer.rs",
     "crates/sys/src/net_ring/tests.rs",
     "crates/sys/src/net_ring/tests/overflow.rs",
     "crates/sys/src/process.rs",

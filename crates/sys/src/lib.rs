@@ -10,7 +10,6 @@ mod direct_io;
 pub mod directory_lock;
 pub mod doorbell;
 pub mod host;
-pub mod loans;
 pub mod log_directory;
 pub mod mapping;
 pub mod net_ring;

@@ -34,34 +34,22 @@ mod buffers;
 mod event;
 mod in_flight;
 mod queue;
-mod send_buffer;
 mod user_data;
 
-use crate::loans::{self, Access};
 use buffers::BufferRing;
 pub use event::{NetEvent, Received};
-pub use in_flight::SendOutcome;
 use in_flight::{Continuation, InFlight, Key, Message, Sends};
 use queue::Queue;
 pub use queue::WaitLimit;
-pub use send_buffer::{Pinned, SendBuffer};
+use ringlane_io::loans::{self, Access};
+pub use ringlane_io::{Pinned, SEND_BYTES_MAX, SLOTS_MAX, SendBuffer, SendOutcome, Token};
 use user_data::{Kind, UserData};
 
 /// Group number of the provided buffers; a ring has one group.
 const BUFFER_GROUP: u16 = 0;
 
-/// Maximum number of slots: an operation's user data has 24 bits for it.
-pub const SLOTS_MAX: u32 = 1 << 24;
-
-/// Identifies the connection or listener of an operation. The upper bits distinguish the users of a
-/// reused slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Token {
-    /// Slot of the connection, below [`SLOTS_MAX`].
-    pub index: u32,
-    /// Counts the users of the slot; wraps.
-    pub generation: u32,
-}
+/// Maximum pieces of one send; the rest goes with the next.
+const SEND_PIECES_MAX: usize = 64;
 
 /// Sizes of a [`NetRing`].
 #[derive(Clone, Copy, Debug)]
@@ -97,10 +85,6 @@ pub struct NetRing {
     /// Completions that named no operation in flight.
     stale: u64,
 }
-
-/// Maximum bytes of one send. The kernel copies as many as fit into the socket buffer in one go,
-/// and the core does nothing else meanwhile.
-pub const SEND_BYTES_MAX: usize = 512 << 10;
 
 impl NetRing {
     /// A ring that is also woken by incrementing `wakeup`, an eventfd.
@@ -291,7 +275,9 @@ impl NetRing {
             (send.flags(FLAGS).build(), None)
         } else {
             let mut pieces = Vec::with_capacity(2 * output.pinned.parts().len() + 1);
-            output.pieces(offset, &mut pieces);
+            pieces.extend(output.window(offset, SEND_BYTES_MAX).take(SEND_PIECES_MAX).map(|it| {
+                libc::iovec { iov_base: it.as_ptr().cast_mut().cast(), iov_len: it.len() }
+            }));
             // SAFETY: all-zero bytes are a valid message header.
             let mut header: libc::msghdr = unsafe { std::mem::zeroed() };
             header.msg_iov = pieces.as_mut_ptr();
@@ -444,7 +430,7 @@ impl NetRing {
         let Some(InFlight { token, output, offset, .. }) = self.sends.remove(key) else {
             return false;
         };
-        let outcome = SendOutcome::of(result, offset, output.len());
+        let outcome = in_flight::send_outcome(result, offset, output.len());
         events.push(NetEvent::Sent { token, output, outcome });
         true
     }

@@ -16,8 +16,8 @@ use std::sync::mpsc::{self, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crate::loans;
 use crate::process;
+use ringlane_io::loans;
 use ringlane_shard::Shard;
 use ringlane_types::time::Instant;
 

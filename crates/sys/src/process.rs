@@ -8,6 +8,8 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::time::Duration;
 
+use ringlane_io::Moved;
+
 /// CPU time that the process has used, in user mode and in the kernel.
 pub fn cpu_times() -> (Duration, Duration) {
     // SAFETY: all-zero bytes are a valid rusage, and getrusage only writes into it.
@@ -36,15 +38,6 @@ pub fn thread_cpu_time() -> Duration {
     // SAFETY: the call only writes into `time`.
     unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
     Duration::new(time.tv_sec.max(0) as u64, time.tv_nsec as u32)
-}
-
-/// Progress of a TCP connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moved {
-    /// Bytes acknowledged by the peer.
-    pub acked: u64,
-    /// Bytes received.
-    pub received: u64,
 }
 
 /// Progress of a TCP connection: distinguishes a slow one from a stalled one while the kernel works

@@ -18,8 +18,8 @@ use rustls::{CommonState, HandshakeKind, ServerConfig};
 use super::certificate::{self, Expiry};
 use super::pem_files;
 use super::tickets::SharedTickets;
-use crate::layer::Established;
 use ringlane_config::tls::{ClientAuth, TlsConfig, TlsVersions, UserField};
+use ringlane_io::layer::Established;
 use ringlane_sys::secret_file;
 
 /// All that a handshake needs.

@@ -12,11 +12,11 @@
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use ringlane_config::tls::TlsConfig;
+use ringlane_io::layer::{Layer, LayerAcceptor, Reload};
 use ringlane_sys::secret_file::{Stamp, WATCH_PERIOD, stamp};
 
 mod acceptor;
 pub mod certificate;
-pub mod layer;
 pub mod pem_files;
 mod session;
 mod tickets;
@@ -41,10 +41,6 @@ struct State {
     /// The last one that has ended, and whether it succeeded.
     ended: (Reload, bool),
 }
-
-/// Names a request to read the files again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reload(u64);
 
 impl Tls {
     /// Reads and checks the files.
@@ -119,6 +115,24 @@ impl Tls {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("a panic ends the process")
+    }
+}
+
+impl LayerAcceptor for Tls {
+    fn accept(&self) -> Box<dyn Layer> {
+        Box::new(Tls::accept(self))
+    }
+
+    fn request_reload(&self) -> Reload {
+        Tls::request_reload(self)
+    }
+
+    fn has_succeeded(&self, reload: Reload) -> Option<bool> {
+        Tls::has_succeeded(self, reload)
+    }
+
+    fn expires_at(&self) -> u64 {
+        self.expiry().unix_seconds()
     }
 }
 

@@ -13,7 +13,7 @@ use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, EncryptError, WriteTraffic};
 
 use super::acceptor::Acceptor;
-use crate::layer::{Layer, LayerEvent, ReceiveOutcome, Steps};
+use ringlane_io::layer::{Layer, LayerEvent, ReceiveOutcome, Steps};
 
 #[cfg(test)]
 mod tests;

@@ -7,8 +7,8 @@ use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use glommio::net::TcpStream;
 
 use crate::server::executor::take_turns;
+use ringlane_io::layer::{Layer, LayerEvent, ReceiveOutcome, Steps};
 use ringlane_tls::TlsSession;
-use ringlane_tls::layer::{Layer, LayerEvent, ReceiveOutcome, Steps};
 
 /// A socket, and its TLS session if the port is encrypted.
 pub(super) struct AdminStream {

@@ -16,6 +16,7 @@ use crate::server::{process_stats, topology};
 use listings::{CONNECTIONS_AT_ONCE, Listed, Listing};
 use ringlane_cluster::version::Version;
 use ringlane_engine::{BigKeysReport, PrefixCounters, Transaction};
+use ringlane_io::layer::Reload;
 use ringlane_metrics::stats::keyspace::KeysTopic;
 use ringlane_metrics::stats::rates::OutcomeHistory;
 use ringlane_metrics::stats::{CoreStats, Snapshot, Topic};
@@ -29,7 +30,6 @@ use ringlane_protocol::{
 };
 use ringlane_shard::ReassignOutcome;
 use ringlane_sys::net_ring::Token;
-use ringlane_tls::Reload;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::key::Database;

@@ -11,7 +11,7 @@ use crate::server::connection::{Life, List};
 use crate::server::connection_memory::UNCOUNTED_BYTES;
 use crate::server::outbound::Outbound;
 use crate::server::transport::Transport;
-use ringlane_tls::layer::{Established, LayerEvent, ReceiveOutcome, Steps};
+use ringlane_io::layer::{Established, LayerEvent, ReceiveOutcome, Steps};
 use ringlane_types::log_limiter::LogKind;
 
 /// Capacity that the buffer for received bytes may retain.

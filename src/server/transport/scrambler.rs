@@ -6,7 +6,7 @@
 
 use std::mem;
 
-use ringlane_tls::layer::{Layer, ReceiveOutcome, Steps};
+use ringlane_io::layer::{Layer, ReceiveOutcome, Steps};
 
 const HELLO: u8 = 1;
 const DATA: u8 = 2;

@@ -12,7 +12,7 @@ use ringlane_harness::transcript::{Kind, Transcript};
 use super::scrambler::Scrambler;
 use crate::server::{StartedCores, host, listener, start_cores};
 use ringlane_config::{Config, TransportKind};
-use ringlane_tls::layer::{Layer, ReceiveOutcome, Steps};
+use ringlane_io::layer::{Layer, ReceiveOutcome, Steps};
 
 /// Longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -5,7 +5,8 @@ use std::os::fd::RawFd;
 
 use super::user_data::{INDEX_MAX, Kind, UserData};
 use super::{SendBuffer, Token};
-use crate::loans::{self, Access};
+use ringlane_io::loans::{self, Access};
+use ringlane_io::{Pinned, SendOutcome};
 
 /// A send that the kernel may be reading from.
 pub(super) struct InFlight {
@@ -36,8 +37,8 @@ pub(super) struct Key {
 fn lend(ring: RawFd, key: Key, output: &SendBuffer) {
     let SendBuffer { buffer, pinned } = output;
     loans::lend(ring, key.tag(), buffer.as_ptr(), buffer.len(), Access::Sole);
-    for part in pinned.parts() {
-        loans::lend(ring, key.tag(), part.start(), part.bytes, Access::Read);
+    for part in pinned.parts().iter().map(Pinned::as_slice) {
+        loans::lend(ring, key.tag(), part.as_ptr(), part.len(), Access::Read);
     }
 }
 
@@ -131,30 +132,17 @@ impl Continuation {
     }
 }
 
-/// How a send ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SendOutcome {
-    /// All of the output was sent.
-    Whole,
-    /// The output before this byte was sent; the rest is to be sent from there.
-    Rest(usize),
-    /// Nothing more can be sent; the error number.
-    Failed(i32),
-}
-
-impl SendOutcome {
-    /// Interprets `result`, the kernel's result of a send from byte `offset` of `bytes` bytes.
-    pub(super) fn of(result: i32, offset: usize, bytes: usize) -> Self {
-        match result {
-            // Interrupted, or the socket buffer was full, before this send transferred a byte. The
-            // bytes of earlier sends remain sent.
-            _ if result == -libc::EINTR || result == -libc::EAGAIN => Self::Rest(offset),
-            ..0 => Self::Failed(-result),
-            _ if offset + result as usize >= bytes => Self::Whole,
-            // Retrying would loop forever.
-            0 => Self::Failed(libc::EPIPE),
-            _ => Self::Rest(offset + result as usize),
-        }
+/// Interprets `result`, the kernel's result of a send from byte `offset` of `bytes` bytes.
+pub(super) fn send_outcome(result: i32, offset: usize, bytes: usize) -> SendOutcome {
+    match result {
+        // Interrupted, or the socket buffer was full, before this send transferred a byte. The
+        // bytes of earlier sends remain sent.
+        _ if result == -libc::EINTR || result == -libc::EAGAIN => SendOutcome::Rest(offset),
+        ..0 => SendOutcome::Failed(-result),
+        _ if offset + result as usize >= bytes => SendOutcome::Whole,
+        // Retrying would loop forever.
+        0 => SendOutcome::Failed(libc::EPIPE),
+        _ => SendOutcome::Rest(offset + result as usize),
     }
 }
 
@@ -212,7 +200,7 @@ mod tests {
             (-libc::ECANCELED, 0, Failed(libc::ECANCELED)),
             (0, 60, Failed(libc::EPIPE)),
         ] {
-            assert_eq!(SendOutcome::of(result, offset, 100), outcome, "{result} from {offset}");
+            assert_eq!(send_outcome(result, offset, 100), outcome, "{result} from {offset}");
         }
     }
 }

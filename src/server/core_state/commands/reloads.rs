@@ -5,10 +5,10 @@ use std::mem;
 
 use super::plan::CommandPlan;
 use crate::server::core_state::CoreState;
+use ringlane_io::layer::Reload;
 use ringlane_protocol::admin_command::AdminReply;
 use ringlane_protocol::encode_admin;
 use ringlane_sys::net_ring::Token;
-use ringlane_tls::Reload;
 
 impl CoreState {
     pub(super) fn plan_reload(&self) -> CommandPlan {

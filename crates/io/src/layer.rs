@@ -6,12 +6,28 @@
 //! connections. The other handshakes wait in order, and their connections are not read meanwhile.
 
 use std::fmt::Debug;
-use std::time::{Duration, Instant};
 
-/// Expensive steps of layers per turn, and for how long after the first one others begin: a signature takes
-/// from 20 µs to milliseconds, by the kind of its key.
+/// Expensive steps of layers per turn.
 const STEPS_PER_TURN: u32 = 8;
-const STEPS_TIME: Duration = Duration::from_micros(100);
+
+/// Creates the layers of a node's connections from certificates that can be reloaded.
+pub trait LayerAcceptor: Send + Sync {
+    /// The server's side of a new connection.
+    fn accept(&self) -> Box<dyn Layer>;
+
+    /// Has the certificates read again soon, changed or not.
+    fn request_reload(&self) -> Reload;
+
+    /// Whether the files could be used; `None` until they have been read.
+    fn has_succeeded(&self, reload: Reload) -> Option<bool>;
+
+    /// When the first certificate expires, in Unix seconds.
+    fn expires_at(&self) -> u64;
+}
+
+/// The number of a request to read the certificates again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reload(pub u64);
 
 /// Transforms a connection's bytes in both directions.
 pub trait Layer: Debug {
@@ -80,33 +96,31 @@ pub struct Established {
 }
 
 /// The expensive steps that a turn still has time for.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Steps {
     left: u32,
-    first: Option<Instant>,
 }
 
 impl Steps {
-    /// Those of a turn.
+    /// The steps of a whole turn.
     pub fn of_a_turn() -> Self {
         Self::at_most(STEPS_PER_TURN)
     }
 
-    /// No more than these.
+    /// No more than `left` steps.
     pub fn at_most(left: u32) -> Self {
-        Self { left, first: None }
+        Self { left }
     }
 
     /// Whether there are any.
     pub fn are_left(&self) -> bool {
-        self.left > 0 && self.first.is_none_or(|first| first.elapsed() < STEPS_TIME)
+        self.left > 0
     }
 
     /// Takes one, if any is left.
     pub fn take(&mut self) -> bool {
         let is_left = self.are_left();
         self.left -= u32::from(is_left);
-        self.first.get_or_insert_with(Instant::now);
         is_left
     }
 }

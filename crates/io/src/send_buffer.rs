@@ -7,7 +7,6 @@ use std::slice;
 
 use arrayvec::ArrayVec;
 
-use super::SEND_BYTES_MAX;
 use crate::loans;
 use ringlane_shard::{PinToken, Shard};
 use ringlane_types::request::ItemRef;
@@ -103,7 +102,7 @@ pub struct Pinned {
     /// The item, to be unpinned when the send is done.
     pub item: ItemRef,
     memory: NonNull<u8>,
-    pub(super) bytes: usize,
+    bytes: usize,
     hold: Hold,
 }
 
@@ -134,10 +133,15 @@ impl Pinned {
         Self { hold: Hold::Caller, ..Self::pending(at, item, part) }
     }
 
-    /// The start of its bytes.
-    pub(super) fn start(&self) -> *const u8 {
+    /// The bytes to send.
+    ///
+    /// # Panics
+    /// If the part has not been pinned.
+    pub fn as_slice(&self) -> &[u8] {
         assert!(!matches!(self.hold, Hold::Pending), "a value is pinned before it is sent");
-        self.memory.as_ptr()
+        // SAFETY: the part's token, or the caller of `Pinned::new`, keeps the bytes allocated and
+        // unchanged as long as the part exists.
+        unsafe { slice::from_raw_parts(self.memory.as_ptr(), self.bytes) }
     }
 
     /// Ends its pin after the send, or instead of one.
@@ -156,29 +160,6 @@ impl Pinned {
     }
 }
 
-/// A part of a buffer while it is being put together.
-struct Part<'b> {
-    slices: ArrayVec<&'b [u8], SLICES_MAX>,
-    /// Bytes before it.
-    skip: usize,
-    /// Remaining capacity in bytes.
-    left: usize,
-}
-
-impl<'b> Part<'b> {
-    fn add(&mut self, slice: &'b [u8]) {
-        let skipped = self.skip.min(slice.len());
-        self.skip -= skipped;
-        let taken = (slice.len() - skipped).min(self.left);
-        if taken > 0 && self.slices.try_push(&slice[skipped..skipped + taken]).is_ok() {
-            self.left -= taken;
-        } else if taken > 0 {
-            // What follows must not overtake it.
-            self.left = 0;
-        }
-    }
-}
-
 impl SendBuffer {
     /// Length of everything in bytes.
     pub fn len(&self) -> usize {
@@ -192,48 +173,28 @@ impl SendBuffer {
 
     /// At most `bytes_max` bytes from byte `offset` on, in order, as far as they are in a few slices.
     pub fn slices(&self, offset: usize, bytes_max: usize) -> ArrayVec<&[u8], SLICES_MAX> {
-        let mut part = Part { slices: ArrayVec::new(), skip: offset, left: bytes_max };
-        let mut at = 0;
-        for pinned in self.pinned.parts() {
-            part.add(&self.buffer[at..pinned.at]);
-            // SAFETY: the part's token, or the caller of `Pinned::new`, keeps the bytes allocated and
-            // unchanged as long as this buffer has the part.
-            part.add(unsafe { slice::from_raw_parts(pinned.start(), pinned.bytes) });
-            at = pinned.at;
-        }
-        part.add(&self.buffer[at..]);
-        part.slices
+        self.window(offset, bytes_max).take(SLICES_MAX).collect()
     }
 
-    /// The pieces in order, from byte `offset` on, up to the limit of one send.
-    pub(super) fn pieces(&self, offset: usize, pieces: &mut Vec<libc::iovec>) {
-        let mut skip = offset;
-        let mut left = SEND_BYTES_MAX;
-        let mut add = |base: *const u8, bytes: usize| {
-            let skipped = skip.min(bytes);
-            skip -= skipped;
-            let taken = (bytes - skipped).min(left);
-            if taken > 0 && pieces.len() < SEND_PIECES_MAX {
-                left -= taken;
-                // In bounds: `skipped` is below `bytes`.
-                let base = base.wrapping_add(skipped).cast_mut().cast();
-                pieces.push(libc::iovec { iov_base: base, iov_len: taken });
-            }
-        };
-        let mut at = 0;
-        for pinned in self.pinned.parts() {
-            add(self.buffer[at..].as_ptr(), pinned.at - at);
-            add(pinned.start(), pinned.bytes);
-            at = pinned.at;
-        }
-        add(self.buffer[at..].as_ptr(), self.buffer.len() - at);
+    /// At most `bytes_max` bytes from byte `offset` on, as slices that are not empty.
+    pub fn window(&self, offset: usize, bytes_max: usize) -> impl Iterator<Item = &[u8]> {
+        let (parts, mut at) = (self.pinned.parts(), 0);
+        let pairs = parts.iter().flat_map(move |part| {
+            [&self.buffer[std::mem::replace(&mut at, part.at)..part.at], part.as_slice()]
+        });
+        let tail = &self.buffer[parts.last().map_or(0, |part| part.at)..];
+        let (mut skip, mut left) = (offset, bytes_max);
+        pairs.chain([tail]).filter_map(move |slice| {
+            let skipped = skip.min(slice.len());
+            let taken = (slice.len() - skipped).min(left);
+            (skip, left) = (skip - skipped, left - taken);
+            (taken > 0).then(|| &slice[skipped..skipped + taken])
+        })
     }
 }
 
 /// Maximum slices given at once.
 const SLICES_MAX: usize = 16;
-/// Maximum pieces of one send; the rest goes with the next.
-const SEND_PIECES_MAX: usize = 64;
 
 #[cfg(test)]
 mod tests {
