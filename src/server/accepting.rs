@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use log::Level;
 
-use super::core_state::CoreState;
 use super::listener::Listener;
+use super::node::Node;
 use ringlane_config::{ListenerKind, ListenerReach};
 use ringlane_sys::net_ring::NetRing;
 use ringlane_types::log_limiter::LogKind;
@@ -49,16 +49,16 @@ impl Acceptors {
         listener: u32,
         error: Option<io::Error>,
         net: &mut NetRing,
-        core: &CoreState,
+        node: &Node,
     ) {
         if let Some(error) = error.filter(lasts) {
-            core.node.log(
+            node.log(
                 Level::Warn,
                 LogKind::Accept,
                 listener,
                 format_args!("pausing before accepting more connections: {error}"),
             );
-            self.paused_at = core.now;
+            self.paused_at = node.clock.now();
             return self.paused.push(listener);
         }
         net.accept(self.listeners[listener as usize].fd(), listener);

@@ -148,7 +148,7 @@ impl Admin {
         self.admit(socket.clone());
         let _ = stream.set_nodelay(true);
         let is_encrypted = self.node.config.tls.as_ref().is_some_and(|tls| tls.on_admin_port);
-        let tls = self.node.tls.as_ref().filter(|_| is_encrypted).map(Tls::accept);
+        let tls = self.node.tls.as_deref().filter(|_| is_encrypted).map(Tls::accept);
         let mut stream = AdminStream { socket: stream, tls, names: Vec::new() };
         self.requests(&mut stream, &socket).await;
         within(PATIENCE, stream.finish()).await;

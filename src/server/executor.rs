@@ -36,6 +36,18 @@ pub(super) async fn take_turns() {
     }
 }
 
+/// A waker that unparks `thread`.
+pub(super) fn thread_waker(thread: std::thread::Thread) -> std::task::Waker {
+    struct Unparker(std::thread::Thread);
+
+    impl std::task::Wake for Unparker {
+        fn wake(self: std::sync::Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    std::sync::Arc::new(Unparker(thread)).into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,9 +11,10 @@ use std::sync::atomic::{AtomicBool, fence};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use super::executor::thread_waker;
 use super::node::Node;
-use super::shared_journal::{POISON, SharedJournal};
 use ringlane_config::Fsync;
+use ringlane_core::shared_journal::{POISON, SharedJournal};
 use ringlane_journal::{JournalDisk, JournalIntake, JournalRecovery, JournalWriter, SegmentOrigin};
 use ringlane_sys::log_directory::JournalDirectory;
 use ringlane_sys::random::random_seed;
@@ -186,7 +187,7 @@ impl JournalHandle {
     }
 
     fn run(&self) {
-        self.shared.writer.get_or_init(std::thread::current);
+        self.shared.writer.get_or_init(|| thread_waker(std::thread::current()));
         let (mut is_holding, mut whole_at) = (false, Instant::now());
         // Endlessly overlapping transactions would keep all writes from becoming durable, and
         // replies from being sent.

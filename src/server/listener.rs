@@ -7,27 +7,19 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, RawFd};
 
-use socket2::{Domain, Protocol, SockAddr, Socket, Type};
+use socket2::{Domain, Protocol, Socket, Type};
 
 use super::owned_path::OwnedPath;
 use super::unix_socket;
 use ringlane_config::listener::ListenAddress;
-use ringlane_config::{Config, ListenerKind, ListenerReach, TransportKind};
-use ringlane_protocol::Protocols;
+use ringlane_config::{Config, ListenerKind, ListenerReach};
+use ringlane_metrics::stats::{ConnectionState, ConnectionStats};
 
 /// Bytes that the kernel may hold for a client beyond those that are on their way. Without a limit it
 /// takes megabytes for one that reads nothing, and copying and freeing them takes milliseconds.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
-
-/// Sent to a connection beyond the limit before it is closed.
-const TOO_MANY: &[u8] = b"ERROR Too many open connections\r\n";
-/// The same in Redis' protocol.
-const TOO_MANY_FOR_REDIS: &[u8] = b"-ERR max number of clients reached\r\n";
-/// The same in HTTP.
-const TOO_MANY_FOR_HTTP: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n\
-    Content-Length: 26\r\n\r\ntoo many open connections\n";
 
 /// A listening socket of one core.
 #[derive(Debug)]
@@ -49,9 +41,16 @@ impl Listener {
         self.socket.as_raw_fd()
     }
 
-    /// The address it listens on.
-    pub(super) fn address(&self) -> io::Result<SockAddr> {
-        self.socket.local_addr()
+    /// The listener as `stats conns` shows it.
+    pub(super) fn stats(&self) -> ConnectionStats {
+        let address = self.socket.local_addr().expect("a listener has an address");
+        ConnectionStats {
+            id: self.fd() as u64,
+            address: super::linux::address(address),
+            listen_address: None,
+            state: ConnectionState::Listening,
+            idle_seconds: 0,
+        }
     }
 }
 
@@ -96,18 +95,4 @@ fn tcp(address: SocketAddr, backlog: u32) -> io::Result<Socket> {
     socket.bind(&address.into())?;
     socket.listen(backlog as i32)?;
     Ok(socket)
-}
-
-/// Sends the refusal to a connection beyond the limit; dropping the socket closes it. Where a layer is
-/// expected, nothing.
-pub(super) fn refuse(socket: &OwnedFd, kind: ListenerKind) {
-    if kind.transport != TransportKind::Plain {
-        return;
-    }
-    let words = match kind.protocols {
-        Protocols::All => TOO_MANY,
-        Protocols::Redis => TOO_MANY_FOR_REDIS,
-        Protocols::Http => TOO_MANY_FOR_HTTP,
-    };
-    let _ = socket2::SockRef::from(socket).send_with_flags(words, libc::MSG_DONTWAIT);
 }

@@ -12,12 +12,8 @@ use std::sync::mpsc;
 
 use glommio::{ExecutorJoinHandle, GlommioError, Placement};
 
-use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
-use ringlane_cluster::identity::NodeKey;
 use ringlane_config::{Config, LogFormat};
-use ringlane_engine::PrefixCounters;
-use ringlane_engine::{Engine, EngineConfig, HotKeySampler, LoadingState, ScriptHost};
-use ringlane_pubsub::PubSub;
+use ringlane_engine::{LoadingState, ScriptHost};
 use ringlane_sys::prefault::{self, PrefaultSender, Prefaulter};
 use ringlane_sys::process;
 use ringlane_sys::random::{draw_secret, random_seed};
@@ -25,59 +21,40 @@ use ringlane_types::hash::HashSecret;
 
 mod accepting;
 mod admin;
-mod audit;
-mod clock;
 mod cluster;
-mod connection;
-mod connection_memory;
-mod connection_table;
 mod control_executor;
 mod control_mesh;
-pub mod core_message;
-mod core_state;
-mod eof_probe;
 mod executor;
-mod full_disk;
 mod glommio_fd;
-mod held_sends;
 mod journal;
-mod links;
+#[cfg(test)]
+mod layer_tests;
+mod linux;
 mod listener;
 pub mod log_writer;
 pub mod mesh;
 mod node;
-mod outbound;
 mod owned_path;
-mod pending;
 mod pid_file;
 mod pinning;
-mod poll_policy;
 pub mod preflight;
 mod process_stats;
 #[doc(hidden)]
 pub mod program;
-pub mod quota;
-mod ready_lists;
 mod recovered;
 mod reloading;
-mod sampler;
 #[cfg(test)]
 mod scratch;
 mod scripts;
-mod sending;
-mod shared_journal;
-mod shared_snapshots;
 pub mod signals;
 pub mod snapshots;
 mod stored_data;
-mod topology;
-mod transport;
 mod unix_socket;
 mod wakeup_coalescing;
 mod warm;
-mod watchers;
 mod worker;
 
+pub use ringlane_core::{core_message, quota};
 pub use ringlane_sys::{doorbell, host, net_ring};
 
 /// Files that hold secrets.
@@ -352,59 +329,6 @@ struct CoreParts {
     prefault_sender: PrefaultSender,
 }
 
-/// The engine of core `core`.
-fn new_engine(node: &Node, core: usize, hash_seed: u64, hash_secret: Rc<HashSecret>) -> Engine {
-    let config = &node.config;
-    let mut engine = Engine::new(EngineConfig {
-        core: core as u32,
-        core_count: config.core_count() as u32,
-        hash_seed,
-        hash_secret: hash_secret.clone(),
-        shard: config.shard(),
-        default_ttl: config.default_ttl,
-        pipeline_requests_max: config.queues.pipeline_depth_max as usize,
-        pipeline_bytes_max: config.queues.pipeline_bytes_max as usize,
-    });
-    if let Some(bytes) = config.core_memory_bytes_max() {
-        engine.shard.make_space_for(bytes);
-    }
-    engine.pubsub = PubSub::new(config.pubsub());
-    engine.pubsub.set_change_channel(config.notifications.change_channel.as_deref());
-    engine.shard.put_off_long_calls();
-    engine.pin_databases(config.pinned_databases);
-    if config.journal.is_some() {
-        engine.shard.expect_replay();
-    }
-    if config.auth_file.is_some() {
-        engine.check_rights();
-    }
-    if !config.permissions.flush {
-        engine.forbid_flushes();
-    }
-    engine.response_hooks.hides_cas = !config.permissions.cas;
-    engine.response_hooks.prefixes = config.prefix_delimiter.map(|delimiter| {
-        let mut prefixes = PrefixCounters::new(delimiter);
-        prefixes.switch(true);
-        prefixes
-    });
-    if let Some(cluster) = &config.cluster {
-        engine.asked_keys = HotKeySampler::new(cluster.hot_keys.window, &hash_secret);
-        engine.splits_transactions = cluster.split_transactions;
-        let settings = CoordinatorSettings {
-            transaction_bytes_max: cluster.transaction_bytes_max(config.item_bytes_max),
-            reply_bytes_max: cluster.effect_bytes_max(config.item_bytes_max),
-            effect_bytes_max: cluster.effect_bytes_max(config.item_bytes_max),
-            ..cluster.coordinator(core, config.core_count(), hash_secret)
-        };
-        let me = NodeKey::of(&cluster.node_id);
-        let coordinator = Coordinator::new(me, node.boot, settings);
-        let tombstone_bytes =
-            cluster.core_tombstone_bytes(config.memory_bytes, config.core_count());
-        engine.join_cluster(coordinator, &cluster.retention(), tombstone_bytes);
-    }
-    engine
-}
-
 fn run_core(
     parts: CoreParts,
     mut snapshots: Option<CoreSnapshots>,
@@ -416,7 +340,7 @@ fn run_core(
     let config = &node.config;
     // First, so that the shard's memory comes from the NUMA node of its CPU.
     let pin = pinning::apply(config.pinning, config.cpus[core]);
-    let mut engine = new_engine(&node, core, hash_seed, Rc::new(hash_secret));
+    let mut engine = ringlane_core::setup::engine(&node, core, hash_seed, Rc::new(hash_secret));
     scripts.into_iter().for_each(|host| engine.allow_scripts(host));
     memory.iter_mut().for_each(|memory| memory.move_in(&mut engine, &node));
     let allowed = engine.shard.allowed_bytes();
@@ -525,7 +449,7 @@ fn announce(node: &Node) {
         config.memory_bytes >> 20,
         console.unwrap_or_default()
     );
-    match node.tls.as_ref().map(Tls::expiry) {
+    match node.tls.as_deref().map(Tls::expiry) {
         Some(at) if at.has_passed() => {
             log::error!(kind = "certificates"; "a TLS certificate expired at {at}: renew it")
         }

@@ -1,133 +1,34 @@
-//! State shared by the cores of one node: settings, the clock, doorbells and a few counters.
-//!
-//! Nothing here is on the request path. Each counter has one writer, the core it belongs to, except
-//! those touched once per connection.
+//! The state that the threads of a node share: that of the cores, and what only the shell uses.
 
-use std::fmt;
-use std::hash::Hash;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
-use std::time::Duration;
+use std::ops::Deref;
+use std::sync::Arc;
 
-use log::kv::Value;
-
-use super::audit::{AuditEvent, AuditLog};
-use super::clock::Clock;
-use super::quota::Quotas;
+use super::linux::Linux;
 use super::recovered::Recovered;
-use super::shared_journal::SharedJournal;
-use super::shared_snapshots::SharedSnapshots;
+use super::scripts;
 use super::stored_data::StoredData;
-use super::watchers::Watchers;
-use ringlane_cluster::identity::Boot;
-use ringlane_config::{Config, ListenerKind, LogLevel};
+use ringlane_config::Config;
+use ringlane_core::{NodeParts, SharedNode};
 use ringlane_engine::Engine;
-use ringlane_metrics::latency::{SlowLog, StallHistory};
-use ringlane_metrics::stats::ClusterView;
-use ringlane_metrics::stats::persistence::SnapshotStatus;
-use ringlane_metrics::stats::slot_map::SlotMap;
-use ringlane_protocol::Protocols;
-use ringlane_protocol::admin_command::MemcachedKnobs;
+use ringlane_io::layer::LayerAcceptor;
 use ringlane_sys::doorbell::Doorbell;
 use ringlane_tls::Tls;
-use ringlane_types::key_event::KeyspaceEvents;
-use ringlane_types::log_limiter::{LogKind, LogLimiter};
-use ringlane_types::time::Instant;
-use ringlane_types::users::{LoginRefusal, Logins};
-
-mod settings;
 
 /// A node's shared state.
 pub struct Node {
-    /// The settings at the start. Those that can change are read from [`Node::settings`].
-    pub config: Config,
-    settings: Mutex<Arc<Config>>,
-    /// Counts their changes.
-    settings_news: AtomicU64,
-    /// File descriptors that it needs besides those of connections.
-    other_files: u64,
-    /// The time.
-    pub clock: Clock,
-    /// Identifies this start of the process to the other nodes of a cluster.
-    pub boot: Boot,
+    /// The part that the cores use.
+    pub(super) state: Arc<SharedNode>,
     /// Wakes each core; the last one, the control executor.
     pub doorbells: Arc<[Doorbell]>,
     /// The certificates, if any port is encrypted.
-    pub tls: Option<Tls>,
-    /// Its snapshots, if it takes any.
-    pub(super) snapshots: Option<SharedSnapshots>,
-    /// In a cluster, where the data comes from that it has loaded.
+    pub tls: Option<Arc<Tls>>,
+    /// In a cluster, the recovery metadata of the loaded data.
     pub(super) recovered: Recovered,
-    /// The stored data that it could not use.
+    /// The stored data that the node could not use.
     pub(super) stored: StoredData,
-    /// The node's write-ahead log, if it has one.
-    pub(super) journal: Option<Arc<SharedJournal>>,
-    /// Its scripts and functions, if it runs any.
-    pub(super) scripts: Option<Arc<ringlane_scripts::Scripts>>,
-    /// Statistics of each core.
-    pub cores: Box<[CoreLoad]>,
-    /// Open connections of all cores.
-    pub connections: AtomicU32,
-    /// Those of them that are to the Redis port, if these have a limit.
-    redis_connections: AtomicU32,
-    /// What addresses and users with limits have in use.
-    pub(super) quotas: Quotas,
-    /// The clients of `watch` and MONITOR.
-    pub(super) watchers: Watchers,
-    knobs: Mutex<MemcachedKnobs>,
-    log_limiter: Mutex<LogLimiter>,
-    /// The users that may log in; `None` if no login is required.
-    logins: Option<Mutex<Logins>>,
-    /// Wakes the thread that verifies passwords.
-    pub verification_wanted: Condvar,
-    /// Counts changes of users and verified passwords.
-    user_news: AtomicU64,
-    audit: Mutex<AuditLog>,
-    /// Copied on write while it has a reader, so that no core waits for a reader.
-    slow_log: Mutex<Arc<SlowLog>>,
-    /// Its threshold, which every turn reads.
-    slow_micros: AtomicU64,
-    stalls: Mutex<StallHistory>,
-    /// The members of the cluster, as last published by the control executor.
-    members: Mutex<Option<Arc<ClusterView>>>,
-    /// The slot map of the members, for Redis Cluster clients.
-    slot_map: Mutex<Option<Arc<SlotMap>>>,
-    verbosity: AtomicU32,
-    /// Wrong logins and refused requests on the admin port that no core has counted yet.
-    pub(super) admin_auth_errors: AtomicU64,
-    pub(super) admin_denials: AtomicU64,
-    /// The bits of [`KeyspaceEvents`].
-    keyspace_events: AtomicU16,
-    flushed_at_millis: AtomicU64,
-    leaving: AtomicBool,
-    draining: AtomicBool,
-    hurried: AtomicBool,
-    stopping: AtomicBool,
-    stopping_since_millis: AtomicU64,
-    /// The cores keep running, even without clients, until other nodes have been notified that this
-    /// node stops.
-    owes_goodbye: AtomicBool,
-    ended: AtomicBool,
-    superseded_by: OnceLock<SocketAddr>,
-}
-
-/// Statistics of one core, on separate cache lines.
-#[derive(Default)]
-#[repr(align(128))]
-pub struct CoreLoad {
-    /// Open connections, including those being handed to this core.
-    pub connections: AtomicU32,
-    /// Changes of its items, as of its last heartbeat.
-    pub changes: AtomicU64,
 }
 
 impl Node {
-    /// The scripts and functions that it knows.
-    pub(super) fn script_counts(&self) -> ringlane_scripts::ScriptCounts {
-        self.scripts.as_ref().map(|scripts| scripts.counts()).unwrap_or_default()
-    }
-
     /// The shared state of a node that is about to start.
     pub fn new(
         config: Config,
@@ -135,394 +36,35 @@ impl Node {
         tls: Option<Tls>,
         other_files: u64,
     ) -> Self {
-        let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
-        let verbosity = AtomicU32::new(config.verbosity.into());
-        let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
-        let detail = config.prefix_delimiter.is_some();
-        let clock = Clock::start();
-        let users = config.auth_file.as_ref().map(|file| file.users.clone());
-        Self {
-            logins: users.map(|users| Mutex::new(Logins::new(users))),
-            verification_wanted: Condvar::new(),
-            snapshots: config.snapshots.as_ref().map(|_| SharedSnapshots::new()),
-            recovered: Recovered::default(),
-            stored: StoredData::default(),
-            scripts: super::scripts::of(&config, clock.unix_micros()),
-            journal: config
-                .journal
-                .as_ref()
-                .map(|it| Arc::new(SharedJournal::new(it, config.core_count()))),
-            user_news: AtomicU64::new(0),
-            audit: Mutex::default(),
-            stalls: Mutex::default(),
-            slow_log: Mutex::new(Arc::new(SlowLog::new(config.slow_log))),
-            slow_micros: AtomicU64::new(config.slow_log.least_micros()),
-            settings: Mutex::new(Arc::new(settings::without_users(&config))),
-            settings_news: AtomicU64::new(0),
-            other_files,
-            config,
-            boot: Boot(clock.now().as_millis()),
-            clock,
-            doorbells,
-            tls,
-            cores,
-            connections: AtomicU32::new(0),
-            redis_connections: AtomicU32::new(0),
-            quotas: Quotas::default(),
-            watchers: Watchers::default(),
-            knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),
-            log_limiter: Mutex::new(LogLimiter::new()),
-            members: Mutex::new(None),
-            slot_map: Mutex::new(None),
-            verbosity,
-            admin_auth_errors: AtomicU64::new(0),
-            admin_denials: AtomicU64::new(0),
-            keyspace_events,
-            flushed_at_millis: AtomicU64::new(0),
-            leaving: AtomicBool::new(false),
-            draining: AtomicBool::new(false),
-            hurried: AtomicBool::new(false),
-            stopping: AtomicBool::new(false),
-            stopping_since_millis: AtomicU64::new(0),
-            owes_goodbye: AtomicBool::new(false),
-            ended: AtomicBool::new(false),
-            superseded_by: OnceLock::new(),
-        }
+        let (host, tls) = (Linux::host(doorbells.clone()), tls.map(Arc::new));
+        let layers = tls.clone().map(|tls| tls as Arc<dyn LayerAcceptor>);
+        // The unit tests run nodes without certificates, where the scrambler replaces TLS.
+        #[cfg(test)]
+        let layers = layers.or_else(|| Some(Arc::new(super::layer_tests::Scramblers)));
+        let scripts = scripts::of(&config, host.system_time().as_micros() as u64);
+        let state = SharedNode::new(config, NodeParts { host, layers, scripts, other_files });
+        let (recovered, stored) = Default::default();
+        Self { state: Arc::new(state), doorbells, tls, recovered, stored }
     }
 
-    /// A core has loaded all that it will. After the last one the node may join its cluster, if it has one.
+    /// Records that a core has loaded all its data. After the last core the node may join its cluster.
     pub(super) fn end_loading(&self, engine: &mut Engine) {
         if self.config.cluster.is_some() {
             self.recovered.finish(engine, self.clock.now());
-            self.control_bell().ring();
+            self.wake_control();
         }
     }
 
-    /// Wakes the control executor.
+    /// The doorbell of the control executor.
     pub fn control_bell(&self) -> &Doorbell {
         self.doorbells.last().expect("one for each executor")
     }
-
-    /// Counts a new connection to a listener of this kind; false at the limit.
-    pub fn admit(&self, kind: ListenerKind) -> bool {
-        let is_counted = counts(&self.connections, self.settings().connections_max);
-        if is_counted
-            && kind.protocols == Protocols::Redis
-            && let Some(max) = self.config.redis_connections_max
-            && !counts(&self.redis_connections, max)
-        {
-            self.connections.fetch_sub(1, Ordering::Relaxed);
-            return false;
-        }
-        is_counted
-    }
-
-    /// Counts a closed connection to a listener of this kind.
-    pub fn dismiss(&self, kind: ListenerKind) {
-        self.connections.fetch_sub(1, Ordering::Relaxed);
-        if kind.protocols == Protocols::Redis && self.config.redis_connections_max.is_some() {
-            self.redis_connections.fetch_sub(1, Ordering::Relaxed);
-        }
-    }
-
-    /// The core with the fewest connections; `here` on a tie.
-    pub fn least_loaded_core(&self, here: usize) -> usize {
-        let load = |core: usize| self.cores[core].connections.load(Ordering::Relaxed);
-        (0..self.cores.len()).min_by_key(|&core| (load(core), core != here)).unwrap_or(here)
-    }
-
-    /// Logs a line that remote parties can trigger, about `source`, unless there were too many
-    /// alike.
-    pub fn log(
-        &self,
-        level: log::Level,
-        kind: LogKind,
-        source: impl Hash,
-        line: fmt::Arguments<'_>,
-    ) {
-        self.log_fields(level, (kind, source), &[], line);
-    }
-
-    /// The same with fields for programs, whose names stay as they are. None may have a key or a value.
-    pub fn log_fields(
-        &self,
-        level: log::Level,
-        (kind, source): (LogKind, impl Hash),
-        fields: &[(&str, &dyn fmt::Display)],
-        line: fmt::Arguments<'_>,
-    ) {
-        let now = self.clock.now();
-        // A line below the log level does not count against the rate limit.
-        if log::log_enabled!(level) && self.log_limiter().admits(kind, source, now) {
-            let fields =
-                fields.iter().map(|(name, value)| (*name, Value::from_dyn_display(*value)));
-            let fields: Vec<_> = fields.chain([("kind", kind.name().into())]).collect();
-            let (fields, mut record) = (fields.as_slice(), log::Record::builder());
-            record.level(level).target(module_path!()).key_values(&fields).args(line);
-            log::logger().log(&record.build());
-        }
-    }
-
-    /// Logs how many lines were suppressed. Call it periodically.
-    pub fn log_withheld(&self) {
-        let now = self.clock.now();
-        self.log_limiter().summaries(now, |kind, count| {
-            log::warn!(kind = "suppressed", about = kind.name(), count; "suppressed {count} more log lines about {}", kind.what());
-        });
-    }
-
-    fn log_limiter(&self) -> MutexGuard<'_, LogLimiter> {
-        self.log_limiter.lock().expect("a panic ends the process")
-    }
-
-    /// The users that may log in; `None` if no login is required.
-    pub fn logins(&self) -> Option<MutexGuard<'_, Logins>> {
-        self.logins.as_ref().map(|logins| logins.lock().expect("a panic ends the process"))
-    }
-
-    /// Notifies all cores that users have changed, or a password has been verified.
-    pub fn announce_user_news(&self) {
-        self.user_news.fetch_add(1, Ordering::SeqCst);
-        self.doorbells.iter().for_each(Doorbell::ring);
-    }
-
-    /// How often that was.
-    #[inline]
-    pub fn user_news(&self) -> u64 {
-        self.user_news.load(Ordering::Acquire)
-    }
-
-    /// The latest refusals of logins and commands.
-    pub(super) fn audit(&self) -> MutexGuard<'_, AuditLog> {
-        self.audit.lock().expect("a panic ends the process")
-    }
-
-    /// The latest stalls of all cores.
-    pub(super) fn stalls(&self) -> MutexGuard<'_, StallHistory> {
-        self.stalls.lock().expect("a panic ends the process")
-    }
-
-    /// The slow log as it is now.
-    pub fn slow_log(&self) -> Arc<SlowLog> {
-        self.slow_log.lock().expect("a panic ends the process").clone()
-    }
-
-    /// Changes the slow log or its settings.
-    pub fn change_slow_log(&self, change: impl FnOnce(&mut SlowLog)) {
-        let mut slow_log = self.slow_log.lock().expect("a panic ends the process");
-        change(Arc::make_mut(&mut slow_log));
-        let least = slow_log.config().least_micros();
-        // A store would take the line from all cores for each entry.
-        if least != self.slow_micros() {
-            self.slow_micros.store(least, Ordering::Relaxed);
-        }
-    }
-
-    /// The least time of a slow call now, in microseconds.
-    #[inline]
-    pub fn slow_micros(&self) -> u64 {
-        self.slow_micros.load(Ordering::Relaxed)
-    }
-
-    /// Logs and audits a login that was refused; `source` is `None` for the unix socket.
-    pub(super) fn record_refused_login(
-        &self,
-        name: &[u8],
-        source: Option<IpAddr>,
-        why: LoginRefusal,
-    ) {
-        // Only the name of an existing user is recorded: a client may have sent its password as the
-        // name.
-        let is_known = self.logins().is_some_and(|it| it.users().named(name).is_some());
-        let user = if is_known { name.into() } else { Box::default() };
-        self.audit().record(
-            AuditEvent { reason: "auth", command: "AUTH", user },
-            1,
-            self.clock.now(),
-        );
-        let whence = source.map_or("the unix socket".to_owned(), |source| source.to_string());
-        let line = format_args!("refused a login from {whence}: {}", why.sentence());
-        self.log_fields(log::Level::Warn, (LogKind::Login, source), &[("client", &whence)], line);
-    }
-
-    /// The state of its snapshots, if it takes any.
-    pub fn snapshot_status(&self) -> Option<SnapshotStatus> {
-        let journal = self.journal.as_deref().map(SharedJournal::status);
-        Some(SnapshotStatus { journal, ..self.snapshots.as_ref()?.status() })
-    }
-
-    /// When the first of its TLS certificates expires, in Unix seconds.
-    pub fn certificate_expiry(&self) -> Option<u64> {
-        self.tls.as_ref().map(|tls| tls.expiry().unix_seconds())
-    }
-
-    /// Values of memcached's knobs.
-    pub fn knobs(&self) -> MutexGuard<'_, MemcachedKnobs> {
-        self.knobs.lock().expect("a panic ends the process")
-    }
-
-    /// The members of the cluster; `None` on a standalone node.
-    pub fn members(&self) -> Option<Arc<ClusterView>> {
-        self.members.lock().expect("a panic ends the process").clone()
-    }
-
-    /// The slot map for Redis Cluster clients; `None` without a cluster, or without such clients.
-    pub fn slot_map(&self) -> Option<Arc<SlotMap>> {
-        self.slot_map.lock().expect("a panic ends the process").clone()
-    }
-
-    /// Publishes the current members.
-    pub fn set_members(&self, view: ClusterView, slot_map: Option<Arc<SlotMap>>) {
-        *self.slot_map.lock().expect("a panic ends the process") = slot_map;
-        *self.members.lock().expect("a panic ends the process") = Some(Arc::new(view));
-    }
-
-    /// Log verbosity as memcached counts it.
-    pub fn verbosity(&self) -> u32 {
-        self.verbosity.load(Ordering::Relaxed)
-    }
-
-    /// Sets the verbosity: 0 is the configured level, 1 and 2 show more.
-    pub fn set_verbosity(&self, level: u32) {
-        self.verbosity.store(level, Ordering::Relaxed);
-        let shown = match level {
-            0 => level_filter(self.settings().log),
-            1 => level_filter(self.settings().log).max(log::LevelFilter::Debug),
-            _ => log::LevelFilter::Trace,
-        };
-        log::set_max_level(shown);
-    }
-
-    /// The enabled classes of keyspace notifications, as in Redis.
-    #[inline]
-    pub fn keyspace_events(&self) -> KeyspaceEvents {
-        KeyspaceEvents::from_bits(self.keyspace_events.load(Ordering::Relaxed))
-    }
-
-    /// Whether subscribers are notified of any key changes.
-    #[inline]
-    pub fn reports_events(&self) -> bool {
-        self.keyspace_events().are_enabled() || self.config.notifications.change_channel.is_some()
-    }
-
-    /// When the last flush_all takes effect, zero for never.
-    pub fn flushed_at(&self) -> Instant {
-        Instant::from_millis(self.flushed_at_millis.load(Ordering::Relaxed))
-    }
-
-    /// Records a flush_all.
-    pub fn set_flushed_at(&self, at: Instant) {
-        self.flushed_at_millis.store(at.as_millis(), Ordering::Relaxed);
-    }
-
-    /// Leaves the cluster as [`Node::leave`] does, but waits for other nodes as long as they need.
-    pub fn drain(&self) {
-        self.draining.store(true, Ordering::SeqCst);
-        self.leaving.store(true, Ordering::SeqCst);
-        self.control_bell().ring();
-    }
-
-    /// Whether the node is leaving and has not been asked to stop since.
-    pub fn is_draining(&self) -> bool {
-        self.draining.load(Ordering::SeqCst)
-    }
-
-    /// Stops the node: it first leaves its cluster, if any.
-    pub fn leave(&self) {
-        if self.config.cluster.is_none() {
-            return self.stop();
-        }
-        self.draining.store(false, Ordering::SeqCst);
-        self.leaving.store(true, Ordering::SeqCst);
-        self.control_bell().ring();
-    }
-
-    /// Stops the node without waiting for other nodes to copy its items.
-    pub fn hurry(&self) {
-        self.hurried.store(true, Ordering::SeqCst);
-        self.leave();
-    }
-
-    /// Whether the node stops without waiting for other nodes.
-    pub fn is_hurried(&self) -> bool {
-        self.hurried.load(Ordering::SeqCst) || self.is_stopping()
-    }
-
-    /// Whether the node is to leave its cluster.
-    pub fn is_leaving(&self) -> bool {
-        self.leaving.load(Ordering::SeqCst) || self.is_stopping()
-    }
-
-    /// Signals all cores to stop.
-    pub fn stop(&self) {
-        if !self.stopping.swap(true, Ordering::SeqCst) {
-            let now = self.clock.uptime().as_millis() as u64;
-            self.stopping_since_millis.store(now, Ordering::SeqCst);
-        }
-        self.doorbells.iter().for_each(Doorbell::ring);
-    }
-
-    /// Records whether other nodes are still to be notified that this node stops.
-    pub fn set_owes_goodbye(&self, owes: bool) {
-        self.owes_goodbye.store(owes, Ordering::SeqCst);
-        self.doorbells.iter().for_each(Doorbell::ring);
-    }
-
-    /// Whether they are.
-    pub fn owes_goodbye(&self) -> bool {
-        self.owes_goodbye.load(Ordering::SeqCst)
-    }
-
-    /// Whether the node is shutting down.
-    pub fn is_stopping(&self) -> bool {
-        self.stopping.load(Ordering::Relaxed)
-    }
-
-    /// Stops the node because another process at `by` has taken its place in the cluster.
-    pub fn superseded(&self, by: SocketAddr) {
-        let _ = self.superseded_by.set(by);
-        self.stop();
-    }
-
-    /// The address of the process that took this node's place, if that is why it stops.
-    pub fn superseded_by(&self) -> Option<SocketAddr> {
-        self.superseded_by.get().copied()
-    }
-
-    /// Notifies the control executor that all cores have stopped.
-    pub fn end(&self) {
-        self.ended.store(true, Ordering::SeqCst);
-        self.control_bell().ring();
-    }
-
-    /// Whether all cores have stopped.
-    pub fn has_ended(&self) -> bool {
-        self.ended.load(Ordering::SeqCst)
-    }
-
-    /// How long it has been shutting down.
-    pub fn stopping_for(&self) -> Duration {
-        let since = Duration::from_millis(self.stopping_since_millis.load(Ordering::Relaxed));
-        self.clock.uptime().saturating_sub(since)
-    }
 }
 
-/// Adds one to `count`; false if it would be more than `max`.
-fn counts(count: &AtomicU32, max: u32) -> bool {
-    let is_free = count.fetch_add(1, Ordering::Relaxed) < max;
-    if !is_free {
-        count.fetch_sub(1, Ordering::Relaxed);
-    }
-    is_free
-}
+impl Deref for Node {
+    type Target = SharedNode;
 
-fn level_filter(level: LogLevel) -> log::LevelFilter {
-    match level {
-        LogLevel::Off => log::LevelFilter::Off,
-        LogLevel::Error => log::LevelFilter::Error,
-        LogLevel::Warn => log::LevelFilter::Warn,
-        LogLevel::Info => log::LevelFilter::Info,
-        LogLevel::Debug => log::LevelFilter::Debug,
-        LogLevel::Trace => log::LevelFilter::Trace,
+    fn deref(&self) -> &SharedNode {
+        &self.state
     }
 }

@@ -9,8 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex};
-use std::task::Wake;
-use std::thread::{self, Thread};
+use std::thread;
 use std::time::Instant;
 
 use ringlane_config::Config;
@@ -51,16 +50,7 @@ pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
     Some(scripts)
 }
 
-/// The thread that writes the libraries whenever they have changed.
-struct LibraryWriter(Thread);
-
-impl Wake for LibraryWriter {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
-}
-
-/// Starts that thread, if the node logs its writes.
+/// Starts the thread that writes changed libraries, if the node logs its writes.
 ///
 /// # Errors
 /// A sentence that says why the node does not start.
@@ -80,7 +70,7 @@ pub(super) fn keep(scripts: &Arc<Scripts>, config: &Config) -> Result<(), String
     let started = thread::Builder::new().name("libraries".into()).spawn(keeping);
     let started =
         started.map_err(|error| format!("cannot start the thread for functions: {error}"))?;
-    scripts.keeping.keep_by(Arc::new(LibraryWriter(started.thread().clone())).into());
+    scripts.keeping.keep_by(super::executor::thread_waker(started.thread().clone()));
     Ok(())
 }
 

@@ -19,9 +19,9 @@ use std::vec::IntoIter;
 
 use super::journal::JournalHandle;
 use super::node::Node;
-use super::shared_snapshots::SharedSnapshots;
 use super::warm::WarmMemory;
 use ringlane_config::{Config, SnapshotConfig};
+use ringlane_core::shared_snapshots::SharedSnapshots;
 use ringlane_sys::log_directory::{JournalDirectory, has_log};
 use ringlane_sys::prefault;
 use ringlane_sys::snapshot_directory::{DataLimits, SnapshotDirectory};

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
-use super::shared_journal::POISON;
 use ringlane_config::{Config, MemoryPlace};
+use ringlane_core::shared_journal::POISON;
 use ringlane_sys::set_aside::{self, FileSet};
 use ringlane_sys::{log_directory, snapshot_directory};
 

@@ -17,7 +17,7 @@ use std::sync::{Arc, Barrier, Mutex};
 use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
-use super::clock::Clock;
+use super::linux;
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_config::{Config, WarmConfig};
 use ringlane_shard::{
@@ -296,15 +296,15 @@ fn judge(
         .iter_mut()
         .filter(|it| it.notes().places != places)
         .for_each(PersistentMemory::condemn);
-    let (clock, seen) = (Clock::start(), old.seen());
+    let seen = old.seen();
     let patience = if config.cluster.is_some() { CLUSTER_CLOCK_PATIENCE } else { CLOCK_PATIENCE };
-    if (Duration::from_millis(1)..patience).contains(&seen.since(clock.now())) {
-        std::thread::sleep(seen.since(clock.now()));
+    if (Duration::from_millis(1)..patience).contains(&seen.since(linux::system_now())) {
+        std::thread::sleep(seen.since(linux::system_now()));
     }
     let given = MemoryCircumstances {
         marks: &marks::read(config),
         seen,
-        now: clock.now(),
+        now: linux::system_now(),
         age_max: warm.age_max,
         has_log: config.journal.is_some(),
         is_level_with_log: old.cores.iter().all(PersistentMemory::was_closed)
@@ -356,7 +356,7 @@ fn reinsert(
         unusable::give_up(config, holder, old.file, problem, remedy)?;
         return Ok((replace(holder, fresh)?, Vec::new(), None));
     };
-    let now = Clock::start().now().max(old.seen());
+    let now = linux::system_now().max(old.seen());
     let (consumed, trial) = if is_trial {
         (None, Some(Trial { old: Mutex::new(Some(old.file)), new: new.file.clone() }))
     } else {

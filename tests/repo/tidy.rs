@@ -28,6 +28,9 @@ const SHELL: [&str; 8] = [
 /// The crate that starts processes for tests.
 const HARNESS: &str = "crates/harness/";
 
+/// The one pure crate that logs. The `log` facade only queues a line for the shell's writer.
+const CORE: &str = "crates/core/";
+
 /// The crate that seeds randomized tests.
 const SEEDED: &str = "crates/seeded/";
 
@@ -70,7 +73,7 @@ const UNSAFE_ALLOWED: [&str; 19] = [
     "crates/shard/src/prefetch.rs",
     "src/server/glommio_fd.rs",
     "crates/sys/src/prefault.rs",
-    "src/server/connection/receiving.rs",
+    "src/server/worker/ring_io.rs",
     "crates/sys/src/net_ring.rs",
     "crates/sys/src/net_ring/buffers.rs",
     "crates/sys/src/net_ring/queue.rs",
@@ -170,7 +173,7 @@ fn purity(source: &Source, breaches: &mut Vec<String>) {
     }
     for (number, line) in source.code() {
         for (word, why) in IMPURE {
-            if has_path(line, word) {
+            if has_path(line, word) && !(word == "log::" && source.path.starts_with(CORE)) {
                 breaches.push(format!("{}:{number}: {word}: {why}", source.path));
             }
         }

@@ -426,7 +426,8 @@ impl Engine {
         self.commands.end(failure);
     }
 
-    /// Lends the part of an item that [`Session::receive_target`] names, to be received into.
+    /// Lends the part of an item that [`Session::receive_target`] names, to be received into, and
+    /// returns its place in the shard's memory.
     ///
     /// Until [`Session::received`], the shard neither reads, moves nor reuses it, and the engine
     /// panics if the session is fed, refused its value or closed. The caller must keep the engine.
@@ -434,14 +435,14 @@ impl Engine {
         &mut self,
         session: &mut Session,
         bytes: RangeInclusive<usize>,
-    ) -> Option<&mut [u8]> {
+    ) -> Option<std::ops::Range<usize>> {
         let Span { offset, bytes } = session.receive_target(bytes)?;
         let InputState::Value(value) = &mut session.upcoming else {
             unreachable!("it has a target")
         };
         assert!(!mem::replace(&mut value.is_lent, true), "one receive at a time");
         let start = offset as usize;
-        Some(&mut self.shard.memory_mut()[start..start + bytes as usize])
+        Some(start..start + bytes as usize)
     }
 
     /// Ends a connection's session: frees the memory of a value that is being received.

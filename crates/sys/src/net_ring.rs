@@ -51,6 +51,15 @@ const BUFFER_GROUP: u16 = 0;
 /// Maximum pieces of one send; the rest goes with the next.
 const SEND_PIECES_MAX: usize = 64;
 
+/// The pieces of `output` in order, from byte `offset` on, up to the limits of one send.
+fn pieces(output: &SendBuffer, offset: usize) -> Vec<libc::iovec> {
+    let piece =
+        |it: &[u8]| libc::iovec { iov_base: it.as_ptr().cast_mut().cast(), iov_len: it.len() };
+    let mut pieces = Vec::with_capacity(2 * output.pinned.parts().len() + 1);
+    pieces.extend(output.window(offset, SEND_BYTES_MAX).take(SEND_PIECES_MAX).map(piece));
+    pieces
+}
+
 /// Sizes of a [`NetRing`].
 #[derive(Clone, Copy, Debug)]
 pub struct NetRingConfig {
@@ -274,10 +283,7 @@ impl NetRing {
             let send = opcode::Send::new(Fd(socket), rest.as_ptr(), rest.len() as u32);
             (send.flags(FLAGS).build(), None)
         } else {
-            let mut pieces = Vec::with_capacity(2 * output.pinned.parts().len() + 1);
-            pieces.extend(output.window(offset, SEND_BYTES_MAX).take(SEND_PIECES_MAX).map(|it| {
-                libc::iovec { iov_base: it.as_ptr().cast_mut().cast(), iov_len: it.len() }
-            }));
+            let mut pieces = pieces(&output, offset);
             // SAFETY: all-zero bytes are a valid message header.
             let mut header: libc::msghdr = unsafe { std::mem::zeroed() };
             header.msg_iov = pieces.as_mut_ptr();

@@ -4,10 +4,12 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+pub mod back_end;
 pub mod collection_model;
 #[cfg(test)]
 mod eviction;
 pub mod linearizability;
+pub mod network;
 pub mod node;
 pub mod power_cuts;
 pub mod shard_model;

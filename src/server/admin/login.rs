@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use log::Level;
 
 use super::Admin;
-use crate::server::audit::AuditEvent;
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus};
+use ringlane_core::audit::AuditEvent;
 use ringlane_protocol::MemcachedCommand;
 use ringlane_types::command::CommandSpec;
 use ringlane_types::log_limiter::LogKind;

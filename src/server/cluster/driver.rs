@@ -23,27 +23,23 @@ use glommio::net::{TcpListener, TcpStream};
 use log::Level;
 use socket2::Socket;
 
-use super::core::frame_bytes_max;
 use super::handshake_io::{self, EstablishError, Established};
-use super::members;
 use super::node_links::NodeLink;
 use super::sockets::ClusterSockets;
 use crate::server::control_mesh::ControlMesh;
 use crate::server::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use crate::server::executor::take_turns;
 use crate::server::glommio_fd;
-use crate::server::links::NewLink;
 use crate::server::node::Node;
 use ringlane_cluster::dialler::{Dial, Dialler, LinkId};
-use ringlane_cluster::handshake::{Caller, HandshakeError, HandshakeRefusal, Party, VERSION};
-use ringlane_cluster::identity::{Identity, NodeKey};
+use ringlane_cluster::handshake::{Caller, HandshakeError, HandshakeRefusal, Party};
+use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
-use ringlane_cluster::manager::{
-    ClusterManager, LogLine, ManagerEffect, ManagerEvent, ManagerSettings,
-};
+use ringlane_cluster::manager::{ClusterManager, LogLine, ManagerEffect, ManagerEvent};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_config::ClusterConfig;
-use ringlane_metrics::stats::{ClusterView, GossipBytes};
+use ringlane_core::{NewLink, members, setup};
+use ringlane_metrics::stats::GossipBytes;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
@@ -105,37 +101,9 @@ impl ClusterDriver {
         sockets: ClusterSockets,
         hash_seed: u64,
     ) -> io::Result<Rc<Self>> {
-        let boot = node.boot;
-        let identity = Identity::new(&config.node_id, boot, advertised, advertised);
-        let key = identity.key;
-        let core_count = node.config.core_count() as u16;
-        let party = Arc::new(Party {
-            id: identity.id.clone(),
-            boot,
-            core_count,
-            hash_seed,
-            frame_bytes_max: frame_bytes_max(&node.config, config),
-            clients: node.config.client_endpoint_at(Some(advertised)),
-            link_version: VERSION,
-            affiliation: Default::default(),
-            terms: config.terms(),
-            key: config.key.clone().map(Into::into),
-            listed: config.listed(),
-        });
-        let settings = ManagerSettings {
-            membership: config.membership(),
-            join_names: config.join_names(),
-            ring: config.ring(),
-            replication: config.replication,
-            replace_after: (!config.replace_after.is_zero()).then_some(config.replace_after),
-            hint_age: config.hint_age_max,
-            keeps_data: node.config.snapshots.is_some() || node.config.warm.is_some(),
-            weight: config.weight,
-            zone: config.zone.as_str().into(),
-            core_count: node.config.core_count(),
-        };
-        let mut manager =
-            ClusterManager::new(identity, settings, ringlane_sys::random::random_seed());
+        let party = Arc::new(setup::party(&node, advertised, hash_seed));
+        let mut manager = setup::manager(&node, advertised);
+        let dialler = Dialler::new(NodeKey::of(&party.id), party.core_count, node.host.random());
         node.recovered
             .take()
             .into_iter()
@@ -149,7 +117,7 @@ impl ClusterDriver {
             state: RefCell::new(State {
                 manager,
                 effects: Vec::new(),
-                dialler: Dialler::new(key, core_count, ringlane_sys::random::random_seed()),
+                dialler,
                 node_links: HashMap::new(),
                 handshake_facts: HashMap::new(),
                 gossip: GossipBytes::default(),
@@ -182,23 +150,7 @@ impl ClusterDriver {
                     self.state.borrow_mut().dialler.lost(link, serial, now);
                     self.deadline_moved();
                 }
-                CoreEvent::Settled { core, epoch } => {
-                    self.event(ManagerEvent::Settled { core: core.into(), epoch });
-                }
-                CoreEvent::Released { core, epoch } => {
-                    self.event(ManagerEvent::Released { core: core.into(), epoch });
-                }
-                CoreEvent::Asked(core, rates) => {
-                    self.event(ManagerEvent::Asked { core: core.into(), rates: &rates })
-                }
-                CoreEvent::Hot(point) => self.event(ManagerEvent::Hot(point)),
-                CoreEvent::TombstonesLost(before) => {
-                    self.event(ManagerEvent::TombstonesLost { before })
-                }
-                CoreEvent::Replicated(core, replicated) => {
-                    self.event(ManagerEvent::Replicated(core.into(), replicated))
-                }
-                CoreEvent::Flush(flushed) => self.event(ManagerEvent::Flush(flushed)),
+                event => event.for_manager().into_iter().for_each(|event| self.event(event)),
             }
         }
         if self.node.is_leaving() {
@@ -418,9 +370,7 @@ impl ClusterDriver {
     fn publish_members(&self) {
         let mut state = self.state.borrow_mut();
         let State { manager, handshake_facts, gossip, .. } = &mut *state;
-        let view = members::view(manager, &self.party.borrow(), handshake_facts);
-        let slot_map = members::slot_map(&self.node, manager, &view);
-        self.node.set_members(ClusterView { gossip: *gossip, ..view }, slot_map);
+        members::publish(&self.node, manager, &self.party.borrow(), handshake_facts, *gossip);
     }
 
     /// Ticks the cluster manager and dials peers when their deadlines are due.

@@ -11,9 +11,7 @@
 //! The control executor establishes connections and runs the handshakes, since waiting there delays
 //! no client. An established connection then moves to the net ring of its core.
 
-pub(super) mod core;
 pub(super) mod driver;
 pub(super) mod handshake_io;
-mod members;
 mod node_links;
 pub(super) mod sockets;

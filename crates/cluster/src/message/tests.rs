@@ -91,7 +91,7 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
         NodeMessage::FlushRequest { ticket: 1, flushed: crate::flushed::Flushed::NOTHING },
         NodeMessage::Memory(ringlane_types::MemoryPressure::Critical),
         NodeMessage::PromiseFloor(Version(7)),
-        NodeMessage::SystemClock(Instant::from_millis(7)),
+        NodeMessage::SystemClock(ringlane_types::time::Instant::from_millis(7)),
         NodeMessage::FlushReply { ticket: 1, newest: Version(2) },
         NodeMessage::Usage(crate::node_usage::NodeUsage {
             items: 1,

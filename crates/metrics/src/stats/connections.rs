@@ -30,6 +30,13 @@ pub enum ConnectionAddress {
     Unix(PathBuf),
 }
 
+impl ConnectionAddress {
+    /// The address, unless it is that of a unix socket.
+    pub fn tcp(&self) -> Option<SocketAddr> {
+        if let Self::Tcp(address) = self { Some(*address) } else { None }
+    }
+}
+
 impl fmt::Display for ConnectionAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

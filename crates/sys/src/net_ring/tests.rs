@@ -137,8 +137,7 @@ fn a_send_can_go_on_from_any_byte() {
     // SAFETY: never sent.
     output.pinned.push(unsafe { Pinned::new(3, ItemRef(1), &value) });
     for offset in 0..output.len() {
-        let mut pieces = Vec::new();
-        output.pieces(offset, &mut pieces);
+        let pieces = pieces(&output, offset);
         let rest: usize = pieces.iter().map(|piece| piece.iov_len).sum();
         assert_eq!(rest, output.len() - offset);
     }

@@ -1,0 +1,231 @@
+//! A core's share of the cluster I/O: commands from the control executor, and the core's links to
+//! other nodes.
+//!
+//! In each turn the core first applies the control executor's updates, then passes link events to
+//! [`LinkTable::handle`] as they arrive, and ends with [`CoreCluster::flush`]. The core's
+//! coordinator (its replication logic) receives the updates and the frames, and collects outgoing
+//! messages in [`LinkTable::buffer_for`].
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use log::Level;
+
+use crate::core_message::{CoreCommand, CoreEvent, CoreMessage};
+use crate::core_state::CoreState;
+use crate::links::{LinkSettings, LinkTable};
+use crate::mesh::Mesh;
+use crate::node::SharedNode;
+use crate::setup::frame_bytes_max;
+use ringlane_cluster::dialler::LinkId;
+use ringlane_cluster::link::{LinkEvent, Peer};
+use ringlane_cluster::manager::{HOT_KEYS_REPORTED, HOT_POINTS_MAX};
+use ringlane_cluster::manager_notice::ManagerNotice;
+use ringlane_cluster::peers::BreakerChange;
+use ringlane_config::cluster::HotKeyConfig;
+use ringlane_engine::LoadingState;
+use ringlane_engine::cluster::NoPeers;
+use ringlane_io::IoQueue;
+use ringlane_types::log_limiter::LogKind;
+use ringlane_types::time::Instant;
+
+/// A key with this many times the requests that make it hot is worth further nodes.
+const STAYS_HOT: u32 = 60;
+
+/// An event that a core learns between two turns.
+#[derive(Clone, Debug)]
+enum CoreUpdate {
+    /// A link was established or lost.
+    Link(LinkEvent),
+    /// A notice from the cluster manager to all cores.
+    Notice(ManagerNotice),
+}
+
+/// The cluster I/O of a core.
+pub(crate) struct CoreCluster {
+    core: u16,
+    node: Arc<SharedNode>,
+    /// The links.
+    pub links: LinkTable,
+    commands: VecDeque<CoreCommand>,
+    /// When hot keys and lost tombstones are next reported to the cluster manager.
+    report_at: Instant,
+    /// What it has last heard of the latter.
+    horizon: Instant,
+}
+
+impl CoreCluster {
+    /// The cluster I/O of core `core`; `None` on a standalone node.
+    pub(crate) fn new(core: u16, node: &Arc<SharedNode>) -> Option<Self> {
+        let cluster = node.config.cluster.as_ref()?;
+        let links = LinkTable::new(
+            LinkSettings {
+                queue_bytes_max: cluster.link_queue_bytes_max as usize,
+                message_bytes_max: frame_bytes_max(&node.config, cluster) as usize,
+                bytes_max: (cluster.link_bytes_max / node.config.core_count() as u64) as usize,
+            },
+            node.clock.clone(),
+            node.host.clone(),
+        );
+        let (commands, never) = (VecDeque::new(), Instant::default());
+        Some(Self { core, node: node.clone(), links, commands, report_at: never, horizon: never })
+    }
+
+    /// Takes a command, which is carried out at the beginning of the turn.
+    pub(crate) fn accept(&mut self, command: CoreCommand) {
+        self.commands.push_back(command);
+    }
+
+    /// The next news; call it until there is none, before the turn's frames.
+    fn next_update(&mut self) -> Option<CoreUpdate> {
+        loop {
+            if let Some(event) = self.links.next_event() {
+                return Some(CoreUpdate::Link(event));
+            }
+            match self.commands.pop_front()? {
+                CoreCommand::Link(link) => self.links.add(link),
+                CoreCommand::Unlink(node, boot) => self.links.end_node(node, boot),
+                CoreCommand::Notice(notice) => {
+                    if let ManagerNotice::Restarted { .. } = notice {
+                        self.links.end_all();
+                    }
+                    return Some(CoreUpdate::Notice(notice));
+                }
+            }
+        }
+    }
+
+    /// Carries out the control executor's commands, and handles what became of links. True if there was
+    /// anything.
+    pub(crate) fn handle_updates(&mut self, core: &mut CoreState) -> bool {
+        let (engine, now) = (&mut core.engine, core.now);
+        let mut any = false;
+        while let Some(update) = self.next_update() {
+            any = true;
+            log::debug!(kind = "members"; "core {}: {update:?}", self.core);
+            engine.coordinate(now, &mut self.links, |coordinator, turn| match update {
+                CoreUpdate::Link(event) => coordinator.link(event, turn),
+                CoreUpdate::Notice(notice) => coordinator.notice(notice, turn),
+            });
+        }
+        any
+    }
+
+    /// Runs the coordinator's due work, and distributes responses from other nodes. True if there
+    /// were any.
+    pub(crate) fn coordinate(&mut self, core: &mut CoreState, mesh: &mut Mesh) -> bool {
+        let now = core.now;
+        if core.engine.next_deadline().is_some_and(|at| at <= now) && !core.is_log_overrun {
+            if let Some(flushed) = core.engine.due_flush(now, &mut self.links) {
+                report(CoreEvent::Flush(flushed), mesh);
+            }
+            core.engine.coordinate(now, &mut self.links, |coordinator, turn| {
+                coordinator.tick(turn);
+            });
+            core.end_barriers(mesh);
+        }
+        while let Some(peer) = self.links.next_nonfull() {
+            core.engine.coordinate(now, &mut self.links, |coordinator, turn| {
+                coordinator.on_buffer_available(peer, turn);
+            });
+            core.release_publishers();
+        }
+        if !core.engine.has_replies() {
+            return false;
+        }
+        if let Some(epoch) = core.distribute_replies(mesh) {
+            report(CoreEvent::Settled { core: self.core, epoch }, mesh);
+        }
+        true
+    }
+
+    /// Records the memory of links, and logs nodes whose breaker changed.
+    pub(crate) fn look_at_links(&mut self, core: &mut CoreState) {
+        core.edge_stats.link_bytes = self.links.held_bytes();
+        core.edge_stats.link_counters = self.links.counters();
+        core.engine.coordinate(core.now, &mut NoPeers, |coordinator, _| {
+            while let Some(change) = coordinator.next_breaker_change() {
+                self.log_breaker_change(change);
+            }
+        });
+    }
+
+    /// Reports the state of this core's keys to the cluster manager, once a second.
+    pub(crate) fn report_keys(&mut self, core: &CoreState, mesh: &mut Mesh) {
+        // Tombstones that do not fit during loading are old: the recovery metadata accounts for
+        // them.
+        if core.now < self.report_at || core.engine.service() != LoadingState::Full {
+            return;
+        }
+        self.report_at = core.now.after(Duration::from_secs(1));
+        let before = core.engine.shard.tombstone_horizon();
+        if std::mem::replace(&mut self.horizon, before) != before {
+            report(CoreEvent::TombstonesLost(before), mesh);
+        }
+        let coordinator = core.engine.coordinator().expect("it has links");
+        report(CoreEvent::Replicated(self.core, coordinator.replicated(core.now)), mesh);
+        if self.node.is_leaving() {
+            report(
+                CoreEvent::Released { core: self.core, epoch: coordinator.released_epoch() },
+                mesh,
+            );
+        }
+        let config = core.settings.cluster.as_ref().expect("it has links");
+        let keys = core.engine.asked_keys.list(core.now);
+        let HotKeyConfig { threshold, window, .. } = config.hot_keys;
+        let share = threshold.div_ceil(self.node.config.core_count() as u32);
+        let hot = keys.iter().filter(|hot| hot.requests >= share).take(HOT_KEYS_REPORTED);
+        let per_minute = |requests| (f64::from(requests) * 60.0 / window.as_secs_f64()) as u32;
+        let rates: Vec<_> = hot.map(|hot| (hot.key.clone(), per_minute(hot.requests))).collect();
+        if !rates.is_empty() {
+            report(CoreEvent::Asked(self.core, rates), mesh);
+        }
+        if config.hot_key_readers().is_some() {
+            let requests_min = threshold.saturating_mul(STAYS_HOT);
+            let hot = keys.iter().filter(|key| key.requests >= requests_min).take(HOT_POINTS_MAX);
+            for point in hot.filter_map(|hot| core.engine.point(hot.key.get())) {
+                report(CoreEvent::Hot(point), mesh);
+            }
+        }
+    }
+
+    /// Ends the turn: one send per link with output. True if there is news already: the core must
+    /// not sleep.
+    pub(crate) fn flush(&mut self, io: &mut IoQueue, mesh: &mut Mesh) -> bool {
+        self.links.flush(io);
+        let (core, node) = (self.core, &self.node);
+        for Peer { node: of, core } in self.links.take_bad() {
+            let text = "received a forged, replayed or oversized frame";
+            node.log(
+                Level::Warn,
+                LogKind::BadFrame,
+                of,
+                format_args!("closing the link to core {core} of node {:016x}: {text}", of.0),
+            );
+        }
+        let mut has_lost = false;
+        for lost in self.links.take_lost() {
+            let link = LinkId { core, peer: lost.peer };
+            report(CoreEvent::Lost { link, serial: lost.serial }, mesh);
+            has_lost = true;
+        }
+        has_lost || self.links.has_events() || self.links.has_nonfull()
+    }
+
+    /// Logs that a circuit breaker has opened or closed.
+    pub(crate) fn log_breaker_change(&self, change: BreakerChange) {
+        let (core, of) = (self.core, change.node);
+        let (level, what) = match change.opened {
+            true => (Level::Warn, "opened the circuit breaker and pauses requests to unresponsive"),
+            false => (Level::Info, "closed the circuit breaker and resumes requests to"),
+        };
+        let line = format_args!("core {core} {what} node {:016x}", of.0);
+        self.node.log(level, LogKind::Breaker, of, line);
+    }
+}
+
+/// Reports to the control executor.
+fn report(event: CoreEvent, mesh: &mut Mesh) {
+    mesh.send(mesh.control(), CoreMessage::Event(event));
+}

@@ -1,0 +1,441 @@
+//! One client connection: its input, its output, and whether it can continue.
+
+use std::io;
+use std::mem;
+use std::ops::RangeInclusive;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::connection_memory::{Charge, ConnectionMemory, Holding, UNCOUNTED_BYTES};
+use super::pending::Pending;
+use super::transport::Transport;
+use ringlane_config::ListenerKind;
+use ringlane_engine::{BoundedOutput, Session};
+use ringlane_io::layer::LayerAcceptor;
+use ringlane_io::{Host, Moved, Token};
+use ringlane_metrics::stats::ConnectionAddress;
+use ringlane_types::time::Instant;
+
+mod layered;
+mod outgoing;
+mod receiving;
+mod state;
+
+pub(super) use outgoing::Outgoing;
+pub(super) use state::{Input, Life, List, Lists, Receive};
+
+/// One client connection.
+#[derive(Debug)]
+pub(super) struct Connection {
+    socket: OwnedFd,
+    host: Host,
+    /// Its id in I/O requests and the mesh.
+    pub token: Token,
+    /// What stands between the socket's bytes and those of the session.
+    pub transport: Transport,
+    /// Decoder and pipeline.
+    pub session: Session,
+    /// Unprocessed input: an incomplete request, or whole ones held back.
+    pub pending: Pending,
+    /// Replies to be sent.
+    pub out: Outgoing,
+    /// Length of a reply collected from all cores that is still to be written to `out`. Counted in
+    /// [`COLLECTED_UNIT`]s, rounded up, because every connection stores this field.
+    collected: u8,
+    /// Its receive operation.
+    pub receive: Receive,
+    /// What happens to its input.
+    pub input: Input,
+    /// How far its end has come.
+    pub life: Life,
+    /// The lists on which it is.
+    pub lists: Lists,
+    /// Turns for which the connection still counts as a sender of long values: it uses single
+    /// receives, so that the next value can be received directly into its item.
+    pub bulk: u8,
+    /// Number of receives for which it is paced.
+    paced: u8,
+    /// Turns for which its replies have waited for the rest of their batch.
+    pub deferrals: u8,
+    /// Its share of connection memory.
+    pub charge: Charge,
+    /// What the listener offers that has accepted it.
+    pub listener: ListenerKind,
+    /// When it was accepted, in Unix seconds.
+    opened: u32,
+    /// When something last arrived; for a client that reads slowly, when it last received
+    /// something.
+    pub last_active: Instant,
+    /// Bytes transferred when it was last found idle in the middle of a receive or send; wraps.
+    moved: u32,
+}
+
+// With its slot and what the allocator adds, an idle one takes 400 bytes.
+#[cfg(target_pointer_width = "64")]
+const _: () = assert!(size_of::<Connection>() <= 376);
+
+impl Connection {
+    /// A new connection over `socket`, which a listener of this kind has accepted.
+    pub(super) fn new(
+        socket: OwnedFd,
+        kind: ListenerKind,
+        host: Host,
+        layers: Option<&dyn LayerAcceptor>,
+        token: Token,
+        memory: Rc<ConnectionMemory>,
+        now: Instant,
+    ) -> Self {
+        Self {
+            socket,
+            host,
+            token,
+            transport: Transport::of(kind.transport, layers),
+            session: Session::speaking(kind.protocols, kind.guarded),
+            pending: Pending::default(),
+            out: Outgoing::new(memory),
+            collected: 0,
+            receive: Receive::default(),
+            input: Input::default(),
+            life: Life::default(),
+            lists: Lists::default(),
+            bulk: 0,
+            paced: 0,
+            deferrals: 0,
+            charge: Charge::default(),
+            listener: kind,
+            opened: now.as_secs() as u32,
+            last_active: now,
+            moved: 0,
+        }
+    }
+
+    /// The descriptor.
+    pub(super) fn fd(&self) -> RawFd {
+        self.socket.as_raw_fd()
+    }
+
+    /// For how many seconds it has been open.
+    pub(super) fn age_seconds(&self, now: Instant) -> u64 {
+        now.as_secs().saturating_sub(self.opened.into())
+    }
+
+    /// The socket.
+    pub(super) fn socket(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
+
+    /// The client's address. Fails if the connection has been reset.
+    pub(super) fn peer_address(&self) -> io::Result<ConnectionAddress> {
+        self.host.peer_address(self.socket())
+    }
+
+    /// The address that the client has connected to.
+    pub(super) fn local_address(&self) -> io::Result<ConnectionAddress> {
+        self.host.local_address(self.socket())
+    }
+
+    /// The progress of a TCP connection; `None` on a unix socket.
+    pub(super) fn bytes_moved(&self) -> Option<Moved> {
+        self.host.bytes_moved(self.socket())
+    }
+
+    /// Closes the socket.
+    pub(super) fn close(self) {
+        self.host.close(self.socket, b"");
+    }
+
+    /// Whether more replies of the same batch are expected from other cores at any moment, so that
+    /// one send can probably carry all of them.
+    pub(super) fn should_defer_send(&mut self) -> bool {
+        let waits = !self.session.pipeline.is_empty()
+            && !self.session.is_receiving_value()
+            && self.input != Input::AwaitingNode
+            && !self.is_aborted()
+            && self.deferrals < DEFERRALS_MAX
+            && self.out.output.buffer.len() < DEFERRED_BYTES_MAX;
+        self.deferrals += u8::from(waits);
+        waits
+    }
+
+    /// Whether there is something to be sent.
+    #[inline]
+    pub(super) fn has_output(&self) -> bool {
+        !self.out.output.is_empty() || self.transport.has_output() && !self.is_aborted()
+    }
+
+    /// Bytes to be sent, excluding those being sent.
+    pub(super) fn bytes_to_send(&self) -> usize {
+        self.out.bytes_to_send() + self.transport.rest_bytes()
+    }
+
+    /// Whether work waits for the end of a send.
+    pub(super) fn waits_for_send(&self) -> bool {
+        self.has_output()
+            || self.life != Life::Open
+            || self.is_stalled()
+            || self.session.is_receiving_value()
+            || self.session.pipeline.has_deferred()
+            || self.session.has_messages
+            || self.lists.contains(List::Watching)
+    }
+
+    /// Whether replies to requests that arrived with the current request are still to be sent.
+    pub(super) fn has_replies(&self) -> bool {
+        !self.out.output.is_empty()
+    }
+
+    /// Whether the client must read before it is sent more.
+    pub(super) fn is_output_full(&self) -> bool {
+        self.out.is_full()
+    }
+
+    /// Whether input must wait.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.input != Input::Flowing || self.life >= Life::Draining
+    }
+
+    /// Whether a part of a request has arrived that is not a long value of its own. It may be the options of one.
+    pub(super) fn awaits_rest_of_line(&self) -> bool {
+        !self.pending.is_empty() && !self.is_stalled() && !self.session.is_amid_value()
+    }
+
+    /// Whether so much of a line has arrived that the rest needs connection memory.
+    #[inline]
+    pub(super) fn has_long_line(&self) -> bool {
+        self.pending.len() > UNCOUNTED_BYTES && self.awaits_rest_of_line()
+    }
+
+    /// Bytes that have arrived and are not received.
+    fn unread_bytes(&self) -> u64 {
+        self.host.unread_bytes(self.socket()).unwrap_or(u64::MAX)
+    }
+
+    /// Bytes that have arrived and are not taken.
+    fn untaken_bytes(&self) -> u64 {
+        let received = self.transport.unread_bytes() + self.pending.len();
+        self.unread_bytes().saturating_add(received as u64)
+    }
+
+    /// Whether the connection is idle until the client sends more: the rest of a line or
+    /// transaction, or a new request. False if the client has replies to read, or its upload has
+    /// been admitted.
+    pub(super) fn waits_for_client(&self) -> bool {
+        !self.is_stalled()
+            && !self.session.is_receiving_value()
+            && !self.session.has_transaction()
+            && self.session.pipeline.is_empty()
+            && !self.out.is_sending()
+            && !self.has_output()
+            && !self.lists.contains(List::AwaitingStep)
+            && self.unread_bytes() == 0
+    }
+
+    /// Whether the client, which will send no more, has not sent the whole of a long value.
+    pub(super) fn is_cut_off(&self) -> bool {
+        let missing = self.session.buffered_value_bytes() - self.session.buffered_bytes();
+        self.untaken_bytes() < missing as u64
+    }
+
+    /// Whether all of the client's input has been consumed, so that only replies may be
+    /// outstanding.
+    pub(super) fn has_nothing_to_do(&self) -> bool {
+        !self.session.is_receiving_value() && self.untaken_bytes() == 0
+    }
+
+    /// Whether the next bytes of a long value can be received directly into a part of its item
+    /// whose capacity is within `bytes`. False while earlier bytes are still unprocessed, and while
+    /// the connection is stalled, since it continues with the item when it resumes.
+    pub(super) fn may_fill(&self, bytes: RangeInclusive<usize>) -> bool {
+        !self.is_stalled()
+            && self.pending.is_empty()
+            && self.session.receive_target(bytes).is_some()
+            && self.transport.is_plain()
+    }
+
+    /// Whether waiting work may be able to continue after a receive or send.
+    pub(super) fn wants_to_go_on(&self) -> bool {
+        let waits = self.input == Input::HeldBack
+            || self.session.pipeline.has_deferred()
+            || self.session.has_messages;
+        waits && !self.lists.contains(List::Ready) && !self.is_aborted()
+    }
+
+    /// Bytes that it holds outside any shard.
+    pub(super) fn bytes_held(&self) -> usize {
+        let Session { pipeline, .. } = &self.session;
+        let value_bytes = self.session.buffered_bytes() + self.session.transaction_bytes();
+        let buffered_bytes = self.pending.len() + self.transport.bytes_held() + value_bytes;
+        let reply_bytes = self.out.bytes_held() + usize::from(self.collected) * COLLECTED_UNIT;
+        reply_bytes + pipeline.bytes_held() + buffered_bytes
+    }
+
+    /// Bytes of items that stay in the shard until the client has read them.
+    pub(super) fn bytes_pinned(&self) -> usize {
+        self.out.bytes_pinned() + self.transport.bytes_pinned()
+    }
+
+    /// Records how many bytes of a reply collected from all cores are still to be written.
+    pub(super) fn set_collected(&mut self, bytes: usize) {
+        self.collected = u8::try_from(bytes.div_ceil(COLLECTED_UNIT)).unwrap_or(u8::MAX);
+    }
+
+    /// Whether the client has yet to finish its handshake, or to log in.
+    #[inline]
+    pub(super) fn is_unauthenticated(&self) -> bool {
+        self.session.decoder.is_unauthenticated() || self.transport.is_handshaking()
+    }
+
+    /// Whether the client has never authenticated. Such a client holds too little memory to be
+    /// counted: one receive buffer of input, and a few replies.
+    pub(super) fn is_new_unauthenticated(&self) -> bool {
+        self.is_unauthenticated() && !self.session.has_ever_logged_in()
+    }
+
+    /// What it holds, and what is on its way to it.
+    pub(super) fn holding(&self) -> Holding {
+        if self.is_new_unauthenticated() {
+            return Holding::default();
+        }
+        let queued = if self.input == Input::HeldBack { self.pending.len() } else { 0 };
+        Holding {
+            bytes: self.bytes_held() - self.session.buffered_bytes() - queued,
+            next: if self.has_long_line() { self.next_receive_bytes() } else { 0 },
+            queued,
+            reserved: self.session.bytes_reserved(),
+            upload: self.session.buffered_value_bytes(),
+        }
+    }
+
+    /// Whether everything due has been sent and nothing more will be.
+    pub(super) fn is_finished(&self) -> bool {
+        let is_sent = || !self.out.is_sending() && !self.has_output() && !self.owes_replies();
+        self.receive != Receive::IntoItem
+            && match self.life {
+                Life::Open => false,
+                Life::HalfClosed => {
+                    let waits = self.lists.contains(List::AwaitingStep);
+                    self.input != Input::HeldBack && !waits && is_sent()
+                }
+                Life::Draining => is_sent(),
+                // What its transaction holds is charged to it.
+                Life::Aborted => {
+                    !self.out.is_sending()
+                        && !self.session.is_transaction_away()
+                        && !self.session.is_continuation_away
+                }
+            }
+    }
+
+    /// Whether a completely received request is still in progress. A store whose value has stopped
+    /// arriving is the last in the pipeline and does not count.
+    pub(super) fn owes_replies(&self) -> bool {
+        self.session.pipeline.len() > usize::from(self.session.is_receiving_value())
+            || self.input == Input::AwaitingNode
+    }
+
+    /// Whether it has been idle for longer than `timeout`. One with a request in progress is not, nor one that
+    /// waits for memory, nor a subscriber, which waits for others; one in the middle of a long value is if none
+    /// of it was transferred for that long.
+    pub(super) fn is_silent(&mut self, timeout: Duration, now: Instant) -> bool {
+        let is_recent = now.since(self.last_active) <= timeout;
+        let waits = self.owes_replies()
+            || self.session.has_transaction()
+            || self.lists.has_place_in_queue()
+            || self.lists.contains(List::Watching)
+            || self.lists.contains(List::AwaitingSync)
+            || self.lists.contains(List::Throttled);
+        if is_recent || waits || self.session.has_subscribed() {
+            return false;
+        }
+        if (self.out.is_sending() || self.receive == Receive::IntoItem)
+            && let Some(moved) = self.bytes_moved()
+            && let moved = moved.acked.wrapping_add(moved.received) as u32
+            && mem::replace(&mut self.moved, moved) != moved
+        {
+            self.last_active = now;
+            return false;
+        }
+        true
+    }
+
+    /// Whether nothing can be sent any more.
+    #[inline]
+    pub(super) fn is_aborted(&self) -> bool {
+        self.life == Life::Aborted
+    }
+
+    /// Closes at once: also shuts down both directions, so that the kernel completes an armed
+    /// receive.
+    pub(super) fn abort(&mut self) {
+        self.life.advance(Life::Aborted);
+        self.host.shut_down(self.socket());
+    }
+}
+
+/// Turns of a busy core for which replies may wait for the rest of their batch.
+pub(super) const DEFERRALS_MAX: u8 = 8;
+/// Replies of this many bytes are sent without waiting.
+const DEFERRED_BYTES_MAX: usize = 32 << 10;
+/// The unit, in bytes, in which collected replies are counted.
+const COLLECTED_UNIT: usize = 64 << 10;
+
+#[cfg(test)]
+mod tests {
+    use ringlane_testing::network::MemoryNet;
+    use ringlane_testing::node::{NodeSettings, TestNode};
+
+    use super::*;
+
+    fn connection() -> Connection {
+        let net = MemoryNet::new(1);
+        let [socket, _] = net.connect();
+        let token = Token { index: 0, generation: 1 };
+        let memory = ConnectionMemory::new(1 << 20, 1 << 10);
+        Connection::new(
+            socket,
+            ListenerKind::PLAIN,
+            net.host(),
+            None,
+            token,
+            memory,
+            Instant::default(),
+        )
+    }
+
+    #[test]
+    fn a_value_is_received_into_its_item_once_nothing_of_it_waits() {
+        let mut connection = connection();
+        assert!(!connection.may_fill(1..=100), "no value is arriving");
+        let mut node = TestNode::new(NodeSettings::default());
+        node.talk(b"set key 0 0 50000\r\nbeginning", &[], &[0]);
+        connection.session = mem::take(&mut node.session);
+        assert!(connection.may_fill(1..=100));
+        connection.pending.extend(b"what a long turn had no time for");
+        assert!(!connection.may_fill(1..=100), "these bytes come first");
+        connection.pending.consume(32);
+        connection.input.hold_back();
+        assert!(!connection.may_fill(1..=100), "its turn comes first");
+        connection.input.release();
+        assert!(connection.may_fill(1..=100));
+        node.engines[0].close(&mut connection.session);
+    }
+
+    #[test]
+    fn what_comes_before_a_login_is_charged_to_nobody() {
+        let mut connection = connection();
+        connection.pending.extend(&[b'x'; 16 << 10]);
+        assert_eq!(connection.holding().bytes, 16 << 10);
+        connection.session = Session::speaking(ListenerKind::PLAIN.protocols, true);
+        assert_eq!(connection.holding(), Holding::default());
+    }
+
+    #[test]
+    fn what_is_collected_for_a_client_is_charged_to_it() {
+        let mut connection = connection();
+        connection.set_collected(COLLECTED_UNIT + 1);
+        assert_eq!(connection.holding().bytes, 2 * COLLECTED_UNIT);
+        connection.set_collected(0);
+        assert_eq!(connection.holding().bytes, 0);
+    }
+}

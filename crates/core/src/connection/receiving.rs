@@ -1,0 +1,97 @@
+//! Chooses how a connection receives: into the back end's buffers or, for a long value,
+//! directly into its item.
+
+use std::ops::RangeInclusive;
+
+use super::{Connection, Life, List, Receive};
+use ringlane_engine::Engine;
+use ringlane_io::{IoQueue, IoRequest};
+
+/// Number of receives after a long value during which another one is expected.
+const BULK_TURNS: u8 = 16;
+/// Bytes received at a time while a long value is expected: its line, and only little of the value,
+/// which would have to be copied.
+const BULK_HEAD_BYTES: u32 = 512;
+/// Number of receives for which a connection that has sent too much at once is paced.
+const PACED_RECEIVES: u8 = 32;
+/// Bytes received at a time meanwhile: no more than a receive buffer holds.
+const PACED_BYTES: u32 = 1 << 20;
+/// What that is by default.
+const RECEIVE_BUFFER_BYTES: usize = 16 << 10;
+/// Bytes of a long value that are received directly into its item at a time. Fewer are copied from
+/// the receive buffers, which saves a change of mode; the kernel copies all that has arrived in one
+/// go, so more would take too long.
+const FILLED_BYTES: RangeInclusive<usize> = 32 << 10..=128 << 10;
+
+impl Connection {
+    /// Has it send one receive buffer at a time for a while. Otherwise the kernel receives half a
+    /// megabyte of each connection in one go, and the others wait while it and the core copy that.
+    pub(crate) fn pace(&mut self) {
+        self.paced = PACED_RECEIVES;
+    }
+
+    /// Whether it is.
+    #[inline]
+    pub(crate) fn is_paced(&self) -> bool {
+        self.paced > 0
+    }
+
+    /// Bytes that its next receive may bring at once.
+    pub(crate) fn next_receive_bytes(&self) -> usize {
+        if self.may_fill(FILLED_BYTES) { *FILLED_BYTES.end() } else { RECEIVE_BUFFER_BYTES }
+    }
+
+    /// Starts the first receive, of one buffer: what the client sends may be long, and others may be about
+    /// to send the same.
+    pub(crate) fn arm_first(&mut self, io: &mut IoQueue) {
+        self.paced = 1;
+        self.receive.arm_once();
+        io.push_back(IoRequest::ReceiveOnce(self.fd(), self.token, PACED_BYTES));
+    }
+
+    /// Starts the next receive: the rest of a long value into its item, or anything
+    /// into provided buffers, or none while too much input waits.
+    pub(crate) fn arm(&mut self, io: &mut IoQueue, engine: &mut Engine, pending_bytes_max: usize) {
+        let must_wait = self.receive == Receive::IntoItem || self.lists.contains(List::Paced);
+        if must_wait || self.life != Life::Open {
+            return;
+        }
+        let is_new_unauthenticated = self.is_new_unauthenticated();
+        // One with a place in a queue has sent enough to go on with.
+        let stalled = self.is_stalled()
+            && (self.pending.len() > pending_bytes_max || is_new_unauthenticated)
+            || self.lists.has_place_in_queue()
+            || self.lists.contains(List::AwaitingStep)
+            || self.lists.contains(List::Throttled);
+        let fills = self.may_fill(FILLED_BYTES);
+        if self.receive.uses_buffers() {
+            let unfit = stalled || fills || (self.paced > 0 && self.receive == Receive::Armed);
+            if unfit && self.receive.is_armed() {
+                self.receive.cancel();
+                io.push_back(IoRequest::CancelReceive(self.token));
+            }
+        } else if fills {
+            let target = engine.lend_target(&mut self.session, FILLED_BYTES);
+            let target = target.expect("a value is arriving");
+            self.receive.arm_into_item();
+            self.bulk = BULK_TURNS;
+            self.paced = self.paced.saturating_sub(1);
+            io.push_back(IoRequest::ReceiveInto(self.fd(), self.token, target));
+        } else if !stalled {
+            if self.bulk > 0 {
+                self.bulk -= 1;
+                // What comes behind long values may be long, too, and much of it has arrived.
+                self.paced = self.paced.max(2);
+                self.receive.arm_once();
+                io.push_back(IoRequest::ReceiveOnce(self.fd(), self.token, BULK_HEAD_BYTES));
+            } else if self.paced > 0 || is_new_unauthenticated {
+                self.paced = self.paced.saturating_sub(1);
+                self.receive.arm_once();
+                io.push_back(IoRequest::ReceiveOnce(self.fd(), self.token, PACED_BYTES));
+            } else {
+                self.receive.arm();
+                io.push_back(IoRequest::Receive(self.fd(), self.token));
+            }
+        }
+    }
+}

@@ -1,0 +1,416 @@
+//! The messages, other than item requests, that cores exchange with each other and with the control
+//! executor.
+//!
+//! A node command (a command about the whole node, such as INFO) is executed by its client's core.
+//! That core queries every core including itself, collects the results, and replies once all have
+//! arrived. The connection's later input waits, so a client's commands execute in order.
+
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use super::links::NewLink;
+use ringlane_cluster::coordinator::{AckCount, ClientRef};
+use ringlane_cluster::dialler::LinkId;
+use ringlane_cluster::flushed::Flushed;
+use ringlane_cluster::identity::{Boot, NodeKey};
+use ringlane_cluster::manager::ManagerEvent;
+use ringlane_cluster::manager_notice::ManagerNotice;
+use ringlane_cluster::message::{WaitNote, Waiter};
+use ringlane_cluster::version::Version;
+use ringlane_config::ListenerKind;
+use ringlane_engine::{AckCountRequester, BigKeysReport, PrefixCounters, Transaction};
+use ringlane_io::Token;
+use ringlane_metrics::stats::slot_map::SlotMap;
+use ringlane_metrics::stats::{ConnectionStats, CoreStats};
+use ringlane_protocol::admin_command::Classes;
+use ringlane_protocol::resp::{ClientAction, ClientFilter};
+use ringlane_protocol::text::Dump;
+use ringlane_pubsub::ChangedKeys;
+use ringlane_ring::slot_of;
+use ringlane_shard::{ReassignOutcome, ScanCursor};
+use ringlane_types::ValueType;
+use ringlane_types::call::KeyCommand;
+use ringlane_types::channel::{ChannelKind, Publication};
+use ringlane_types::key::{Database, Databases, KeyBuf};
+use ringlane_types::time::Instant;
+
+/// The destination of a response: a connection of the requesting core, and its request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplyTo {
+    /// The connection.
+    pub token: Token,
+    /// The request's number in its pipeline.
+    pub sequence: u32,
+}
+
+impl ReplyTo {
+    /// How the engine names a request of a client of core `core`.
+    #[inline]
+    pub fn requester(self, core: u32) -> ClientRef {
+        let Token { index, generation } = self.token;
+        ClientRef { core, connection: index, generation, sequence: self.sequence }
+    }
+
+    /// The former name of [`Self::requester`].
+    #[deprecated = "use `requester`"]
+    pub fn asker(self, core: u32) -> ClientRef {
+        self.requester(core)
+    }
+
+    /// The connection and request that [`ReplyTo::requester`] names.
+    #[inline]
+    pub fn of(requester: &ClientRef) -> Self {
+        let token = Token { index: requester.connection, generation: requester.generation };
+        Self { token, sequence: requester.sequence }
+    }
+}
+
+/// A message from one core to another, or between one and the control executor.
+#[derive(Debug)]
+pub enum CoreMessage {
+    /// A connection that the sender accepted and hands to the receiver, which has fewer.
+    Connection(OwnedFd, ListenerKind, Option<Box<super::quota::QuotaShare>>),
+    /// A connection of the admin port, which has counted it, on behalf of the user with this name, if there are users.
+    Errand(OwnedFd, ListenerKind, Option<Box<[u8]>>),
+    /// A query. The receiver returns a [`CoreMessage::Reply`] with the same number.
+    Query(u32, CoreQuery),
+    /// The reply to a query of the receiver.
+    Reply(u32, CoreReply),
+    /// Commands that execute atomically: the receiver runs its part, or gets the responses.
+    Transaction(Box<Transaction>),
+    /// Messages for the receiver's subscribers, each with the destination of the subscriber count,
+    /// if any.
+    Publications(Vec<(Option<ReplyTo>, Publication)>),
+    /// How many subscribers messages of the receiver's clients have had.
+    Receivers(Vec<(ReplyTo, u32)>),
+    /// Keys that have changed, for clients of the receiver that keep their values.
+    Changes(ChangedKeys),
+    /// Clients that keep values are to forget all; these databases were flushed, if any.
+    Flushed(Databases),
+    /// A push that a tracking client has redirected to another connection.
+    Redirected {
+        /// Its id, unless it need not hear that the other one has left.
+        from: Option<i64>,
+        /// The other one.
+        to: Recipient,
+        /// The encoded push.
+        push: Box<[u8]>,
+    },
+    /// About clients that wait for an element.
+    Wait(WaitMessage),
+    /// About the replicas of a key that a client has written.
+    Census(CensusMessage),
+    /// A cluster command from the control executor to a core.
+    Command(CoreCommand),
+    /// What a core reports to the control executor about the cluster.
+    Event(CoreEvent),
+}
+
+/// Messages between the core of a client blocked in WAIT and the core that owns a key.
+#[derive(Clone, Debug)]
+pub enum CensusMessage {
+    /// Count the replicas of this key.
+    Ask(AckCountRequester, KeyBuf, AckCount),
+    /// These have been counted.
+    Counted(AckCountRequester, AckCount),
+}
+
+/// Messages between a blocked client's core (its home) and the cores that own its keys.
+#[derive(Clone, Debug)]
+pub enum WaitMessage {
+    /// Take an element of a key for a client.
+    Pop {
+        /// The client.
+        waiter: Waiter,
+        /// What takes the element.
+        function: KeyCommand,
+        /// The key.
+        key: KeyBuf,
+        /// The largest reply that the client can take now.
+        allowance: ringlane_types::request::ReplyLimit,
+    },
+    /// An element exists but was not popped, because it exceeds the client's reply limit.
+    OverAllowance {
+        /// The client.
+        id: u64,
+        /// The length of the reply.
+        bytes: u32,
+    },
+    /// The reply for the client, if there was an element.
+    Popped {
+        /// The client.
+        id: u64,
+        /// The reply.
+        element: Option<Vec<u8>>,
+    },
+    /// About its place in a list.
+    Note(WaitNote),
+}
+
+/// A query to a core.
+#[derive(Clone, Debug)]
+pub enum CoreQuery {
+    /// Its statistics.
+    Stats,
+    /// Some of its connections, from a slot on.
+    Connections {
+        /// The slot.
+        from: usize,
+    },
+    /// Its counters by key prefix.
+    Prefixes,
+    /// Its big-keys scan, first requested at this time.
+    Survey(Instant),
+    /// Start or stop counting by prefix.
+    CountPrefixes(bool),
+    /// Set its counters to zero.
+    ResetCounters,
+    /// At this time, invalidate everything stored there before it, on all nodes of the cluster.
+    FlushAll(Databases, Instant),
+    /// Issue a version, which is newer than all of its writes.
+    NextVersion,
+    /// Like `FlushAll`, and also invalidate everything up to this version.
+    FlushUpTo(Databases, Instant, Version),
+    /// Leave requests of clients alone until this time.
+    Pause(Instant),
+    /// Follow the settings of the node as they are now.
+    FollowSettings,
+    /// Move a page between slab classes.
+    ReassignPage(i32, i32),
+    /// List items from a position.
+    Items(ItemsQuery),
+    /// List keys from a position.
+    Keys(KeysQuery),
+    /// List channels with subscribers.
+    Channels(ChannelsQuery),
+    /// The number of its subscribers to each of these names, which are a command's arguments.
+    Subscribers(ChannelKind, Vec<u8>),
+    /// Describe or close some of its connections.
+    Clients(ClientsQuery),
+    /// Whether this is one of its connections.
+    HasClient(Recipient),
+    /// End the wait of the connection with this id, with an error or not.
+    Unblock(i64, bool),
+}
+
+/// A connection, as long as it has a certain user.
+#[derive(Clone, Debug)]
+pub struct Recipient {
+    /// What CLIENT ID says of it.
+    pub id: i64,
+    /// The name of the user; `None` on a node without users.
+    pub user: Option<Arc<[u8]>>,
+}
+
+/// Which connections to describe or close.
+#[derive(Clone, Debug)]
+pub struct ClientsQuery {
+    /// What to do.
+    pub action: ClientAction,
+    /// Which are meant.
+    pub filter: Arc<ClientFilter>,
+    /// The number of the connection that asks.
+    pub asker: i64,
+    /// Slot to continue from.
+    pub from: usize,
+}
+
+/// Which names with subscribers to list: those that match a pattern, or all.
+#[derive(Clone, Debug)]
+pub struct ChannelsQuery {
+    /// Their kind.
+    pub kind: ChannelKind,
+    /// What they must match.
+    pub pattern: Option<Vec<u8>>,
+    /// Position to continue from.
+    pub from: usize,
+}
+
+/// Which keys to list.
+#[derive(Clone, Debug)]
+pub struct KeysQuery {
+    /// The database to list.
+    pub database: Database,
+    /// Position of the walk to continue from; 0 for its beginning.
+    pub position: u64,
+    /// Instead, begin after this share of the walk, in 2^32ths.
+    pub share: Option<u32>,
+    /// What keys must match.
+    pub pattern: Option<Vec<u8>>,
+    /// What kind of value they must have.
+    pub value_type: Option<ValueType>,
+    /// Slots that are wanted.
+    pub slots: KeySlots,
+    /// How many keys to return at most.
+    pub keys_max: usize,
+    /// About how many records to look at.
+    pub limit: u32,
+    /// About how many bytes of keys to return.
+    pub bytes_max: usize,
+}
+
+impl KeysQuery {
+    /// All keys of a database, with what fits into a slice.
+    pub fn all(database: Database) -> Self {
+        Self {
+            database,
+            position: 0,
+            share: None,
+            pattern: None,
+            value_type: None,
+            slots: KeySlots::All,
+            keys_max: usize::MAX,
+            limit: 0,
+            bytes_max: 0,
+        }
+    }
+}
+
+/// The slots of Redis' cluster mode in which keys are wanted.
+#[derive(Clone, Debug)]
+pub enum KeySlots {
+    /// Any.
+    All,
+    /// This one.
+    One(u16),
+    /// Those for which clients are sent to this node.
+    Own(Arc<SlotMap>),
+}
+
+impl KeySlots {
+    /// Whether `key` is in one of them.
+    pub fn include(&self, key: &[u8]) -> bool {
+        match self {
+            Self::All => true,
+            Self::One(slot) => slot_of(key) == *slot,
+            Self::Own(map) => map.is_own(slot_of(key)),
+        }
+    }
+}
+
+/// Which items to list, and how.
+#[derive(Clone, Debug)]
+pub struct ItemsQuery {
+    /// The form of a line.
+    pub dump: Dump,
+    /// Slab classes to list.
+    pub classes: Classes,
+    /// Position to continue from.
+    pub cursor: ScanCursor,
+    /// Maximum number of items to list.
+    pub limit: u32,
+}
+
+/// Some of what a core lists.
+#[derive(Debug)]
+pub struct Slice {
+    /// A part of the reply.
+    pub bytes: Vec<u8>,
+    /// The number of entries in this part.
+    pub count: usize,
+    /// Position to continue from, unless those were all.
+    pub next: Option<u64>,
+}
+
+/// A reply.
+#[derive(Debug)]
+pub enum CoreReply {
+    /// Done.
+    Done,
+    /// The version that it has issued.
+    Version(Version),
+    /// Its statistics.
+    Stats(Box<CoreStats>),
+    /// The result of its big-keys scan; `None` if the scan has only advanced by a slice and the
+    /// query must be repeated.
+    Survey(Option<Arc<BigKeysReport>>),
+    /// Some of its connections, and the slot to continue from unless those were all.
+    Connections {
+        /// The connections.
+        connections: Vec<ConnectionStats>,
+        /// Slot to continue from.
+        next: Option<usize>,
+    },
+    /// Its counters by key prefix.
+    Prefixes(Box<PrefixCounters>),
+    /// Whether it has the connection that was asked about.
+    Found(bool),
+    /// Whether a page moves.
+    Reassigned(ReassignOutcome),
+    /// The number of its subscribers to each name.
+    Subscribers(Vec<usize>),
+    /// Some of its keys, channels or connections.
+    Slice(Slice),
+    /// Lines for some items, and the position to continue from unless those were all.
+    Items {
+        /// The lines.
+        lines: Vec<u8>,
+        /// How many.
+        count: u32,
+        /// Position to continue from.
+        next: Option<ScanCursor>,
+    },
+}
+
+/// A message from the control executor to a core.
+#[derive(Debug)]
+pub enum CoreCommand {
+    /// A link with a core of another node.
+    Link(NewLink),
+    /// Close links with this boot of a node or earlier ones.
+    Unlink(NodeKey, Boot),
+    /// A notice for all cores. All links close when the node begins a new boot.
+    Notice(ManagerNotice),
+}
+
+/// A message from a core to the control executor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CoreEvent {
+    /// A link of this core is gone.
+    Lost {
+        /// Its two ends.
+        link: LinkId,
+        /// The dial it came from.
+        serial: u64,
+    },
+    /// All data assigned to the core up to the roster of this epoch has arrived.
+    Settled {
+        /// The core.
+        core: u16,
+        /// The epoch.
+        epoch: u64,
+    },
+    /// A core of a stopping node reports whether other nodes depend on it.
+    Released {
+        /// The core.
+        core: u16,
+        /// The epoch in which no node does.
+        epoch: Option<u64>,
+    },
+    /// Its clients ask very often for the key at this point.
+    Hot(ringlane_ring::Point),
+    /// What the clients of this core ask for most.
+    Asked(u16, ringlane_cluster::manager::KeyRates),
+    /// Its tombstones that arrived before this may be missing.
+    TombstonesLost(Instant),
+    /// The writes that this core has coordinated in this time have reached all their replicas.
+    Replicated(u16, ringlane_cluster::manager_notice::Replicated),
+    /// A client flushes everything up to this, on all nodes.
+    Flush(Flushed),
+}
+
+impl CoreEvent {
+    /// The event for the cluster manager; `None` for a lost link, which concerns the dialler.
+    pub fn for_manager(&self) -> Option<ManagerEvent<'_>> {
+        Some(match *self {
+            Self::Lost { .. } => return None,
+            Self::Settled { core, epoch } => ManagerEvent::Settled { core: core.into(), epoch },
+            Self::Released { core, epoch } => ManagerEvent::Released { core: core.into(), epoch },
+            Self::Asked(core, ref rates) => ManagerEvent::Asked { core: core.into(), rates },
+            Self::Hot(point) => ManagerEvent::Hot(point),
+            Self::TombstonesLost(before) => ManagerEvent::TombstonesLost { before },
+            Self::Replicated(core, replicated) => ManagerEvent::Replicated(core.into(), replicated),
+            Self::Flush(flushed) => ManagerEvent::Flush(flushed),
+        })
+    }
+}

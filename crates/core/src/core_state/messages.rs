@@ -1,0 +1,221 @@
+//! Carries pub/sub messages between cores, and delivers them to this core's subscribers.
+//!
+//! The engine tracks the subscriptions and each subscriber's backlog. This module moves the
+//! messages, and disconnects subscribers that read too slowly.
+
+use std::collections::VecDeque;
+
+use log::Level;
+
+use super::CoreState;
+use crate::connection::{Life, List};
+use crate::core_message::{CoreMessage, ReplyTo};
+use crate::mesh::Mesh;
+use ringlane_engine::MESSAGES_PER_REQUEST;
+use ringlane_pubsub::slot_of;
+use ringlane_types::channel::Publication;
+use ringlane_types::data::{DataWriter, EncodedResp};
+use ringlane_types::log_limiter::LogKind;
+use ringlane_types::request::Response;
+
+/// Messages queued for subscribers per turn because of publications of other cores. The rest of those
+/// waits for the next turn.
+const QUEUED_PER_TURN: u32 = 4096;
+/// Connections per turn whose messages are written to their output, and bytes of those messages: more
+/// could not be sent in a turn either.
+const DELIVERIES_PER_TURN: usize = 2048;
+const DELIVERED_BYTES: usize = 256 << 10;
+/// Maximum queued publications. Local clients can have only a bounded number in flight. Publishers
+/// on other nodes do not wait, so their excess is dropped.
+const PUBLICATIONS_MAX: usize = 64 << 10;
+/// The same of their bytes, which the cores share.
+const PUBLICATION_BYTES_MAX: usize = 32 << 20;
+
+/// Publications from other cores that are still to be queued for subscribers here, each with the
+/// requester that gets the subscriber count. A publication from another node has no requester.
+#[derive(Default)]
+pub(super) struct Publications {
+    waiting: VecDeque<(Requester, Publication)>,
+    bytes: usize,
+}
+
+type Requester = Option<(u32, ReplyTo)>;
+
+impl Publications {
+    fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// False if it is dropped.
+    fn push(&mut self, requester: Requester, publication: Publication) -> bool {
+        let has_capacity =
+            self.waiting.len() < PUBLICATIONS_MAX && self.bytes < PUBLICATION_BYTES_MAX;
+        let is_kept = has_capacity || requester.is_some();
+        if is_kept {
+            self.bytes += publication.bytes();
+            self.waiting.push_back((requester, publication));
+        }
+        is_kept
+    }
+
+    fn pop(&mut self) -> Option<(Requester, Publication)> {
+        self.waiting.pop_front().inspect(|(_, publication)| self.bytes -= publication.bytes())
+    }
+}
+
+impl CoreState {
+    /// Queues messages that other cores have published, and writes what waits for this core's
+    /// subscribers to their outputs. True if there is more to do.
+    #[inline]
+    pub(crate) fn deliver_messages(&mut self, mesh: &mut Mesh) -> bool {
+        for publication in self.engine.take_publications() {
+            self.spread(publication, mesh);
+        }
+        if self.engine.pubsub.is_idle() && self.publications.is_empty() && self.changes.is_empty() {
+            return false;
+        }
+        self.carry_messages(mesh)
+    }
+
+    /// Hands a message from another node to all cores that may have subscribers.
+    #[cold]
+    fn spread(&mut self, publication: Publication, mesh: &mut Mesh) {
+        let slot = slot_of(publication.channel());
+        let here = self.engine.config().core;
+        for core in (0..self.core_count()).filter(|core| *core != here) {
+            if mesh.may_subscribe(core, slot) {
+                mesh.publish_to(core, None, publication.clone());
+            }
+        }
+        self.receive_publication(None, publication);
+    }
+
+    fn receive_publication(&mut self, requester: Requester, publication: Publication) {
+        if !self.publications.push(requester, publication) {
+            self.engine.pubsub.counters.messages_dropped += 1;
+        }
+    }
+
+    /// Retries the publishers that wait for capacity on a link.
+    pub(crate) fn release_publishers(&mut self) {
+        for index in self.engine.take_held_publishers() {
+            if let Some(connection) = self.connections.get_mut(index) {
+                // It is not idle, but waits for us.
+                connection.last_active = self.now;
+                self.waiting.list(connection);
+            }
+        }
+    }
+
+    #[cold]
+    fn carry_messages(&mut self, mesh: &mut Mesh) -> bool {
+        // Before a subscription is confirmed.
+        while let Some((slot, is_wanted)) = self.engine.pubsub.next_change() {
+            mesh.record_interest(slot, is_wanted);
+        }
+        let mut queued = 0;
+        while queued < QUEUED_PER_TURN
+            && let Some((requester, publication)) = self.publications.pop()
+        {
+            let Publication { kind, .. } = publication;
+            let (channel, message) = (publication.channel(), publication.message());
+            let receivers = self.engine.pubsub.publish(kind, channel, message);
+            queued += 1 + receivers + MESSAGES_PER_REQUEST * self.engine.pubsub.pattern_requests();
+            if let Some((from, to)) = requester {
+                mesh.report_receivers(from, to, receivers);
+            }
+        }
+        self.notify_keys(QUEUED_PER_TURN.saturating_sub(queued), mesh);
+        self.engine.pubsub.bound_waiting();
+        let (mut deliveries, mut bytes) = (0, 0);
+        while deliveries < DELIVERIES_PER_TURN
+            && bytes < DELIVERED_BYTES
+            && let Some(index) = self.engine.pubsub.next_due()
+        {
+            deliveries += 1;
+            bytes += self.deliver(index);
+        }
+        self.send_redirected(mesh);
+        while let Some(index) = self.engine.pubsub.next_ended() {
+            self.connection_at(index).abort();
+            self.mark_dirty(index);
+            self.node.log(
+                Level::Warn,
+                LogKind::Subscriber,
+                index,
+                format_args!("disconnected a subscriber that read its messages too slowly"),
+            );
+        }
+        let more = self.engine.pubsub.maintain();
+        more || self.engine.pubsub.has_due()
+            || !self.publications.is_empty()
+            || !self.changes.is_empty()
+    }
+
+    /// Writes a connection's queued messages to its output, as far as they fit. Returns the bytes
+    /// written.
+    fn deliver(&mut self, index: u32) -> usize {
+        let connection = self.connections.at(index);
+        // One that is about to end would never have sent all that is due.
+        if connection.life != Life::Open {
+            return 0;
+        }
+        connection.out.ensure_buffer(&mut self.spare_outputs);
+        let before = connection.out.bytes_to_send();
+        let is_blocked = connection.lists.contains(List::Blocked);
+        self.engine.deliver_pushes(&mut connection.session, is_blocked, &mut connection.out);
+        let bytes = connection.out.bytes_to_send() - before;
+        self.mark_dirty(index);
+        bytes
+    }
+
+    /// Delivers more of a connection's queued messages, after a send or a reply has freed capacity.
+    #[inline]
+    pub(super) fn deliver_rest(&mut self, index: u32) {
+        if self.connections.get(index).is_some_and(|connection| connection.session.has_messages) {
+            self.deliver(index);
+        }
+    }
+
+    /// Completes a PUBLISH by the number of subscribers that another core has.
+    pub(super) fn count_receivers(&mut self, to: ReplyTo, receivers: u32) {
+        let mut count = Vec::new();
+        DataWriter(&mut count).integer(receivers.into());
+        self.complete(to, &Response::Data(EncodedResp(&count)));
+    }
+
+    /// Takes what another core has sent.
+    pub(crate) fn take_publications(&mut self, from: u32, message: CoreMessage, mesh: &mut Mesh) {
+        match message {
+            CoreMessage::Publications(publications) => {
+                for (to, publication) in publications {
+                    self.receive_publication(to.map(|to| (from, to)), publication);
+                }
+            }
+            CoreMessage::Receivers(counts) => {
+                counts.into_iter().for_each(|(to, count)| self.count_receivers(to, count));
+            }
+            CoreMessage::Changes(keys) => self.take_changed_keys(keys),
+            CoreMessage::Redirected { from, to, push } => {
+                self.take_redirected((from, to), &push, mesh)
+            }
+            CoreMessage::Flushed(databases) => self.notify_flush(databases),
+            _ => unreachable!("handled by the worker"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlane_types::channel::ChannelKind;
+
+    #[test]
+    fn what_other_nodes_publish_waits_only_up_to_a_number_of_bytes() {
+        let long = Publication::new(ChannelKind::Channel, b"", &vec![0; 1 << 20]);
+        let mut publications = Publications::default();
+        let kept = (0..100).filter(|_| publications.push(None, long.clone())).count();
+        assert_eq!(kept, PUBLICATION_BYTES_MAX >> 20);
+        assert!(publications.pop().is_some() && publications.push(None, long));
+    }
+}

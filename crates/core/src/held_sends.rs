@@ -1,0 +1,42 @@
+//! Holds sends until the write-ahead log is synced, under `--fsync always`.
+//!
+//! A held send counts as in flight. So a connection or link has at most one send here, and its
+//! limits on in-flight and buffered output apply as on a slow network.
+
+use std::collections::VecDeque;
+
+use ringlane_io::{SendBuffer, Token};
+
+/// The sends of a core's clients, or of its links, each with the position of the log that has to be synced first.
+#[derive(Debug, Default)]
+pub(super) struct HeldSends {
+    /// The position for the sends of this turn; `None` if they may leave.
+    pub(super) until: Option<u64>,
+    /// Their positions never decrease.
+    sends: VecDeque<(u64, Token, SendBuffer)>,
+}
+
+impl HeldSends {
+    /// Holds a send of this turn.
+    #[cold]
+    pub(super) fn push(&mut self, token: Token, output: SendBuffer) {
+        self.sends.push_back((self.until.expect("it may not leave"), token, output));
+    }
+
+    /// The position that the first one waits for.
+    pub(super) fn awaited(&self) -> Option<u64> {
+        self.sends.front().map(|(position, ..)| *position)
+    }
+
+    /// Takes the first one, if it may leave.
+    pub(super) fn next_cleared(&mut self, synced: u64) -> Option<(Token, SendBuffer)> {
+        self.awaited().filter(|position| *position <= synced)?;
+        self.sends.pop_front().map(|(_, token, output)| (token, output))
+    }
+
+    /// Takes the last one, if it may not.
+    pub(super) fn last_uncleared(&mut self, synced: u64) -> Option<(Token, SendBuffer)> {
+        self.sends.back().filter(|(position, ..)| *position > synced)?;
+        self.sends.pop_back().map(|(_, token, output)| (token, output))
+    }
+}

@@ -1,0 +1,42 @@
+//! Couples links to the write-ahead log: frames wait for the log's syncs, and nothing is received
+//! while the log's queue is full.
+
+use std::os::fd::AsRawFd;
+
+use super::{LINKS_FROM, LinkTable};
+use ringlane_io::{IoQueue, IoRequest, Token};
+
+impl LinkTable {
+    /// Sends the frames that have waited for no more than `synced`. Those of this turn wait `until` a position, if any.
+    pub(crate) fn release(&mut self, synced: u64, until: Option<u64>, io: &mut IoQueue) {
+        while let Some((token, output)) = self.held.next_cleared(synced) {
+            let index = self.index(token).expect("a link outlives its sends");
+            io.push_back(IoRequest::Send(self.link(index).socket.as_raw_fd(), token, output, 0));
+        }
+        self.held.until = until;
+    }
+
+    /// The position of the log that the next frame waits for.
+    pub(crate) fn awaited(&self) -> Option<u64> {
+        self.held.awaited()
+    }
+
+    /// Stops receiving on all links, or goes on. To other nodes it looks like a core that is slow.
+    pub(crate) fn pause(&mut self, is_paused: bool, io: &mut IoQueue) {
+        if std::mem::replace(&mut self.is_paused, is_paused) == is_paused {
+            return;
+        }
+        let linked: Vec<u32> = self.by_peer.values().copied().collect();
+        for index in linked {
+            if !is_paused {
+                self.list(index);
+            } else if self.link(index).receiving {
+                let generation = self.slots[index as usize].generation;
+                io.push_back(IoRequest::CancelReceive(Token {
+                    index: LINKS_FROM + index,
+                    generation,
+                }));
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Builds the cores' view of the cluster members and their client addresses.
+//!
+//! Gossip and the roster (the agreed membership) list the members. A node announces its client
+//! address and cores in handshakes rather than in gossip, whose datagrams are short and repeat
+//! everything to all nodes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use crate::node::SharedNode;
+use ringlane_cluster::handshake::Party;
+use ringlane_cluster::identity::{Boot, NodeKey};
+use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
+use ringlane_cluster::manager::{ClusterManager, MemberStatus};
+use ringlane_cluster::membership::Health;
+use ringlane_cluster::roster::RosterMember;
+use ringlane_metrics::stats::health::alive_and_needed;
+use ringlane_metrics::stats::slot_map::SlotMap;
+use ringlane_metrics::stats::{ClusterView, GossipBytes, RingNodeView};
+use ringlane_ring::NODES_MAX;
+
+/// Publishes the members, as `manager` knows them, to the cores of `node`.
+pub fn publish(
+    node: &SharedNode,
+    manager: &ClusterManager,
+    me: &Party,
+    handshake_facts: &mut HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
+    gossip: GossipBytes,
+) {
+    let view = view(manager, me, handshake_facts);
+    let slot_map = slot_map(node, manager, &view);
+    node.set_members(ClusterView { gossip, ..view }, slot_map);
+}
+
+/// Returns the members as seen by the cluster manager of node `me`. A node may complete a handshake
+/// before gossip reports it, so `handshake_facts` are retained. Once they exceed the maximum ring
+/// size, only the members' entries are kept.
+fn view(
+    manager: &ClusterManager,
+    me: &Party,
+    handshake_facts: &mut HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
+) -> ClusterView {
+    let members = manager.members();
+    if handshake_facts.len() > NODES_MAX {
+        handshake_facts.retain(|key, _| members.iter().any(|member| member.key == *key));
+    }
+    let Some(view) = manager.view() else {
+        let shares = vec![0.0; members.len()];
+        let awaits = manager.awaits();
+        return ClusterView { shares, members, awaits, ..ClusterView::default() };
+    };
+    let shares = view.ring().shares();
+    let share = |key, boot| {
+        view.index_of(key, boot)
+            .map_or(0.0, |at| shares[at.0 as usize] as f64 / (1u64 << 32) as f64)
+    };
+    let ours = PeerFacts { boot: me.boot, core_count: me.core_count, hash_seed: me.hash_seed };
+    let facts = |key| match key == NodeKey::of(&me.id) {
+        true => Some((ours, me.clients)),
+        false => handshake_facts.get(&key).copied(),
+    };
+    let ring_members = view.roster().members().iter();
+    ClusterView {
+        epoch: view.epoch(),
+        shares: members.iter().map(|member| share(member.key, member.boot)).collect(),
+        ring_nodes: ring_members
+            .map(|member| ring_node_view(member, &members, facts(member.key)))
+            .collect(),
+        members,
+        awaits: None,
+        hot_points: manager.hot_points(),
+        hot_keys: manager.hot_keys(),
+        usage: manager.usage().collect(),
+        is_filled: manager.is_filled(),
+        departure: manager.departure(),
+        ..ClusterView::default()
+    }
+}
+
+/// Returns the slot map of `view` for Redis Cluster clients, if `node` accepts such clients and
+/// there is a cluster.
+fn slot_map(
+    node: &SharedNode,
+    manager: &ClusterManager,
+    view: &ClusterView,
+) -> Option<Arc<SlotMap>> {
+    let settings = node.settings();
+    let config = settings.cluster.as_ref().filter(|_| settings.redis_cluster)?;
+    let (alive, needed) = alive_and_needed(view, config.replication);
+    let (ring, former) = (manager.view()?, node.slot_map());
+    Some(SlotMap::of_cluster(view, ring.ring(), &config.node_id, alive >= needed, former))
+}
+
+fn ring_node_view(
+    member: &RosterMember,
+    members: &[MemberStatus],
+    handshake_facts: Option<(PeerFacts, ClientEndpoint)>,
+) -> RingNodeView {
+    let is_it = |status: &&MemberStatus| status.key == member.key && status.boot == member.boot;
+    let this_boot = |boot: Boot| boot == member.boot;
+    RingNodeView {
+        id: member.id.clone(),
+        boot: member.boot,
+        weight: member.weight,
+        zone: member.zone.clone(),
+        rank: member.rank,
+        health: members.iter().find(is_it).map_or(Health::Dead, |status| status.health),
+        handshake_facts: handshake_facts.filter(|(facts, _)| this_boot(facts.boot)),
+    }
+}

@@ -1,0 +1,421 @@
+//! The mesh: the queues that carry requests to the core that owns a key, and responses back, in
+//! batches.
+//!
+//! A core collects messages for each other core in a buffer and passes the whole buffer once per
+//! turn. So each message is written once and read in place, and the cost of atomics and cache line
+//! transfers is paid per turn. Buffers are returned and reused. Rejected alternative: a byte ring,
+//! which copies each message twice more, and needs a special case for messages larger than the
+//! ring.
+//!
+//! Requests and responses travel separately, so that two cores full of requests for each other can
+//! still respond. Responses are always accepted; a request is accepted only if there is capacity
+//! for its response.
+//!
+//! A core that publishes to a sleeping core wakes it with a message from net ring to net ring,
+//! which is submitted with the turn's sends and costs no extra system call; a running core is never
+//! disturbed. The control executor exchanges messages too, but has no net ring: it rings the core's
+//! doorbell, an eventfd that the core's ring watches, and is woken by a doorbell of its own.
+
+use std::collections::VecDeque;
+use std::os::fd::RawFd;
+use std::sync::Arc;
+
+use super::core_message::{CoreMessage, ReplyTo};
+use ringlane_engine::cluster::PeerOutbox;
+use ringlane_engine::{CoreRequest, Engine, WORK_WEIGHT};
+use ringlane_io::Host;
+use ringlane_metrics::latency::LatencyHistogram;
+use ringlane_pubsub::{ChangedKey, ChangedKeys};
+use ringlane_types::channel::Publication;
+use ringlane_types::codec;
+use ringlane_types::request::{Consistency, Request, Response};
+use ringlane_types::time::Instant;
+
+mod deprecated;
+mod interest;
+mod lane;
+mod message_lane;
+
+use interest::Interest;
+use lane::{HEAD_BYTES, Head, Receiver, Sender, lane};
+pub use message_lane::MessageLane;
+
+/// One core's ends of the queues between cores.
+pub struct Mesh {
+    /// Bytes collected for one core beyond which connections are held back.
+    staged_bytes_max: usize,
+    peers: Vec<Option<Peer>>,
+    /// For messages to each other core, and last to the control executor.
+    lanes: Vec<Option<MessageLane>>,
+    host: Host,
+    interests: Arc<[Interest]>,
+    sleepers: Vec<RawFd>,
+    full: bool,
+    /// Remaining byte budgets of this turn, which ends with [`Mesh::publish`]: for serving other
+    /// cores, and for accepting their responses.
+    serve_bytes_left: usize,
+    take_bytes_left: usize,
+    core: u32,
+    /// Messages of this core to itself.
+    own: VecDeque<CoreMessage>,
+}
+
+struct Peer {
+    requests_out: Sender,
+    replies_out: Sender,
+    requests_in: Receiver,
+    replies_in: Receiver,
+}
+
+/// Builds the meshes of all cores, and the control executor's lanes to them, in core order. `ring_bytes`
+/// is the size of each byte ring.
+pub fn build(core_count: usize, ring_bytes: usize, host: &Host) -> (Vec<Mesh>, Vec<MessageLane>) {
+    let interests: Arc<[Interest]> = (0..core_count).map(|_| Interest::default()).collect();
+    let mut meshes: Vec<Mesh> = (0..core_count)
+        .map(|core| Mesh {
+            staged_bytes_max: ring_bytes,
+            peers: (0..core_count).map(|_| None).collect(),
+            lanes: (0..=core_count).map(|_| None).collect(),
+            host: host.clone(),
+            interests: interests.clone(),
+            sleepers: Vec::with_capacity(core_count),
+            full: false,
+            serve_bytes_left: TURN_BYTES,
+            take_bytes_left: TURN_BYTES,
+            core: core as u32,
+            own: VecDeque::new(),
+        })
+        .collect();
+    for one in 0..core_count {
+        for other in one + 1..core_count {
+            let (requests_there, requests_there_in) = lane(ring_bytes, host);
+            let (requests_back, requests_back_in) = lane(ring_bytes, host);
+            let (replies_there, replies_there_in) = lane(ring_bytes, host);
+            let (replies_back, replies_back_in) = lane(ring_bytes, host);
+            let (near, far) = MessageLane::pair();
+            meshes[one].lanes[other] = Some(near);
+            meshes[other].lanes[one] = Some(far);
+            meshes[one].peers[other] = Some(Peer {
+                requests_out: requests_there,
+                replies_out: replies_there,
+                requests_in: requests_back_in,
+                replies_in: replies_back_in,
+            });
+            meshes[other].peers[one] = Some(Peer {
+                requests_out: requests_back,
+                replies_out: replies_back,
+                requests_in: requests_there_in,
+                replies_in: replies_there_in,
+            });
+        }
+    }
+    let of_control = meshes.iter_mut().map(|mesh| {
+        let (near, far) = MessageLane::pair();
+        mesh.lanes[core_count] = Some(near);
+        far
+    });
+    let of_control = of_control.collect();
+    (meshes, of_control)
+}
+
+/// Maximum bytes of requests and responses that a turn serves for other cores, and of responses
+/// that it accepts: copying them takes a good part of a millisecond. The rest waits for the next
+/// turn.
+const TURN_BYTES: usize = 256 << 10;
+/// A response counts as at least this many bytes: handling it takes as long as copying this many.
+const REPLY_BYTES_MIN: usize = 128;
+/// Maximum requests of other cores per turn, including the work of their evictions and moves.
+const REQUESTS_PER_TURN: usize = 2048;
+
+impl Mesh {
+    /// Number of cores.
+    pub fn core_count(&self) -> usize {
+        self.peers.len()
+    }
+
+    fn peer(&mut self, core: u32) -> &mut Peer {
+        self.peers[core as usize].as_mut().expect("no core sends to itself")
+    }
+
+    /// Collects a request for the core that owns its key.
+    #[inline]
+    pub fn request(
+        &mut self,
+        core: u32,
+        to: ReplyTo,
+        consistency: Consistency,
+        request: &Request<'_>,
+    ) {
+        let bytes = codec::encoded_request_bytes(request);
+        let limit = self.staged_bytes_max;
+        let sender = &mut self.peer(core).requests_out;
+        let head = Head { to, consistency };
+        sender.stage(head, bytes, |place| codec::encode_request(request, place));
+        self.full |= sender.staged_bytes() > limit;
+    }
+
+    /// The number by which the control executor takes part.
+    pub fn control(&self) -> u32 {
+        self.peers.len() as u32
+    }
+
+    /// Collects a message for core `to`, which may be this one, or for the control executor.
+    pub fn send(&mut self, to: u32, message: CoreMessage) {
+        self.waiting_messages(to).push_back(message);
+    }
+
+    /// The messages that wait for core `to`, which may be added to.
+    pub(super) fn waiting_messages(&mut self, to: u32) -> &mut VecDeque<CoreMessage> {
+        match &mut self.lanes[to as usize] {
+            Some(lane) => lane.waiting(),
+            None => &mut self.own,
+        }
+    }
+
+    /// Notes whether this core wants messages of a slot of channels.
+    pub fn record_interest(&self, slot: usize, is_wanted: bool) {
+        self.interests[self.core as usize].set(slot, is_wanted);
+    }
+
+    /// Whether core `core` may have subscribers to a channel of this slot.
+    #[inline]
+    pub fn may_subscribe(&self, core: u32, slot: usize) -> bool {
+        self.interests[core as usize].wants(slot)
+    }
+
+    /// Whether core `core` has clients that are notified of key changes. Subscribers count only if
+    /// `events` are enabled.
+    pub fn wants_changes(&self, core: u32, events: bool) -> bool {
+        self.interests[core as usize].wants_changes(events)
+    }
+
+    /// Whether any core has.
+    #[inline]
+    pub fn want_changes(&self, events: bool) -> bool {
+        self.interests.iter().any(|interest| interest.wants_changes(events))
+    }
+
+    /// Whether some core cannot keep up with its keyspace notifications.
+    pub fn is_behind(&self) -> bool {
+        self.interests.iter().any(Interest::is_behind)
+    }
+
+    /// Moves to `times` how long some buffers of other cores have waited for this one.
+    pub fn take_queue_times(&mut self, times: &mut LatencyHistogram) {
+        for peer in self.peers.iter_mut().flatten() {
+            times.take_from(&mut peer.requests_in.queue_times);
+            times.take_from(&mut peer.replies_in.queue_times);
+        }
+    }
+
+    /// Whether connections should be held back until some core has accepted requests.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.full
+    }
+
+    /// Publishes the messages collected since the last call; [`Mesh::next_sleeper`] lists the cores
+    /// to wake. Returns whether some messages remain because a queue was full.
+    pub fn publish(&mut self) -> bool {
+        let mut behind = false;
+        self.full = false;
+        self.serve_bytes_left = TURN_BYTES;
+        self.take_bytes_left = TURN_BYTES;
+        for ((core, peer), lane) in self.peers.iter_mut().enumerate().zip(&mut self.lanes) {
+            let (Some(peer), Some(lane)) = (peer, lane) else { continue };
+            let mut published = peer.requests_out.publish();
+            published |= peer.replies_out.publish();
+            published |= lane.publish();
+            if published && let Some(ring) = self.host.take_sleeper(core) {
+                self.sleepers.push(ring);
+            }
+            behind |= peer.requests_out.staged_bytes() > 0
+                || peer.replies_out.staged_bytes() > 0
+                || lane.is_behind();
+            self.full |= peer.requests_out.staged_bytes() > self.staged_bytes_max;
+        }
+        // Messages that do not fit wait without keeping this core awake: the control executor
+        // signals when it has consumed some.
+        if self.control_lane().publish() {
+            self.host.wake(self.peers.len());
+        }
+        behind
+    }
+
+    /// The net ring of a core that was asleep when something was published for it, to wake it by a
+    /// message.
+    pub fn next_sleeper(&mut self) -> Option<RawFd> {
+        self.sleepers.pop()
+    }
+
+    /// Whether messages of other cores wait here.
+    #[inline]
+    pub fn has_arrivals(&self) -> bool {
+        self.peers
+            .iter()
+            .flatten()
+            .any(|peer| peer.requests_in.has_more() || peer.replies_in.has_more())
+            || self.lanes.iter().flatten().any(MessageLane::has_arrivals)
+            || !self.own.is_empty()
+    }
+
+    /// Executes requests of other cores, while there is capacity for the responses, up to the
+    /// turn's limit. Responses from other nodes follow later, through [`Mesh::reply`]. Returns the
+    /// number of requests.
+    pub fn serve(
+        &mut self,
+        engine: &mut Engine,
+        now: Instant,
+        links: &mut impl PeerOutbox,
+    ) -> usize {
+        let mut served = 0;
+        let work = engine.shard.work();
+        let left = &mut self.serve_bytes_left;
+        for (peer, core) in self.peers.iter_mut().zip(0..) {
+            let Some(Peer { requests_in, replies_out, .. }) = peer else { continue };
+            while *left > 0
+                && is_turn_short(served, engine, work)
+                && replies_out.staged_bytes() <= self.staged_bytes_max
+                && !engine.is_saturated()
+                && requests_in.take()
+            {
+                // The requester may have enabled change notifications just before.
+                let events = engine.reports_events;
+                if !engine.shard.is_followed()
+                    && self.interests.iter().any(|interest| interest.wants_changes(events))
+                {
+                    engine.shard.track_changes(true);
+                }
+                let mut handled_bytes = 0;
+                let requests = requests_in.messages().map(|(Head { to, consistency }, message)| {
+                    CoreRequest { requester: to.requester(core), consistency, message }
+                });
+                let awaits_lock = engine.serve(requests, now, links, |asked, response| {
+                    served += 1;
+                    handled_bytes += HEAD_BYTES + asked.message.len();
+                    let reply_bytes = response.map_or(0, |response| {
+                        stage(replies_out, ReplyTo::of(&asked.requester), response)
+                    });
+                    *left = left.saturating_sub(asked.message.len() + reply_bytes);
+                    *left > 0
+                });
+                requests_in.advance(handled_bytes);
+                if awaits_lock {
+                    break;
+                }
+            }
+        }
+        served
+    }
+
+    /// Queues a response for a core whose request did not complete at once.
+    pub fn reply(&mut self, core: u32, to: ReplyTo, response: &Response<'_>) {
+        stage(&mut self.peer(core).replies_out, to, response);
+    }
+
+    /// Delivers the responses from other cores, up to the turn's limit. Returns their number.
+    pub fn replies(&mut self, mut take: impl FnMut(ReplyTo, &Response<'_>)) -> usize {
+        let mut taken = 0;
+        let left = &mut self.take_bytes_left;
+        for peer in self.peers.iter_mut().flatten() {
+            while *left > 0 && peer.replies_in.take() {
+                let mut messages = peer.replies_in.messages();
+                let bytes = messages.0.len();
+                while *left > 0
+                    && let Some((head, body)) = messages.next()
+                {
+                    taken += 1;
+                    *left = left.saturating_sub(body.len().max(REPLY_BYTES_MIN));
+                    match &codec::decode_response(body) {
+                        Ok(response) => take(head.to, response),
+                        Err(error) => panic!("cores of one process encode alike: {error:?}"),
+                    }
+                }
+                let handled_bytes = bytes - messages.0.len();
+                peer.replies_in.advance(handled_bytes);
+            }
+        }
+        taken
+    }
+
+    /// Delivers one message of a core, with the core it came from.
+    pub fn next_message(&mut self) -> Option<(u32, CoreMessage)> {
+        if let Some(message) = self.own.pop_front() {
+            return Some((self.core, message));
+        }
+        let cores = self.peers.len();
+        let lanes = self.lanes[..cores].iter_mut().zip(0..);
+        lanes.flat_map(|(lane, core)| Some((core, lane.as_mut()?.take()?))).next()
+    }
+
+    /// Delivers one message of the control executor.
+    #[inline]
+    pub fn next_control_message(&mut self) -> Option<CoreMessage> {
+        self.control_lane().take()
+    }
+
+    fn control_lane(&mut self) -> &mut MessageLane {
+        let lane = self.lanes.last_mut().expect("one for each executor");
+        lane.as_mut().expect("the control executor is no core")
+    }
+
+    /// Sends a message to the subscribers of core `core`, which reports their number to `to`.
+    pub fn publish_to(&mut self, core: u32, to: Option<ReplyTo>, publication: Publication) {
+        let staged = self.waiting_messages(core);
+        match staged.back_mut() {
+            Some(CoreMessage::Publications(publications)) => publications.push((to, publication)),
+            _ => staged.push_back(CoreMessage::Publications(vec![(to, publication)])),
+        }
+    }
+
+    /// Notifies the clients of core `core` of a change. Too many changes collapse into "all keys
+    /// have changed", unless that core has subscribers, which must receive every change.
+    pub fn notify_change(&mut self, core: u32, changed: &ChangedKey<'_>) {
+        let has_listeners = self.interests[core as usize].has_listeners();
+        let staged = self.waiting_messages(core);
+        match staged.back_mut() {
+            Some(CoreMessage::Changes(keys))
+                if !has_listeners || keys.has_capacity(changed.key.bytes) =>
+            {
+                keys.push(changed);
+            }
+            _ => {
+                let mut keys = ChangedKeys::default();
+                keys.push(changed);
+                staged.push_back(CoreMessage::Changes(keys));
+            }
+        }
+    }
+
+    /// Notifies the clients of core `core` that any key may have changed.
+    pub fn notify_all_changed(&mut self, core: u32) {
+        let mut keys = ChangedKeys::default();
+        keys.push_all();
+        self.waiting_messages(core).push_back(CoreMessage::Changes(keys));
+    }
+
+    /// Reports to a connection of core `core` how many subscribers its message has reached here.
+    pub fn report_receivers(&mut self, core: u32, to: ReplyTo, receivers: u32) {
+        let staged = self.waiting_messages(core);
+        match staged.back_mut() {
+            Some(CoreMessage::Receivers(counts)) => counts.push((to, receivers)),
+            _ => staged.push_back(CoreMessage::Receivers(vec![(to, receivers)])),
+        }
+    }
+}
+
+/// Whether more requests of other cores may be executed in a turn that has executed this many,
+/// given the shard's `work` at its start.
+fn is_turn_short(served: usize, engine: &Engine, work: u32) -> bool {
+    let work = engine.shard.work().wrapping_sub(work);
+    served + (WORK_WEIGHT * work) as usize <= REQUESTS_PER_TURN
+}
+
+/// Queues a response and returns its length in bytes.
+#[inline]
+fn stage(replies_out: &mut Sender, to: ReplyTo, response: &Response<'_>) -> usize {
+    let bytes = codec::encoded_response_bytes(response);
+    let head = Head { to, consistency: Consistency::default() };
+    replies_out.stage(head, bytes, |place| codec::encode_response(response, place));
+    bytes
+}

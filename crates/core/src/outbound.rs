@@ -1,0 +1,156 @@
+//! A core's outgoing paths: the mesh to other cores, and the links to other nodes.
+
+use super::connection_memory::{Charge, ConnectionMemory, UNCOUNTED_BYTES};
+use super::core_message::{CoreMessage, ReplyTo};
+use super::links::LinkTable;
+use super::mesh::Mesh;
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_cluster::flow::Class;
+use ringlane_cluster::link::{Peer, PeerBuffer};
+use ringlane_engine::cluster::PeerOutbox;
+use ringlane_engine::{Outbox, TimedCalls, Transaction};
+use ringlane_io::Token;
+use ringlane_metrics::latency::Stopwatch;
+use ringlane_protocol::pipeline::Claim;
+use ringlane_types::channel::Publication;
+use ringlane_types::request::{Consistency, Request};
+use ringlane_types::time::Instant;
+
+/// The outgoing paths from this core to other cores and nodes.
+pub(super) struct Outbound<'w> {
+    pub(super) mesh: &'w mut Mesh,
+    pub(super) links: Option<&'w mut LinkTable>,
+}
+
+impl PeerOutbox for Outbound<'_> {
+    #[inline]
+    fn buffer_for(&mut self, to: Peer) -> Option<&mut Vec<u8>> {
+        self.links.as_mut()?.buffer_for(to)
+    }
+
+    #[inline]
+    fn request_buffer(&mut self, to: Peer, bytes: usize) -> PeerBuffer<'_> {
+        match &mut self.links {
+            Some(links) => links.request_buffer(to, Class::Request, bytes),
+            None => PeerBuffer::Unlinked,
+        }
+    }
+
+    #[inline]
+    fn forward_buffer(&mut self, to: Peer, bytes: usize) -> PeerBuffer<'_> {
+        match &mut self.links {
+            Some(links) => links.request_buffer(to, Class::Forward, bytes),
+            None => PeerBuffer::Unlinked,
+        }
+    }
+
+    #[inline]
+    fn takes_long_reply(&mut self, to: Peer) -> bool {
+        self.links.as_mut().is_none_or(|links| links.takes_long_reply(to))
+    }
+
+    #[inline]
+    fn present_time(&self, now: Instant) -> Instant {
+        self.links.as_ref().map_or(now, |links| links.present_time(now))
+    }
+}
+
+/// Sends a connection's requests to other cores.
+pub(super) struct ConnectionOutbox<'s, 'w> {
+    pub(super) outbound: &'s mut Outbound<'w>,
+    pub(super) token: Token,
+    pub(super) core: u32,
+    pub(super) memory: &'s ConnectionMemory,
+    pub(super) charge: &'s mut Charge,
+    pub(super) stopwatch: &'s mut Stopwatch,
+}
+
+impl PeerOutbox for ConnectionOutbox<'_, '_> {
+    #[inline]
+    fn buffer_for(&mut self, to: Peer) -> Option<&mut Vec<u8>> {
+        self.outbound.buffer_for(to)
+    }
+
+    #[inline]
+    fn request_buffer(&mut self, to: Peer, bytes: usize) -> PeerBuffer<'_> {
+        self.outbound.request_buffer(to, bytes)
+    }
+
+    #[inline]
+    fn forward_buffer(&mut self, to: Peer, bytes: usize) -> PeerBuffer<'_> {
+        self.outbound.forward_buffer(to, bytes)
+    }
+
+    #[inline]
+    fn takes_long_reply(&mut self, to: Peer) -> bool {
+        self.outbound.takes_long_reply(to)
+    }
+
+    #[inline]
+    fn present_time(&self, now: Instant) -> Instant {
+        self.outbound.present_time(now)
+    }
+}
+
+impl Outbox for ConnectionOutbox<'_, '_> {
+    #[inline]
+    fn send(&mut self, core: u32, sequence: u32, consistency: Consistency, request: &Request<'_>) {
+        let to = ReplyTo { token: self.token, sequence };
+        self.outbound.mesh.request(core, to, consistency, request);
+    }
+
+    #[inline]
+    fn may_subscribe(&self, core: u32, slot: usize) -> bool {
+        self.outbound.mesh.may_subscribe(core, slot)
+    }
+
+    fn publish(&mut self, core: u32, sequence: u32, publication: &Publication) {
+        let to = ReplyTo { token: self.token, sequence };
+        self.outbound.mesh.publish_to(core, Some(to), publication.clone());
+    }
+
+    fn admits(&self, bytes: usize) -> bool {
+        self.memory.admits(self.token.index, bytes)
+    }
+
+    fn transact(&mut self, core: u32, transaction: Box<Transaction>) {
+        self.outbound.mesh.send(core, CoreMessage::Transaction(transaction));
+    }
+
+    fn requester(&self, sequence: u32) -> ClientRef {
+        ReplyTo { token: self.token, sequence }.requester(self.core)
+    }
+
+    #[inline]
+    fn is_full(&self) -> bool {
+        self.outbound.mesh.is_full()
+    }
+
+    #[inline]
+    fn reserve(&mut self, bytes: usize, claim: Claim) -> bool {
+        self.memory.reserve(self.token.index, self.charge, bytes, claim)
+    }
+
+    fn admits_value(&mut self, bytes: usize) -> bool {
+        bytes <= UNCOUNTED_BYTES || self.memory.admits_upload(self.token.index, self.charge, bytes)
+    }
+
+    fn end_value(&mut self) {
+        self.memory.end_upload(self.token.index, self.charge);
+    }
+
+    #[inline]
+    fn pressure_level(&self) -> u32 {
+        self.memory.pressure_level()
+    }
+
+    #[inline]
+    fn has_clock(&self) -> bool {
+        true
+    }
+
+    #[inline]
+    fn time(&mut self, calls: &TimedCalls<'_>) {
+        self.stopwatch.start(self.token.index, calls);
+    }
+}

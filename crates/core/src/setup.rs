@@ -1,0 +1,121 @@
+//! Builds a node's state machines from its settings: each core's engine, and the cluster manager.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
+use ringlane_cluster::frame::BODY_BYTES_MAX;
+use ringlane_cluster::handshake::{Party, VERSION};
+use ringlane_cluster::identity::{Identity, NodeKey};
+use ringlane_cluster::manager::{ClusterManager, ManagerSettings};
+use ringlane_config::{ClusterConfig, Config};
+use ringlane_engine::{Engine, EngineConfig, HotKeySampler, PrefixCounters};
+use ringlane_pubsub::PubSub;
+use ringlane_types::hash::HashSecret;
+
+use crate::node::SharedNode;
+
+/// Extra space in a frame for an item's framing and for small messages beside it.
+const AROUND_BYTES: u64 = 64 << 10;
+
+/// The engine of core `core`.
+pub fn engine(
+    node: &SharedNode,
+    core: usize,
+    hash_seed: u64,
+    hash_secret: Rc<HashSecret>,
+) -> Engine {
+    let config = &node.config;
+    let mut engine = Engine::new(EngineConfig {
+        core: core as u32,
+        core_count: config.core_count() as u32,
+        hash_seed,
+        hash_secret: hash_secret.clone(),
+        shard: config.shard(),
+        default_ttl: config.default_ttl,
+        pipeline_requests_max: config.queues.pipeline_depth_max as usize,
+        pipeline_bytes_max: config.queues.pipeline_bytes_max as usize,
+    });
+    if let Some(bytes) = config.core_memory_bytes_max() {
+        engine.shard.make_space_for(bytes);
+    }
+    engine.pubsub = PubSub::new(config.pubsub());
+    engine.pubsub.set_change_channel(config.notifications.change_channel.as_deref());
+    engine.shard.put_off_long_calls();
+    engine.pin_databases(config.pinned_databases);
+    if config.journal.is_some() {
+        engine.shard.expect_replay();
+    }
+    if config.auth_file.is_some() {
+        engine.check_rights();
+    }
+    if !config.permissions.flush {
+        engine.forbid_flushes();
+    }
+    engine.response_hooks.hides_cas = !config.permissions.cas;
+    engine.response_hooks.prefixes = config.prefix_delimiter.map(|delimiter| {
+        let mut prefixes = PrefixCounters::new(delimiter);
+        prefixes.switch(true);
+        prefixes
+    });
+    if let Some(cluster) = &config.cluster {
+        engine.asked_keys = HotKeySampler::new(cluster.hot_keys.window, &hash_secret);
+        engine.splits_transactions = cluster.split_transactions;
+        let settings = CoordinatorSettings {
+            transaction_bytes_max: cluster.transaction_bytes_max(config.item_bytes_max),
+            reply_bytes_max: cluster.effect_bytes_max(config.item_bytes_max),
+            effect_bytes_max: cluster.effect_bytes_max(config.item_bytes_max),
+            ..cluster.coordinator(core, config.core_count(), hash_secret)
+        };
+        let me = NodeKey::of(&cluster.node_id);
+        let coordinator = Coordinator::new(me, node.boot, settings);
+        let tombstone_bytes =
+            cluster.core_tombstone_bytes(config.memory_bytes, config.core_count());
+        engine.join_cluster(coordinator, &cluster.retention(), tombstone_bytes);
+    }
+    engine
+}
+
+/// The cluster manager of a cluster node that other nodes reach at `advertised`.
+pub fn manager(node: &SharedNode, advertised: SocketAddr) -> ClusterManager {
+    let config = node.config.cluster.as_ref().expect("the node is a cluster node");
+    let settings = ManagerSettings {
+        membership: config.membership(),
+        join_names: config.join_names(),
+        ring: config.ring(),
+        replication: config.replication,
+        replace_after: (!config.replace_after.is_zero()).then_some(config.replace_after),
+        hint_age: config.hint_age_max,
+        keeps_data: node.config.snapshots.is_some() || node.config.warm.is_some(),
+        weight: config.weight,
+        zone: config.zone.as_str().into(),
+        core_count: node.config.core_count(),
+    };
+    let identity = Identity::new(&config.node_id, node.boot, advertised, advertised);
+    ClusterManager::new(identity, settings, node.host.random())
+}
+
+/// The facts that a cluster node states in its handshakes.
+pub fn party(node: &SharedNode, advertised: SocketAddr, hash_seed: u64) -> Party {
+    let config = node.config.cluster.as_ref().expect("the node is a cluster node");
+    Party {
+        id: config.node_id.as_str().into(),
+        boot: node.boot,
+        core_count: node.config.core_count() as u16,
+        hash_seed,
+        frame_bytes_max: frame_bytes_max(&node.config, config),
+        clients: node.config.client_endpoint_at(Some(advertised)),
+        link_version: VERSION,
+        affiliation: Default::default(),
+        terms: config.terms(),
+        key: config.key.clone().map(Into::into),
+        listed: config.listed(),
+    }
+}
+
+/// Longest message that this node accepts: the largest item with its framing and more, or the longest command.
+pub(crate) fn frame_bytes_max(config: &Config, cluster: &ClusterConfig) -> u32 {
+    let items = cluster.link_queue_bytes_max + u64::from(config.item_bytes_max);
+    let bytes = items.max(config.limits().query_bytes_max() as u64) + AROUND_BYTES;
+    bytes.min(BODY_BYTES_MAX as u64) as u32
+}

@@ -1,0 +1,360 @@
+//! A turn: one iteration of a core's event loop.
+//!
+//! A turn reads the clock, handles completions and messages from other cores, expires a bounded
+//! number of items, publishes messages to other cores and requests one send per connection.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cluster_io::CoreCluster;
+use crate::core_message::CoreMessage;
+use crate::core_state::CoreState;
+use crate::mesh::Mesh;
+use crate::node::SharedNode;
+use crate::outbound::Outbound;
+use crate::sending::Sending;
+use ringlane_engine::Engine;
+use ringlane_engine::cluster::NoPeers;
+use ringlane_io::{IoQueue, IoRequest};
+use ringlane_metrics::latency::StallCause;
+use ringlane_metrics::stats::ConnectionStats;
+use ringlane_types::time::Instant;
+
+mod events;
+mod heartbeat;
+mod idling;
+mod journaling;
+
+pub use idling::IdlePlan;
+
+/// Interval in milliseconds at which an idle core wakes up to expire items and check its
+/// connections. Half a level of the TTL wheel's first ring, so that items expire within a second of
+/// their deadline.
+const HEARTBEAT_MILLIS: u32 = 250;
+/// The same on a cluster node, which has deadlines for other nodes to meet.
+const COORDINATION_MILLIS: u32 = 25;
+/// Longest wait of a stopping node for a pause between requests.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Maximum items expired, moved or reclaimed per turn.
+const MAINTENANCE_PER_TURN: u32 = 64;
+/// The same limit while the memory limit is being lowered, plus one per event of the turn. Lowering
+/// takes seconds, and with full slices, clients that wait for each reply would get fewer turns than
+/// they have requests.
+const LOWERING_PER_TURN: u32 = 4;
+/// Maximum node command messages, and connections from other cores, handled per turn: some make a
+/// core list all its items.
+const MESSAGES_PER_TURN: u32 = 8;
+/// After this long, one more is handled.
+const MESSAGES_TIME: Duration = Duration::from_micros(500);
+/// Input of a turn beyond which connections that send much are paced.
+const TURN_INPUT_BYTES: usize = 256 << 10;
+
+/// One core of a node.
+///
+/// A back end calls [`Core::begin_turn`], then [`Core::handle`] for each completion, then
+/// [`Core::end_turn`], and carries out what [`Core::poll_output`] returns.
+pub struct Core {
+    core: CoreState,
+    mesh: Mesh,
+    /// Its links, on a cluster node.
+    cluster: Option<Box<CoreCluster>>,
+    /// Its end of the write-ahead log, if there is one.
+    journal: Option<journaling::CoreJournal>,
+    sending: Sending,
+    io: IoQueue,
+    number: usize,
+    /// The completions of this turn, and the bytes that they have brought.
+    event_count: u32,
+    input_bytes: usize,
+    /// Whether this turn has handled a message of the control executor.
+    has_worked: bool,
+    heartbeat_armed: bool,
+}
+
+/// The outcome of a turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TurnOutcome {
+    /// There was nothing to do.
+    Idle,
+    /// All available work is done.
+    Worked,
+    /// More work is available at once.
+    Busy,
+}
+
+impl Core {
+    /// A core without connections. `listening` describes its listeners, for `stats conns`.
+    pub fn new(
+        engine: Engine,
+        node: Arc<SharedNode>,
+        mesh: Mesh,
+        listening: Vec<ConnectionStats>,
+    ) -> Self {
+        let number = engine.config().core as usize;
+        let cluster = CoreCluster::new(number as u16, &node).map(Box::new);
+        let journal = node.journal.clone().map(journaling::CoreJournal::new);
+        let mut core = CoreState::new(engine, node, listening);
+        core.take_settings();
+        Self {
+            core,
+            mesh,
+            cluster,
+            journal,
+            sending: Sending::default(),
+            io: IoQueue::with_capacity(256),
+            number,
+            event_count: 0,
+            input_bytes: 0,
+            has_worked: false,
+            heartbeat_armed: false,
+        }
+    }
+
+    /// The engine.
+    #[inline]
+    pub fn engine(&self) -> &Engine {
+        &self.core.engine
+    }
+
+    /// The engine, for snapshots and for the memory of [`IoRequest::ReceiveInto`].
+    #[inline]
+    pub fn engine_mut(&mut self) -> &mut Engine {
+        &mut self.core.engine
+    }
+
+    /// Ends the core.
+    pub fn into_engine(self) -> Engine {
+        self.core.engine
+    }
+
+    /// The time of the current turn.
+    #[inline]
+    pub fn now(&self) -> Instant {
+        self.core.now
+    }
+
+    /// The next operation for the back end.
+    #[inline]
+    pub fn poll_output(&mut self) -> Option<IoRequest> {
+        self.io.pop_front()
+    }
+
+    /// Begins a turn at the node's current time, and follows changes of the node's state.
+    pub fn begin_turn(&mut self) {
+        let core = &mut self.core;
+        core.begin_turn(core.node.clock.now_with_micros());
+        Rc::get_mut(&mut core.scratch).expect("borrowed within a turn only").reset();
+        self.journal.iter_mut().for_each(|journal| journal.instruct(core));
+        core.resume_layers(&mut outbound(&mut self.mesh, &mut self.cluster));
+        core.end_part(StallCause::Tls);
+        core.track_changes(&self.mesh);
+        core.poll_settings();
+        core.poll_users(&mut self.mesh);
+        core.poll_watchers();
+        (self.event_count, self.input_bytes, self.has_worked) = (0, 0, false);
+        while let Some(message) = self.mesh.next_control_message() {
+            self.has_worked = true;
+            self.message(self.mesh.control(), message);
+        }
+        if let Some(cluster) = &mut self.cluster {
+            self.has_worked |= cluster.handle_updates(&mut self.core);
+        }
+    }
+
+    /// Ends a turn: serves other cores, does a slice of background work, and requests the sends.
+    pub fn end_turn(&mut self) -> TurnOutcome {
+        let mut worked = self.has_worked || self.event_count > 0;
+        worked |= self.serve_cores();
+        worked |= self.take_messages();
+        self.core.end_part(StallCause::Requests);
+        let links = self.cluster.as_mut().map(|cluster| &mut cluster.links);
+        let mut more = self.core.advance_transactions(&mut self.mesh, links);
+        self.core.end_part(StallCause::Transactions);
+        self.resume_stalled();
+        self.core.end_part(StallCause::Requests);
+        if let Some(cluster) = &mut self.cluster {
+            worked |= cluster.coordinate(&mut self.core, &mut self.mesh);
+            more |= self.core.engine.has_transactions_to_replicate();
+            more |= self.core.announce();
+            self.core.track_other_nodes(&mut self.mesh, &mut cluster.links);
+            self.core.end_part(StallCause::Cluster);
+        }
+        more |= self.maintain();
+        self.core.end_part(StallCause::Maintenance);
+        self.core.notify_changes(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
+        more |= self
+            .core
+            .notify_blocked_clients(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
+        more |= self.core.deliver_messages(&mut self.mesh);
+        self.core.end_part(StallCause::Notifications);
+        more |= self.send_all();
+        let timer = &mut self.core.turns.timer;
+        (timer.has_worked, timer.has_left_work) = (worked || more, more);
+        match (more, worked) {
+            (true, _) => TurnOutcome::Busy,
+            (false, true) => TurnOutcome::Worked,
+            (false, false) => TurnOutcome::Idle,
+        }
+    }
+
+    /// Closes connections if the node is stopping. True once the core may end.
+    #[inline]
+    pub fn stop_if_due(&mut self, outcome: TurnOutcome) -> bool {
+        // Clients that never pause must not prevent the node from stopping.
+        self.core.node.is_stopping()
+            && (outcome == TurnOutcome::Idle || self.core.node.stopping_for() > PAUSE_MAX)
+            && self.wind_down()
+            && !self.core.node.owes_goodbye()
+    }
+
+    /// Does a slice of the shard's background work. True if there is more.
+    #[inline]
+    fn maintain(&mut self) -> bool {
+        let shard = &mut self.core.engine.shard;
+        let most =
+            if shard.is_lowering() { LOWERING_PER_TURN + self.event_count } else { u32::MAX };
+        let has_more = shard.maintain(self.core.now, MAINTENANCE_PER_TURN.min(most));
+        self.core.engine.sweep_fields(self.core.now) || has_more
+    }
+
+    /// Takes the responses of other cores and executes their requests. False if there were none.
+    #[inline]
+    fn serve_cores(&mut self) -> bool {
+        let core = &mut self.core;
+        let now = core.now;
+        let replied = self.mesh.replies(|to, response| core.complete(to, response)) > 0;
+        let served = match &mut self.cluster {
+            _ if core.is_held_back() || core.is_log_overrun && core.is_paused() => 0,
+            None => self.mesh.serve(&mut core.engine, now, &mut NoPeers),
+            Some(cluster) => self.mesh.serve(&mut core.engine, now, &mut cluster.links),
+        };
+        replied || served > 0
+    }
+
+    /// Ends a turn: hands over what it has for other cores, clients and other nodes. True if work is left.
+    #[inline]
+    fn send_all(&mut self) -> bool {
+        self.end_journal_turn();
+        // Before the sends, which take a while: other cores can process it meanwhile.
+        let mut more = self.mesh.publish();
+        while let Some(ring) = self.mesh.next_sleeper() {
+            self.io.push_back(IoRequest::Wake(ring));
+        }
+        self.enforce_limits();
+        self.core.notify_watchers();
+        self.sending.send(&mut self.core, &mut self.io);
+        more |= self.core.notify_watchers_late();
+        if let Some(cluster) = &mut self.cluster {
+            cluster.links.set_forward_capacity(self.core.engine.forward_capacity());
+            more |= cluster.flush(&mut self.io, &mut self.mesh);
+        }
+        more |= self.await_journal();
+        more |= self.core.has_ready() || self.sending.has_long() || self.core.is_held_back();
+        if !self.heartbeat_armed {
+            let millis = self.heartbeat_millis();
+            self.io.push_back(IoRequest::Timer(millis));
+            self.core.expect_heartbeat(millis);
+            self.heartbeat_armed = true;
+        }
+        more
+    }
+
+    /// Enforces the limits of the clients that were active in this turn, before their replies are
+    /// sent.
+    fn enforce_limits(&mut self) {
+        if self.core.node.config.auth_file.is_some() {
+            self.core.check_unauthenticated_clients();
+            self.core.audit_denials();
+        }
+        if self.core.has_rate_limiters() {
+            self.core.reconcile_rate_limiters();
+        }
+    }
+
+    /// How long an idle core may sleep: until the coordinator has work, at most until items are
+    /// due. In a cluster not for long, since new deadlines may appear meanwhile.
+    fn heartbeat_millis(&self) -> u32 {
+        match self.core.engine.next_deadline() {
+            Some(at) => (at.since(self.core.now).as_millis() as u32).clamp(2, COORDINATION_MILLIS),
+            None => HEARTBEAT_MILLIS,
+        }
+    }
+
+    /// Handles messages of other cores. False if there were none.
+    fn take_messages(&mut self) -> bool {
+        let mut left = MESSAGES_PER_TURN;
+        let mut since = None;
+        while left > 0
+            && let Some((from, message)) = self.mesh.next_message()
+        {
+            // Some compare long keys with long patterns.
+            let uptime = self.core.node.clock.uptime();
+            if uptime - *since.get_or_insert(uptime) > MESSAGES_TIME {
+                left = 1;
+            }
+            // These have a budget of their own.
+            left -= u32::from(!matches!(message, CoreMessage::Transaction(_)));
+            self.message(from, message);
+        }
+        since.is_some()
+    }
+
+    fn message(&mut self, from: u32, message: CoreMessage) {
+        match message {
+            CoreMessage::Connection(socket, kind, share) => _ = self.open(socket, kind, share),
+            CoreMessage::Errand(socket, kind, user) => {
+                let index = self.open(socket, kind, None);
+                self.core.begin_as(index, user.as_deref());
+            }
+            CoreMessage::Query(number, query) => {
+                self.core.begin_rare_part();
+                let reply = self.core.reply_to_query(query);
+                self.core.end_part(StallCause::NodeCommand);
+                self.mesh.send(from, CoreMessage::Reply(number, reply));
+            }
+            CoreMessage::Reply(number, reply) => {
+                self.core.begin_rare_part();
+                self.core.on_reply(from, number, reply, &mut self.mesh);
+                self.core.end_part(StallCause::NodeCommand);
+            }
+            CoreMessage::Transaction(transaction) => self.core.take_transaction(transaction),
+            CoreMessage::Wait(message) => self.core.on_wait(message, &mut self.mesh),
+            CoreMessage::Census(message) => {
+                let cluster = self.cluster.as_mut().expect("only clusters have replicas");
+                self.core.on_ack_count(message, &mut cluster.links);
+            }
+            CoreMessage::Command(command) => {
+                let cluster = self.cluster.as_mut().expect("only clusters have commands");
+                cluster.accept(command);
+            }
+            message => self.core.take_publications(from, message, &mut self.mesh),
+        }
+    }
+
+    /// Resumes connections that were held back or lacked buffers.
+    fn resume_stalled(&mut self) {
+        let core = &mut self.core;
+        core.resume_stalled(&mut outbound(&mut self.mesh, &mut self.cluster));
+        core.resume_replies(&mut self.mesh);
+        core.ready_lists.resume_receives(&mut core.connections, TURN_INPUT_BYTES);
+    }
+
+    /// Shuts down: stops accepting, replies to received requests, and closes connections. True once
+    /// everything is done.
+    fn wind_down(&mut self) -> bool {
+        self.core.close_all(self.core.node.stopping_for() > Duration::from_secs(3));
+        self.sending.send(&mut self.core, &mut self.io);
+        self.await_journal();
+        let is_late = self.core.node.stopping_for() > Duration::from_secs(4);
+        // A collection that a long command has changed in part could not be saved.
+        (self.core.connections.count() == 0 && !self.core.engine.has_locks() || is_late)
+            && self.core.engine.unfinished_keys().next().is_none()
+            && !self.core.engine.shard.is_mid_transaction()
+    }
+}
+
+/// The outgoing paths from a core to others.
+fn outbound<'w>(mesh: &'w mut Mesh, cluster: &'w mut Option<Box<CoreCluster>>) -> Outbound<'w> {
+    Outbound { mesh, links: cluster.as_deref_mut().map(|cluster| &mut cluster.links) }
+}

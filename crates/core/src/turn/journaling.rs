@@ -1,0 +1,155 @@
+//! A core's side of the write-ahead log: hands over the records of each turn, and never waits for
+//! the disk.
+//!
+//! Under `--fsync always`, a turn's output to clients and other nodes is held until all changes so
+//! far, from any core, are synced. The core continues with further requests meanwhile. Messages to
+//! other cores are never held. They are sent after the hand-over, so when a core turns such a
+//! message into a reply, the change is already among the changes so far.
+//!
+//! While the log's queue is full, all cores pause client requests and continue with the rest of
+//! their turns. If the queue grows further, transactions and requests from other cores wait as
+//! well: the writer needs neither to empty the queue.
+//!
+//! Rejected alternative: holding only the replies that reveal an unsynced change. Every read would
+//! have to look up its key among those changes, and every message between cores would have to carry
+//! a log position.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
+use std::time::Duration;
+
+use super::Core;
+use crate::core_state::CoreState;
+use crate::shared_journal::SharedJournal;
+use ringlane_config::Fsync;
+use ringlane_journal::JournalLane;
+use ringlane_metrics::latency::StallCause;
+use ringlane_types::key::Databases;
+use ringlane_types::time::Instant;
+
+/// One core's end of the journal.
+pub(super) struct CoreJournal {
+    shared: Arc<SharedJournal>,
+    lane: JournalLane,
+    /// Requests wait until then. Each turn that finds the queue full puts it off.
+    paused_until: Instant,
+    /// No remaining connection could get a reply that reveals an unsynced change up to this
+    /// position.
+    given_up: u64,
+    /// The databases last published as holding items: all, while the log is writable.
+    occupied: Databases,
+    /// Sends are held for a flush on a full disk, although `--fsync` is not `always`.
+    awaits_flush: bool,
+}
+
+impl CoreJournal {
+    pub(super) fn new(shared: Arc<SharedJournal>) -> Self {
+        Self {
+            shared,
+            lane: JournalLane::default(),
+            paused_until: Instant::default(),
+            given_up: 0,
+            occupied: Databases::ALL,
+            awaits_flush: false,
+        }
+    }
+
+    /// Applies the journal's state to the core for this turn. A cluster node refuses no writes: it
+    /// stops instead.
+    pub(super) fn instruct(&mut self, core: &mut CoreState) {
+        let refuses = self.shared.is_failing() && core.node.config.cluster.is_none();
+        core.engine.heed_journal(refuses, self.shared.is_holding());
+        // A node that stops does not wait for a disk to be mended.
+        core.is_log_overrun =
+            self.shared.is_overrun() && !(self.shared.is_failing() && core.node.is_stopping());
+        if self.shared.is_full() {
+            self.paused_until = core.now.after(Duration::from_millis(1));
+            core.pause_until(self.paused_until);
+        } else if self.paused_until.millis_after(core.now) > 1 {
+            // The time was set back.
+            self.paused_until = core.now;
+        }
+    }
+}
+
+impl Core {
+    /// Hands over the records of this turn, says whether its sends have to wait, and starts those that need no longer.
+    #[inline]
+    pub(super) fn end_journal_turn(&mut self) {
+        if self.journal.is_some() {
+            self.hand_over();
+        }
+    }
+
+    /// Has the core be woken when sends that it holds may leave, or transactions begin. True if it can go on at once.
+    #[inline]
+    pub(super) fn await_journal(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| self.can_go_on(journal))
+    }
+
+    #[inline(never)]
+    fn hand_over(&mut self) {
+        let Self { journal, core, cluster, sending, io, .. } = self;
+        let CoreJournal { shared, lane, paused_until, given_up, occupied, awaits_flush } =
+            journal.as_mut().expect("it has one");
+        let databases =
+            if shared.is_failing() { core.engine.occupied_databases() } else { Databases::ALL };
+        if std::mem::replace(occupied, databases) != databases {
+            shared.full_disk.set_occupied(core.engine.config().core as usize, databases);
+        }
+        core.engine.end_journal_turn(core.now, |turn| shared.append(lane, turn));
+        core.end_part(StallCause::Log);
+        cluster.iter_mut().for_each(|it| it.links.pause(core.now < *paused_until, io));
+        if shared.config.fsync != Fsync::Always {
+            // A flush on a full disk is acknowledged when its files are gone.
+            if shared.full_disk.pending_flush().is_some() {
+                *awaits_flush = true;
+                sending.release(0, Some(shared.synced.load(Acquire) + 1), core, io);
+            } else if *awaits_flush {
+                sending.release(u64::MAX, None, core, io);
+                *awaits_flush = sending.awaited().is_some();
+            }
+            return;
+        }
+        // In this order, so that a failure is never taken for one of what has been synced since,
+        // or of a flush that is about to free the disk.
+        let promised = shared.queue.promised();
+        let is_failing = shared.full_disk.pending_flush().is_none() && shared.is_failing();
+        let synced = shared.synced.load(Acquire);
+        let mut until = Some(promised).filter(|promised| *promised > synced);
+        cluster.iter_mut().for_each(|it| it.links.release(synced, until, io));
+        if let Some(position) = until.take_if(|_| is_failing) {
+            sending.give_up(synced, core);
+            if std::mem::replace(given_up, position) != position {
+                close_without_reply(core);
+            }
+        }
+        sending.release(synced, until, core, io);
+    }
+
+    #[inline(never)]
+    fn can_go_on(&self, journal: &CoreJournal) -> bool {
+        let of_links = self.cluster.as_ref().and_then(|it| it.links.awaited());
+        let awaited = self.sending.awaited().into_iter().chain(of_links).min();
+        awaited.is_some_and(|position| position <= journal.shared.await_sync(self.number))
+            || self.core.now < journal.paused_until && !journal.shared.is_full()
+            || !self.core.engine.shard.admits_transactions()
+                && journal.shared.await_admission(self.number)
+    }
+}
+
+/// Closes the connections with outstanding replies, since the outcome of their requests cannot be
+/// reported.
+#[cold]
+fn close_without_reply(core: &mut CoreState) {
+    for index in 0..core.connections.slots() {
+        if let Some(connection) = core.connections.get_mut(index)
+            && (connection.has_output()
+                || !connection.session.pipeline.is_empty()
+                || connection.session.has_transaction())
+        {
+            connection.abort();
+            core.mark_dirty(index);
+        }
+    }
+}
