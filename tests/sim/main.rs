@@ -26,6 +26,7 @@ mod engine;
 mod journal;
 mod network;
 mod node;
+mod nodes;
 mod options;
 mod slices;
 mod store;
@@ -44,11 +45,23 @@ fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|value| value.parse().ok())
 }
 
-/// Runs seeds on all CPUs; panics if one fails. `RINGLANE_SIM_KEEP_GOING=1` lists all that do.
+/// Runs the worlds of coordinators that these seeds describe.
 fn run_seeds(first: u64, count: u64, options: impl Fn(u64) -> Options + Sync) -> Totals {
+    let mut totals = Totals::default();
+    for_seeds(first, count, |seed| World::run(seed, options(seed)), |stats| totals.add(&stats));
+    totals
+}
+
+/// Runs seeds on all CPUs; panics if one fails. `RINGLANE_SIM_KEEP_GOING=1` lists all that do.
+fn for_seeds<T>(
+    first: u64,
+    count: u64,
+    run: impl Fn(u64) -> Result<T, String> + Sync,
+    add: impl FnMut(T) + Send,
+) {
     let next = AtomicU64::new(first);
     let keeps_going = setting("RINGLANE_SIM_KEEP_GOING").is_some();
-    let totals = std::sync::Mutex::new(Totals::default());
+    let add = std::sync::Mutex::new(add);
     let failed = std::sync::Mutex::new(None);
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, |n| n.get()) {
@@ -58,9 +71,9 @@ fn run_seeds(first: u64, count: u64, options: impl Fn(u64) -> Options + Sync) ->
                     if seed >= first + count {
                         return;
                     }
-                    let run = AssertUnwindSafe(|| World::run(seed, options(seed)));
+                    let run = AssertUnwindSafe(|| run(seed));
                     match catch_unwind(run).unwrap_or_else(|_| Err("a panic".into())) {
-                        Ok(stats) => totals.lock().unwrap().add(&stats),
+                        Ok(stats) => add.lock().unwrap()(stats),
                         Err(why) => {
                             println!("seed {seed}: {why}");
                             *failed.lock().unwrap() = Some((seed, why));
@@ -75,7 +88,6 @@ fn run_seeds(first: u64, count: u64, options: impl Fn(u64) -> Options + Sync) ->
             "seed {seed}: {why}\nrepeat: RINGLANE_SIM_SEED={seed} cargo test --test sim one_seed"
         );
     }
-    totals.into_inner().unwrap()
 }
 
 /// What all runs together have exercised.

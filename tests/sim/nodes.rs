@@ -1,0 +1,58 @@
+//! Simulates whole nodes of several cores, fed with RESP bytes over sockets in memory.
+//!
+//! Everything in `ringlane-core` and below is the product's code: connections, blocked clients,
+//! tracking, the mesh, links, the engine, Lua and replication. Odd seeds run a standalone node, and
+//! even seeds a strict cluster. Cores stall and clients disconnect; in a cluster, nodes also pause,
+//! crash and are cut off, and links break. `workload.rs` lists the checks.
+//!
+//! ```text
+//! RINGLANE_SIM_FIRST=4711 RINGLANE_SIM_SEEDS=1 RINGLANE_SIM_TRACE=1 cargo test --test sim nodes::blocking
+//! ```
+
+mod client;
+mod control;
+mod node;
+mod workload;
+mod world;
+
+use crate::{for_seeds, setting};
+use workload::{Coverage, Sabotage};
+use world::World;
+
+fn run_seeds(first: u64, count: u64) -> Coverage {
+    let mut total = Coverage::default();
+    for_seeds(first, count, |seed| World::run(seed, None), |coverage| total.add(&coverage));
+    total
+}
+
+#[test]
+fn blocking_tracking_and_transactions_survive_faults() {
+    let count =
+        setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 10 } else { 200 });
+    let total = run_seeds(setting("RINGLANE_SIM_FIRST").unwrap_or(1), count);
+    println!("{count} seeds: {total:?}");
+    if count >= 10 {
+        assert_eq!(total.missing(), [""; 0], "these were never exercised");
+    }
+}
+
+#[test]
+fn a_seed_repeats_exactly() {
+    for seed in [1, 2] {
+        assert_eq!(World::run(seed, None), World::run(seed, None));
+    }
+}
+
+#[test]
+fn each_check_can_fail() {
+    for (sabotage, complaint) in [
+        (Sabotage::SplitTransactions, "Audit"),
+        (Sabotage::PushTwice, "twice"),
+        (Sabotage::DropJobs, "jobs are lost"),
+        (Sabotage::IgnoreInvalidations, "stale"),
+        (Sabotage::OverstateReplicas, "WAIT"),
+    ] {
+        let mut failures = (1..40).filter_map(|seed| World::run(seed, Some(sabotage)).err());
+        assert!(failures.any(|why| why.contains(complaint)), "{sabotage:?} goes unnoticed");
+    }
+}
