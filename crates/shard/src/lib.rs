@@ -170,7 +170,7 @@ pub struct Shard {
     class_counters: Vec<ClassCounters>,
     /// The items of each type but strings.
     collection_usage: UsageByType,
-    hash_secret: Rc<HashSecret>,
+    hash_secret: Box<HashSecret>,
     next_cas: u64,
     cas_step: u64,
     /// The part of [`Shard::change_count`] that follows from nothing else.
@@ -232,6 +232,12 @@ pub struct Shard {
     verifying: Option<warm_restart::Verifying>,
 }
 
+// A shard shares nothing with its core, so its ownership can move to another thread.
+const _: () = {
+    const fn is_send<T: Send>() {}
+    is_send::<Shard>();
+};
+
 impl Shard {
     /// An empty shard for core `core` of `core_count`, which makes its CAS tokens differ from those
     /// of other cores. `hash_secret` is the one used for the hashes of requests.
@@ -276,7 +282,7 @@ impl Shard {
             chains: ::slab::Slab::new(),
             pins: Pins::new(hash_secret.table_hasher()),
             collections: Collections::new(hash_secret.seed(COLLECTION_SEED)),
-            hash_secret,
+            hash_secret: Box::new(Rc::unwrap_or_clone(hash_secret)),
             undo: Box::default(),
             staged_bytes: 0,
             deferred_free: None,

@@ -1,10 +1,10 @@
 //! A copy-on-write vector that holds the blocks of one group of a large collection.
 //!
-//! Rejected alternative: `Rc<Vec<_>>`, which costs each search an extra cache miss for every group
+//! Rejected alternative: `Arc<Vec<_>>`, which costs each search an extra cache miss for every group
 //! that it visits.
 
 use std::ops::Deref;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::{Block, GROUP_MAX};
 
@@ -12,7 +12,7 @@ use super::{Block, GROUP_MAX};
 #[derive(Clone, Debug)]
 pub(super) struct Row {
     /// The blocks, followed by spare capacity.
-    slots: Rc<[Block]>,
+    slots: Arc<[Block]>,
     len: usize,
 }
 
@@ -33,7 +33,7 @@ impl Row {
     /// Returns the blocks for writing, copying them first if they are shared.
     #[inline]
     pub(super) fn to_mut(&mut self) -> &mut [Block] {
-        &mut Rc::make_mut(&mut self.slots)[..self.len]
+        &mut Arc::make_mut(&mut self.slots)[..self.len]
     }
 
     pub(super) fn insert(&mut self, at: usize, block: Block) {
