@@ -11,8 +11,8 @@ use ringlane_harness::authority::Authority;
 use rustls::{ALL_VERSIONS, ClientConfig, ClientConnection};
 
 use ringlane_config::tls::{CertificateFiles, TlsConfig};
-use ringlane_tls::Tls;
 use ringlane_io::layer::{Layer, ReceiveOutcome, Steps};
+use ringlane_tls::Tls;
 
 const HELD_BYTES_MAX: usize = 64 << 10;
 

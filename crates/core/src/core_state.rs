@@ -178,7 +178,7 @@ pub(super) struct CoreState {
     pub(super) eof_probes: EofProbeQueue,
     pub(super) spare_outputs: Vec<Vec<u8>>,
     pub(super) poll_policy: PollPolicy,
-    /// Statistics of its links and its net ring at the last heartbeat.
+    /// Statistics of its links and its back end at the last heartbeat.
     pub(super) edge_stats: EdgeStats,
 }
 

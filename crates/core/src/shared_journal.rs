@@ -3,7 +3,7 @@
 //! A core hands over the records of each turn through a lane of its own, without taking a lock or
 //! touching the disk. The writer takes all queued records, writes them with one call and syncs them
 //! with another, so the longer a sync takes, the more writes share it (group commit). The writer's
-//! side is in `journal.rs`, a core's side in `worker/journaling.rs`, and the replay in
+//! side is in the server's `journal.rs`, a core's side in `turn/journaling.rs`, and the replay in
 //! `snapshots/replaying.rs`.
 //!
 //! Neither side waits for the other. A thread that is about to sleep announces it and checks once

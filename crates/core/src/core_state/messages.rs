@@ -200,7 +200,7 @@ impl CoreState {
                 self.take_redirected((from, to), &push, mesh)
             }
             CoreMessage::Flushed(databases) => self.notify_flush(databases),
-            _ => unreachable!("handled by the worker"),
+            _ => unreachable!("the turn handles the other messages"),
         }
     }
 }

@@ -6,13 +6,13 @@ use ringlane_protocol::command_stats::Reads;
 use ringlane_shard::counters::Counters;
 use ringlane_types::key::Database;
 
-/// What a core's statistics say of its links and its net ring, which they cannot reach.
+/// What a core's statistics say of its links and its back end, which they cannot reach.
 #[derive(Default)]
 pub(crate) struct EdgeStats {
     /// Bytes held by links to other nodes.
     pub(crate) link_bytes: usize,
     pub(crate) link_counters: LinkCounters,
-    /// Completions that the net ring has ignored.
+    /// Completions that the back end has ignored.
     pub(crate) stale_completions: u64,
 }
 

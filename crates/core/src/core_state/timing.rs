@@ -24,7 +24,7 @@ impl CoreState {
         }
     }
 
-    /// Records that all replies written for a connection have been handed to the net ring.
+    /// Records that all replies written for a connection have been handed to the back end.
     /// `sent_bytes` is their length, or 0 for a client that wants no replies.
     #[inline]
     pub(crate) fn time_replies(&mut self, index: u32, sent_bytes: usize) {
