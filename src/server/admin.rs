@@ -25,7 +25,6 @@ use super::control_mesh::{ControlMesh, CoreReport, StatsRequest};
 use super::executor::take_turns;
 use super::glommio_fd;
 use super::node::Node;
-use super::process_stats;
 use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_admin::steering::SteeringRequest;
 use ringlane_config::Config;
@@ -349,7 +348,7 @@ impl Admin {
         Ok(render(&Snapshot {
             cluster: node.members().as_deref(),
             now: node.clock.now(),
-            process: &process_stats::read_with_files(node),
+            process: &node.process_stats(),
             config: &node.settings(),
             knobs: &knobs,
             slow_log: &node.slow_log(),

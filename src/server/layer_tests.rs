@@ -11,30 +11,18 @@ use ringlane_harness::transcript::{Kind, Transcript};
 
 use crate::server::{StartedCores, host, listener, start_cores};
 use ringlane_config::{Config, TransportKind};
-use ringlane_io::layer::{Layer, LayerAcceptor, ReceiveOutcome, Reload, Steps};
+use ringlane_io::layer::{Layer, LayerAcceptor, ReceiveOutcome, Steps};
 
 mod scrambler;
 
 use scrambler::Scrambler;
 
-/// Stands in for the certificates of a node.
+/// Stands in for TLS on a node without certificates.
 pub(super) struct Scramblers;
 
 impl LayerAcceptor for Scramblers {
     fn accept(&self) -> Box<dyn Layer> {
         Box::new(Scrambler::server())
-    }
-
-    fn request_reload(&self) -> Reload {
-        Reload(0)
-    }
-
-    fn has_succeeded(&self, _: Reload) -> Option<bool> {
-        Some(true)
-    }
-
-    fn expires_at(&self) -> u64 {
-        u64::MAX
     }
 }
 

@@ -11,6 +11,7 @@ use ringlane_config::Config;
 use ringlane_core::{NodeParts, SharedNode};
 use ringlane_engine::Engine;
 use ringlane_io::layer::LayerAcceptor;
+use ringlane_metrics::stats::ProcessStats;
 use ringlane_sys::doorbell::Doorbell;
 use ringlane_tls::Tls;
 
@@ -53,6 +54,12 @@ impl Node {
             self.recovered.finish(engine, self.clock.now());
             self.wake_control();
         }
+    }
+
+    /// The statistics of the process, including those that need disk access, for which no core may wait.
+    pub(super) fn process_stats(&self) -> ProcessStats {
+        let set_aside_bytes = self.stored.sets().iter().map(|set| set.bytes).sum();
+        ProcessStats { set_aside_bytes, ..self.host.process_stats() }
     }
 
     /// The doorbell of the control executor.

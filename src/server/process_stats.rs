@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::node::Node;
 use ringlane_metrics::stats::{ProcessStats, Resident};
 use ringlane_sys::process;
 
@@ -17,12 +16,6 @@ pub(super) fn read(uptime: Duration) -> ProcessStats {
         resident: resident(),
         set_aside_bytes: 0,
     }
-}
-
-/// Also reads the statistics that may need disk access, for which no core may wait.
-pub(super) fn read_with_files(node: &Node) -> ProcessStats {
-    let set_aside_bytes = node.stored.sets().iter().map(|set| set.bytes).sum();
-    ProcessStats { set_aside_bytes, ..read(node.clock.uptime()) }
 }
 
 /// The kernel reports these values from counters, without walking the pages. `None` without `/proc`

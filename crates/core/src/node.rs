@@ -346,7 +346,7 @@ impl SharedNode {
 
     /// When the first of its TLS certificates expires, in Unix seconds.
     pub fn certificate_expiry(&self) -> Option<u64> {
-        self.layers.as_ref().map(|layers| layers.expires_at())
+        self.layers.as_ref()?.expires_at()
     }
 
     /// Values of memcached's knobs.

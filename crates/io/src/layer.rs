@@ -10,19 +10,25 @@ use std::fmt::Debug;
 /// Expensive steps of layers per turn.
 const STEPS_PER_TURN: u32 = 8;
 
-/// Creates the layers of a node's connections from certificates that can be reloaded.
+/// Creates the layers of a node's connections, and reloads their certificates if they have any.
 pub trait LayerAcceptor: Send + Sync {
     /// The server's side of a new connection.
     fn accept(&self) -> Box<dyn Layer>;
 
-    /// Has the certificates read again soon, changed or not.
-    fn request_reload(&self) -> Reload;
+    /// Has the certificates read again soon, changed or not. `None` for a layer without certificates.
+    fn request_reload(&self) -> Option<Reload> {
+        None
+    }
 
     /// Whether the files could be used; `None` until they have been read.
-    fn has_succeeded(&self, reload: Reload) -> Option<bool>;
+    fn has_succeeded(&self, _reload: Reload) -> Option<bool> {
+        None
+    }
 
     /// When the first certificate expires, in Unix seconds.
-    fn expires_at(&self) -> u64;
+    fn expires_at(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The number of a request to read the certificates again.

@@ -123,16 +123,16 @@ impl LayerAcceptor for Tls {
         Box::new(Tls::accept(self))
     }
 
-    fn request_reload(&self) -> Reload {
-        Tls::request_reload(self)
+    fn request_reload(&self) -> Option<Reload> {
+        Some(Tls::request_reload(self))
     }
 
     fn has_succeeded(&self, reload: Reload) -> Option<bool> {
         Tls::has_succeeded(self, reload)
     }
 
-    fn expires_at(&self) -> u64 {
-        self.expiry().unix_seconds()
+    fn expires_at(&self) -> Option<u64> {
+        Some(self.expiry().unix_seconds())
     }
 }
 

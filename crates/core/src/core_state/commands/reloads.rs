@@ -12,8 +12,8 @@ use ringlane_protocol::encode_admin;
 
 impl CoreState {
     pub(super) fn plan_reload(&self) -> CommandPlan {
-        match &self.node.layers {
-            Some(tls) => CommandPlan::Reload(tls.request_reload()),
+        match self.node.layers.as_ref().and_then(|layers| layers.request_reload()) {
+            Some(reload) => CommandPlan::Reload(reload),
             None => CommandPlan::Reply(AdminReply::TlsNotEnabled),
         }
     }
