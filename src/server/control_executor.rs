@@ -19,7 +19,7 @@ use super::node::Node;
 use super::{admin, executor, glommio_fd, preflight};
 use ringlane_sys::process;
 
-/// Starts it; it runs until [`Node::end`].
+/// Starts the control executor, which runs until [`ringlane_core::SharedNode::end`].
 ///
 /// # Errors
 /// If the kernel refuses its rings or its thread.

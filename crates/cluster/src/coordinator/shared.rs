@@ -53,8 +53,8 @@ impl Shared<'_> {
     }
 
     /// Merges another node's record, or starts a catch-up from `lead` if the record is a large
-    /// collection or has to wait for an intent's decision. Returns `None` if the version is too far ahead of this node's clock; the sender
-    /// may send the record again.
+    /// collection or has to wait for an intent's decision. Returns `None` if the version is too far
+    /// ahead of this node's clock; the sender may send the record again.
     pub(super) fn merge<S: ReplicaStore, O: Effects>(
         &mut self,
         key: Key<'_>,
