@@ -124,6 +124,8 @@ pub struct Workload {
     cached: BTreeMap<(usize, usize), i64>,
     final_values: Vec<i64>,
     published: u64,
+    /// Messages up to this number came from earlier connections, and may arrive at any time.
+    superseded: u64,
     /// The number of the subscriber's last message since it connected.
     last_message: Option<u64>,
     /// The keyspace notifications of the first cached key, if the subscriber has never missed any.
@@ -149,6 +151,7 @@ impl Workload {
             cached: BTreeMap::new(),
             final_values: Vec::new(),
             published: 0,
+            superseded: 0,
             last_message: None,
             notifications: None,
         }
@@ -365,6 +368,9 @@ impl Workload {
             }
             ("message", [channel, message]) if channel.text() == "news" => {
                 let number: u64 = message.text().parse().map_err(|_| "no number")?;
+                if number <= self.superseded {
+                    return Ok(());
+                }
                 let last = self.last_message.replace(number);
                 if last.is_some_and(|last| {
                     if self.is_cluster { number <= last } else { number != last + 1 }
@@ -386,6 +392,7 @@ impl Workload {
         // The order of messages holds only between two connections.
         if matches!(Role::ALL[client], Role::Publisher | Role::Subscriber) {
             (self.last_message, self.notifications) = (None, None);
+            self.superseded = self.published;
         }
     }
 
