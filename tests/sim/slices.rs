@@ -13,14 +13,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use ringlane_cluster::store::SliceMark;
-use ringlane_programs::Copying;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Key, KeyBuf};
-use ringlane_types::key_event::KeyEvent;
-use ringlane_types::program::{Program, ProgramContext, ProgramStep};
-use ringlane_types::request::{Get, Operation, Request, Response, Store};
+use ringlane_types::program::{Program, ProgramCall, ProgramContext, ProgramKind, ProgramStep};
+use ringlane_types::request::{Delete, Operation, Request, Response};
 use ringlane_types::transaction::{Role, TransactionStep};
 
 use crate::collections::with_collections;
@@ -79,9 +77,14 @@ pub fn add_detour(key: Key<'_>, number: u32, steps: &mut Vec<u8>) {
             add(Role::Command, key, Operation::Call(script));
         }
         1 => {
+            // Otherwise an earlier copy would replace a key that has been deleted since.
+            add(Role::Command, other.get(), Operation::Delete(Delete::default()));
             for (source, target) in [(key, other.get()), (other.get(), key)] {
-                add(Role::Command, source, Operation::Get(Get::INSPECT));
-                add(Role::Copy, target, Operation::Store(Store::set(b"")));
+                let words = words(&[source.bytes, target.bytes, b"REPLACE"]);
+                let step = ProgramCall { kind: ProgramKind::Copy, arguments: Arguments(&words) };
+                let step = step.to_step();
+                let call = Call::new(KeyCommand::Program, Arguments(&step));
+                add(Role::Command, source, Operation::Call(call));
             }
         }
         _ => {}
@@ -92,13 +95,22 @@ pub fn add_detour(key: Key<'_>, number: u32, steps: &mut Vec<u8>) {
 pub fn script(Arguments(bytes): Arguments<'_>, database: Database) -> Box<dyn Program> {
     let key = Key { database, bytes };
     let other = aside(key);
-    let rename = |keys| Copying::new(keys, (true, true), KeyEvent::RenameTo);
-    Box::new(ThereAndBack([rename((key, other.get())), rename((other.get(), key))].into(), false))
+    let rename = |keys: [&[u8]; 2]| {
+        let call = ProgramCall { kind: ProgramKind::Rename, arguments: Arguments(&words(&keys)) };
+        ringlane_programs::start(call, database)
+    };
+    Box::new(ThereAndBack([[bytes, &other.bytes], [&other.bytes, bytes]].map(rename).into(), false))
+}
+
+fn words(words: &[&[u8]]) -> Vec<u8> {
+    let mut list = Vec::new();
+    words.iter().for_each(|word| Arguments::push(&mut list, word));
+    list
 }
 
 /// The renamings that are left, and whether the first of them has just ended well.
 #[derive(Debug)]
-struct ThereAndBack(VecDeque<Copying>, bool);
+struct ThereAndBack(VecDeque<Box<dyn Program>>, bool);
 
 impl Program for ThereAndBack {
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {

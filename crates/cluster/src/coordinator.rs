@@ -200,6 +200,11 @@ pub trait Effects {
         None
     }
 
+    /// The TTL of values that programs store without one.
+    fn default_ttl(&self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// Replies to a client's request.
     fn reply(&mut self, requester: ClientRef, response: &Response<'_>);
 

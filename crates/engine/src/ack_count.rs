@@ -32,7 +32,7 @@ impl Engine {
         database: Database,
     ) {
         if self.coordinator().is_some() {
-            self.record_written(session, call.changed_keys().map(|bytes| Key { database, bytes }));
+            self.record_written(session, call.changed_keys(database));
         }
     }
 

@@ -9,12 +9,13 @@ use std::sync::Arc;
 
 use crate::{Batch, BoundedOutput, Engine, Outbox, Session, WORK_WEIGHT};
 use ringlane_protocol::pipeline::Completion;
-use ringlane_protocol::resp::{TransactionCommand, Transfer};
+use ringlane_protocol::resp::TransactionCommand;
 use ringlane_protocol::{
     AdminCommand, AdminReply, ImmediateReply, ReplyContext, Step, encode_admin,
 };
 use ringlane_types::command::{Access, Categories};
-use ringlane_types::key::Databases;
+use ringlane_types::key::{Database, Databases};
+use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::users::{Denial, KeyUse, Rights, User};
@@ -102,7 +103,9 @@ impl Engine {
         let is_command = !matches!(beyond, None | Some(Step::Incomplete));
         self.traffic.of_users += batch.len() as u64 + u64::from(is_command);
         let Some(rights) = user.limited_rights() else { return };
-        let last = beyond.as_mut().and_then(|step| self.check_step(rights, step).err());
+        let last = beyond
+            .as_mut()
+            .and_then(|step| self.check_step(rights, step, session.decoder.database()).err());
         if last.is_none()
             && batch
                 .iter_mut()
@@ -197,11 +200,16 @@ impl Engine {
     ) -> Result<(), Denial> {
         let Some(user) = &session.user else { return Ok(()) };
         let Some(rights) = user.limited_rights() else { return Ok(()) };
-        self.check_step(rights, step)
+        self.check_step(rights, step, session.decoder.database())
             .inspect_err(|denial| self.denials.record(user, reply_context, *denial))
     }
 
-    fn check_step(&self, rights: &Rights, step: &mut Step<'_>) -> Result<(), Denial> {
+    fn check_step(
+        &self,
+        rights: &Rights,
+        step: &mut Step<'_>,
+        database: Database,
+    ) -> Result<(), Denial> {
         match step {
             Step::Request { request, reply_context, .. }
             | Step::StoreHeader { request, reply_context, .. } => {
@@ -210,15 +218,20 @@ impl Engine {
             Step::Admin { command, reply_context, .. } => {
                 check_admin(rights, command, reply_context)
             }
-            Step::Transaction {
-                command: TransactionCommand::Transfer(Transfer { target: Some(target), .. }),
-                ..
-            } => rights.check_databases(Databases::only(target.database)),
+            Step::Transaction { command: TransactionCommand::Program(call), .. } => {
+                check_target(rights, *call, database)
+            }
             // Only Redis' protocol has these, and its decoder has checked them.
             Step::Transaction { .. } | Step::Channel { .. } => Ok(()),
             Step::Incomplete | Step::Reply { .. } | Step::Close => Ok(()),
         }
     }
+}
+
+/// Checks the database of a program's target, which COPY and MOVE may choose.
+fn check_target(rights: &Rights, call: ProgramCall<'_>, database: Database) -> Result<(), Denial> {
+    call.target_in(database)
+        .map_or(Ok(()), |it| rights.check_databases(Databases::only(it.database)))
 }
 
 /// Whether `stats` with this argument reveals keys or key prefixes, regardless of key permissions.

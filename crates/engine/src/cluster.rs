@@ -7,6 +7,7 @@
 //! engine is not borrowed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use arrayvec::ArrayVec;
 
@@ -102,7 +103,7 @@ impl PeerOutbox for NoPeers {
 pub(super) struct ClusterPart {
     coordinator: Coordinator,
     replies: Replies,
-    pub(crate) scripts: CoreScripts,
+    pub(crate) programs: ProgramSetup,
     /// When a cluster-wide flush of each database is due, and its version.
     flush_at: BTreeMap<Database, (Instant, Version)>,
     /// What was flushed here, of which other nodes' cores must be notified before any further
@@ -114,8 +115,13 @@ pub(super) struct ClusterPart {
     pub(crate) held_publishers: BTreeSet<u32>,
 }
 
-/// What runs scripts, if anything does, and the number of this core.
-type CoreScripts = Option<(std::sync::Arc<crate::ScriptHost>, u32)>;
+/// The settings of the programs that a coordinator runs.
+#[derive(Default)]
+pub(crate) struct ProgramSetup {
+    /// The script host and the number of this core, on a node that runs scripts.
+    pub(crate) scripts: Option<(std::sync::Arc<crate::ScriptHost>, u32)>,
+    pub(crate) default_ttl: Option<Duration>,
+}
 
 /// Outgoing responses, as encoded by the codec.
 #[derive(Default)]
@@ -134,7 +140,7 @@ struct Replies {
 pub struct TurnEffects<'h, L: ?Sized> {
     links: &'h mut L,
     replies: &'h mut Replies,
-    scripts: &'h CoreScripts,
+    programs: &'h ProgramSetup,
 }
 
 impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
@@ -164,7 +170,12 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
     }
 
     fn script(&mut self, step: Arguments<'_>, database: Database) -> Option<Box<dyn Program>> {
-        self.scripts.as_ref().and_then(|(host, core)| host.program_of(*core, step, database))
+        let (host, core) = self.programs.scripts.as_ref()?;
+        host.program_of(*core, step, database)
+    }
+
+    fn default_ttl(&self) -> Option<Duration> {
+        self.programs.default_ttl
     }
 
     fn reply(&mut self, requester: ClientRef, response: &Response<'_>) {
@@ -249,7 +260,7 @@ impl Engine {
         self.cluster_part = Some(Box::new(ClusterPart {
             coordinator,
             replies: Replies::default(),
-            scripts: None,
+            programs: ProgramSetup { scripts: None, default_ttl: self.config.default_ttl },
             flush_at: BTreeMap::new(),
             unannounced: None,
             unreported: None,
@@ -291,13 +302,13 @@ impl Engine {
         links: &mut (impl PeerOutbox + ?Sized),
     ) {
         let cluster_part = self.cluster_part.as_mut().expect("there is a ring");
-        let ClusterPart { coordinator, replies, scripts, unannounced, .. } = &mut **cluster_part;
+        let ClusterPart { coordinator, replies, programs, unannounced, .. } = &mut **cluster_part;
         if let Some(prefixes) = &mut self.response_hooks.prefixes {
             // A hit is counted once it is known to be one.
             count_prefix(prefixes, request, &Response::Miss);
         }
         let mut store = ShardStore::new(&mut self.shard);
-        let mut effects = TurnEffects { links, replies, scripts };
+        let mut effects = TurnEffects { links, replies, programs };
         let mut turn = Turn { now, store: &mut store, effects: &mut effects };
         if let Some(flushed) = unannounced.take() {
             coordinator.announce_flush(*flushed, &mut turn);
@@ -421,9 +432,9 @@ impl Engine {
         call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardStore<'_>, TurnEffects<'_, L>>),
     ) {
         let Some(cluster_part) = &mut self.cluster_part else { return };
-        let ClusterPart { coordinator, replies, scripts, .. } = &mut **cluster_part;
+        let ClusterPart { coordinator, replies, programs, .. } = &mut **cluster_part;
         let mut store = ShardStore::new(&mut self.shard);
-        let mut effects = TurnEffects { links, replies, scripts };
+        let mut effects = TurnEffects { links, replies, programs };
         call(coordinator, &mut Turn { now, store: &mut store, effects: &mut effects });
     }
 
@@ -518,8 +529,11 @@ impl Engine {
                     ShardChange::Record { key, .. } => Some(key),
                     ShardChange::Flush { .. } | ShardChange::Unknown => None,
                 };
-                let effects =
-                    &mut TurnEffects { links, replies: &mut part.replies, scripts: &None };
+                let effects = &mut TurnEffects {
+                    links,
+                    replies: &mut part.replies,
+                    programs: &part.programs,
+                };
                 part.coordinator.notify_change(key, now, effects);
             }
             visit(change);

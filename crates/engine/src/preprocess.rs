@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use crate::{Batch, Engine, Session};
 use ringlane_protocol::Step;
-use ringlane_types::request::Operation;
-use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::time::Instant;
 
 impl Engine {
     /// Gives items that are stored without a TTL this one from now on.
     pub fn set_default_ttl(&mut self, ttl: Option<Duration>) {
         self.config.default_ttl = ttl;
         self.shard.set_default_ttl(ttl);
+        self.cluster_part.iter_mut().for_each(|part| part.programs.default_ttl = ttl);
         self.record_adjustments();
     }
 
@@ -49,35 +49,9 @@ impl Engine {
             Some(Step::StoreHeader { request, .. }) => Some(request),
             _ => None,
         };
-        let deadline = self.config.default_ttl.map(|ttl| Deadline::at(now.after(ttl)));
         for request in batch.iter_mut().map(|asked| &mut asked.request).chain(following) {
             request.hash = self.databases().stored_hash(request.hash);
-            if let Some(deadline) = deadline {
-                limit_deadline(&mut request.operation, deadline);
-            }
+            request.operation.apply_default_ttl(self.config.default_ttl, now);
         }
-    }
-}
-
-/// Gives what an operation stores or creates without a deadline this one.
-pub(crate) fn limit_deadline(operation: &mut Operation<'_>, deadline: Deadline) {
-    let limit = |given: &mut Deadline| {
-        if given.is_never() {
-            *given = deadline;
-        }
-    };
-    match operation {
-        Operation::Store(store) => {
-            limit(&mut store.deadline);
-            store.vivify.iter_mut().for_each(limit);
-        }
-        Operation::Get(get) => {
-            get.vivify.iter_mut().for_each(|vivify| limit(&mut vivify.deadline));
-        }
-        Operation::Arithmetic(sum) => {
-            sum.create.iter_mut().for_each(|(_, deadline)| limit(deadline));
-        }
-        // The shard gives it to what functions create.
-        Operation::Delete(_) | Operation::Call(_) => {}
     }
 }

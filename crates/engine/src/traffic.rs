@@ -12,3 +12,10 @@ pub struct Traffic {
     /// Of clients that have logged in, with refused ones and commands without a key.
     pub of_users: u64,
 }
+
+impl Traffic {
+    /// Counts requests of a transaction, whose client `is_own` or is connected to another core.
+    pub(crate) fn count(&mut self, is_own: bool, requests: u64) {
+        *if is_own { &mut self.taken } else { &mut self.served } += requests;
+    }
+}

@@ -25,9 +25,9 @@
 //! All work is done in slices, so a long transaction delays only the requests for its keys. A short
 //! transaction on one core's keys fits in one slice and needs no locks.
 //!
-//! RENAME and similar commands depend on values: see `transfer`. `flush` covers FLUSHALL and
-//! SWAPDB, `script` any of these among other commands, `clustered` cluster mode, `continuation`
-//! long single commands, and `program` commands on several collections.
+//! Commands that depend on values, such as RENAME and EVAL, are programs: see `program`. `flush`
+//! covers FLUSHALL and SWAPDB, `script` any of these among other commands, `clustered` cluster
+//! mode, and `continuation` long single commands.
 //!
 //! Rejected alternatives: always locking whole cores, which is simpler but never lets two
 //! transactions run concurrently; and collecting votes from all cores at once, which deadlocks or
@@ -36,8 +36,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::defer::defer;
-use crate::{Batch, BoundedOutput, Engine, Outbox, Session, quantum};
+use crate::{Batch, BoundedOutput, Engine, Outbox, Session};
 use ringlane_cluster::coordinator::ClientRef;
+use ringlane_programs::Executor;
 use ringlane_shard::{Continuation, UndoLog};
 use ringlane_types::DatabaseMap;
 use ringlane_types::codec;
@@ -56,6 +57,7 @@ pub(crate) mod execution;
 mod fan_out;
 mod flush;
 mod journaling;
+mod keyspace;
 mod locking;
 pub(crate) mod locks;
 mod messages;
@@ -63,7 +65,6 @@ mod program;
 mod rollback;
 mod script;
 mod snapshot;
-mod transfer;
 mod warm_restart;
 
 pub use attempt::WaitAttempt;
@@ -73,7 +74,6 @@ use flush::OnAllKeys;
 use locks::Locks;
 use messages::Messages;
 use script::{Script, Scripted};
-use transfer::Transfer;
 
 /// Maximum requests of a part that executes in one slice, without locks if it is the only part.
 const SLICE: usize = 512;
@@ -94,8 +94,10 @@ pub struct Transaction {
     /// Where the phase has come to in the requests of the part that is due, in bytes and in number.
     position: usize,
     number: usize,
-    /// The requests only inspect keys as they are in the shard, for WATCH or a transfer.
-    is_inspection: bool,
+    /// The part at which the way down ends.
+    last: usize,
+    /// The requests only inspect keys, for WATCH.
+    is_watch: bool,
     /// It is a single request of a pipeline.
     is_continuation: bool,
     in_cluster: cluster_continuation::ClusterContinuation,
@@ -111,8 +113,6 @@ pub struct Transaction {
     is_open: bool,
     /// The state of the current request, if it has partly executed.
     unfinished: Option<Continuation>,
-    /// What is done with their values, if anything.
-    transfer: Option<Box<Transfer>>,
     /// It has no requests, but does this to all keys.
     on_all_keys: Option<OnAllKeys>,
     /// The order of its requests, if that matters between cores.
@@ -149,8 +149,6 @@ struct Part {
     /// How far its keys are locked, as a position in the requests.
     locked: usize,
     replies: Messages,
-    /// What a transfer changes here.
-    changes: Messages,
     scripted: Scripted,
     undo: UndoLog,
     /// In a cluster.
@@ -163,8 +161,8 @@ struct Part {
 enum Phase {
     /// On its way up: locks the keys of the part that is due,
     Locking,
-    /// and reads their values, if it depends on them.
-    Reading,
+    /// and at the last part estimates the replies of a script.
+    Estimating,
     /// At the top: goes where its script leads.
     Following,
     /// On the way down: executes the current part.
@@ -221,8 +219,8 @@ pub(crate) struct Transactions {
     /// On a node that runs scripts; and the cores that busy ones held when this turn began.
     pub(crate) scripts: Option<std::sync::Arc<crate::ScriptHost>>,
     pub(crate) busy_cores: u64,
-    /// Reusable buffer for the responses to scripts that run without a transaction.
-    script_message: Vec<u8>,
+    /// The executor of scripts that run without a transaction, kept for its buffers.
+    inline_executor: Executor,
 }
 
 impl Transactions {
@@ -240,7 +238,7 @@ impl Transactions {
             journaling: None,
             scripts: None,
             busy_cores: 0,
-            script_message: Vec::new(),
+            inline_executor: Executor::default(),
         }
     }
 
@@ -258,7 +256,7 @@ impl Transactions {
 
 impl Transaction {
     /// One without any request yet.
-    fn new(client: ClientRef, is_inspection: bool) -> Self {
+    fn new(client: ClientRef) -> Self {
         Self {
             client,
             parts: Vec::new(),
@@ -266,7 +264,8 @@ impl Transaction {
             phase: Phase::Locking,
             position: 0,
             number: 0,
-            is_inspection,
+            last: 0,
+            is_watch: false,
             is_continuation: false,
             may_split_by_key: false,
             in_cluster: Default::default(),
@@ -275,7 +274,6 @@ impl Transaction {
             takes_parts: false,
             is_open: false,
             unfinished: None,
-            transfer: None,
             on_all_keys: None,
             script: None,
             verdict: Verdict::Executed,
@@ -288,11 +286,6 @@ impl Transaction {
             failure: Vec::new(),
             expected: ReplySizeEstimate::default(),
         }
-    }
-
-    /// Whether it looks at keys for WATCH.
-    fn is_watch(&self) -> bool {
-        self.is_inspection && self.transfer.is_none()
     }
 
     /// Adds a condition: what core `core` must find under the key of this request, an inspection.
@@ -354,7 +347,7 @@ impl Transaction {
         (self.verdict, self.capacity, self.expected_bytes) = (Verdict::Executed, capacity, 0);
         (self.granted, self.reply_capacity, self.held_until) =
             (capacity, capacity.max(self.capacity_max), None);
-        self.expected = ReplySizeEstimate::default();
+        (self.expected, self.last) = (ReplySizeEstimate::default(), 0);
         for part in &mut self.parts {
             part.replies = Messages::default();
             (part.locked, part.read) = (0, 0);
@@ -364,8 +357,7 @@ impl Transaction {
 
     /// Whether the transaction fits in one slice of one core, and so cannot be interrupted.
     fn is_short(&self) -> bool {
-        !self.transfer.as_ref().is_some_and(|transfer| transfer.is_comparison())
-            && self.script.is_none()
+        self.script.is_none()
             && self.parts.len() == 1
             && !self.parts[0].may_take_long
             && self.parts[0].requests.count() <= SLICE
@@ -393,9 +385,6 @@ impl Transaction {
         } else {
             if self.verdict == Verdict::Executed && !self.fits() {
                 self.verdict = Verdict::NeedsCapacity(self.expected_bytes);
-            }
-            if self.verdict == Verdict::Executed {
-                self.resolve_transfer();
             }
             let follows = self.verdict == Verdict::Executed && self.script.is_some();
             self.enter(if follows { Phase::Following } else { Phase::Executing });
@@ -545,20 +534,11 @@ impl Engine {
                 Some(what) => self.close_for(what)?,
                 None => self.lock_part(transaction, now, budget)?,
             }
-            transaction.enter(Phase::Reading);
+            transaction.enter(Phase::Estimating);
         }
-        if transaction.phase == Phase::Reading {
-            if transaction.transfer.is_some() && transaction.fits() {
-                self.execute_part(transaction, now, budget)?;
-                transaction.pause_if_long(budget)?;
-            }
-            transaction.combine(budget)?;
+        if transaction.phase == Phase::Estimating {
             transaction.estimate(self.config.shard.item_bytes_max as usize, budget)?;
             let core = transaction.next_lock_core();
-            let changes = transaction.parts.iter().map(|part| part.changes.bytes());
-            let copied = quantum::of_input(changes.sum());
-            let work = transaction.transfer.as_ref().map_or(0, |transfer| transfer.work);
-            *budget = budget.saturating_sub(work + copied);
             if core != self.config.core {
                 return Ok(core);
             }

@@ -23,7 +23,6 @@ use ringlane_types::time::{Deadline, Instant};
 
 mod bitfield;
 mod bits;
-mod chain;
 mod decimal;
 mod expiry;
 mod hyperloglog;
@@ -32,7 +31,6 @@ mod strings;
 mod subsequence;
 
 pub use bits::{combine_bits, fault_of_bounds};
-pub use chain::{Chain, Execute};
 pub use decimal::sum as sum_of_decimals;
 pub use hyperloglog::HyperLogLog;
 pub use strings::range_reply_bytes;

@@ -1,9 +1,9 @@
-//! Stores a collection of any size under a key, piece by piece, from another key (COPY, RENAME,
-//! MOVE) or from a dump (RESTORE).
+//! Stores a value of any type and size under a key: another key's value (RENAME, RENAMENX, COPY,
+//! MOVE), or a dumped collection (RESTORE).
 //!
-//! The target's old value is deleted before the first piece is stored. If memory runs out after
-//! that, the target is removed and the source stays. A dump is validated first, so a dump that
-//! cannot be stored removes nothing.
+//! A string or a small collection is read and stored in one request each. A large collection is
+//! stored in pieces, after the target's old value has been deleted. A dump is validated first, so
+//! a dump that cannot be stored removes nothing.
 
 use crate::options::is;
 use ringlane_collections::{adding_function, longest_dumped};
@@ -15,13 +15,20 @@ use ringlane_types::dump::{self, Dumped};
 use ringlane_types::key::{Database, Key, KeyBuf};
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::limit_errors;
-use ringlane_types::program::{Ask, EventOverride, Program, ProgramContext, ProgramStep};
-use ringlane_types::request::{Body, Delete, Get, Operation, Response, Store};
+use ringlane_types::program::{
+    Ask, EventOverride, Program, ProgramCall, ProgramContext, ProgramKind, ProgramStep,
+};
+use ringlane_types::request::{Delete, Get, Operation, ReplyLimit, Response, Store};
 use ringlane_types::time::Deadline;
 
 /// Strings of a dump that are added by one request, and the bytes from which on they are fewer.
 const PIECE_STRINGS: usize = 256;
 const PIECE_BYTES: usize = 16 << 10;
+
+/// Copies of a string that exist at a time: in the response, in the program and in the store.
+const STRING_COPIES: usize = 3;
+/// The argument that limits [`KeyCommand::CopyOut`] to small collections.
+const ONLY_SMALL: &[u8] = b"$5\r\nSHORT\r\n";
 
 const OK: &[u8] = b"+OK\r\n";
 const BAD_DUMP: &[u8] = b"-ERR Bad data format\r\n";
@@ -31,12 +38,19 @@ const LONG_ELEMENT: &[u8] = limit_errors::LONG_DUMP_ELEMENT;
 /// What is asked for next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
+    /// The source's value, if it is a string.
+    ReadString,
+    /// The string has this length, for which the program needs more capacity.
+    Grow(usize),
+    /// The source's value, if it is a small collection.
+    CopyOut,
+    /// The deadline of a large collection.
     Source,
     Type,
+    /// Whether the target exists.
     Target,
-    /// The source has become a string since the command was found to need pieces.
-    ReadString,
-    StoreString(u32),
+    /// Stores a string or a small collection.
+    StoreWhole,
     /// The next piece of a dump, whose longest string so far has this many bytes.
     Check(usize),
     /// Whether the longest of all fits.
@@ -52,9 +66,19 @@ enum Stage {
     Done,
 }
 
-/// Stores a collection under a key.
+/// How the value is stored.
+#[derive(Clone, Copy, Debug)]
+enum Form {
+    /// A string with these flags.
+    String(u32),
+    /// The result of [`KeyCommand::CopyOut`].
+    Packed,
+    Pieces,
+}
+
+/// Stores a value under a key.
 #[derive(Debug)]
-pub struct Copying {
+pub(crate) struct Copying {
     stage: Stage,
     /// `None` for a dump.
     source: Option<KeyBuf>,
@@ -62,11 +86,14 @@ pub struct Copying {
     moves: bool,
     replaces: bool,
     event: KeyEvent,
+    form: Form,
     value_type: ValueType,
     deadline: Deadline,
     /// The TTL that RESTORE names, in milliseconds.
     ttl: Option<u64>,
-    /// Strings to be added, of which this many bytes have been.
+    /// Whether a stored string gets a TTL that the source did not have.
+    has_default_ttl: bool,
+    /// The whole value, or the elements of a piece, of which `added_bytes` have been added.
     strings: Vec<u8>,
     added_bytes: usize,
     /// The index of the source's next piece, unless it has none.
@@ -79,15 +106,21 @@ pub struct Copying {
 }
 
 impl Copying {
-    /// Copies from one key to another. `event` is the keyspace event, and also selects the reply.
-    pub fn new(
-        (source, target): (Key<'_>, Key<'_>),
-        (moves, replaces): (bool, bool),
-        event: KeyEvent,
-    ) -> Self {
+    /// Starts RENAME, RENAMENX, COPY or MOVE for a client that has selected `database`.
+    pub(crate) fn new(call: ProgramCall<'_>, database: Database) -> Self {
+        let source = Key { database, bytes: call.sources().next().unwrap_or_default() };
+        let target = call.target_in(database).unwrap_or(source);
+        let (event, replaces) = match call.kind {
+            ProgramKind::Copy => {
+                (KeyEvent::CopyTo, call.arguments.skip(2).any(|word| is(word, "REPLACE")))
+            }
+            ProgramKind::Move => (KeyEvent::MoveTo, false),
+            kind => (KeyEvent::RenameTo, kind == ProgramKind::Rename),
+        };
         let target = (target.bytes.to_vec(), Some(target.database));
-        let source = Some(source.into());
-        Self { source, moves, replaces, next: Some(0), ..Self::to(target, Stage::Source, event) }
+        let (source, moves) = (Some(source.into()), call.kind.takes());
+        let copying = Self::to(target, Stage::ReadString, event);
+        Self { source, moves, replaces, next: Some(0), ..copying }
     }
 
     /// `KEY MILLISECONDS PAYLOAD [OPTION...]`, whose options have been checked.
@@ -119,9 +152,11 @@ impl Copying {
             moves: false,
             replaces: false,
             event,
+            form: Form::Pieces,
             value_type: ValueType::String,
             deadline: Deadline::NEVER,
             ttl: None,
+            has_default_ttl: false,
             strings: Vec::new(),
             added_bytes: 0,
             next: None,
@@ -139,6 +174,35 @@ impl Copying {
 
     fn end(&mut self, reply: &[u8]) -> Stage {
         self.respond(&Response::Data(EncodedResp(reply)), Stage::Done)
+    }
+
+    fn no_source(&mut self) -> Stage {
+        self.end(if self.event == KeyEvent::RenameTo { b"-ERR no such key\r\n" } else { b":0\r\n" })
+    }
+
+    /// Returns the stage that follows the reading of the source.
+    fn after_source(&mut self) -> Stage {
+        let is_target =
+            |it: &KeyBuf| (&it.bytes, Some(it.database)) == (&self.target.0, self.target.1);
+        match self.replaces {
+            false => Stage::Target,
+            // A key that is renamed to itself does not change: it may be watched.
+            true if self.source.as_ref().is_some_and(is_target) => self.end(OK),
+            true => self.first_write(),
+        }
+    }
+
+    fn first_write(&self) -> Stage {
+        if matches!(self.form, Form::Pieces) { Stage::Clear } else { Stage::StoreWhole }
+    }
+
+    /// The request that stores a string or a small collection.
+    fn store_whole(&self) -> Operation<'_> {
+        let Form::String(flags) = self.form else {
+            return Operation::Call(Call::new(KeyCommand::CopyIn, Arguments(&self.strings)));
+        };
+        let store = Store { refusal_removes: false, ..Store::set(&self.strings) };
+        Operation::Store(Store { flags, deadline: self.deadline, ..store })
     }
 
     /// The target is whole.
@@ -209,10 +273,17 @@ impl Copying {
     fn after_data(&mut self, mut data: EncodedResp<'_>) -> Stage {
         let evicted = |this: &mut Self| this.respond(&Response::OutOfMemory, Stage::Abandon);
         match (self.stage, { data }.next()) {
+            (Stage::CopyOut, Some(DataItem::Bytes(copy))) => {
+                Arguments::push(&mut self.strings, copy);
+                self.form = Form::Packed;
+                self.after_source()
+            }
+            (Stage::CopyOut, Some(DataItem::Integer(_))) => Stage::Source,
+            (Stage::CopyOut, _) => self.no_source(),
             (Stage::Type, Some(DataItem::Word(name))) => {
                 let found = ValueType::ALL.into_iter().find(|it| it.name().as_bytes() == name);
                 self.value_type = found.unwrap_or_default();
-                Stage::Target
+                self.after_source()
             }
             (Stage::Measure(longest), Some(DataItem::Integer(most))) if longest as i64 <= most => {
                 Stage::Clear
@@ -242,6 +313,7 @@ impl Program for Copying {
             self.deadline = Deadline::from_ttl_millis(millis, context.now);
         }
         let (stage, deadline) = (self.stage, self.deadline);
+        self.has_default_ttl = context.default_ttl.is_some();
         self.arguments.clear();
         let number = match stage {
             Stage::Read => self.next.map(|index| index as u64),
@@ -249,25 +321,28 @@ impl Program for Copying {
             Stage::Deadline => Some(deadline.as_millis().min(i64::MAX as u64)),
             _ => None,
         };
-        let word = number.map_or("TYPE".into(), |number| number.to_string());
-        Arguments::push(&mut self.arguments, word.as_bytes());
+        if let Some(number) = number {
+            Arguments::push(&mut self.arguments, itoa::Buffer::new().format(number).as_bytes());
+        }
         let call = |function, arguments| Operation::Call(Call::new(function, Arguments(arguments)));
         let operation = match stage {
             Stage::Source | Stage::Target => Operation::Get(Get::INSPECT),
             Stage::Check(longest) => return ProgramStep::Worked(self.check(longest)),
             Stage::Measure(_) => call(KeyCommand::ElementBytesMax, b""),
-            Stage::Type => call(KeyCommand::Object, &self.arguments),
-            Stage::ReadString => Operation::Get(Get::default()),
-            Stage::StoreString(flags) => {
-                let value = Body::Bytes(&self.strings);
-                Operation::Store(Store {
-                    value,
-                    flags,
-                    deadline,
-                    refusal_removes: false,
-                    ..Store::set(b"")
-                })
+            Stage::Type => call(KeyCommand::Object, b"$4\r\nTYPE\r\n"),
+            Stage::ReadString => {
+                let reply_limit = match context.capacity < context.capacity_max {
+                    true => ReplyLimit::of(context.capacity / STRING_COPIES),
+                    false => ReplyLimit::FULL,
+                };
+                Operation::Get(Get { omits_value: false, reply_limit, ..Get::INSPECT })
             }
+            Stage::Grow(bytes) => {
+                self.stage = Stage::ReadString;
+                return ProgramStep::NeedsCapacity(context.capacity_max.min(STRING_COPIES * bytes));
+            }
+            Stage::CopyOut => call(KeyCommand::CopyOut, ONLY_SMALL),
+            Stage::StoreWhole => self.store_whole(),
             Stage::Clear | Stage::RemoveSource | Stage::Abandon => {
                 Operation::Delete(Delete::default())
             }
@@ -283,19 +358,17 @@ impl Program for Copying {
         };
         let reported = match stage {
             Stage::Add if self.count == 0 => EventOverride::As(self.event),
-            Stage::StoreString(_) | Stage::RemoveSource => EventOverride::As(self.event),
+            Stage::StoreWhole | Stage::RemoveSource => EventOverride::As(self.event),
             Stage::Abandon => EventOverride::AsUsual,
             _ => EventOverride::Not,
         };
-        let is_source = matches!(
-            stage,
-            Stage::Source | Stage::Type | Stage::ReadString | Stage::Read | Stage::RemoveSource
-        );
+        let is_source = matches!(stage, Stage::ReadString | Stage::CopyOut | Stage::Source)
+            || matches!(stage, Stage::Type | Stage::Read | Stage::RemoveSource);
         let (key, database) = match self.source.as_ref().filter(|_| is_source).map(KeyBuf::get) {
             Some(Key { database, bytes }) => (bytes, Some(database)),
             None => (&self.target.0[..], self.target.1),
         };
-        ProgramStep::Ask(Ask { key, database, operation, reported })
+        ProgramStep::Ask(Ask { key, database, operation, reported, completes_change: false })
     }
 
     fn replied(&mut self, response: &Response<'_>) {
@@ -304,10 +377,7 @@ impl Program for Copying {
                 self.deadline = hit.deadline;
                 Stage::Type
             }
-            (Stage::Source | Stage::ReadString, Response::Miss) => {
-                let is_rename = self.event == KeyEvent::RenameTo;
-                self.end(if is_rename { b"-ERR no such key\r\n" } else { b":0\r\n" })
-            }
+            (Stage::Source | Stage::ReadString, Response::Miss) => self.no_source(),
             (Stage::Target, Response::Hit(_)) if !self.replaces => self.end(match self.source {
                 Some(_) => b":0\r\n",
                 None => b"-BUSYKEY Target key name already exists.\r\n",
@@ -315,14 +385,23 @@ impl Program for Copying {
             (Stage::Target, Response::Hit(_) | Response::Miss) => match self.value_type {
                 ValueType::String if self.source.is_none() => self.end(NO_DUMP),
                 _ if self.source.is_none() => Stage::Check(0),
-                ValueType::String => Stage::ReadString,
-                _ => Stage::Clear,
+                _ => self.first_write(),
             },
             (Stage::ReadString, Response::Hit(hit)) => {
-                self.strings = hit.value.to_vec();
-                Stage::StoreString(hit.flags)
+                (self.strings, self.deadline) = (hit.value.to_vec(), hit.deadline);
+                self.form = Form::String(hit.flags);
+                self.after_source()
             }
-            (Stage::StoreString(_), Response::Stored { .. }) => self.stored(),
+            (Stage::ReadString, Response::WrongType) => Stage::CopyOut,
+            (Stage::ReadString, Response::ReplyTooLarge { value_bytes, .. }) => {
+                Stage::Grow(value_bytes as usize)
+            }
+            (Stage::StoreWhole, Response::Stored { .. }) => {
+                self.strings = Vec::new();
+                let is_persistent =
+                    matches!(self.form, Form::String(_)) && self.deadline.is_never();
+                if is_persistent && self.has_default_ttl { Stage::Deadline } else { self.stored() }
+            }
             (Stage::Clear, Response::Deleted | Response::NotFound) => {
                 if self.source.is_some() {
                     Stage::Read
@@ -334,7 +413,8 @@ impl Program for Copying {
                 Stage::Done
             }
             (
-                Stage::Type
+                Stage::CopyOut
+                | Stage::Type
                 | Stage::Measure(_)
                 | Stage::Read
                 | Stage::Add

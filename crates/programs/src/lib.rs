@@ -1,4 +1,4 @@
-//! Implements Redis' commands on several collections as [programs](ringlane_types::program): state
+//! Implements Redis' commands on several keys as [programs](ringlane_types::program): state
 //! machines that issue single-key requests.
 //!
 //! Programs use only single-key commands, so they know nothing of the memory layout of collections.
@@ -11,9 +11,12 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+use ringlane_types::call::KeyCommand;
+use ringlane_types::key::Database;
 use ringlane_types::program::{Program, ProgramCall, ProgramKind, ProgramNeeds};
 
 mod copying;
+mod executor;
 mod geo_store;
 mod group_read;
 mod lookups;
@@ -29,17 +32,23 @@ mod selection;
 mod set_ops;
 mod sort;
 mod stream_read;
+mod strings;
 mod target;
 
-pub use copying::Copying;
+use copying::Copying;
+pub use executor::{Executor, Finish, Keyspace, ProgramRequest};
 use requester::{Step, Work};
 
 /// Maximum working memory that a program requests when it runs among other commands. This suffices
 /// for any command that stores its result, and for any reply of usual length.
 const WORK_BYTES_MAX: usize = 2 << 20;
 
-/// Returns the program for a command. With invalid arguments, the program replies with an error.
-pub fn start(call: ProgramCall<'_>) -> Box<dyn Program> {
+/// Returns the program for a command in `database`. With invalid arguments, the program replies
+/// with an error.
+pub fn start(call: ProgramCall<'_>, database: Database) -> Box<dyn Program> {
+    if call.kind.copies_value() {
+        return Box::new(Copying::new(call, database));
+    }
     if let ProgramKind::XRead | ProgramKind::XAwait = call.kind {
         let waits = call.kind == ProgramKind::XAwait;
         return Box::new(stream_read::StreamRead::new(call.arguments, waits));
@@ -58,9 +67,9 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
     const REPLIED_TIMES: usize = 16;
     let has_patterns = call.patterns().next().is_some();
     let reply_times = match call.kind {
-        LMove | RPopLPush => 1,
+        LMove | RPopLPush | BLPop | BRPop | BZPopMin | BZPopMax => 1,
         XRead | XAwait | XReadGroup => 4,
-        SInterCard | ZInterCard | PfCount => 0,
+        SInterCard | ZInterCard | PfCount | Move | MSetNx => 0,
         _ if call.target().is_some() => 0,
         Sort | SortRo if { call.arguments }.any(|word| options::is(word, "GET")) => usize::MAX,
         _ => REPLIED_TIMES,
@@ -71,16 +80,20 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
         ZInterStore | ZUnionStore | ZDiffStore => 9,
         _ => 1,
     };
-    let place = |target: &[u8]| call.keys().position(|key| std::ptr::eq(key, target));
+    let (work_times, work_bytes_max) = match call.kind {
+        Rename | RenameNx | Copy | Move | BitOp | Lcs => (1, None),
+        kind if kind.takes() || kind == XRead => (0, Some(0)),
+        _ => (HELD_TIMES, Some(WORK_BYTES_MAX)),
+    };
     ProgramNeeds {
         reach: call.reach(),
         writes: call.writes(),
         own_bytes: call.arguments.0.len(),
         capacity_min: 0,
         reply_times,
-        work_times: if call.kind.takes() || call.kind == XRead { 0 } else { HELD_TIMES },
-        work_bytes_max: WORK_BYTES_MAX,
-        target: call.target().and_then(place).map(|at| (at, gain)),
+        work_times,
+        work_bytes_max,
+        target: call.target_in(Database::FIRST).map(|_| (call.sources().count(), gain)),
     }
 }
 
@@ -91,6 +104,13 @@ fn begin(call: ProgramCall<'_>) -> Step<Box<dyn Work>> {
         LMove | RPopLPush => Box::new(moving::ListMove::new(call)?),
         SMove => Box::new(moving::SetMove::new(call)?),
         LMPop | ZMPop => Box::new(moving::FirstPop::new(call)?),
+        BLPop => Box::new(moving::FirstPop::single(KeyCommand::LPop, call)),
+        BRPop => Box::new(moving::FirstPop::single(KeyCommand::RPop, call)),
+        BZPopMin => Box::new(moving::FirstPop::single(KeyCommand::ZPopMin, call)),
+        BZPopMax => Box::new(moving::FirstPop::single(KeyCommand::ZPopMax, call)),
+        BitOp => Box::new(strings::BitOp::new(call)?),
+        Lcs => Box::new(strings::Lcs::new(call)?),
+        MSetNx => Box::new(strings::MSetNx::new(call)),
         XReadGroup => Box::new(group_read::GroupRead::new(call)?),
         ZRangeStore => Box::new(ranges::RangeStore::new(call)?),
         Sort | SortRo => Box::new(sort::Sort::new(call)?),

@@ -1,12 +1,13 @@
-//! Commands that move or pop elements across keys: LMOVE, RPOPLPUSH, SMOVE, LMPOP, ZMPOP.
+//! Commands that move or pop elements across keys: LMOVE, RPOPLPUSH, SMOVE, LMPOP, ZMPOP, and
+//! BLPOP and its variants where they cannot block.
 //!
 //! An element is added to the target before it is removed from the source, so nothing is lost if
 //! the target has the wrong type or is out of memory.
 
 use crate::options::{NO_KEYS, SYNTAX, at_least, choice, is, keys, word};
-use crate::requester::{MALFORMED, Requester, Step, Stop, Work};
+use crate::requester::{MALFORMED, Requester, Step, Stop, Words, Work};
 use ringlane_types::call::KeyCommand;
-use ringlane_types::data::{DataItem, EncodedResp};
+use ringlane_types::data::{DataItem, EncodedResp, popped};
 use ringlane_types::program::{ProgramCall, ProgramKind};
 
 /// LMOVE, RPOPLPUSH.
@@ -109,13 +110,14 @@ impl Work for SetMove {
     }
 }
 
-/// LMPOP, ZMPOP.
+/// LMPOP, ZMPOP, BLPOP, BRPOP, BZPOPMIN, BZPOPMAX.
 #[derive(Debug)]
 pub(crate) struct FirstPop {
-    /// Those that are still to be tried, the next one last.
+    /// The keys that have not been tried, the next one last.
     keys: Vec<Vec<u8>>,
     pop: KeyCommand,
-    count: usize,
+    /// `None` for the commands that have no COUNT, whose reply is flat.
+    count: Option<usize>,
 }
 
 impl FirstPop {
@@ -135,25 +137,36 @@ impl FirstPop {
             }
             Some(_) => return Err(SYNTAX),
         };
-        arguments.next().map_or(Ok(Self { keys, pop, count }), |_| Err(SYNTAX))
+        arguments.next().map_or(Ok(Self { keys, pop, count: Some(count) }), |_| Err(SYNTAX))
+    }
+
+    /// Pops one element. The arguments are the keys.
+    pub(crate) fn single(pop: KeyCommand, call: ProgramCall<'_>) -> Self {
+        let mut keys: Vec<_> = call.sources().map(<[u8]>::to_vec).collect();
+        keys.reverse();
+        Self { keys, pop, count: None }
     }
 }
 
 impl Work for FirstPop {
     fn step(&mut self, requester: &mut Requester) -> Step {
         let key = self.keys.last().ok_or_else(|| Stop::reply(|reply| reply.null()))?;
-        let taken =
-            requester.call_with(key, self.pop, |words| _ = words.number(self.count))?.data()?;
+        let count =
+            |words: &mut Words<'_>| self.count.into_iter().for_each(|it| _ = words.number(it));
+        let taken = requester.call_with(key, self.pop, count)?.data()?;
         match EncodedResp(&taken).next().ok_or(MALFORMED)? {
-            DataItem::List(1..) => Err(Stop::reply(|reply| {
+            DataItem::Null | DataItem::List(0) => {
+                self.keys.pop();
+                Ok(())
+            }
+            _ if self.count.is_none() => {
+                Err(popped(key, EncodedResp(&taken)).map_or(MALFORMED, Stop::Reply))
+            }
+            _ => Err(Stop::reply(|reply| {
                 reply.list(2);
                 reply.bytes(key);
                 reply.0.extend_from_slice(&taken);
             })),
-            _ => {
-                self.keys.pop();
-                Ok(())
-            }
         }
     }
 }

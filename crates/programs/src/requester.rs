@@ -12,7 +12,7 @@ use ringlane_types::codec;
 use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::limit_errors;
 use ringlane_types::program::{Ask, EventOverride, ProgramContext};
-use ringlane_types::request::{Delete, Get, Operation, ReplyLimit, Response};
+use ringlane_types::request::{Delete, Get, Operation, ReplyLimit, Response, Store};
 
 const NO_SPACE: Stop = Stop::refused(
     "OOM the command needs more of --connection-memory: store its result, or ask for a part",
@@ -113,6 +113,7 @@ impl Reply {
 enum Wish {
     Call(KeyCommand, ReplyLimit),
     Get(Get),
+    Set,
     Delete,
 }
 
@@ -230,8 +231,19 @@ impl Requester {
 
     /// Reads a string.
     pub(crate) fn get(&mut self, key: &[u8]) -> Step<Reply> {
-        let get = Get { reply_limit: self.reply_limit(), ..Get::default() };
+        self.get_within(key, self.reply_limit())
+    }
+
+    /// Reads a string, unless it exceeds `reply_limit`.
+    pub(crate) fn get_within(&mut self, key: &[u8], reply_limit: ReplyLimit) -> Step<Reply> {
+        let get = Get { reply_limit, ..Get::default() };
         self.ask(key, Wish::Get(get), EventOverride::AsUsual, |_| {})
+    }
+
+    /// Stores a string. `value` is called once.
+    pub(crate) fn set(&mut self, key: &[u8], value: impl FnOnce() -> Vec<u8>) -> Step {
+        self.has_changed = true;
+        self.ask(key, Wish::Set, EventOverride::AsUsual, |words| *words.0 = value()).map(drop)
     }
 
     /// Whether a key has a value of any type.
@@ -273,9 +285,13 @@ impl Requester {
                 reply_limit,
             }),
             Wish::Get(get) => Operation::Get(get),
+            Wish::Set => {
+                Operation::Store(Store { refusal_removes: false, ..Store::set(&self.arguments) })
+            }
             Wish::Delete => Operation::Delete(Delete::default()),
         };
-        Ask { key: &self.key, database: None, operation, reported: self.reported }
+        let Self { reported, completes_change, .. } = *self;
+        Ask { key: &self.key, database: None, operation, reported, completes_change }
     }
 
     /// Takes its response.

@@ -120,8 +120,4 @@ impl Program for Running {
     fn replied(&mut self, response: &Response<'_>) {
         self.requester().take(response);
     }
-
-    fn completes_change(&self) -> bool {
-        self.requester.as_ref().is_some_and(|requester| requester.completes_change)
-    }
 }

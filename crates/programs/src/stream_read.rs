@@ -122,7 +122,13 @@ impl Program for StreamRead {
         let call =
             Call { function, arguments: Arguments(&self.request), reply_limit: ReplyLimit::FULL };
         let operation = Operation::Call(call);
-        ProgramStep::Ask(Ask { key, database: None, operation, reported: EventOverride::AsUsual })
+        ProgramStep::Ask(Ask {
+            key,
+            database: None,
+            operation,
+            reported: EventOverride::AsUsual,
+            completes_change: false,
+        })
     }
 
     fn replied(&mut self, response: &Response<'_>) {

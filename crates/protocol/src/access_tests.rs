@@ -11,9 +11,7 @@ use super::compact::opcode::request_flags::{CLIENT_FLAGS, TTL, VERSION};
 use super::compact::{Kind, OPCODES, OpcodeSpec};
 use super::memcached_binary::{REQUEST_MAGIC, command_of};
 use super::pieces::NOW;
-use super::resp::{
-    ClusterQuery, RESP_COMMANDS, RespCommand, RespQuery, TransactionCommand, Transfer,
-};
+use super::resp::{ClusterQuery, RESP_COMMANDS, RespCommand, RespQuery, TransactionCommand};
 use super::{AdminCommand, Context, Decoder, Limits, MEMCACHED_COMMANDS, MemcachedCommand, Step};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::{Access, Categories, CommandSpec};
@@ -65,13 +63,9 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
                 TransactionCommand::Program(call) => {
                     (consumed, if call.writes() { Access::Write } else { Access::Read })
                 }
-                TransactionCommand::Transfer(Transfer { target: None, .. }) => {
-                    (consumed, Access::Read)
-                }
                 TransactionCommand::StoreIfNone(_)
                 | TransactionCommand::StoreAll(_)
-                | TransactionCommand::DeleteAll(_)
-                | TransactionCommand::Transfer(_) => (consumed, Access::Write),
+                | TransactionCommand::DeleteAll(_) => (consumed, Access::Write),
             },
             Step::Admin { consumed, command, reply_context } => {
                 let needed = match command {

@@ -237,6 +237,27 @@ impl DataWriter<'_> {
     }
 }
 
+/// The reply of BLPOP and related commands, given the `data` returned by the key command that pops
+/// from `key`. `None` if there was no element.
+pub fn popped(key: &[u8], data: EncodedResp<'_>) -> Option<Vec<u8>> {
+    let mut reply = Vec::new();
+    let mut writer = DataWriter(&mut reply);
+    let mut rest = data;
+    match rest.next()? {
+        DataItem::Null | DataItem::List(0) => return None,
+        DataItem::Error(_) => return Some(data.0.to_vec()),
+        // A member and its score.
+        DataItem::List(_) => writer.list(3),
+        _ => {
+            writer.list(2);
+            rest = data;
+        }
+    }
+    writer.bytes(key);
+    reply.extend_from_slice(rest.0);
+    Some(reply)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

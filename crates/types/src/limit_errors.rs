@@ -43,6 +43,7 @@ const MESSAGES: &[&str] = &[
 pub const LONG_DUMP_ELEMENT: &[u8] =
     b"-ERR the dump has an element that is too long for this node\r\n";
 pub const LONG_COPY: &[u8] = b"-ERR collections of more than 8 MiB are copied and renamed only outside MULTI and scripts\r\n";
+pub const INVALID_KEY: &[u8] = b"-ERR a key has 1 to 65535 bytes\r\n";
 pub const UNDECLARED_KEY: &[u8] = b"-ERR the key was not named beforehand, so it is not locked\r\n";
 
 const REPLIES: &[&[u8]] = &[LONG_DUMP_ELEMENT, LONG_COPY, UNDECLARED_KEY];

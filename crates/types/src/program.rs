@@ -3,13 +3,14 @@
 //!
 //! A program has exclusive use of its keys while it runs. A program changes nothing directly, so
 //! the write-ahead log, notifications, tracking and replication see only its requests. It knows
-//! nothing of cores or nodes: its driver routes each request to the key's owner.
+//! nothing of cores or nodes: the executor's keyspace routes each request to the key's owner.
 //!
 //! ```text
 //! LMOVE a b LEFT RIGHT    LINDEX a 0  ->  "x"    RPUSH b x  ->  1    LPOP a  ->  "x"    done: "x"
 //! ```
 
 use std::fmt::Debug;
+use std::time::Duration;
 
 use crate::key::Database;
 use crate::key_event::KeyEvent;
@@ -29,11 +30,6 @@ pub trait Program: Debug + Send {
 
     /// Takes the response to the request that it has just asked for.
     fn replied(&mut self, response: &Response<'_>);
-
-    /// Whether the request that it has just asked for is the second half of one change, for statistics.
-    fn completes_change(&self) -> bool {
-        false
-    }
 
     /// Whether its requests are commands that a client wrote, whose reads count as hits and misses.
     fn is_script(&self) -> bool {
@@ -62,6 +58,8 @@ pub struct ProgramContext {
     pub capacity_max: usize,
     /// Maximum reply size.
     pub reply_bytes_max: usize,
+    /// The TTL of values that are stored without one.
+    pub default_ttl: Option<Duration>,
     /// By which keys are spread over cores: requests for one core are cheaper in a row.
     pub hash_seed: u64,
     /// The number of those.
@@ -69,7 +67,7 @@ pub struct ProgramContext {
 }
 
 /// What must be known of a program before it runs.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct ProgramNeeds {
     /// The keys that it may ask for.
     pub reach: LockScope,
@@ -83,8 +81,8 @@ pub struct ProgramNeeds {
     pub reply_times: usize,
     /// The same of what it holds while it runs.
     pub work_times: usize,
-    /// More than this it never needs for that.
-    pub work_bytes_max: usize,
+    /// The upper bound of that working memory; `None` for the size of one value.
+    pub work_bytes_max: Option<usize>,
     /// Which of its keys gets elements of the others, and how many times as long they may be there.
     pub target: Option<(usize, usize)>,
 }
@@ -114,6 +112,8 @@ pub struct Ask<'p> {
     pub operation: Operation<'p>,
     /// What clients hear of the change.
     pub reported: EventOverride,
+    /// Whether statistics count a write as one change with the previous write.
+    pub completes_change: bool,
 }
 
 /// What a change is called in keyspace notifications.

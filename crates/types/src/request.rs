@@ -5,12 +5,14 @@
 //! encoded. All protocols (text, meta, classic binary, compact binary) map to these few operations,
 //! and differ only in how they encode the reply.
 
+use std::time::Duration;
+
 use crate::call::{Call, KeyCommand};
 use crate::command::Access;
 use crate::data::EncodedResp;
 use crate::hash::KeyHash;
 use crate::key::{Database, Key};
-use crate::time::Deadline;
+use crate::time::{Deadline, Instant};
 
 pub use crate::consistency::Consistency;
 pub use crate::marks::Marks;
@@ -68,6 +70,27 @@ pub enum Operation<'b> {
 }
 
 impl Operation<'_> {
+    /// Gives `ttl` to a value that the operation stores or creates without a TTL. A key command
+    /// finds out whether it creates its key only in the shard, which applies the TTL then.
+    #[inline]
+    pub fn apply_default_ttl(&mut self, ttl: Option<Duration>, now: Instant) {
+        let Some(ttl) = ttl else { return };
+        let apply = |deadline: &mut Deadline| {
+            if deadline.is_never() {
+                *deadline = Deadline::at(now.after(ttl));
+            }
+        };
+        match self {
+            Operation::Store(store) => {
+                apply(&mut store.deadline);
+                store.vivify.iter_mut().for_each(apply);
+            }
+            Operation::Get(get) => get.vivify.iter_mut().for_each(|it| apply(&mut it.deadline)),
+            Operation::Arithmetic(sum) => sum.create.iter_mut().for_each(|it| apply(&mut it.1)),
+            Operation::Delete(_) | Operation::Call(_) => {}
+        }
+    }
+
     /// Whether it can change the item, beyond the side effects of reading.
     pub fn may_change(&self) -> bool {
         match self {

@@ -17,13 +17,8 @@ use crate::time::Deadline;
 use crate::wire::{Reader, Writer};
 
 mod expected;
-mod link;
 
 pub use expected::{ReplySizeEstimate, SHORT_REPLY_BYTES};
-pub use link::{Link, LinkKind};
-
-/// The code of the first role that is a link.
-const FIRST_LINK: u8 = 16;
 
 /// Most steps of a transaction, and keys that they name: some of its work goes through all in one turn.
 pub const STEPS_MAX: usize = 512;
@@ -34,6 +29,10 @@ pub const KEYS_MAX: usize = 16 << 10;
 /// replicas.
 pub const TOO_LARGE: &[u8] =
     b"-ERR in a cluster a transaction reads or changes too much: nothing was performed\r\n";
+
+/// The error for a multi-key command that old and new nodes would execute differently.
+pub const MIXED_VERSIONS: &str =
+    "TRYAGAIN this command is available again when all nodes have been upgraded";
 
 /// What was found under a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,13 +75,9 @@ pub enum Role {
     Command,
     /// Like `Command`, for an inspection whose miss is reported as an [`absence`].
     Watch,
-    /// The same, but if it finds no memory the whole transaction is undone.
-    Required,
-    /// The same for a store of what the key of the step before it has, with flags and deadline. If that is
-    /// nothing, or the store's condition fails, the transaction ends here.
-    Copy,
-    /// It is part of a command that depends on values. If it finds no memory the whole transaction is undone.
-    Link(Link),
+    /// A part of RENAME or a similar command in link version 17. The transaction is refused with
+    /// [`MIXED_VERSIONS`].
+    Obsolete,
 }
 
 /// One request of a transaction.
@@ -100,13 +95,11 @@ impl<'b> TransactionStep<'b> {
         let request = Request { hash: self.request.hash.public(), ..self.request };
         let (role, numbers): (u8, &[u64]) = match self.role {
             Role::Command => (0, &[]),
-            Role::Required => (1, &[]),
             Role::Condition(WatchedState::Nothing) => (2, &[]),
             Role::Condition(WatchedState::Item(cas, deadline)) => (3, &[cas, deadline.as_millis()]),
-            Role::Copy => (4, &[]),
+            Role::Obsolete => (4, &[]),
             Role::Condition(WatchedState::NothingSince(mark)) => (5, &[mark]),
             Role::Watch => (6, &[]),
-            Role::Link(link) => (FIRST_LINK + link.code(), &[]),
         };
         let bytes = codec::encoded_request_bytes(&request);
         steps.put_u32((1 + size_of_val(numbers) + bytes) as u32);
@@ -132,20 +125,17 @@ impl<'b> TransactionStep<'b> {
     fn read(step: &'b [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(step);
         let role = match reader.u8()? {
-            0 => Role::Command,
-            1 => Role::Required,
+            // Code 1 marked a command whose lack of memory aborts the transaction, as any does now.
+            0 | 1 => Role::Command,
             2 => Role::Condition(WatchedState::Nothing),
             3 => Role::Condition(WatchedState::Item(
                 reader.u64()?,
                 Deadline::from_millis(reader.u64()?),
             )),
-            4 => Role::Copy,
+            4 | 16..34 => Role::Obsolete,
             5 => Role::Condition(WatchedState::NothingSince(reader.u64()?)),
             6 => Role::Watch,
-            code => {
-                let link = code.checked_sub(FIRST_LINK).and_then(Link::from_code);
-                Role::Link(link.ok_or(CodecError::Unknown)?)
-            }
+            _ => return Err(CodecError::Unknown),
         };
         let request = codec::decode_request(reader.rest())?;
         match steps_of(&request.operation) {
@@ -239,10 +229,9 @@ mod tests {
             WatchedState::NothingSince(8),
             WatchedState::Item(7, Deadline::from_millis(9)),
         ];
-        for role in [Role::Command, Role::Required, Role::Copy, Role::Watch]
+        for role in [Role::Command, Role::Obsolete, Role::Watch]
             .into_iter()
             .chain(seen.map(Role::Condition))
-            .chain(Link::all().map(Role::Link))
         {
             let steps = written(role, Operation::Store(Store::set(b"value")));
             let read: Vec<_> = TransactionStep::read_all(&steps).map(Result::unwrap).collect();

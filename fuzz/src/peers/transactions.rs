@@ -4,7 +4,7 @@
 use ringlane_cluster::message::{CommitState, Entry, KeyReport, ReplicaReport};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::key::hash_tag;
-use ringlane_types::transaction::{Link, Role, TransactionStep, WatchedState};
+use ringlane_types::transaction::{Role, TransactionStep, WatchedState};
 
 use super::*;
 
@@ -37,10 +37,8 @@ impl Core {
                 Request { key: key.bytes, hash, operation: self.operation(value, choices) };
             let [missing, gone] =
                 [WatchedState::Nothing, WatchedState::NothingSince(1)].map(Role::Condition);
-            let roles = [Role::Command, Role::Required, Role::Copy, Role::Watch, missing, gone];
+            let roles = [Role::Command, Role::Obsolete, Role::Watch, missing, gone];
             let role = choices.pick(&roles);
-            let link = Link::all().nth(usize::from(choices.byte() % 64));
-            let role = link.map_or(role, Role::Link);
             TransactionStep { role, request }.write(&mut steps);
         }
         steps

@@ -121,10 +121,10 @@ impl Transaction {
         let mut keys = vec![KeyBuf::from(request.full_key())];
         for step in TransactionStep::read_all(steps) {
             let step = step.ok()?.request;
-            let named = ProgramCall::of_step(&step.operation).into_iter().flat_map(|it| it.keys());
-            for bytes in named.filter(|key| *key != step.key).chain([step.key]) {
-                let key = Key { database: step.database(), bytes };
-                let is_key = (1..=KEY_BYTES_MAX).contains(&bytes.len());
+            let call = ProgramCall::of_step(&step.operation);
+            let named = call.into_iter().flat_map(|it| it.keys_in(step.database()));
+            for key in named.filter(|key| *key != step.full_key()).chain([step.full_key()]) {
+                let is_key = (1..=KEY_BYTES_MAX).contains(&key.bytes.len());
                 let has_tag = key.tag(pinned) == request.full_key().tag(pinned);
                 if keys.len() > STEPS_MAX || !is_key || !has_tag {
                     return None;

@@ -32,7 +32,7 @@ impl Engine {
         attempt: WaitAttempt<'_>,
         (capacity, capacity_max): (usize, usize),
     ) -> (u32, Box<Transaction>) {
-        let mut transaction = Box::new(Transaction::new(client, false));
+        let mut transaction = Box::new(Transaction::new(client));
         (transaction.wait, transaction.capacity_max) = (Some(wait), capacity_max);
         match attempt {
             WaitAttempt::Function(function, key) => {

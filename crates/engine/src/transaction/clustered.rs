@@ -3,9 +3,8 @@
 //!
 //! The keys must share a hash tag, so that they have the same replicas. With
 //! `--split-transactions`, a transaction on several tags is split: each tag's commands are atomic,
-//! and run concurrently with those of the other tags. RENAME and similar commands run as steps of
-//! the coordinator. BITOP reads its values first, and then stores the result on condition that the
-//! values have not changed.
+//! and run concurrently with those of the other tags. A program, such as RENAME or a script, is one step, which
+//! the coordinator runs.
 //!
 //! Rejected alternative: locks on other nodes, which may die while holding them.
 
@@ -24,7 +23,7 @@ use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Consistency, Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{
-    Role, STEPS_MAX, TOO_LARGE, TransactionOutcome, TransactionStep, replies_in, seen_in,
+    Role, STEPS_MAX, TOO_LARGE, TransactionOutcome, TransactionStep, replies_in,
 };
 
 /// Requests of a transaction that is split; sorting them by their tags is one piece of work.
@@ -33,8 +32,6 @@ const SPLIT_REQUESTS_MAX: usize = 4096;
 const SPLIT_TIMES: usize = 4;
 /// Tags of one transaction that are with the coordinator at a time.
 const UNDER_WAY_MAX: usize = 64;
-/// How often a transfer reads its values before it gives up on keys that keep changing.
-const READINGS_MAX: u32 = 16;
 /// A tag that is handed over counts as this many requests.
 const REQUESTS_PER_TAG: u32 = 8;
 
@@ -44,8 +41,6 @@ const SEVERAL_SLOTS: &[u8] =
 /// The same for a transaction that could be split.
 const NOT_SPLIT: &[u8] = b"-CROSSSLOT Keys in request don't hash to the same slot: give them one \
                                {tag}, or see --split-transactions\r\n";
-const CONTENDED: &[u8] =
-    b"-TRYAGAIN the keys have changed whenever they were read: nothing was performed\r\n";
 const TOO_LONG: &[u8] = b"-ERR in a cluster a transaction has at most 512 keys and commands of \
                                      one {tag}, and about --max-item-size: nothing was performed\r\n";
 
@@ -67,14 +62,6 @@ pub(super) struct Asking {
     /// The tags before this one have been looked at on this trip.
     next: usize,
     under_way: usize,
-    /// How often a transfer has read its values.
-    readings: u32,
-    /// It stores what comes of them.
-    is_storing: bool,
-    /// It has its coordinator copy a value instead, whose later steps may be left out.
-    is_copying: bool,
-    /// The databases whose keys have one tag.
-    pinned: Databases,
 }
 
 /// The requests on keys of one hash tag.
@@ -104,16 +91,15 @@ enum TagState {
 
 impl Asking {
     fn of<'r>(steps: impl Iterator<Item = TransactionStep<'r>>, pinned: Databases) -> Self {
-        Self::grouped(steps, pinned, |key| key.tag(pinned))
+        Self::grouped(steps, |key| key.tag(pinned))
     }
 
     /// One request to the coordinator for each group of keys.
     fn grouped<'r>(
         steps: impl Iterator<Item = TransactionStep<'r>>,
-        pinned: Databases,
         group_of: impl Fn(Key<'r>) -> &'r [u8],
     ) -> Self {
-        let (mut asking, mut numbers) = (Self { pinned, ..Self::default() }, HashMap::new());
+        let (mut asking, mut numbers) = (Self::default(), HashMap::new());
         for step in steps {
             let number =
                 *numbers.entry(group_of(step.request.full_key())).or_insert(asking.tags.len());
@@ -187,14 +173,12 @@ impl Replicating {
         let due = transaction.due;
         let has_steps = !transaction.fans_out() && !transaction.is_continuation;
         if transaction.parts[due].asking.tags.is_empty() && has_steps {
-            transaction.parts[due].asking = match transaction.copying_steps() {
-                Some(steps) => Asking { is_copying: true, ..Asking::of(steps.into_iter(), pinned) },
-                None if transaction.is_watch() => {
-                    let watch = |step| TransactionStep { role: Role::Watch, ..step };
-                    Asking::of(transaction.parts[due].steps().map(watch), pinned)
-                }
-                None => Asking::of(transaction.parts[due].steps(), pinned),
-            };
+            let is_watch = transaction.is_watch;
+            let steps = transaction.parts[due].steps().map(|step| TransactionStep {
+                role: if is_watch { Role::Watch } else { step.role },
+                ..step
+            });
+            transaction.parts[due].asking = Asking::of(steps, pinned);
         }
         transaction.parts[due].asking.next = 0;
         while self.by_number.contains_key(&self.last_number) {
@@ -212,12 +196,13 @@ impl Replicating {
             return self.ready.push_back(requester.connection);
         }
         if transaction.fans_out() {
-            transaction.programs().replied(0, response);
+            let (program, executor) = transaction.programs().running(0);
+            executor.complete(program, response);
             return self.ready.push_back(requester.connection);
         }
         let asking = &mut transaction.parts[transaction.due].asking;
         let tag = &mut asking.tags[requester.sequence as usize];
-        tag.state = TagState::of(response, if asking.is_copying { 1 } else { tag.commands });
+        tag.state = TagState::of(response, tag.commands);
         asking.under_way -= 1;
         if asking.under_way == 0 {
             self.ready.push_back(requester.connection);
@@ -253,7 +238,6 @@ impl Engine {
         }
         let parts = &transaction.parts;
         let may_split = may_split && parts.iter().all(|part| part.watched.is_empty());
-        let may_split = may_split && transaction.script.as_ref().is_none_or(|it| !it.joins_tags);
         let refusal = if may_split { NOT_SPLIT } else { SEVERAL_SLOTS };
         let may_split = may_split && self.splits_transactions;
         if parts.len() > 1 && !may_split {
@@ -314,8 +298,7 @@ impl Engine {
                 continue;
             }
             let next = self.end_part(&mut transaction);
-            let work = transaction.transfer.as_ref().map_or(0, |transfer| transfer.work);
-            *budget = budget.saturating_sub(work + quantum::of_input(transaction.bytes()));
+            *budget = budget.saturating_sub(quantum::of_input(transaction.bytes()));
             match next {
                 Some(core) => pass_on(core, transaction),
                 None => self.transactions.replicating.accept(transaction, self.pinned),
@@ -374,20 +357,12 @@ impl Engine {
         let part = &mut transaction.parts[0];
         if transaction.may_split_by_key && part.asking.tags[0].state.is_too_large() {
             transaction.may_split_by_key = false;
-            part.asking = Asking::grouped(part.steps(), self.pinned, |key| key.bytes);
+            part.asking = Asking::grouped(part.steps(), |key| key.bytes);
             return None;
         }
         transaction.judge_part();
-        if transaction.parts[0].asking.is_copying {
-            let tag = transaction.parts[0].asking.tags.first_mut().expect("it has asked");
-            if let TagState::Executed(replies) = std::mem::take(&mut tag.state) {
-                transaction.end_copying(replies_in(&replies).flatten().nth(1).as_ref());
-            }
-        } else if transaction.verdict == Verdict::Executed {
+        if transaction.verdict == Verdict::Executed {
             self.take_replies_of_part(transaction);
-        }
-        if transaction.transfer.is_some() && transaction.continue_transfer() {
-            return None;
         }
         if transaction.due + 1 < transaction.parts.len() {
             transaction.due += 1;
@@ -417,16 +392,14 @@ impl Engine {
         let requests = part.requests.iter().skip(part.watched.len());
         for (message, &tag) in requests.zip(&part.asking.order) {
             let mut response = lists[tag].next().expect("they were counted");
-            if !transaction.is_inspection {
+            if !transaction.is_watch {
                 self.response_hooks
                     .finish(&codec::decode_request(message).expect(OWN), &mut response);
             }
             replies.push_reply(&response);
         }
         drop(lists);
-        let is_own = transaction.client.core == self.config.core;
-        let traffic = &mut self.traffic;
-        *if is_own { &mut traffic.taken } else { &mut traffic.served } += replies.count() as u64;
+        self.traffic.count(transaction.client.core == self.config.core, replies.count() as u64);
         part.replies = replies;
     }
 }
@@ -441,7 +414,7 @@ impl Transaction {
     /// The keys that it may change.
     pub(super) fn written_keys(&self) -> impl Iterator<Item = Key<'_>> {
         let requests = self.parts.iter().flat_map(Part::steps).map(|step| step.request);
-        let writes = requests.filter(|it| self.transfer.is_some() || it.operation.may_change());
+        let writes = requests.filter(|it| it.operation.may_change());
         writes.map(|request| request.full_key())
     }
 
@@ -479,54 +452,5 @@ impl Transaction {
             // Commands that have executed must get their replies.
             self.expected_bytes = self.expected_bytes.min(self.capacity_max);
         }
-    }
-
-    /// Prepares what a transfer has to ask next: to store, or to read its values again. False if it is done.
-    fn continue_transfer(&mut self) -> bool {
-        let Asking { readings, is_storing, is_copying, pinned, .. } = self.parts[0].asking;
-        let asking = match self.verdict {
-            _ if is_copying => None,
-            Verdict::Executed if !is_storing => self.plan_changes(),
-            Verdict::Changed if readings + 1 < READINGS_MAX => {
-                self.start(self.granted);
-                self.forget_values();
-                Some(Asking { readings: readings + 1, ..Asking::of(self.parts[0].steps(), pinned) })
-            }
-            Verdict::Changed => {
-                self.fail(CONTENDED);
-                None
-            }
-            _ => None,
-        };
-        let Some(asking) = asking else { return false };
-        self.parts[0].asking = Asking { readings: asking.readings.max(readings), ..asking };
-        true
-    }
-
-    /// The changes that follow from the values of a transfer, under the condition that these are still there.
-    fn plan_changes(&mut self) -> Option<Asking> {
-        let replies = self.parts[0].replies.iter();
-        let seen: Vec<_> =
-            replies.map(|reply| seen_in(&codec::decode_response(reply).expect(OWN))).collect();
-        // The values have come, whatever was expected.
-        self.expected_bytes = 0;
-        self.combine(&mut { u32::MAX }).expect("there is no end to the budget");
-        self.resolve_transfer();
-        let part = &self.parts[0];
-        if part.changes.count() == 0 || self.has_response() {
-            return None;
-        }
-        let reads = part.steps().zip(seen);
-        let conditions = reads
-            .filter(|(step, _)| matches!(step.request.operation, Operation::Get(_)))
-            .map(|(step, seen)| TransactionStep { role: Role::Condition(seen), ..step });
-        let changes = part.changes.iter().map(|message| TransactionStep {
-            role: Role::Required,
-            request: codec::decode_request(message).expect(OWN),
-        });
-        Some(Asking {
-            is_storing: true,
-            ..Asking::of(conditions.chain(changes), part.asking.pinned)
-        })
     }
 }

@@ -63,7 +63,7 @@ impl Engine {
         let database = self.databases().shown(request.hash.database());
         request.hash =
             KeyHash::of_key(Key { database, bytes: request.key }, &self.config.hash_secret);
-        let mut transaction = Box::new(Transaction::new(outbox.requester(sequence), false));
+        let mut transaction = Box::new(Transaction::new(outbox.requester(sequence)));
         transaction.is_continuation = true;
         transaction.in_cluster.consistency =
             deferred.form().consistency(session.pipeline.consistency);

@@ -35,7 +35,10 @@ impl Engine {
         self.unlock_part(transaction, budget)?;
         Ok(match transaction.held_until {
             Some(last) if due < last => transaction.go_to(due + 1, Phase::Unlocking),
-            None if due > 0 => transaction.go_to(due - 1, Phase::Executing),
+            None if due != transaction.last => {
+                let next = due.checked_sub(1).unwrap_or(transaction.parts.len() - 1);
+                transaction.go_to(next, Phase::Executing)
+            }
             _ => {
                 transaction.enter(Phase::Done);
                 transaction.client.core
@@ -52,14 +55,13 @@ impl Engine {
         transaction.pause_if_long(budget)?;
         let recorded = self.shard.changes_recorded();
         let mut outcome = Ok(());
-        match (transaction.verdict, &transaction.transfer, transaction.on_all_keys) {
-            (Verdict::Executed, _, Some(what)) => self.execute_on_all_keys(what),
-            (Verdict::Executed, None, _) => match &transaction.script {
+        match (transaction.verdict, transaction.on_all_keys) {
+            (Verdict::Executed, Some(what)) => self.execute_on_all_keys(what),
+            (Verdict::Executed, None) => match &transaction.script {
                 Some(script) => self.rearrange_databases(&script.databases),
-                None => outcome = self.execute_part(transaction, now, budget),
+                None => outcome = self.execute_until(transaction, usize::MAX, now, budget),
             },
-            (Verdict::Executed, Some(_), _) => self.make_changes(transaction, now),
-            (_, _, Some(_)) => self.transactions.is_closed = false,
+            (_, Some(_)) => self.transactions.is_closed = false,
             _ => {
                 if let Some(databases) = transaction.databases_at_last_flush() {
                     self.rearrange_databases(&databases);
@@ -67,20 +69,7 @@ impl Engine {
             }
         }
         self.shard.set_change_origin(recorded, transaction.client.number());
-        if let Some(transfer) = &transaction.transfer {
-            self.shard.name_changes(recorded, transfer.event);
-        }
         outcome
-    }
-
-    /// Executes the requests of a part.
-    pub(super) fn execute_part(
-        &mut self,
-        transaction: &mut Transaction,
-        now: Instant,
-        budget: &mut u32,
-    ) -> Result<(), Pause> {
-        self.execute_until(transaction, usize::MAX, now, budget)
     }
 
     /// Executes the part's requests up to, but excluding, number `end`.
@@ -108,12 +97,11 @@ impl Engine {
 
     /// Executes the request that is due, or a slice of it. Returns its cost in requests.
     fn execute_due(&mut self, transaction: &mut Transaction, now: Instant) -> Result<u32, Pause> {
-        let (is_short, is_watch) = (transaction.is_short(), transaction.is_watch());
+        let (is_short, is_watch) = (transaction.is_short(), transaction.is_watch);
         let can_roll_back = transaction.can_roll_back();
         let capacity =
             if can_roll_back { transaction.reply_capacity } else { transaction.capacity };
-        let Part { requests, replies, scripted, undo, .. } =
-            &mut transaction.parts[transaction.due];
+        let Part { requests, replies, undo, .. } = &mut transaction.parts[transaction.due];
         let (message, _) = requests.at(transaction.position).expect("it is due");
         let request = decoded(message, &self.transactions.databases)
             .with_reply_limit(ReplyLimit::of(capacity));
@@ -128,8 +116,7 @@ impl Engine {
                 _ => replies.push_reply(response),
             },
         };
-        let link = transaction.script.as_mut().zip(scripted.link(transaction.number));
-        if link.is_none() && request.operation.is_on_collection() {
+        if request.operation.is_on_collection() {
             // A short transaction has no locks, so it cannot pause.
             let new = match (is_short, transaction.takes_parts) {
                 (true, _) => Continuation::default,
@@ -138,12 +125,9 @@ impl Engine {
             };
             self.shard.lend_call(transaction.unfinished.take().unwrap_or_else(new));
         }
-        let mut spent = 1;
-        if let Some((script, link)) = link {
-            spent += self.execute_link(script, link, &request, undo, now, reply);
-        } else if transaction.is_inspection {
+        if is_watch {
             match self.shard.execute(&request, now) {
-                Response::Miss if is_watch => {
+                Response::Miss => {
                     let removals = self.shard.watch_absence(request.hash, now);
                     reply(&Response::Data(EncodedResp(&absence(removals))));
                 }
@@ -159,15 +143,14 @@ impl Engine {
             return Err(Pause::Turn);
         }
         let reply_bytes = replies.bytes() - before;
-        spent += quantum::of_input(message.len() + reply_bytes);
+        let spent = 1 + quantum::of_input(message.len() + reply_bytes);
         if let Some(error) = limit_error {
             transaction.abort(&codec::decode_response(&error).expect(OWN));
         } else if can_roll_back && request.operation.may_change() {
             self.check_undo_limit(transaction);
         }
         transaction.count_reply(reply_bytes, self.config.shard.item_bytes_max as usize);
-        let is_own = transaction.client.core == self.config.core;
-        *if is_own { &mut self.traffic.taken } else { &mut self.traffic.served } += 1;
+        self.traffic.count(transaction.client.core == self.config.core, 1);
         Ok(spent + quantum::WORK_WEIGHT * self.shard.work().wrapping_sub(work))
     }
 }

@@ -6,7 +6,6 @@
 
 use std::mem;
 
-mod copying;
 mod dependent;
 mod planning;
 mod replies;
@@ -15,7 +14,6 @@ mod scripts;
 
 pub use scripting::ScriptHost;
 
-use super::transfer::{COMPARED_BYTES_MAX, Transfer, event_of};
 use super::{Phase, Transaction, Verdict};
 use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::pipeline::Claim;
@@ -25,14 +23,12 @@ use ringlane_types::call::Arguments;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::request::{Get, ItemRef, Operation, Request, Value};
-use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::time::Instant;
 
 /// Reply capacity, in bytes, that a transaction gets before its actual need is known.
 const CAPACITY_BYTES: usize = 32 << 10;
 /// The same when connection memory is scarce: as much as no connection has to account for.
 const CAPACITY_BYTES_MIN: usize = 8 << 10;
-/// How many copies of its values a transfer holds: as responses, as store requests, and in transit.
-const TRANSFERRED_TIMES: usize = 3;
 /// How many times as long as its commands a transaction may be: short keys of DEL.
 const PLANNED_TIMES: usize = 4;
 const NO_CONNECTION_MEMORY: &[u8] = b"-OOM connection memory is used up: nothing was performed\r\n";
@@ -75,9 +71,7 @@ enum Purpose {
     StoreAll,
     /// DEL or UNLINK, likewise.
     DeleteAll,
-    /// RENAME and its like.
-    Transfer,
-    /// LMOVE and its like.
+    /// RENAME, LMOVE and its like.
     Program,
     /// EVAL and its like.
     Script,
@@ -253,8 +247,7 @@ impl Engine {
         }
         let decoder = resp(&mut session.decoder);
         let database = decoder.database();
-        let mut transfer = None;
-        let mut transaction = Transaction::new(outbox.requester(0), false);
+        let mut transaction = Transaction::new(outbox.requester(0));
         let (mut count, mut watched) = (0, Vec::new());
         let (purpose, commands) = match command {
             TransactionCommand::Execute => {
@@ -269,15 +262,14 @@ impl Engine {
             TransactionCommand::Program(call) => {
                 self.plan_call(&mut transaction, call, database);
                 transaction.leave_program_alone();
+                if let Err(error) = self.check_link_version(call) {
+                    transaction.fail(format!("-{error}\r\n").as_bytes());
+                }
                 transaction.consistency =
                     ReplyForm::Resp(form).consistency(transaction.consistency);
                 (Purpose::Program, call.arguments.0.to_vec())
             }
             TransactionCommand::Script(..) => unreachable!("it may begin at once"),
-            TransactionCommand::Transfer(asked) => {
-                transfer = Some(self.transfer_of(&asked, form, context));
-                (Purpose::Transfer, asked.sources.0.to_vec())
-            }
         };
         let mut refuse = |text: &[u8]| {
             if purpose == Purpose::Watch {
@@ -294,14 +286,9 @@ impl Engine {
         if planned_bytes > CAPACITY_BYTES && !outbox.admits(planned_bytes) {
             return refuse(NO_CONNECTION_MEMORY);
         }
-        let mut reply_bytes_max = reply_bytes_max(context);
-        if transfer.as_ref().is_some_and(|transfer| transfer.is_comparison()) {
-            // Longer values need not be read: they cannot be compared.
-            reply_bytes_max = reply_bytes_max.min(COMPARED_BYTES_MAX);
-        }
-        transaction.is_inspection = matches!(purpose, Purpose::Watch | Purpose::Transfer);
+        transaction.is_watch = purpose == Purpose::Watch;
         transaction.may_split_by_key = matches!(purpose, Purpose::StoreAll | Purpose::DeleteAll);
-        (transaction.transfer, transaction.capacity_max) = (transfer, reply_bytes_max);
+        transaction.capacity_max = reply_bytes_max(context);
         session.upcoming = InputState::Transaction(Box::new(Execution {
             purpose,
             form,
@@ -317,21 +304,6 @@ impl Engine {
             stage: Stage::Planning(Box::new(transaction)),
             reserved: 0,
         }));
-    }
-
-    fn transfer_of(
-        &self,
-        asked: &ringlane_protocol::resp::Transfer<'_>,
-        form: RespForm,
-        context: &Context<'_>,
-    ) -> Box<Transfer> {
-        let target = asked.target.map(|Key { database, bytes }| {
-            let look = inspection(bytes, database, context);
-            (self.owner(&look), bytes, look.hash)
-        });
-        let ttl = self.config.default_ttl;
-        let deadline = ttl.map_or(Deadline::NEVER, |ttl| Deadline::at(context.now.after(ttl)));
-        Box::new(Transfer::new((asked.kind, event_of(form.command)), target, deadline))
     }
 
     /// Goes on with the transaction of a connection. Returns why it stopped before the end.
@@ -375,9 +347,6 @@ impl Engine {
                     }
                 }
                 Stage::Away => break Stop::HeldBack,
-                Stage::Replying(done) if done.needs_pieces() => {
-                    self.plan_copying(&mut execution, outbox);
-                }
                 Stage::Replying(_) => {
                     let stop = match execution.form.has_reply() {
                         true => self.write_replies(&mut execution, session, context, out, outbox),
@@ -423,12 +392,10 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> bool {
         let Stage::AwaitingCapacity(_, bytes) = execution.stage else { return true };
-        let is_transfer = execution.purpose == Purpose::Transfer;
-        let held = if is_transfer { TRANSFERRED_TIMES * bytes } else { bytes };
-        if !outbox.reserve(held, Claim::Known) {
+        if !outbox.reserve(bytes, Claim::Known) {
             return false;
         }
-        execution.reserved = held;
+        execution.reserved = bytes;
         self.send_off(execution, (bytes, None), now, outbox);
         true
     }

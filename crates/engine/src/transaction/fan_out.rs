@@ -5,15 +5,17 @@
 //! that owns the key. Nothing is locked: like MGET, the command may see one key before a change and
 //! another key after it.
 
-use super::{Phase, Transaction, Verdict};
+use super::{Phase, Transaction};
 use crate::Engine;
 use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
 use ringlane_cluster::coordinator::ClientRef;
+use ringlane_programs::{Keyspace, ProgramRequest};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
-use ringlane_types::key::Database;
-use ringlane_types::program::ProgramCall;
-use ringlane_types::request::{ReplyLimit, Response};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Database, Key};
+use ringlane_types::program::{ProgramCall, ProgramContext};
+use ringlane_types::request::{Consistency, ReplyLimit, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::TOO_LARGE;
 
@@ -28,6 +30,50 @@ pub(super) enum Halt {
     Turn,
     /// It goes to this core.
     Core(u32),
+}
+
+/// The keys of the whole cluster, which a program reads one by one from their replicas.
+struct ReplicaKeys<'k, L: ?Sized> {
+    engine: &'k mut Engine,
+    links: &'k mut L,
+    requester: ClientRef,
+    consistency: Consistency,
+    context: ProgramContext,
+    budget: &'k mut u32,
+}
+
+impl<L: PeerOutbox + ?Sized> Keyspace for ReplicaKeys<'_, L> {
+    type Stop = Halt;
+
+    fn context(&self) -> ProgramContext {
+        self.context
+    }
+
+    fn hash(&self, key: Key<'_>) -> KeyHash {
+        KeyHash::of_key(key, &self.engine.config.hash_secret)
+    }
+
+    fn admit_step(&mut self, _home: Option<u32>) -> Result<(), Halt> {
+        if *self.budget == 0 { Err(Halt::Turn) } else { Ok(()) }
+    }
+
+    fn spend(&mut self, requests: u32) {
+        *self.budget = self.budget.saturating_sub(requests);
+    }
+
+    fn execute(&mut self, asked: &ProgramRequest<'_>, _: &mut Vec<u8>) -> Result<(), Halt> {
+        assert!(!asked.request.operation.may_change(), "only a read-only program fans out");
+        let owner = self.engine.owner(&asked.request);
+        if owner != self.engine.config.core {
+            return Err(Halt::Core(owner));
+        }
+        let request = &asked.request.with_reply_limit(ReplyLimit::FULL);
+        let point = self.engine.point(request.full_key()).expect("there is a ring");
+        let request = ReplicaRequest { request, consistency: self.consistency, point };
+        self.engine.ask_replicas(self.requester, request, self.context.now, self.links);
+        self.spend(ASKED_REQUESTS);
+        Err(Halt::Asked)
+    }
 }
 
 impl Engine {
@@ -45,7 +91,7 @@ impl Engine {
         {
             return None;
         }
-        let mut transaction = Box::new(Transaction::new(refused.client, false));
+        let mut transaction = Box::new(Transaction::new(refused.client));
         (transaction.capacity_max, transaction.consistency) =
             (refused.capacity_max, refused.consistency);
         self.plan_travelling(&mut transaction, call, database);
@@ -61,29 +107,17 @@ impl Engine {
         budget: &mut u32,
         links: &mut (impl PeerOutbox + ?Sized),
     ) -> Halt {
-        while transaction.verdict == Verdict::Executed && transaction.programs().is_running(0) {
-            if *budget == 0 {
-                return Halt::Turn;
-            }
-            let consistency = transaction.consistency;
-            let Some((core, request)) = transaction.programs().asked(0) else {
-                *budget = budget.saturating_sub(self.step_program(transaction, 0, now));
-                continue;
-            };
-            if core != self.config.core {
-                return Halt::Core(core);
-            }
-            let request = codec::decode_request(request).expect(super::OWN);
-            assert!(!request.operation.may_change(), "only what reads fans out");
-            let request = &request.with_reply_limit(ReplyLimit::FULL);
-            let point = self.point(request.full_key()).expect("there is a ring");
-            let requester =
-                ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence: 0 };
-            let demand = ReplicaRequest { request, consistency, point };
-            self.ask_replicas(requester, demand, now, links);
-            *budget = budget.saturating_sub(ASKED_REQUESTS);
-            return Halt::Asked;
-        }
+        let (context, consistency) = (self.context_in(transaction, now), transaction.consistency);
+        let requester =
+            ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence: 0 };
+        let keys =
+            &mut ReplicaKeys { engine: self, links, requester, consistency, context, budget };
+        let (program, executor) = transaction.programs().running(0);
+        let spent = match executor.run(program, keys) {
+            Ok(finish) => transaction.finish_program(0, finish, false, context.reply_bytes_max),
+            Err(halt) => return halt,
+        };
+        *budget = budget.saturating_sub(spent);
         transaction.enter(Phase::Done);
         Halt::Core(transaction.client.core)
     }

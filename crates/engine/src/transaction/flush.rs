@@ -75,7 +75,7 @@ impl Transaction {
     }
 
     fn on_all_keys(client: ClientRef, what: OnAllKeys, cores: u32) -> Box<Self> {
-        let mut transaction = Box::new(Self::new(client, false));
+        let mut transaction = Box::new(Self::new(client));
         transaction.on_all_keys = Some(what);
         for core in 0..cores {
             transaction.part(core);

@@ -143,7 +143,7 @@ impl Engine {
         self.shard.refuse_writes(refuses);
         let mut has_logged = self.shard.journal_position() > before;
         let is_on_all_keys = transaction.has_all_keys() || transaction.is_exclusive();
-        let is_descending = !matches!(transaction.phase, Phase::Locking | Phase::Reading);
+        let is_descending = !matches!(transaction.phase, Phase::Locking | Phase::Estimating);
         let layout = (is_on_all_keys && is_descending).then(|| self.layout());
         let journaling = self.transactions.journaling.as_mut().expect("it was there before");
         if let Some(layout) = layout.filter(|layout| *layout != journaling.layout) {
@@ -206,7 +206,6 @@ impl Transaction {
         let mut requests = self.parts[self.due].requests.iter();
         self.has_all_keys() && !self.is_unasked()
             || self.script.as_ref().is_some_and(|script| !script.only_reads())
-            || self.transfer.as_ref().is_some_and(|transfer| !transfer.is_comparison())
             || requests.any(|it| decoded(it, &DatabaseMap::default()).operation.may_change())
     }
 }

@@ -43,7 +43,7 @@ impl Engine {
                 }
                 part.locked = next;
             }
-            if transaction.script.is_some() {
+            if transaction.script.as_ref().is_some_and(|script| !script.programs.is_alone()) {
                 let (_, held) = self.look_at(&request, now);
                 part.scripted.held.push(held as u32);
             }

@@ -14,28 +14,22 @@
 
 use std::collections::VecDeque;
 
+use super::keyspace::{Access, CoreKeys, Halt};
 use super::messages::Messages;
+use super::rollback::UNDO_FULL;
 use super::{OWN, Part, Pause, SHORT_REPLY_BYTES, Transaction, Verdict, place_of};
-use crate::preprocess::limit_deadline;
 use crate::{Engine, quantum};
-use ringlane_shard::Continuation;
+use ringlane_programs::{Executor, Finish};
 use ringlane_types::DatabaseMap;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::{Database, KEY_BYTES_MAX, Key};
-use ringlane_types::limit_errors;
-use ringlane_types::program::{
-    Ask, EventOverride, LockScope, Program, ProgramCall, ProgramContext, ProgramNeeds, ProgramStep,
-};
-use ringlane_types::request::{Get, NEEDS_SLICES, Operation, Request, Response};
-use ringlane_types::time::{Deadline, Instant};
-use ringlane_types::transaction::ReplySizeEstimate;
-
-pub(super) const UNDECLARED: &[u8] = limit_errors::UNDECLARED_KEY;
-/// What an argument of a request counts, in requests: each may be looked up or stored.
-const ARGUMENT_REQUESTS: u32 = 2;
+use ringlane_types::key::{Database, Key};
+use ringlane_types::program::{LockScope, Program, ProgramCall, ProgramContext, ProgramNeeds};
+use ringlane_types::request::{Get, Operation, Request, Response};
+use ringlane_types::time::Instant;
+use ringlane_types::transaction::{MIXED_VERSIONS, ReplySizeEstimate};
 
 /// Most keys of one that begins in the turn of its connection, and how many requests it may take of that.
 const KEYS_AT_ONCE: usize = 16;
@@ -59,17 +53,13 @@ pub(super) struct Programs {
 /// A program, and the context in which its requests execute.
 #[derive(Debug)]
 struct Running {
-    /// `None` once it is done.
+    /// `None` once the program has finished.
     program: Option<Box<dyn Program>>,
+    executor: Executor,
     needs: ProgramNeeds,
     claims: Vec<Claim>,
-    database: Database,
-    /// How earlier commands of the transaction have exchanged databases.
+    /// The swaps of databases by earlier commands of the transaction.
     databases: DatabaseMap,
-    /// The program's latest request, encoded, and the core that owns its key until the request has
-    /// executed.
-    request: Vec<u8>,
-    due: Option<(u32, EventOverride)>,
 }
 
 /// A key that is locked for a program: which request of which part that is.
@@ -101,21 +91,15 @@ impl Programs {
         self.is_alone && self.may_fan_out
     }
 
-    pub(super) fn is_running(&self, number: usize) -> bool {
-        self.running[number].program.is_some()
+    /// Whether the transaction consists of one program.
+    pub(super) fn is_alone(&self) -> bool {
+        self.is_alone
     }
 
-    /// The core and the request that the one with this number waits for.
-    pub(super) fn asked(&self, number: usize) -> Option<(u32, &[u8])> {
-        let running = &self.running[number];
-        running.due.map(|(core, _)| (core, &running.request[..]))
-    }
-
-    /// Gives it the response to that.
-    pub(super) fn replied(&mut self, number: usize, response: &Response<'_>) {
-        let running = &mut self.running[number];
-        running.program.as_mut().expect("it has asked").replied(response);
-        running.due = None;
+    /// The unfinished program with this number, and its executor.
+    pub(super) fn running(&mut self, number: usize) -> (&mut dyn Program, &mut Executor) {
+        let Running { program, executor, .. } = &mut self.running[number];
+        (program.as_deref_mut().expect("a finished program does not run again"), executor)
     }
 
     /// Returns the maximum reply size of program `number`. The program's keys must be locked.
@@ -150,10 +134,29 @@ impl Transaction {
         self.programs().is_alone = true;
     }
 
-    /// Has its only program wait for a request that it has asked for before it became a leg.
-    pub(super) fn set_due_request(&mut self, request: Vec<u8>, due: (u32, EventOverride)) {
-        let running = &mut self.programs().running[0];
-        (running.request, running.due) = (request, Some(due));
+    /// Records how program `number` has ended, and returns the cost in requests. A standalone node
+    /// `can_roll_back`.
+    pub(super) fn finish_program(
+        &mut self,
+        number: usize,
+        finish: Finish,
+        can_roll_back: bool,
+        item_bytes_max: usize,
+    ) -> u32 {
+        if let Finish::NeedsCapacity(bytes) = finish {
+            self.verdict = Verdict::NeedsCapacity(bytes);
+            return 1;
+        }
+        let Programs { running, replies, .. } = self.programs();
+        running[number].program = None;
+        let (executor, before) = (std::mem::take(&mut running[number].executor), replies.bytes());
+        replies.push_reply(&executor.reply());
+        let bytes = replies.bytes() - before;
+        if finish == Finish::Aborted && can_roll_back {
+            self.abort(&executor.reply());
+        }
+        self.count_reply(bytes, item_bytes_max);
+        1 + quantum::of_input(bytes)
     }
 
     /// Returns the response of the next program.
@@ -169,6 +172,14 @@ impl Transaction {
 }
 
 impl Engine {
+    /// Refuses a program that an older member of the cluster could not run.
+    pub(super) fn check_link_version(&self, call: ProgramCall<'_>) -> Result<(), &'static str> {
+        let view = self.coordinator().and_then(|coordinator| coordinator.view());
+        let is_too_new =
+            view.is_some_and(|it| it.roster().link_version() < call.kind.link_version());
+        if is_too_new { Err(MIXED_VERSIONS) } else { Ok(()) }
+    }
+
     /// Adds a command on several keys of `database`.
     pub(super) fn plan_call(
         &self,
@@ -192,8 +203,10 @@ impl Engine {
         database: Database,
     ) {
         let staging = call.staging();
-        let keys = call.keys().chain(staging.as_deref());
-        let (program, mut needs) = (ringlane_programs::start(call), ringlane_programs::needs(call));
+        let keys =
+            call.keys_in(database).chain(staging.as_deref().map(|bytes| Key { database, bytes }));
+        let program = ringlane_programs::start(call, database);
+        let mut needs = ringlane_programs::needs(call);
         if self.pinned.contains(database) {
             needs.reach = needs.reach.min(LockScope::Cores);
         }
@@ -202,14 +215,19 @@ impl Engine {
         transaction.programs().may_fan_out = !needs.writes || call.keys().next().is_none();
     }
 
-    /// A key of a command, if there is a cluster and all keys that it may use have the same hash tag.
-    fn sole_tag<'k>(&self, call: ProgramCall<'k>, database: Database) -> Option<Key<'k>> {
+    /// A key of a command in `database`, if there is a cluster and all keys that the command may
+    /// use have the same hash tag.
+    pub(super) fn sole_tag<'k>(
+        &self,
+        call: ProgramCall<'k>,
+        database: Database,
+    ) -> Option<Key<'k>> {
         self.coordinator()?;
-        let key = |bytes| Key { database, bytes };
-        let first = key(call.target().or_else(|| call.keys().next())?);
-        let has_tag = |bytes| key(bytes).tag(self.pinned) == first.tag(self.pinned);
+        let first = Key { database, bytes: call.keys().next()? };
+        let first = call.target_in(database).filter(|it| it.database == database).unwrap_or(first);
+        let has_tag = |key: Key<'_>| key.tag(self.pinned) == first.tag(self.pinned);
         let stays = call.reach() < LockScope::Node || self.pinned.contains(database);
-        (stays && call.keys().all(has_tag)).then_some(first)
+        (stays && call.keys_in(database).all(has_tag)).then_some(first)
     }
 
     /// Adds a request that stands for a program which the coordinator of its key runs.
@@ -219,20 +237,8 @@ impl Engine {
         transaction.push(core, request);
     }
 
-    /// Adds a program that names these `keys` of `database`, behind all other commands.
+    /// Adds a program that names `keys` and starts in `database`, after all other commands.
     pub(super) fn plan_program<'k>(
-        &self,
-        transaction: &mut Transaction,
-        (program, needs): (Box<dyn Program>, ProgramNeeds),
-        keys: impl Iterator<Item = &'k [u8]>,
-        database: Database,
-    ) {
-        let keys = keys.map(|bytes| Key { database, bytes });
-        self.plan_program_across(transaction, (program, needs), keys, database);
-    }
-
-    /// The same for keys of any databases.
-    pub(super) fn plan_program_across<'k>(
         &self,
         transaction: &mut Transaction,
         (program, needs): (Box<dyn Program>, ProgramNeeds),
@@ -258,9 +264,8 @@ impl Engine {
         let script = transaction.begin_stage();
         script.is_exclusive |= needs.reach > LockScope::Keys;
         script.push_program(script.programs.running.len());
-        let (program, request) = (Some(program), Vec::new());
-        let running = Running { program, needs, claims, database, databases, request, due: None };
-        script.programs.running.push(running);
+        let (program, executor) = (Some(program), Executor::new(database));
+        script.programs.running.push(Running { program, executor, needs, claims, databases });
         transaction.begin_stage();
     }
 
@@ -302,23 +307,39 @@ impl Engine {
         now: Instant,
         budget: &mut u32,
     ) -> Result<Option<u32>, Pause> {
-        while transaction.verdict == Verdict::Executed {
-            let running = &transaction.programs().running[number];
-            let Some(program) = &running.program else { break };
-            let core = running.due.map(|(core, _)| core).or_else(|| program.home());
-            if core.is_some_and(|core| core != self.config.core) {
-                return Ok(core);
+        let context = self.context_in(transaction, now);
+        let Transaction { script, parts, unfinished, client, .. } = transaction;
+        let programs = &mut script.as_mut().expect("programs are legs").programs;
+        let Running { program, executor, databases, .. } = &mut programs.running[number];
+        let program = program.as_deref_mut().expect("a finished program does not run again");
+        let access = Access::Locked { parts, continuation: unfinished };
+        let keys =
+            &mut CoreKeys { engine: self, client: *client, context, databases, access, budget };
+        match executor.run(program, keys) {
+            Ok(finish) => {
+                let most = self.config.shard.item_bytes_max as usize;
+                let spent =
+                    transaction.finish_program(number, finish, self.cluster_part.is_none(), most);
+                *budget = budget.saturating_sub(spent);
             }
-            if *budget == 0 {
-                return Err(Pause::Turn);
-            }
-            let spent = match running.due {
-                Some((_, reported)) => self.execute_parsed(transaction, number, reported, now)?,
-                None => self.step_program(transaction, number, now),
-            };
-            *budget = budget.saturating_sub(spent);
+            Err(Halt::UndoFull) => transaction.abort(&Response::Data(EncodedResp(UNDO_FULL))),
+            Err(Halt::Core(core)) => return Ok(Some(core)),
+            Err(Halt::Turn) => return Err(Pause::Turn),
         }
         Ok(None)
+    }
+
+    /// The context of a program of `transaction`. Only a program that runs alone can restart with
+    /// more capacity.
+    pub(super) fn context_in(&self, transaction: &mut Transaction, now: Instant) -> ProgramContext {
+        let Transaction { capacity, capacity_max, reply_capacity, .. } = *transaction;
+        match transaction.programs().is_alone {
+            true => self.program_context(now, capacity, capacity_max),
+            false => ProgramContext {
+                reply_bytes_max: reply_capacity,
+                ..self.program_context(now, capacity, capacity)
+            },
+        }
     }
 
     pub(super) fn program_context(
@@ -332,122 +353,9 @@ impl Engine {
             capacity,
             capacity_max,
             reply_bytes_max: self.config.shard.item_bytes_max as usize,
+            default_ttl: self.config.default_ttl,
             hash_seed: self.config.hash_seed,
             core_count: self.config.core_count,
         }
-    }
-
-    /// Lets a program say what it wants. Returns for how many requests that counts.
-    pub(super) fn step_program(
-        &mut self,
-        transaction: &mut Transaction,
-        number: usize,
-        now: Instant,
-    ) -> u32 {
-        let Transaction { script, parts, capacity, capacity_max, reply_capacity, verdict, .. } =
-            transaction;
-        let programs = &mut script.as_mut().expect("programs are legs").programs;
-        let context = match programs.is_alone {
-            true => self.program_context(now, *capacity, *capacity_max),
-            false => ProgramContext {
-                reply_bytes_max: *reply_capacity,
-                ..self.program_context(now, *capacity, *capacity)
-            },
-        };
-        let running = &mut programs.running[number];
-        let program = running.program.as_mut().expect("it is not done");
-        match program.next(&context) {
-            ProgramStep::Worked(requests) => return requests.max(1),
-            ProgramStep::NeedsCapacity(bytes) => *verdict = Verdict::NeedsCapacity(bytes),
-            ProgramStep::Done(response) => {
-                let before = programs.replies.bytes();
-                programs.replies.push_reply(&response);
-                let bytes = programs.replies.bytes() - before;
-                let (message, _) = programs.replies.at(before).expect("it was just added");
-                let is_aborted = self.cluster_part.is_none()
-                    && program.is_aborted(&codec::decode_response(message).expect(OWN));
-                (running.program, running.request) = (None, Vec::new());
-                if let Some(error) = is_aborted.then(|| message.to_vec()) {
-                    transaction.abort(&codec::decode_response(&error).expect(OWN));
-                }
-                transaction.count_reply(bytes, self.config.shard.item_bytes_max as usize);
-                return 1 + quantum::of_input(bytes);
-            }
-            ProgramStep::Ask(Ask { key, database, mut operation, reported }) => {
-                if let Some(ttl) = self.config.default_ttl {
-                    limit_deadline(&mut operation, Deadline::at(now.after(ttl)));
-                }
-                let database = database.unwrap_or(running.database);
-                let hash = self.hash_among(&running.databases, Key { database, bytes: key });
-                let request = Request { key, hash, operation };
-                let core = self.owner(&request);
-                let is_key = (1..=KEY_BYTES_MAX).contains(&key.len());
-                if is_key && parts.binary_search_by_key(&core, |part| part.core).is_ok() {
-                    running.request.resize(codec::encoded_request_bytes(&request), 0);
-                    codec::encode_request(&request, &mut running.request);
-                    running.due = Some((core, reported));
-                } else {
-                    program.replied(&Response::Data(EncodedResp(UNDECLARED)));
-                }
-            }
-        }
-        1
-    }
-
-    /// Executes a program's request, or one slice of it. Returns the cost in requests.
-    fn execute_parsed(
-        &mut self,
-        transaction: &mut Transaction,
-        number: usize,
-        reported: EventOverride,
-        now: Instant,
-    ) -> Result<u32, Pause> {
-        let Transaction { script, parts, unfinished, client, .. } = transaction;
-        let running = &mut script.as_mut().expect("programs are legs").programs.running[number];
-        let program = running.program.as_mut().expect("it has asked");
-        let request = super::decoded(&running.request, &self.transactions.databases);
-        if !self.transactions.locks.belongs_to(request.hash, *client) {
-            program.replied(&Response::Data(EncodedResp(UNDECLARED)));
-            running.due = None;
-            return Ok(1);
-        }
-        let (recorded, work) = (self.shard.changes_recorded(), self.shard.work());
-        let changes = program.completes_change().then(|| self.shard.change_count());
-        let mut spent = 1 + quantum::of_input(running.request.len());
-        if let (Operation::Call(call), true) =
-            (request.operation, request.operation.is_on_collection())
-        {
-            spent += ARGUMENT_REQUESTS * call.arguments.count() as u32;
-            self.shard.lend_call(unfinished.take().unwrap_or_else(Continuation::sliced));
-        }
-        let here = place_of(parts, self.config.core);
-        parts[here].undo.overdraft = parts.iter().find_map(|part| part.undo.overdraft);
-        self.shard.count_reads(program.is_script());
-        self.execute_undoably(&mut parts[here].undo, &request, now, |response| match response {
-            Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. } => {}
-            response => {
-                spent += quantum::of_input(codec::encoded_response_bytes(response));
-                program.replied(response);
-            }
-        });
-        self.shard.count_reads(true);
-        changes.into_iter().for_each(|count| self.shard.set_change_count(count));
-        self.shard.set_change_origin(recorded, client.number());
-        self.shard.notify_changes(recorded, reported);
-        *unfinished = self.shard.take_unfinished_call();
-        if reported != EventOverride::AsUsual || unfinished.is_some() {
-            self.transactions.locks.record_piece(&request, *client);
-        }
-        if unfinished.is_some() {
-            return Err(Pause::Turn);
-        }
-        running.due = None;
-        let traffic = &mut self.traffic;
-        *if client.core == self.config.core { &mut traffic.taken } else { &mut traffic.served } +=
-            1;
-        if request.operation.may_change() {
-            self.check_undo_limit(transaction);
-        }
-        Ok(spent + quantum::WORK_WEIGHT * self.shard.work().wrapping_sub(work))
     }
 }

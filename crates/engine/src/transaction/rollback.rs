@@ -13,8 +13,9 @@ use ringlane_types::limit_errors::{LONG_REPLY, allows_long_reply};
 use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::time::Instant;
 
-const LONG_REPLIES: &[u8] = b"-OOM the answers would be too long: nothing was performed\r\n";
-const UNDO_FULL: &[u8] =
+pub(super) const LONG_REPLIES: &[u8] =
+    b"-OOM the answers would be too long: nothing was performed\r\n";
+pub(super) const UNDO_FULL: &[u8] =
     b"-OOM the transaction or script changes too much for its undo log: nothing was performed\r\n";
 const AFTER_FLUSH: &[u8] =
     b"-OOM the transaction exceeded a limit: the commands after its last flush were rolled back\r\n";
@@ -22,9 +23,7 @@ const AFTER_FLUSH: &[u8] =
 impl Transaction {
     /// Whether a limit aborts it. A single command on one key fails on its own.
     pub(super) fn can_roll_back(&self) -> bool {
-        !self.is_continuation
-            && !self.is_inspection
-            && (self.wait.is_none() || self.script.is_some())
+        !self.is_continuation && !self.is_watch && (self.wait.is_none() || self.script.is_some())
     }
 
     /// Stops its execution. The client gets `reason` as its only reply.

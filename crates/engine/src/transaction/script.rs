@@ -15,15 +15,11 @@
 
 use super::program::Programs;
 use super::{Part, Pause, Phase, SHORT_REPLY_BYTES, Transaction, Verdict, decoded, place_of};
-use crate::{Engine, quantum};
-use ringlane_functions::Chain;
-use ringlane_shard::UndoLog;
+use crate::Engine;
 use ringlane_types::DatabaseMap;
 use ringlane_types::key::{Database, Databases};
-use ringlane_types::key_event::KeyEvent;
-use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
-use ringlane_types::transaction::{Link, Role};
+use ringlane_types::transaction::Role;
 
 /// Most legs of one that keeps all other clients waiting.
 const EXCLUSIVE_LEGS_MAX: usize = 1024;
@@ -39,9 +35,6 @@ pub(super) struct Script {
     stage: usize,
     /// The leg that is due, and how many cores have done it if it is for all.
     due: (usize, usize),
-    chain: Chain,
-    /// Some chain has keys of several hash tags.
-    pub(super) joins_tags: bool,
     /// It locks all cores as a whole.
     pub(super) is_exclusive: bool,
     /// For each database as the next command knows it, which one that was at the beginning.
@@ -69,9 +62,6 @@ pub(super) enum Leg {
 /// What a part keeps for a script.
 #[derive(Debug, Default)]
 pub(super) struct Scripted {
-    /// The requests that are links, by ascending number, each with the keyspace event for its
-    /// changes.
-    links: Vec<(usize, Link, Option<KeyEvent>)>,
     /// For each request, the length of its key's value when that was locked.
     pub(super) held: Vec<u32>,
     /// The ascending numbers of the requests that only lock a key for a program.
@@ -81,25 +71,15 @@ pub(super) struct Scripted {
 }
 
 impl Scripted {
-    /// What the request with this number is in a chain, if anything.
-    pub(super) fn link(&self, number: usize) -> Option<(Link, Option<KeyEvent>)> {
-        let at = self.links.binary_search_by_key(&number, |(number, ..)| *number).ok()?;
-        Some((self.links[at].1, self.links[at].2))
-    }
-
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&self.links[..]) + size_of_val(&self.held[..]) + size_of_val(&self.claims[..])
+        size_of_val(&self.held[..]) + size_of_val(&self.claims[..])
     }
 }
 
 impl Part {
     /// What the request with this number is there for.
     pub(super) fn role(&self, number: usize) -> Role {
-        match (self.watched.get(number), self.scripted.link(number)) {
-            (Some(seen), _) => Role::Condition(*seen),
-            (None, Some((link, _))) => Role::Link(link),
-            (None, None) => Role::Command,
-        }
+        self.watched.get(number).map_or(Role::Command, |seen| Role::Condition(*seen))
     }
 }
 
@@ -146,18 +126,6 @@ impl Transaction {
         });
         script.stage = script.legs.len();
         script
-    }
-
-    /// Adds a link of a chain for core `core`, whose changes clients hear of as `event`.
-    pub(super) fn push_link(
-        &mut self,
-        core: u32,
-        (link, request): (Link, &Request<'_>),
-        event: Option<KeyEvent>,
-    ) {
-        let part = self.part(core);
-        part.scripted.links.push((part.requests.count(), link, event));
-        self.push(core, request);
     }
 
     /// Has it lock the cores below `core_count` as a whole, and do `leg` on all of them. Returns its script.
@@ -232,24 +200,25 @@ impl Transaction {
                     *budget = budget.checked_sub(1).ok_or(Pause::Turn)?;
                     let (message, next) = part.requests.at(position).expect("as many as its legs");
                     let request = decoded(message, &DatabaseMap::default());
-                    let step = (part.role(number), &request, message.len());
                     let held = || part.scripted.held[number] as usize;
-                    let value_bytes = self.expected.step_bytes(step, most, held);
+                    let value_bytes = match number < part.watched.len() {
+                        true => 0,
+                        false => self.expected.value_bytes((&request, message.len()), most, held),
+                    };
                     self.expected_bytes += SHORT_REPLY_BYTES + request.key.len() + value_bytes;
                     part.scripted.cursor = (next, number + 1);
                 }
             }
             script.due.0 += 1;
         }
-        self.expected_bytes += self.expected.carried_bytes_max();
+        self.expected_bytes += self.expected.work_bytes_max();
         self.rewind();
         Ok(())
     }
 }
 
 impl Engine {
-    /// Follows a script as far as it stays here. Returns the core that is due next, which is the last one if the
-    /// way down begins.
+    /// Follows a script as far as it stays here. Returns the next core.
     pub(super) fn advance_script(
         &mut self,
         transaction: &mut Transaction,
@@ -262,10 +231,12 @@ impl Engine {
             let goes_on = transaction.verdict == Verdict::Executed;
             let Some(&leg) = script.legs.get(due).filter(|_| goes_on) else {
                 script.counts.reverse();
-                script.chain = Chain::default();
-                transaction.due = transaction.parts.len() - 1;
-                transaction.enter(Phase::Executing);
-                return Ok(transaction.parts[transaction.due].core);
+                // All parts are locked, so the way down can start at this core and wrap around.
+                let count = transaction.parts.len();
+                let here = transaction.parts.iter().position(|it| it.core == self.config.core);
+                let first = here.filter(|_| !script.is_exclusive).unwrap_or(count - 1);
+                transaction.last = (first + 1) % count;
+                return Ok(transaction.go_to(first, Phase::Executing));
             };
             let core = match leg {
                 Leg::Requests { core, .. } => core,
@@ -324,30 +295,5 @@ impl Engine {
         self.shard.set_change_origin(recorded, transaction.client.number());
         transaction.parts[due].scripted.cursor = (transaction.position, transaction.number);
         outcome
-    }
-
-    /// Executes a link of a script's chain. Returns the cost of the moved bytes, in requests.
-    pub(super) fn execute_link(
-        &mut self,
-        script: &mut Script,
-        (link, event): (Link, Option<KeyEvent>),
-        request: &Request<'_>,
-        undo: &mut UndoLog,
-        now: Instant,
-        reply: impl FnMut(&Response<'_>),
-    ) -> u32 {
-        let (recorded, before) = (self.shard.changes_recorded(), script.chain.bytes());
-        let execute = |request: &Request<'_>, visit: &mut dyn FnMut(&Response<'_>)| {
-            if request.operation.may_change() {
-                self.execute_undoably(undo, request, now, visit);
-            } else {
-                visit(&self.shard.execute(request, now));
-            }
-        };
-        script.chain.follow((link, request), execute, reply);
-        if let Some(event) = event {
-            self.shard.name_changes(recorded, event);
-        }
-        quantum::of_input(before + script.chain.bytes())
     }
 }

@@ -107,6 +107,10 @@ impl Pair {
     }
 
     fn with_pipeline(replication: Replication, pipeline_bytes: usize) -> Self {
+        Self::at_link_version(ringlane_cluster::link::VERSION, replication, pipeline_bytes)
+    }
+
+    fn at_link_version(version: u16, replication: Replication, pipeline_bytes: usize) -> Self {
         let identity = |number: u8| {
             let address = ([127, 0, 0, number], 7000).into();
             Identity::new(&format!("n{number}"), Boot(1), address, address)
@@ -115,7 +119,7 @@ impl Pair {
             let Identity { id, boot, gossip, .. } = identity(number);
             RosterMember::new(&id, boot, gossip)
         };
-        let roster = Roster::initial(member(0), 1);
+        let roster = Roster::initial(member(0), 1).at_link_version(version);
         let roster = roster.with([&RosterChange::Add(member(1))]).expect("another member");
         let hash = RingHash::default();
         let ring = RingParameters { hash, points_per_weight: 8, replicas: replication.replicas() };

@@ -67,13 +67,14 @@ impl Bench {
         let list = list(words);
         let call = ProgramCall { kind, arguments: Arguments(&list) };
         let (mut program, (capacity, capacity_max)) =
-            (ringlane_programs::start(call), self.capacity);
+            (ringlane_programs::start(call, Default::default()), self.capacity);
         let (reply_bytes_max, hash_seed, core_count) = (1 << 20, 1, 3);
         let mut context = ProgramContext {
             now: NOW,
             capacity,
             capacity_max,
             reply_bytes_max,
+            default_ttl: None,
             hash_seed,
             core_count,
         };

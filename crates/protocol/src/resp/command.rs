@@ -158,6 +158,7 @@ impl RespCommand {
     pub(crate) fn lacks_a_list(self) -> bool {
         use RespCommand::*;
         matches!(self, LMPop | ZMPop | BLMPop | BZMPop | XRead | XReadGroup | XRange | XRevRange)
+            || matches!(self, BLPop | BRPop | BZPopMin | BZPopMax)
     }
 
     /// Whether it is one of another command.

@@ -55,8 +55,8 @@ mod scripts;
 mod strings;
 mod tracking;
 mod transaction;
-mod transfer;
 mod waiting;
+mod whole_values;
 
 pub use long_values::ValueOptions;
 pub use maintenance::MovingEndpoint;
@@ -441,8 +441,8 @@ impl RespDecoder {
         if call.command == RespCommand::MSetNx {
             return call.store_if_none();
         }
-        if call.command.is_transfer() {
-            return call.transfer();
+        if let Some(kind) = call.command.whole_value_program() {
+            return call.on_whole_values(kind);
         }
         if let Some(program) = call.command.program(call.arguments) {
             return call.run(program);

@@ -6,7 +6,7 @@ use crate::line_buffer::LineBuffer;
 use crate::{AdminReply, Output, ReplyContext};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Gather;
-use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
+use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::limit_errors;
 use ringlane_types::request::{Hit, Response};
 use ringlane_types::time::{Deadline, Instant};
@@ -184,27 +184,6 @@ pub fn encode_list_of(count: u32, out: &mut impl Output) {
 /// Writes a null array.
 pub fn encode_no_list(form: RespForm, out: &mut impl Output) {
     out.bytes(if form.version3 { b"_\r\n" } else { b"*-1\r\n" });
-}
-
-/// The reply of BLPOP and related commands, given the `data` returned by the key command that pops
-/// from `key`. `None` if there was no element.
-pub fn popped(key: &[u8], data: EncodedResp<'_>) -> Option<Vec<u8>> {
-    let mut reply = Vec::new();
-    let mut writer = DataWriter(&mut reply);
-    let mut rest = data;
-    match rest.next()? {
-        DataItem::Null | DataItem::List(0) => return None,
-        DataItem::Error(_) => return Some(data.0.to_vec()),
-        // A member and its score.
-        DataItem::List(_) => writer.list(3),
-        _ => {
-            writer.list(2);
-            rest = data;
-        }
-    }
-    writer.bytes(key);
-    reply.extend_from_slice(rest.0);
-    Some(reply)
 }
 
 /// Writes a reply of any type.

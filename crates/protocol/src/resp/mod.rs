@@ -24,7 +24,6 @@ mod options;
 mod reply;
 #[cfg(test)]
 mod tests;
-mod transfer;
 mod written_keys;
 
 pub use crate::node_query::{
@@ -42,12 +41,11 @@ pub use decode::{
 };
 pub use encode::{
     OUT_OF_MEMORY, UNLOGGED, encode, encode_admin, encode_data, encode_list_of, encode_no_list,
-    popped,
 };
 pub(super) use encode::{encode_further_part, encode_gathered};
 pub use reply::{RedisReply, RespValue, Unread};
+pub use ringlane_types::data::popped;
 pub use ringlane_types::dump::{dumped, restored};
-pub use transfer::{Transfer, TransferKind, TransferOutcome, encode_transfer};
 pub use written_keys::{WRITTEN_BYTES_KEPT, WrittenKeys};
 
 use ringlane_types::call::Arguments;
@@ -67,9 +65,7 @@ pub enum TransactionCommand<'b> {
     StoreAll(Arguments<'b>),
     /// DEL or UNLINK on one hash tag: delete these keys.
     DeleteAll(Arguments<'b>),
-    /// RENAME and its like: store what comes of other keys' values.
-    Transfer(Transfer<'b>),
-    /// LMOVE, SINTER and their like.
+    /// RENAME, LMOVE, SINTER and their like.
     Program(ProgramCall<'b>),
     /// EVAL, SCRIPT LOAD or one of their like, and what follows its name.
     Script(RespCommand, Arguments<'b>),

@@ -2,7 +2,7 @@
 //! their arguments are keys.
 
 use crate::call::{Arguments, Call, KeyCommand, integer};
-use crate::key::{KEY_BYTES_MAX, hash_tag};
+use crate::key::{Database, KEY_BYTES_MAX, Key, hash_tag};
 use crate::request::Operation;
 
 /// A command that is a program, with its arguments as the client sent them.
@@ -15,9 +15,10 @@ pub struct ProgramCall<'b> {
 }
 
 /// The keys that a program may ask for, and which therefore are locked while it runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum LockScope {
     /// Those that it names.
+    #[default]
     Keys,
     /// All keys of their cores.
     Cores,
@@ -30,7 +31,12 @@ pub enum LockScope {
 enum Sources {
     None,
     One,
+    Two,
     All,
+    /// Every other argument: each key is followed by its value.
+    Pairs,
+    /// The arguments after an operator and the target.
+    Operands,
     /// As many as the first one says.
     Counted,
     /// The first half of those behind `STREAMS`.
@@ -108,6 +114,17 @@ kinds! {
     XAwait = 41, "xread", Streams, None;
     XReadGroup = 42, "xreadgroup", Streams, None;
     Restore = 60, "restore", None, First;
+    Rename = 61, "rename", One, Second;
+    RenameNx = 62, "renamenx", One, Second;
+    Copy = 63, "copy", One, Second;
+    Move = 64, "move", One, None;
+    BitOp = 65, "bitop", Operands, Second;
+    Lcs = 66, "lcs", Two, None;
+    MSetNx = 67, "msetnx", Pairs, None;
+    BLPop = 68, "blpop", All, None;
+    BRPop = 69, "brpop", All, None;
+    BZPopMin = 70, "bzpopmin", All, None;
+    BZPopMax = 71, "bzpopmax", All, None;
 }
 
 /// What makes the name of a target that of the key where a large result waits.
@@ -124,17 +141,22 @@ impl ProgramKind {
         self as u8
     }
 
-    /// Whether it takes elements out of its sources, or from the other consumers of a group.
+    /// Whether the command changes its sources, as a pop does.
     pub const fn takes(self) -> bool {
-        matches!(
-            self,
-            Self::LMove
-                | Self::RPopLPush
-                | Self::SMove
-                | Self::LMPop
-                | Self::ZMPop
-                | Self::XReadGroup
-        )
+        use ProgramKind::*;
+        matches!(self, LMove | RPopLPush | SMove | LMPop | ZMPop | XReadGroup)
+            || matches!(self, Rename | RenameNx | Move | MSetNx)
+            || matches!(self, BLPop | BRPop | BZPopMin | BZPopMax)
+    }
+
+    /// Whether the command stores one key's value unchanged under another key.
+    pub const fn copies_value(self) -> bool {
+        matches!(self, Self::Rename | Self::RenameNx | Self::Copy | Self::Move)
+    }
+
+    /// The lowest link version whose coordinators run this program.
+    pub const fn link_version(self) -> u16 {
+        if self.code() > Self::Restore.code() { 18 } else { 17 }
     }
 }
 
@@ -166,7 +188,12 @@ impl<'b> ProgramCall<'b> {
         let count = match sources {
             Sources::None => 0,
             Sources::One => 1,
-            Sources::All => usize::MAX,
+            Sources::Two => 2,
+            Sources::All | Sources::Pairs => usize::MAX,
+            Sources::Operands => {
+                rest.nth(1);
+                usize::MAX
+            }
             Sources::Counted => key_count(rest.next()),
             Sources::Streams => {
                 let reading = super::StreamReading::of(rest).unwrap_or_default();
@@ -174,7 +201,7 @@ impl<'b> ProgramCall<'b> {
                 reading.key_count
             }
         };
-        rest.take(count)
+        rest.step_by(if matches!(sources, Sources::Pairs) { 2 } else { 1 }).take(count)
     }
 
     /// The key that gets the result.
@@ -189,11 +216,27 @@ impl<'b> ProgramCall<'b> {
 
     /// All keys that it names, in the order of its arguments.
     pub fn keys(self) -> impl Iterator<Item = &'b [u8]> + Clone {
-        let (before, behind) = match self.kind.keys().1 {
-            Target::First => (self.target(), None),
+        let (before, behind) = match self.kind.keys() {
+            (_, Target::First) | (Sources::Operands, _) => (self.target(), None),
             _ => (None, self.target()),
         };
         before.into_iter().chain(self.sources()).chain(behind)
+    }
+
+    /// The target with its database, for a client that has selected `database`.
+    pub fn target_in(self, database: Database) -> Option<Key<'b>> {
+        let (bytes, number) = match self.kind {
+            ProgramKind::Move => ({ self.arguments }.next()?, { self.arguments }.nth(1)),
+            ProgramKind::Copy => (self.target()?, self.values_of(&["DB"]).last()),
+            _ => (self.target()?, None),
+        };
+        let chosen = number.and_then(|word| Database::new(integer(word)?.try_into().ok()?));
+        Some(Key { database: chosen.unwrap_or(database), bytes })
+    }
+
+    /// The sources and then the target, each with its database.
+    pub fn keys_in(self, database: Database) -> impl Iterator<Item = Key<'b>> + Clone {
+        self.sources().map(move |bytes| Key { database, bytes }).chain(self.target_in(database))
     }
 
     /// Whether it may change any key.
@@ -201,9 +244,10 @@ impl<'b> ProgramCall<'b> {
         self.kind.takes() || self.target().is_some()
     }
 
-    /// The keys that it may change.
-    pub fn changed_keys(self) -> impl Iterator<Item = &'b [u8]> {
-        self.kind.takes().then(|| self.sources()).into_iter().flatten().chain(self.target())
+    /// The keys that the command may change.
+    pub fn changed_keys(self, database: Database) -> impl Iterator<Item = Key<'b>> {
+        let skipped = if self.kind.takes() { 0 } else { self.sources().count() };
+        self.keys_in(database).skip(skipped)
     }
 
     /// The patterns of SORT from which keys are made.
@@ -227,18 +271,20 @@ impl<'b> ProgramCall<'b> {
     /// Where a large result waits while the target is still being read; `None` if it is not read. The key is
     /// locked with the others, and gone before they are unlocked.
     pub fn staging(self) -> Option<Vec<u8>> {
-        let target =
-            self.target().filter(|_| !self.kind.takes() && self.kind != ProgramKind::PfMerge)?;
+        use ProgramKind::{BitOp, Copy, PfMerge};
+        let stores_in_batches = !self.kind.takes() && !matches!(self.kind, PfMerge | Copy | BitOp);
+        let target = self.target().filter(|_| stores_in_batches)?;
         let is_read = self.sources().any(|it| it == target) || self.patterns().next().is_some();
         let kept = &target[..target.len().min(KEY_BYTES_MAX - STAGING_SUFFIX.len())];
         is_read.then(|| [kept, STAGING_SUFFIX].concat())
     }
 
-    /// What follows the options with these names, of SORT or GEORADIUS.
+    /// What follows the options with these names, of SORT, GEORADIUS or COPY.
     fn values_of(self, names: &'static [&'static str]) -> impl Iterator<Item = &'b [u8]> {
         let before_options = match self.kind {
             ProgramKind::GeoRadius => 5,
             ProgramKind::GeoRadiusByMember => 4,
+            ProgramKind::Copy => 2,
             _ => 1,
         };
         let mut rest = self.arguments.skip(before_options);
@@ -285,9 +331,27 @@ mod tests {
             (Sort, "a BY store GET store STORE x LIMIT 0 1 store t", "a t"),
             (SortRo, "a STORE t", "a"),
             (GeoRadiusByMember, "a store 1 km STOREDIST t", "a t"),
+            (BitOp, "AND t a b", "t a b"),
+            (MSetNx, "a 1 b 2", "a b"),
+            (Lcs, "a b LEN", "a b"),
         ] {
             let found = with(kind, words, |call| call.keys().collect::<Vec<_>>().join(&b' '));
             assert_eq!(found, keys.as_bytes(), "{kind:?} {words}");
+        }
+    }
+
+    #[test]
+    fn copy_and_move_name_the_database_of_their_target() {
+        for (kind, words, expected) in [
+            (Copy, "a DB", (0, "DB")),
+            (Copy, "a b DB 1 REPLACE db 2", (2, "b")),
+            (Move, "a 3", (3, "a")),
+        ] {
+            with(kind, words, |call| {
+                let target = call.keys_in(Database::FIRST).last().unwrap();
+                assert_eq!(target.database.index(), expected.0, "{words}");
+                assert_eq!(target.bytes, expected.1.as_bytes(), "{words}");
+            });
         }
     }
 

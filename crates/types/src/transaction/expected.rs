@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 
-use super::{Link, LinkKind, Role};
 use crate::ValueType;
 use crate::call::{Call, KeyCommand, integer};
 use crate::command::Access;
@@ -18,46 +17,16 @@ pub const SHORT_REPLY_BYTES: usize = 64;
 pub struct ReplySizeEstimate {
     /// By how much its requests may lengthen the values that later ones of it read.
     growth: HashMap<KeyHash, usize>,
-    /// The longest values that chains may have put under keys.
-    put: HashMap<KeyHash, usize>,
     /// The most that programs may have added to keys.
     gained: HashMap<KeyHash, usize>,
-    /// The most that the last chain may carry, and that any may.
-    carried: usize,
-    carried_max: usize,
+    /// The most working memory that any program needs.
+    work_bytes_max: usize,
 }
 
 impl ReplySizeEstimate {
-    /// The same as [`ReplySizeEstimate::value_bytes`], of a request in any role.
-    pub fn step_bytes(
-        &mut self,
-        (role, request, bytes): (Role, &Request<'_>, usize),
-        most: usize,
-        held: impl FnOnce() -> usize,
-    ) -> usize {
-        let put = self.put.get(&request.hash).copied().unwrap_or(0);
-        let gained = self.gained.get(&request.hash).copied().unwrap_or(0);
-        let held = || held().max(put) + gained;
-        match role {
-            Role::Condition(_) | Role::Link(Link { kind: LinkKind::Vacant, .. }) => {}
-            Role::Link(Link { kind: LinkKind::Take | LinkKind::Bits(_), is_first }) => {
-                let (held, grown) = (held(), self.growth.get(&request.hash).unwrap_or(&0));
-                // Only a collection is longer than `most`.
-                let value_bytes = (held + grown).min(most.max(held));
-                self.carried = value_bytes.max(if is_first { 0 } else { self.carried });
-                self.carried_max = self.carried_max.max(self.carried);
-            }
-            Role::Link(Link { kind: LinkKind::Put, .. }) => {
-                self.put.insert(request.hash, put.max(self.carried));
-            }
-            _ => return self.value_bytes((request, bytes), most, held),
-        }
-        0
-    }
-
     /// Returns the maximum reply size of the next program. `keys` are the program's keys, with the
-    /// lengths of their values before the transaction. Memory that the program holds only while it
-    /// runs counts as carried.
+    /// lengths of their values before the transaction. Working memory is counted
+    /// [separately](Self::work_bytes_max).
     pub fn program_bytes(
         &mut self,
         needs: &ProgramNeeds,
@@ -69,21 +38,21 @@ impl ReplySizeEstimate {
             let of = |map: &HashMap<KeyHash, usize>| map.get(&hash).copied().unwrap_or(0);
             match needs.target {
                 Some((at, times)) if at == number => target = Some((hash, times)),
-                _ => read += held.max(of(&self.put)) + of(&self.growth) + of(&self.gained),
+                _ => read += held + of(&self.growth) + of(&self.gained),
             }
         }
         if let Some((hash, times)) = target {
             let gained = self.gained.entry(hash).or_default();
             *gained = read.saturating_mul(times).min(most).max(*gained);
         }
-        let work = read.saturating_mul(needs.work_times).min(needs.work_bytes_max);
-        self.carried_max = self.carried_max.max(needs.capacity_min + work);
+        let work = read.saturating_mul(needs.work_times).min(needs.work_bytes_max.unwrap_or(most));
+        self.work_bytes_max = self.work_bytes_max.max(needs.capacity_min + work);
         read.saturating_mul(needs.reply_times).min(most)
     }
 
-    /// Most bytes that any of its chains carries.
-    pub fn carried_bytes_max(&self) -> usize {
-        self.carried_max
+    /// The most working memory that any of the programs needs.
+    pub fn work_bytes_max(&self) -> usize {
+        self.work_bytes_max
     }
 
     /// Returns the most bytes by which the next request's reply exceeds a short reply. `bytes` is
@@ -99,7 +68,8 @@ impl ReplySizeEstimate {
         // A number is no longer than the question for it.
         let mut expected = if is_list { bytes } else { 0 };
         if is_read {
-            let grown = self.growth.get(&request.hash).copied().unwrap_or(0);
+            let of = |map: &HashMap<KeyHash, usize>| map.get(&request.hash).copied().unwrap_or(0);
+            let grown = of(&self.growth) + of(&self.gained);
             expected += part_bytes(&request.operation, (held() + grown).min(most), most);
         }
         if let Some((bytes, keeps_rest)) = growth(&request.operation, bytes, most) {

@@ -7,40 +7,31 @@ use crate::coordinator::unconfirmed_writes::Held;
 use crate::coordinator::undo::UndoRecord;
 use crate::delta::Draft;
 use crate::record::{Record, RecordBuf};
-use ringlane_functions::Chain;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::{EncodedResp, NextPart};
 use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::limit_errors::{LONG_REPLY, LONG_VALUE, abort_reason, allows_long_reply};
-use ringlane_types::program::{Program, ProgramCall};
+use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Get, Operation as Command, ReplyLimit, Request, Response};
-use ringlane_types::transaction::{
-    Link, ReplySizeEstimate, Role, TransactionStep, absence, seen_in,
-};
+use ringlane_types::transaction::{ReplySizeEstimate, Role, TransactionStep, absence, seen_in};
 use ringlane_types::{MemoryPressure, codec};
 
-mod copying;
 mod programs;
 
-/// Most bytes that its chains carry from link to link, which copies them.
-const CARRIED_BYTES_MAX: usize = 8 << 20;
 /// The commands that make a new collection are sent up to this part of a transaction's bytes. A copy costs no more.
 const FRESH_PART: usize = 4;
 
 /// How far the steps have come.
 #[derive(Debug, Default)]
 pub(super) struct Steps {
-    /// The offsets in the step list of the current step and of the previously executed step.
+    /// The offset of the current step in the step list.
     at: usize,
-    previous: Option<usize>,
     /// The encoded list of the replies so far.
     pub replies: Vec<u8>,
-    /// The current step, if it is a program that has started, and the program's memory capacity.
-    program: Option<(Box<dyn Program>, usize)>,
+    /// The current step, if it is a program that has started.
+    program: Option<programs::StepProgram>,
     /// The key and the ticket of a long search or removal that has no response yet.
     later: Option<(KeyBuf, NextPart)>,
-    chain: Chain,
-    carried_bytes: usize,
     pub has_begun: bool,
     /// They have used a key of which other nodes may have a newer record.
     pub is_trial: bool,
@@ -53,7 +44,7 @@ pub(super) struct Steps {
 impl Steps {
     /// Bytes that they hold, or may.
     pub(super) fn bytes(&self) -> usize {
-        self.replies.len() + self.chain.bytes() + self.program.as_ref().map_or(0, |it| it.1)
+        self.replies.len() + self.program.as_ref().map_or(0, |it| it.capacity)
     }
 
     /// Aborts the transaction with the error of a command that has met a limit.
@@ -89,8 +80,6 @@ enum Replied {
     Yes,
     /// It is a program or a long command that goes on.
     NotYet,
-    /// It has none, and neither have the steps behind it.
-    Never,
 }
 
 impl Coordinator {
@@ -106,7 +95,9 @@ impl Coordinator {
         for TransactionStep { role, request } in TransactionStep::read_all(list).flatten() {
             let key = request.full_key();
             self.attempts.expose(key);
-            if let Role::Condition(seen) = role {
+            if role == Role::Obsolete {
+                return Err(Refusal::Obsolete);
+            } else if let Role::Condition(seen) = role {
                 let mut look = Request { operation: Command::Get(Get::INSPECT), ..request };
                 found.clear();
                 self.execute_request(&mut look, Version::NONE, &mut found, turn);
@@ -116,11 +107,11 @@ impl Coordinator {
                 }
             } else {
                 let request = &Request { hash: self.hash(key), ..request };
-                let asked = (role, request, codec::encoded_request_bytes(request));
+                let asked = (request, codec::encoded_request_bytes(request));
                 let bytes_of =
                     |held: Held| if held.is_large { bytes_max } else { held.value_bytes };
                 let held = || turn.held(key).map_or(0, bytes_of);
-                bytes += expected.step_bytes(asked, bytes_max, held);
+                bytes += expected.value_bytes(asked, bytes_max, held);
             }
         }
         match bytes.min(bytes_max) {
@@ -149,10 +140,9 @@ impl Coordinator {
                 return Ok(false);
             }
             reply.clear();
-            match self.execute_step(steps, work, (list, step, next), &mut reply, turn)? {
+            match self.execute_step(steps, work, step, &mut reply, turn)? {
                 Replied::Yes => {}
                 Replied::NotYet => return Ok(false),
-                Replied::Never => break,
             }
             steps.replies.extend_from_slice(&(reply.len() as u32).to_le_bytes());
             steps.replies.extend_from_slice(&reply);
@@ -161,33 +151,27 @@ impl Coordinator {
             let is_script = matches!(step.request.operation, Command::Call(it) if it.function == KeyCommand::Script);
             match abort_reason(&step.request.operation, &response) {
                 Some(reason) if !is_script => return Err(steps.abort(&reason)),
-                _ if matches!((step.role, response), (Role::Copy, Response::NotStored)) => break,
-                _ => (steps.previous, steps.at) = (Some(steps.at), next),
+                _ => steps.at = next,
             }
             steps.may_exceed_estimate |= steps.replies.len() > self.settings.transaction_bytes_max;
-            if steps.replies.len() > self.settings.reply_bytes_max
-                || steps.carried_bytes > CARRIED_BYTES_MAX
-            {
+            if steps.replies.len() > self.settings.reply_bytes_max {
                 return Err(Refusal::TooLarge);
             }
         }
         Ok(true)
     }
 
-    /// Begins or goes on with a `step` of `list`, behind which the `next` begins.
+    /// Begins or continues a step.
     fn execute_step<S: ReplicaStore, O: Effects>(
         &mut self,
         steps: &mut Steps,
         work: &mut Work<'_>,
-        (list, step, next): (&[u8], TransactionStep<'_>, usize),
+        step: TransactionStep<'_>,
         reply: &mut Vec<u8>,
         turn: &mut Turn<'_, S, O>,
     ) -> Result<Replied, Refusal> {
         let request = &step.request.with_reply_limit(ReplyLimit::FULL);
         match (step.role, request.operation) {
-            (Role::Link(link), _) => {
-                self.execute_chain_link(steps, work, (link, request), reply, turn)
-            }
             (Role::Watch, Command::Get(_)) => {
                 self.execute_in_transaction(&mut steps.is_trial, work, request, reply, turn)?;
                 if let Ok(Response::Miss) = codec::decode_response(reply) {
@@ -198,32 +182,20 @@ impl Coordinator {
                 }
                 Ok(Replied::Yes)
             }
-            (Role::Copy, Command::Store(_)) => {
-                let source = steps.previous.and_then(|at| TransactionStep::at(list, at));
-                let Some((source, _)) = source else { return Ok(Replied::Never) };
-                let copy = (source.request.full_key(), request, next < list.len());
-                self.copy_value(steps, work, copy, reply, turn)
+            (_, Command::Call(Call { function: KeyCommand::Script, .. })) => {
+                self.run_program(steps, work, request, reply, turn)
             }
-            _ if steps.program.is_some() => {
-                self.run_program(steps, work, request.database(), reply, turn)
+            (_, operation) if ProgramCall::of_step(&operation).is_some() => {
+                self.run_program(steps, work, request, reply, turn)
             }
-            (_, Command::Call(Call { function: KeyCommand::Script, arguments, .. })) => {
-                self.begin_script(steps, work, (arguments, request.database()), reply, turn)
-            }
-            (_, operation) => match ProgramCall::of_step(&operation) {
-                Some(call) => {
-                    self.begin_program(steps, ringlane_programs::start(call));
-                    self.run_program(steps, work, request.database(), reply, turn)
+            _ => {
+                let mut has_reply = steps.later.is_none()
+                    && self.begin_request(steps, work, request, reply, turn)?;
+                while !has_reply && !work.budget.is_spent(turn) {
+                    has_reply = self.continue_request(steps, work, reply, turn)?;
                 }
-                None => {
-                    let mut has_reply = steps.later.is_none()
-                        && self.begin_request(steps, work, request, reply, turn)?;
-                    while !has_reply && !work.budget.is_spent(turn) {
-                        has_reply = self.continue_request(steps, work, reply, turn)?;
-                    }
-                    Ok(if has_reply { Replied::Yes } else { Replied::NotYet })
-                }
-            },
+                Ok(if has_reply { Replied::Yes } else { Replied::NotYet })
+            }
         }
     }
 
@@ -360,30 +332,6 @@ impl Coordinator {
         let is_overtaken = known >= work.version;
         // A key with a backlog is waited for before the next run.
         if is_overtaken || turn.store.is_busy(key) { Err(Refusal::Overtaken) } else { Ok(at) }
-    }
-
-    /// Executes one link of a chain and appends its reply.
-    fn execute_chain_link<S: ReplicaStore, O: Effects>(
-        &mut self,
-        Steps { chain, carried_bytes, is_trial, .. }: &mut Steps,
-        work: &mut Work<'_>,
-        link: (Link, &Request<'_>),
-        reply: &mut Vec<u8>,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Result<Replied, Refusal> {
-        let mut outcome = Ok(());
-        let execute = |request: &Request<'_>, visit: &mut dyn FnMut(&Response<'_>)| {
-            let mut response = Vec::new();
-            outcome = outcome.and_then(|()| {
-                self.execute_in_transaction(is_trial, work, request, &mut response, turn)
-            });
-            visit(&codec::decode_response(&response).unwrap_or(Response::OutOfMemory));
-        };
-        chain.follow(link, execute, |response| {
-            codec::append_response(response, reply);
-        });
-        *carried_bytes += chain.bytes();
-        outcome.map(|()| Replied::Yes)
     }
 }
 

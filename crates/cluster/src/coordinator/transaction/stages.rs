@@ -17,7 +17,7 @@ use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
-use ringlane_types::transaction::{TOO_LARGE, TransactionOutcome, steps_of};
+use ringlane_types::transaction::{MIXED_VERSIONS, TOO_LARGE, TransactionOutcome, steps_of};
 
 /// This part of the operation timeout is left to the replicas, or to the way back of a refusal.
 const SPARED_PART: u32 = 4;
@@ -171,6 +171,7 @@ impl Coordinator {
                 Some(TransactionOutcome::NeedsCapacity(it as u32).to_data())
             }
             Err(Refusal::OtherTag) => Some(OTHER_TAG.to_vec()),
+            Err(Refusal::Obsolete) => Some(format!("-{MIXED_VERSIONS}\r\n").into_bytes()),
             Err(Refusal::TooLarge) => Some(TOO_LARGE.to_vec()),
             Err(Refusal::Limit) => Some(run.steps.limit_error.clone()),
             Err(Refusal::TooSlow) => Some(TOO_SLOW.to_vec()),

@@ -31,6 +31,8 @@ pub(super) enum Refusal {
     NoMemory,
     Busy,
     OtherTag,
+    /// An older node has sent a step that this release no longer executes.
+    Obsolete,
     /// It has to begin again: replicas have not promised all its keys, or something newer has come.
     Overtaken,
 }

@@ -4,7 +4,6 @@
 use super::super::{Transaction, Verdict};
 use super::dependent::{Dependent, check_write};
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
-use crate::preprocess::limit_deadline;
 use crate::{Engine, Session, quantum};
 use ringlane_protocol::resp::{RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
@@ -12,7 +11,6 @@ use ringlane_types::command::Access;
 use ringlane_types::limit_errors::is_limit_error;
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Delete, Get, Operation, Request, Store};
-use ringlane_types::time::Deadline;
 use ringlane_types::transaction::WatchedState;
 
 impl Engine {
@@ -42,7 +40,7 @@ impl Engine {
         let Execution { purpose, commands, watched, database, position, stage, .. } = execution;
         let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
         match purpose {
-            Purpose::Watch | Purpose::Transfer | Purpose::Program | Purpose::Script => {
+            Purpose::Watch | Purpose::Program | Purpose::Script => {
                 return false;
             }
             Purpose::StoreAll | Purpose::DeleteAll => return false,
@@ -80,19 +78,10 @@ impl Engine {
                 true
             });
         }
-        let Execution { purpose, form, commands, database, position, stage, .. } = execution;
+        let Execution { purpose, commands, database, position, stage, .. } = execution;
         let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
-        let Some(key) = take_word(commands, position) else {
-            return *purpose == Purpose::Transfer && transaction.look_at_target();
-        };
+        let Some(key) = take_word(commands, position) else { return false };
         let mut request = inspection(key, *database, context);
-        if *purpose == Purpose::Transfer {
-            if form.is_tracked() {
-                self.record_read(session, key);
-            }
-            transaction.read_value(self.owner(&request), key, request.hash);
-            return true;
-        }
         if *purpose == Purpose::DeleteAll {
             request.operation = Operation::Delete(Delete::default());
         } else if matches!(purpose, Purpose::StoreIfNone | Purpose::StoreAll) {
@@ -155,17 +144,12 @@ impl Engine {
                         "NOPERM this user has no permissions for the {name}: nothing was performed"
                     )
                 })?;
-                let dependent = self.dependent(&step);
-                if let Dependent::Comparison(_, keys) = dependent
-                    && form.is_tracked()
-                {
-                    keys.for_each(|key| self.record_read(session, key));
-                }
-                if let Dependent::Program(call) = dependent {
+                let dependent = self.dependent(&step, chosen);
+                if let Dependent::Program(call) | Dependent::SplitRead(call) = dependent {
                     self.record_keys_of(session, call, *form);
                 }
                 let planned = (&mut **transaction, has_looked);
-                self.plan_dependent((dependent, &reply_context), chosen, planned, context)?;
+                self.plan_dependent(dependent, chosen, planned, context)?;
                 session.spend(quantum::of_words(consumed));
             }
             Step::Incomplete => {
@@ -199,9 +183,7 @@ impl Engine {
         transaction: &mut Transaction,
         context: &Context<'_>,
     ) {
-        if let Some(ttl) = self.config.default_ttl {
-            limit_deadline(&mut request.operation, Deadline::at(context.now.after(ttl)));
-        }
+        request.operation.apply_default_ttl(self.config.default_ttl, context.now);
         transaction.push(self.owner(&request), &request);
     }
 }

@@ -2,16 +2,15 @@
 
 use std::ops::ControlFlow;
 
+use super::super::rollback::LONG_REPLIES;
 use super::super::{OWN, Transaction, Verdict};
 use super::dependent::Dependent;
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::defer::write_reply;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
-use ringlane_functions::COMMON_TOO_LONG;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{
     RespForm, RespQuery, TransactionCommand, Watched, encode_list_of, encode_no_list,
-    encode_transfer,
 };
 use ringlane_protocol::{
     AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step, encode,
@@ -36,39 +35,23 @@ impl Engine {
         let Execution { purpose, form, count, is_begun, stage, .. } = execution;
         let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
         let is_changed = transaction.verdict == Verdict::Changed;
-        let transfer = transaction.transfer.as_ref();
-        let refusal = match transaction.verdict {
-            Verdict::Executed | Verdict::Changed => None,
-            Verdict::NeedsCapacity(_)
-                if transfer.is_some_and(|transfer| transfer.is_comparison()) =>
-            {
-                Some(COMMON_TOO_LONG)
-            }
+        match transaction.verdict {
+            Verdict::Executed | Verdict::Changed => {}
             Verdict::NeedsCapacity(_) => {
-                Some("OOM the answers would be too long: nothing was performed")
+                out.bytes(LONG_REPLIES);
+                return true;
             }
             Verdict::Failed => {
                 let failure = codec::decode_response(&transaction.failure).expect(OWN);
                 self.reply_failure(*form, &failure, now, out);
                 return true;
             }
-        };
-        if let Some(text) = refusal {
-            [b"-", text.as_bytes(), b"\r\n"].into_iter().for_each(|part| out.bytes(part));
-            return true;
         }
         match purpose {
             Purpose::Execute if is_changed => encode_no_list(*form, out),
             Purpose::StoreIfNone if is_changed => out.bytes(b":0\r\n"),
             Purpose::StoreIfNone | Purpose::StoreAll | Purpose::DeleteAll => {
                 self.reply_to_writes(*form, *purpose, transaction, now, out);
-            }
-            Purpose::Transfer => {
-                let transfer = transaction.transfer.as_ref().expect("it is one");
-                match transfer.outcome().and_then(|it| it.failure(*form).map_or(Ok(it), Err)) {
-                    Ok(outcome) => encode_transfer(*form, outcome, out),
-                    Err(failure) => self.reply_failure(*form, &failure, now, out),
-                }
             }
             Purpose::Program => {
                 self.reply_failure(*form, &transaction.next_program_reply(), now, out);
@@ -192,7 +175,7 @@ impl Engine {
             }
             step @ (Step::Transaction { consumed, reply_context, .. }
             | Step::Admin { consumed, reply_context, .. }) => {
-                let dependent = self.dependent(&step);
+                let dependent = self.dependent(&step, session.decoder.database());
                 if let Dependent::Later { .. } = dependent {
                     if !session.pipeline.is_empty() {
                         return ControlFlow::Break(Some(Stop::HeldBack));

@@ -125,7 +125,37 @@ impl std::fmt::Debug for LentRunner {
     }
 }
 
-/// A script that runs as a leg of a transaction.
+/// A script that runs in its connection's turn, with a borrowed interpreter.
+pub(crate) struct InlineScript<'s> {
+    pub(crate) host: &'s ScriptHost,
+    pub(crate) runner: &'s mut Runner,
+}
+
+impl std::fmt::Debug for InlineScript<'_> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("InlineScript").finish_non_exhaustive()
+    }
+}
+
+impl Program for InlineScript<'_> {
+    fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
+        self.runner.next(self.host, context)
+    }
+
+    fn replied(&mut self, response: &Response<'_>) {
+        self.runner.replied(self.host, response);
+    }
+
+    fn is_script(&self) -> bool {
+        true
+    }
+
+    fn is_aborted(&self, _: &Response<'_>) -> bool {
+        self.runner.is_aborted()
+    }
+}
+
+/// A script that runs as a part of a transaction.
 #[derive(Debug)]
 pub(crate) struct ScriptProgram {
     /// It takes an interpreter when it is due.

@@ -12,35 +12,34 @@
 
 use std::sync::Arc;
 
-use super::scripting::{Runner, ScriptCall, ScriptHost, ScriptProgram, published_and_reply};
+use super::scripting::{
+    InlineScript, Runner, ScriptCall, ScriptHost, ScriptProgram, published_and_reply,
+};
 use super::{CAPACITY_BYTES_MIN, Execution, Purpose, Stage, resp};
-use crate::defer::{encoded, write_reply};
-use crate::preprocess::limit_deadline;
-use crate::transaction::program::UNDECLARED;
-use crate::transaction::{OWN, Phase, Transaction};
+use crate::defer::write_reply;
+use crate::transaction::keyspace::{Access as KeyAccess, CoreKeys};
+use crate::transaction::{Phase, Transaction};
 use crate::{BoundedOutput, Engine, InputState, Outbox, Session, quantum};
 use ringlane_cluster::coordinator::ClientRef;
+use ringlane_programs::Executor;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{ChannelCommand, RespCommand, RespDecoder, RespForm};
 use ringlane_protocol::{Context, ReplyContext, ReplyForm, Step};
 use ringlane_shard::UndoLog;
+use ringlane_types::DatabaseMap;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
-use ringlane_types::codec;
 use ringlane_types::command::Access;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
-use ringlane_types::program::{Ask, EventOverride, LockScope, ProgramNeeds, ProgramStep};
-use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
-use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::program::{LockScope, ProgramNeeds};
+use ringlane_types::request::{Operation, Request, Response};
+use ringlane_types::time::Instant;
 
 pub(super) const SWITCHED_OFF: &str =
     "ERR scripts are switched off: start the server with --scripts on";
 /// Requests after which a script that has begun at once leaves the rest to other turns.
 const AT_ONCE_REQUESTS: u32 = 512;
-
-/// A request that takes slices, encoded.
-type Pending = Option<(Vec<u8>, EventOverride)>;
 
 impl Engine {
     /// What a connection asks of scripts.
@@ -139,6 +138,7 @@ impl Engine {
             };
         let needs = ProgramNeeds { capacity_min, ..needs_of(&call, reach) };
         let program = Box::new(ScriptProgram::new(host, core, call));
+        let keys = keys.map(|bytes| Key { database, bytes });
         self.plan_program(transaction, (program, needs), keys, database);
     }
 
@@ -178,33 +178,28 @@ impl Engine {
             session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
             let mut runner = host.begin(here, call);
             self.shard.hold_change(true);
-            let mut undo = UndoLog::default();
-            match self.run_at_once(
-                session,
-                (&host, &mut runner, form),
-                &mut undo,
-                context,
-                out,
-                outbox,
-            ) {
-                Ok(()) => {
-                    self.commit_or_roll_back_now(undo, runner.is_aborted(), context.now);
-                    host.end(here, runner);
-                }
-                Err(pending) => {
-                    let mut transaction = self.script_transaction(context, outbox);
-                    let program = Box::new(ScriptProgram::of(Arc::clone(&host), here, runner));
-                    self.plan_program(
-                        &mut transaction,
-                        (program, needs),
-                        std::iter::empty(),
-                        database,
-                    );
-                    transaction.parts[0].undo = undo;
-                    self.take_over(&mut transaction, pending, logged);
-                    outbox.transact(here, transaction);
-                    await_script(session, asked, context.now, Stage::Away);
-                }
+            let mut executor = std::mem::take(&mut self.transactions.inline_executor);
+            executor.reset(database);
+            let (mut undo, client) = (UndoLog::default(), outbox.requester(0));
+            let script = InlineScript { host: &host, runner: &mut runner };
+            let (has_finished, spent) =
+                self.run_inline(script, &mut executor, &mut undo, client, context);
+            session.spend(spent);
+            if has_finished {
+                self.transactions.locks.record_all_whole();
+                self.reply_to_script(session, (form, &executor.reply()), context, out, outbox);
+                self.commit_or_roll_back_now(undo, runner.is_aborted(), context.now);
+                host.end(here, runner);
+                executor.reset(database);
+                self.transactions.inline_executor = executor;
+            } else {
+                let mut transaction = self.script_transaction(context, outbox);
+                let program = Box::new(ScriptProgram::of(Arc::clone(&host), here, runner));
+                self.plan_program(&mut transaction, (program, needs), std::iter::empty(), database);
+                transaction.parts[0].undo = undo;
+                self.take_over(&mut transaction, executor, logged);
+                outbox.transact(here, transaction);
+                await_script(session, asked, context.now, Stage::Away);
             }
             self.shard.hold_change(self.transactions.is_closed || self.has_locks());
         }
@@ -266,114 +261,51 @@ impl Engine {
     }
 
     fn script_transaction(&self, context: &Context<'_>, outbox: &impl Outbox) -> Box<Transaction> {
-        let mut transaction = Box::new(Transaction::new(outbox.requester(0), false));
+        let mut transaction = Box::new(Transaction::new(outbox.requester(0)));
         transaction.capacity_max = super::reply_bytes_max(context);
         transaction
     }
 
     /// Puts the transaction of a script that has begun at once into the state that it would have by now.
-    fn take_over(&mut self, transaction: &mut Transaction, pending: Pending, logged: usize) {
+    fn take_over(&mut self, transaction: &mut Transaction, executor: Executor, logged: usize) {
         transaction.leave_program_alone();
         transaction.start(CAPACITY_BYTES_MIN);
         transaction.enter(Phase::Following);
         assert!(self.transactions.locks.take_all(transaction.client), "nobody has had a turn");
-        if let Some((request, reported)) = pending {
-            transaction.set_due_request(request, (self.config.core, reported));
-        }
+        *transaction.programs().running(0).1 = executor;
         if self.shard.journal_position() > logged {
             self.open_in_journal(transaction);
         }
     }
 
-    /// Runs a script and writes its reply. Returns `Err` if the script must continue in later
-    /// turns.
-    fn run_at_once(
+    /// Runs a script without locks. Returns whether the script has finished, and the cost in
+    /// requests.
+    fn run_inline(
         &mut self,
-        session: &mut Session,
-        (host, runner, form): (&ScriptHost, &mut Runner, RespForm),
+        mut script: InlineScript<'_>,
+        executor: &mut Executor,
         undo: &mut UndoLog,
+        client: ClientRef,
         context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) -> Result<(), Pending> {
+    ) -> (bool, u32) {
         let capacity = super::reply_bytes_max(context);
-        let (program_context, owner) =
-            (self.program_context(context.now, capacity, capacity), outbox.requester(0));
-        let (mut spent, mut request) =
-            (0u32, std::mem::take(&mut self.transactions.script_message));
-        let outcome = loop {
-            if spent > AT_ONCE_REQUESTS && !runner.is_done() {
-                break Err(None);
-            }
-            let requests = match runner.next(host, &program_context) {
-                ProgramStep::Worked(requests) => requests,
-                ProgramStep::NeedsCapacity(_) => unreachable!("a script does not begin anew"),
-                ProgramStep::Done(response) => {
-                    self.transactions.locks.record_all_whole();
-                    self.reply_to_script(session, (form, &response), context, out, outbox);
-                    break Ok(());
-                }
-                ProgramStep::Ask(ask) => {
-                    // The request borrows from the runner, so the response waits here.
-                    let (reported, recorded) = (ask.reported, self.shard.changes_recorded());
-                    let asked = (ask, owner);
-                    let Some(requests) = self.execute_at_once(asked, undo, context, &mut request)
-                    else {
-                        break Err(Some((std::mem::take(&mut request), reported)));
-                    };
-                    self.shard.set_change_origin(recorded, owner.number());
-                    self.shard.notify_changes(recorded, reported);
-                    runner.replied(host, &codec::decode_response(&request).expect(OWN));
-                    requests
-                }
-            };
-            spent = spent.saturating_add(requests);
+        let mut keys = CoreKeys {
+            context: self.program_context(context.now, capacity, capacity),
+            engine: self,
+            client,
+            databases: &DatabaseMap::default(),
+            access: KeyAccess::Inline(undo),
+            budget: &mut { AT_ONCE_REQUESTS },
         };
-        if request.capacity() <= CAPACITY_BYTES_MIN {
-            self.transactions.script_message = request;
+        if executor.run(&mut script, &mut keys).is_ok() {
+            return (true, AT_ONCE_REQUESTS - *keys.budget);
         }
-        session.spend(spent.min(2 * AT_ONCE_REQUESTS));
-        outcome
-    }
-
-    /// Executes a request, leaves the response in `message`, and returns the cost in requests. If
-    /// the request needs slices, returns `None` and leaves the request in `message`.
-    fn execute_at_once(
-        &mut self,
-        (ask, owner): (Ask<'_>, ClientRef),
-        undo: &mut UndoLog,
-        context: &Context<'_>,
-        message: &mut Vec<u8>,
-    ) -> Option<u32> {
-        let Ask { key, database, mut operation, reported } = ask;
-        if let Some(ttl) = self.config.default_ttl {
-            limit_deadline(&mut operation, Deadline::at(context.now.after(ttl)));
-        }
-        let named = Key { database: database.expect("scripts name it"), bytes: key };
-        let asked = Request { key, hash: KeyHash::of_key(named, context.hash_secret), operation };
-        let request = Request { hash: self.databases().stored_hash(asked.hash), ..asked };
-        let (work, mut needs_slices) = (self.shard.work(), false);
-        let mut keep = |response: &Response<'_>| {
-            needs_slices =
-                matches!(response, Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. });
-            message.resize(codec::encoded_response_bytes(response), 0);
-            codec::encode_response(response, message);
-        };
-        if self.config.core_count == 1 || self.owner(&asked) == self.config.core {
-            self.execute_undoably(undo, &request, context.now, keep);
-        } else {
-            keep(&Response::Data(EncodedResp(UNDECLARED)));
-        }
-        if reported != EventOverride::AsUsual {
-            self.transactions.locks.record_piece(&request, owner);
-        }
-        if needs_slices {
-            *message = encoded(&asked);
-            return None;
-        }
-        self.traffic.taken += 1;
-        let work = self.shard.work().wrapping_sub(work);
-        Some(3 + quantum::WORK_WEIGHT * work + quantum::of_input(2 * message.len()))
+        // A script that has ended with its budget needs no transaction to deliver its reply.
+        *keys.budget = u32::MAX;
+        (
+            script.runner.is_done() && executor.run(&mut script, &mut keys).is_ok(),
+            2 * AT_ONCE_REQUESTS,
+        )
     }
 
     /// Writes a script's reply, and publishes its messages.
@@ -427,11 +359,7 @@ fn needs_of(call: &ScriptCall<Arguments<'_>>, reach: LockScope) -> ProgramNeeds 
         reach,
         writes: call.command.spec().command.access == Access::Write,
         own_bytes: call.arguments.0.len(),
-        capacity_min: 0,
-        reply_times: 0,
-        work_times: 0,
-        work_bytes_max: 0,
-        target: None,
+        ..ProgramNeeds::default()
     }
 }
 

@@ -185,6 +185,37 @@ fn many_small_steps_on_one_long_value_are_executed() {
 }
 
 #[test]
+fn a_program_reads_more_than_a_message_holds() {
+    let sources = " {a}0".repeat(200);
+    let steps = ["SETRANGE {a}0 50000 x".into(), format!("BITOP OR {{a}}1{sources}")];
+    let commands = [transaction(steps.into_iter()), vec!["STRLEN {a}1".into()]].concat();
+    assert_as_alone(&mut pair((2, 2, 1)), &commands);
+}
+
+#[test]
+fn a_renamed_key_does_not_get_the_default_ttl() {
+    for tag in 0..4 {
+        let mut pair = pair((1, 1, 1));
+        assert_eq!(pair.say(&format!("SET {{{tag}}}a 1")), "+OK\r\n");
+        let ttl = Some(std::time::Duration::from_secs(100));
+        pair.nodes.iter_mut().for_each(|node| node.engine.set_default_ttl(ttl));
+        let commands = "RENAME #a #b; TTL #b; BITOP NOT #c #b; TTL #c";
+        let replies = pair.say(&commands.replace('#', &format!("{{{tag}}}")));
+        assert_eq!(replies, "+OK\r\n:-1\r\n:1\r\n:100\r\n");
+    }
+}
+
+#[test]
+fn a_program_that_an_older_member_lacks_is_refused() {
+    let replication = Replication::new(2, 2, 1).expect("valid");
+    let mut pair = Pair::at_link_version(17, replication, PIPELINE_BYTES);
+    assert_eq!(pair.say("SET {a}0 old"), "+OK\r\n");
+    assert!(pair.say("RENAME {a}0 {a}1").starts_with("-TRYAGAIN "));
+    assert!(pair.say("MULTI; DEL {a}0; COPY {a}0 {a}1; EXEC").contains("TRYAGAIN "));
+    assert_eq!(pair.say("MGET {a}0 {a}1"), "*2\r\n$3\r\nold\r\n$-1\r\n");
+}
+
+#[test]
 fn what_no_message_takes_is_refused_and_leaves_nothing() {
     for (replication, tag) in
         REPLICATIONS.into_iter().flat_map(|it| (0..4).map(move |tag| (it, tag)))
@@ -193,12 +224,9 @@ fn what_no_message_takes_is_refused_and_leaves_nothing() {
         assert_eq!(pair.say(&format!("SET {{{tag}}}0 old")), "+OK\r\n");
         let many = (0..513).map(|key| format!("SET {{{tag}}}{key} 1"));
         let long = (0..30).map(|key| format!("SETRANGE {{{tag}}}{key} 50000 x"));
-        let sources = format!(" {{{tag}}}0").repeat(200);
-        let read =
-            [format!("SETRANGE {{{tag}}}0 50000 x"), format!("BITOP OR {{{tag}}}1{sources}")];
-        let refused = [transaction(many), transaction(read.into_iter()), transaction(long)];
+        let refused = [transaction(many), transaction(long)];
         // Where keys have one copy, no replica is sent what the last one changes.
-        for commands in refused.into_iter().take(if replication.0 == 1 { 2 } else { 3 }) {
+        for commands in refused.into_iter().take(if replication.0 == 1 { 1 } else { 2 }) {
             assert!(pair.ask(&commands).ends_with("nothing was performed\r\n"));
             assert_eq!(
                 pair.say(&format!("MGET {{{tag}}}0 {{{tag}}}1")),

@@ -68,8 +68,9 @@ impl RespCommand {
     pub(super) fn asks_key_by_key(self) -> bool {
         use RespCommand::*;
         let command = &self.spec().command;
-        let is_whole =
-            matches!(self, MSetNx | Watch) || self.is_transfer() || self.has_collections();
+        let is_whole = matches!(self, MSetNx | Watch)
+            || self.whole_value_program().is_some()
+            || self.has_collections();
         command.keys.are_many() && !is_whole && !self.runs_script()
             || self.on_channel(b"").is_some()
     }

@@ -6,8 +6,9 @@
 
 use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, is_key};
-use crate::resp::{RespCommand, TransactionCommand};
-use ringlane_types::call::Arguments;
+use crate::resp::{RespCommand, RespQuery, TransactionCommand};
+use crate::{AdminCommand, Step};
+use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::dump;
 use ringlane_types::program::{ProgramCall, ProgramKind};
 
@@ -61,5 +62,32 @@ impl<'b> Invocation<'b, '_> {
             return Err(KEY_LENGTH);
         }
         Ok(self.transact(TransactionCommand::Program(call)))
+    }
+}
+
+impl<'b> Step<'b> {
+    /// The program that this step runs inside a transaction or script, where no command blocks.
+    pub fn nested_program(&self) -> Option<ProgramCall<'b>> {
+        use KeyCommand::{LPop, RPop, ZPopMin};
+        use TransactionCommand::{Program, StoreIfNone};
+        match *self {
+            Step::Transaction { command: Program(call), .. } => Some(call),
+            Step::Transaction { command: StoreIfNone(arguments), .. } => {
+                Some(ProgramCall { kind: ProgramKind::MSetNx, arguments })
+            }
+            Step::Admin { command: AdminCommand::Resp(RespQuery::Await(query)), .. } => {
+                Some(query.call)
+            }
+            Step::Admin { command: AdminCommand::Resp(RespQuery::Pop(query)), .. } => {
+                let kind = match query.function {
+                    LPop => ProgramKind::BLPop,
+                    RPop => ProgramKind::BRPop,
+                    ZPopMin => ProgramKind::BZPopMin,
+                    _ => ProgramKind::BZPopMax,
+                };
+                Some(ProgramCall { kind, arguments: query.keys })
+            }
+            _ => None,
+        }
     }
 }

@@ -1,104 +1,148 @@
-//! Runs [programs](ringlane_types::program) (scripts and commands on several collections) as steps
-//! of a transaction. Replicas receive the effects of a program's requests.
+//! Runs [programs](ringlane_types::program) (scripts and commands on several keys) as steps of a
+//! transaction. Replicas receive the effects of a program's requests.
 
-use super::{Coordinator, Effects, Refusal, ReplicaStore, Replied, Steps, Turn, Work};
-use ringlane_types::call::Arguments;
+use super::{
+    Coordinator, Effects, Refusal, ReplicaStore, Replied, Steps, Turn, Work, refusal_for_loss,
+};
+use ringlane_programs::{Executor, Finish, Keyspace, ProgramRequest};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
-use ringlane_types::key::{Database, KEY_BYTES_MAX, Key};
-use ringlane_types::program::{Ask, Program, ProgramContext, ProgramStep};
-use ringlane_types::request::{Request, Response};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Key;
+use ringlane_types::program::{Program, ProgramCall, ProgramContext};
+use ringlane_types::request::{Operation, Request, Response};
 
 /// A program's memory capacity, as a multiple of the maximum transaction size. A core runs one
 /// program at a time.
 const CAPACITY_TIMES: usize = 4;
 const NO_SCRIPTS: &[u8] =
     b"-ERR the node of the keys runs no scripts: start all with --scripts on\r\n";
-const NO_KEY: &[u8] = b"-ERR a key has 1 to 65535 bytes\r\n";
+
+/// The program of the current step.
+#[derive(Debug)]
+pub(super) struct StepProgram {
+    program: Box<dyn Program>,
+    executor: Executor,
+    /// The bytes that the program may hold.
+    pub(super) capacity: usize,
+}
+
+/// The keys of one hash tag in the coordinator's store, while a transaction holds that tag.
+struct TagKeys<'k, 'w, 't, S, O> {
+    coordinator: &'k mut Coordinator,
+    steps: &'k mut Steps,
+    work: &'k mut Work<'w>,
+    turn: &'k mut Turn<'t, S, O>,
+    context: ProgramContext,
+}
+
+/// Why a program stops before its end.
+enum Halt {
+    SliceIsOver,
+    Refused(Refusal),
+}
+
+impl<S: ReplicaStore, O: Effects> Keyspace for TagKeys<'_, '_, '_, S, O> {
+    type Stop = Halt;
+
+    fn context(&self) -> ProgramContext {
+        self.context
+    }
+
+    fn hash(&self, key: Key<'_>) -> KeyHash {
+        self.coordinator.hash(key)
+    }
+
+    fn admit_step(&mut self, _home: Option<u32>) -> Result<(), Halt> {
+        if self.work.budget.is_spent(self.turn) { Err(Halt::SliceIsOver) } else { Ok(()) }
+    }
+
+    fn spend(&mut self, requests: u32) {
+        self.work.budget.spend(requests as usize);
+    }
+
+    fn execute(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Halt> {
+        let Self { coordinator, steps, work, turn, .. } = self;
+        if steps.later.is_none() {
+            let recorded = turn.store.changes_recorded();
+            turn.store.count_reads(asked.counts_reads);
+            let begun = coordinator.begin_request(steps, work, &asked.request, response, turn);
+            turn.store.count_reads(true);
+            begun.map_err(Halt::Refused)?;
+            turn.store.notify_changes(recorded, asked.event);
+        }
+        while steps.later.is_some() {
+            if work.budget.is_spent(turn) {
+                return Err(Halt::SliceIsOver);
+            }
+            coordinator.continue_request(steps, work, response, turn).map_err(Halt::Refused)?;
+        }
+        Ok(())
+    }
+}
 
 impl Coordinator {
-    /// Begins the script that a step stands for.
-    pub(super) fn begin_script<S: ReplicaStore, O: Effects>(
-        &mut self,
-        steps: &mut Steps,
-        work: &mut Work<'_>,
-        (step, database): (Arguments<'_>, Database),
-        reply: &mut Vec<u8>,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Result<Replied, Refusal> {
-        let Some(program) = turn.effects.script(step, database) else {
-            codec::append_response(&Response::Data(EncodedResp(NO_SCRIPTS)), reply);
-            return Ok(Replied::Yes);
-        };
-        self.begin_program(steps, program);
-        self.run_program(steps, work, database, reply, turn)
-    }
-
-    /// Makes `program` that of the present step.
-    pub(super) fn begin_program(&self, steps: &mut Steps, program: Box<dyn Program>) {
-        steps.program = Some((program, CAPACITY_TIMES * self.settings.transaction_bytes_max));
-        steps.may_exceed_estimate = true;
-    }
-
-    /// Continues the current step's program, which started in `database`, until it has appended its
+    /// Starts or continues the program that `step` stands for, until the program has appended its
     /// reply or the slice is over.
     pub(super) fn run_program<S: ReplicaStore, O: Effects>(
         &mut self,
         steps: &mut Steps,
         work: &mut Work<'_>,
-        database: Database,
+        step: &Request<'_>,
         reply: &mut Vec<u8>,
         turn: &mut Turn<'_, S, O>,
     ) -> Result<Replied, Refusal> {
-        let (mut program, capacity) = steps.program.take().expect("it has begun");
+        let bytes_max = self.settings.transaction_bytes_max;
+        let capacity = CAPACITY_TIMES * bytes_max;
+        let Some(mut running) = steps.program.take().or_else(|| start(step, capacity, turn)) else {
+            codec::append_response(&Response::Data(EncodedResp(NO_SCRIPTS)), reply);
+            return Ok(Replied::Yes);
+        };
+        steps.may_exceed_estimate = true;
         let context = ProgramContext {
             now: turn.now,
             capacity,
             capacity_max: capacity,
-            reply_bytes_max: self.settings.transaction_bytes_max,
+            reply_bytes_max: bytes_max,
+            default_ttl: turn.effects.default_ttl(),
             hash_seed: 0,
             core_count: 1,
         };
-        let (mut response, is_script) = (Vec::new(), program.is_script());
-        while !work.budget.is_spent(turn) {
-            if steps.later.is_some() {
-                if self.continue_request(steps, work, &mut response, turn)? {
-                    program.replied(&codec::decode_response(&response).expect("of the store"));
-                }
-                continue;
+        let keys = &mut TagKeys { coordinator: self, steps, work, turn, context };
+        let refusal = match running.executor.run(&mut *running.program, keys) {
+            Ok(Finish::Replied) => {
+                codec::append_response(&running.executor.reply(), reply);
+                return Ok(Replied::Yes);
             }
-            match program.next(&context) {
-                ProgramStep::Worked(requests) => work.budget.spend(requests.max(1) as usize),
-                ProgramStep::NeedsCapacity(_) => return Err(Refusal::TooLarge),
-                ProgramStep::Done(response) => {
-                    codec::append_response(&response, reply);
-                    let decoded = codec::decode_response(reply).expect("it was just encoded");
-                    if program.is_aborted(&decoded) {
-                        return Err(steps.abort(&decoded));
-                    }
-                    return Ok(Replied::Yes);
-                }
-                ProgramStep::Ask(Ask { key, .. }) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => {
-                    work.budget.spend(1);
-                    program.replied(&Response::Data(EncodedResp(NO_KEY)));
-                }
-                ProgramStep::Ask(Ask { key, database: other, operation, reported }) => {
-                    let hash = self.hash(Key { database: other.unwrap_or(database), bytes: key });
-                    let request = Request { key, hash, operation };
-                    let recorded = turn.store.changes_recorded();
-                    response.clear();
-                    turn.store.count_reads(is_script);
-                    let begun = self.begin_request(steps, work, &request, &mut response, turn);
-                    turn.store.count_reads(true);
-                    let is_done = begun?;
-                    turn.store.notify_changes(recorded, reported);
-                    if is_done {
-                        program.replied(&codec::decode_response(&response).expect("of the store"));
-                    }
-                }
+            Err(Halt::SliceIsOver) => {
+                steps.program = Some(running);
+                return Ok(Replied::NotYet);
             }
+            Ok(Finish::Aborted) => steps.abort(&running.executor.reply()),
+            Ok(Finish::NeedsCapacity(_)) => Refusal::TooLarge,
+            Err(Halt::Refused(refusal)) => refusal,
+        };
+        // A copy also fails when its source expires between two pieces.
+        let copy = ProgramCall::of_step(&step.operation).filter(|call| call.kind.copies_value());
+        match (refusal, copy.and_then(|call| call.keys_in(step.database()).next())) {
+            (Refusal::NoMemory, Some(source)) => Err(refusal_for_loss(source, work, turn)),
+            _ => Err(refusal),
         }
-        steps.program = Some((program, capacity));
-        Ok(Replied::NotYet)
     }
+}
+
+/// Starts the program of a step. Returns `None` for a script on a node that runs none.
+fn start<S, O: Effects>(
+    step: &Request<'_>,
+    capacity: usize,
+    turn: &mut Turn<'_, S, O>,
+) -> Option<StepProgram> {
+    let program = match (ProgramCall::of_step(&step.operation), step.operation) {
+        (Some(call), _) => ringlane_programs::start(call, step.database()),
+        (None, Operation::Call(script)) => {
+            turn.effects.script(script.arguments, step.database())?
+        }
+        (None, other) => unreachable!("{other:?} is not a program"),
+    };
+    Some(StepProgram { program, executor: Executor::new(step.database()), capacity })
 }

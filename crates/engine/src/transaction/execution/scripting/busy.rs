@@ -19,7 +19,7 @@ impl Engine {
     /// Has scripts be run from now on.
     pub fn allow_scripts(&mut self, host: Arc<ScriptHost>) {
         if let Some(cluster_part) = &mut self.cluster_part {
-            cluster_part.scripts = Some((Arc::clone(&host), self.config.core));
+            cluster_part.programs.scripts = Some((Arc::clone(&host), self.config.core));
         }
         self.transactions.scripts = Some(host);
     }

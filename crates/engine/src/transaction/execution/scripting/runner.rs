@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bumpalo::Bump;
 
-use super::super::dependent::nested_program;
 use super::{ScriptCall, ScriptHost};
 use crate::quantum;
 use ringlane_protocol::pipeline::Pipeline;
@@ -20,6 +19,7 @@ use ringlane_scripts::{ScriptRun, ScriptStep, Scripts};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Categories;
 use ringlane_types::data::{DataWriter, EncodedResp};
+use ringlane_types::key::Key;
 use ringlane_types::limit_errors::is_limit_error;
 use ringlane_types::program::{Ask, EventOverride, Program, ProgramContext, ProgramStep};
 use ringlane_types::request::{ReplyLimit, Request, Response};
@@ -39,7 +39,8 @@ const WATCH_PERIOD: Duration = Duration::from_millis(10);
 const TOO_LONG: &str = "OOM the answer of a command is longer than --script-memory allows";
 const ABORTED: &str = "ERR the script was aborted";
 /// Redis allows some of these commands, so a script that fails at one is rolled back.
-const NOT_ALLOWED: &[u8] = b"-ERR This command is not allowed from script";
+const NOT_ALLOWED: &str = "ERR This command is not allowed from script";
+const NO_DATABASE: &str = "NOPERM this user has no permissions for the database";
 
 /// An interpreter, and the command that its script waits for.
 pub(crate) struct Runner {
@@ -251,6 +252,7 @@ impl Runner {
                     database: Some(database),
                     operation,
                     reported: EventOverride::AsUsual,
+                    completes_change: false,
                 });
             }
             Step::Reply { reply: ImmediateReply::Bytes(bytes), .. } => out.extend_from_slice(bytes),
@@ -278,10 +280,18 @@ impl Runner {
             } => {
                 DataWriter(out).integer(0);
             }
-            step => match nested_program(&step, &self.decoder, &context) {
-                Ok((program, form)) => (self.nested, self.form) = (Some(program), form),
-                Err(error) => DataWriter(out).error(error),
-            },
+            Step::Transaction { reply_context, .. } | Step::Admin { reply_context, .. } => {
+                let is_permitted = |target: Key<'_>| self.decoder.permits_database(target.database);
+                match step.nested_program() {
+                    Some(call) if call.target_in(database).is_none_or(is_permitted) => {
+                        self.nested = Some(ringlane_programs::start(call, database));
+                        self.form = reply_context.form;
+                    }
+                    Some(_) => DataWriter(out).error(NO_DATABASE),
+                    None => DataWriter(out).error(NOT_ALLOWED),
+                }
+            }
+            _ => DataWriter(out).error(NOT_ALLOWED),
         }
         self.position = self.command.len();
         ProgramStep::Worked(2 + quantum::of_words(self.command.len()))
@@ -338,7 +348,7 @@ impl Runner {
     fn finish(&mut self, reply_bytes_max: usize) -> ProgramStep<'_> {
         self.is_aborted = self.run.is_aborted()
             || !self.limit_error.is_empty()
-            || self.run.buffer.starts_with(NOT_ALLOWED);
+            || matches!(&self.run.buffer[..], [b'-', error @ ..] if error.starts_with(NOT_ALLOWED.as_bytes()));
         if !self.run.buffer.starts_with(self.limit_error.trim_ascii_end()) {
             self.run.buffer = mem::take(&mut self.limit_error);
         } else if self.run.buffer.len() > reply_bytes_max {

@@ -14,14 +14,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{LentRunner, ScriptCall, ScriptHost};
-use crate::preprocess::limit_deadline;
+use super::{ScriptCall, ScriptHost, ScriptProgram};
 use ringlane_protocol::resp::RespCommand;
-use ringlane_types::call::{Arguments, integer};
+use ringlane_types::call::Arguments;
 use ringlane_types::key::Database;
-use ringlane_types::program::{Program, ProgramContext, ProgramStep};
-use ringlane_types::request::Response;
-use ringlane_types::time::Deadline;
+use ringlane_types::program::Program;
 use ringlane_types::users::{Rights, User};
 
 /// Stands for rights without limits, which no list of rules begins like.
@@ -65,7 +62,8 @@ impl ScriptHost {
     ) -> Option<Box<dyn Program>> {
         let command = RespCommand::named(step.next()?).filter(|command| command.runs_script())?;
         let version3 = step.next()? == b"3";
-        let default_ttl = integer(step.next()?).and_then(|seconds| u32::try_from(seconds).ok());
+        // Only coordinators of link version 17 use the default TTL of the client's node.
+        step.next()?;
         let user = match str::from_utf8(step.next()?).ok()? {
             UNLIMITED => None,
             rules => {
@@ -81,36 +79,6 @@ impl ScriptHost {
             ScriptCall { command, arguments: step, version3, database, user, cores: 0 },
             Some((text, seed)),
         );
-        let default_ttl = default_ttl.map(|seconds| Duration::from_secs(seconds.into()));
-        let lent = LentRunner { host: Arc::clone(self), core, runner: Some(runner) };
-        Some(Box::new(StepProgram { lent, default_ttl }))
-    }
-}
-
-#[derive(Debug)]
-struct StepProgram {
-    lent: LentRunner,
-    default_ttl: Option<Duration>,
-}
-
-impl Program for StepProgram {
-    fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
-        let mut step = self.lent.next(context);
-        if let (ProgramStep::Ask(ask), Some(ttl)) = (&mut step, self.default_ttl) {
-            limit_deadline(&mut ask.operation, Deadline::at(context.now.after(ttl)));
-        }
-        step
-    }
-
-    fn replied(&mut self, response: &Response<'_>) {
-        self.lent.replied(response);
-    }
-
-    fn is_script(&self) -> bool {
-        true
-    }
-
-    fn is_aborted(&self, _: &Response<'_>) -> bool {
-        self.lent.is_aborted()
+        Some(Box::new(ScriptProgram::of(Arc::clone(self), core, runner)))
     }
 }

@@ -1,0 +1,165 @@
+//! Commands on several strings: BITOP, LCS and MSETNX.
+
+use std::mem;
+
+use crate::options::{SYNTAX, is, number, word};
+use crate::requester::{Reply, Requester, Step, Stop, Work};
+use ringlane_functions::{
+    COMMON_STEPS_MAX, COMMON_TOO_LONG, combine_bits, common_steps, common_subsequence,
+};
+use ringlane_types::call::{BitOperation, CommonForm};
+use ringlane_types::hash::core_of;
+use ringlane_types::program::{EventOverride, ProgramCall};
+use ringlane_types::request::ReplyLimit;
+
+/// Steps of a comparison that count as one request.
+const STEPS_PER_REQUEST: usize = 128;
+/// Combined bytes that count as one request.
+const BYTES_PER_REQUEST: usize = 512;
+
+/// BITOP.
+#[derive(Debug)]
+pub(crate) struct BitOp {
+    operation: BitOperation,
+    target: Vec<u8>,
+    /// The keys that have not been read, the next one last.
+    sources: Vec<Vec<u8>>,
+    combined: Option<Vec<u8>>,
+    result_bytes: usize,
+}
+
+impl BitOp {
+    pub(crate) fn new(ProgramCall { mut arguments, .. }: ProgramCall<'_>) -> Step<Self> {
+        let operation = BitOperation::named(word(&mut arguments)?).ok_or(SYNTAX)?;
+        let target = word(&mut arguments)?.to_vec();
+        let mut sources: Vec<_> = arguments.map(<[u8]>::to_vec).collect();
+        if operation == BitOperation::Not && sources.len() != 1 {
+            return Err(Stop::refused("ERR BITOP NOT must be called with a single source key."));
+        }
+        sources.reverse();
+        Ok(Self { operation, target, sources, combined: None, result_bytes: 0 })
+    }
+}
+
+impl Work for BitOp {
+    fn step(&mut self, requester: &mut Requester) -> Step {
+        if let Some(source) = self.sources.last() {
+            let value = match requester.get(source)? {
+                Reply::Missing => Vec::new(),
+                reply => reply.data()?,
+            };
+            combine_bits(self.operation, &mut self.combined, &value);
+            self.result_bytes = self.result_bytes.max(value.len());
+            requester.work += value.len() / BYTES_PER_REQUEST;
+            self.sources.pop();
+            return Ok(());
+        }
+        match self.result_bytes {
+            0 => requester.delete(&self.target, EventOverride::AsUsual)?,
+            _ => requester.set(&self.target, || self.combined.take().unwrap_or_default())?,
+        }
+        Err(Stop::count(self.result_bytes))
+    }
+}
+
+/// LCS.
+#[derive(Debug)]
+pub(crate) struct Lcs {
+    form: CommonForm,
+    keys: [Vec<u8>; 2],
+    values: Vec<Reply>,
+}
+
+impl Lcs {
+    /// `key key [LEN] [IDX] [MINMATCHLEN bytes] [WITHMATCHLEN]`
+    pub(crate) fn new(ProgramCall { mut arguments, .. }: ProgramCall<'_>) -> Step<Self> {
+        let keys = [word(&mut arguments)?.to_vec(), word(&mut arguments)?.to_vec()];
+        let (mut wants_length, mut wants_matches, mut with_lengths) = (false, false, false);
+        let mut bytes_min = 0;
+        while let Some(option) = arguments.next() {
+            match option {
+                _ if is(option, "LEN") => wants_length = true,
+                _ if is(option, "IDX") => wants_matches = true,
+                _ if is(option, "WITHMATCHLEN") => with_lengths = true,
+                _ if is(option, "MINMATCHLEN") => {
+                    bytes_min = number(&mut arguments)?.max(0).try_into().unwrap_or(u32::MAX);
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        let form = match (wants_length, wants_matches) {
+            (true, true) => {
+                let error = "ERR If you want both the length and indexes, please just use IDX.";
+                return Err(Stop::refused(error));
+            }
+            (true, false) => CommonForm::Length,
+            (false, true) => CommonForm::Matches { bytes_min, with_lengths },
+            (false, false) => CommonForm::Bytes,
+        };
+        Ok(Self { form, keys, values: Vec::new() })
+    }
+}
+
+impl Work for Lcs {
+    fn step(&mut self, requester: &mut Requester) -> Step {
+        if let Some(key) = self.keys.get(self.values.len()) {
+            // A longer value cannot be compared, so it is not read.
+            self.values.push(requester.get_within(key, ReplyLimit::of(COMMON_STEPS_MAX))?);
+            return Ok(());
+        }
+        if self.values.iter().any(|value| matches!(value, Reply::WrongType)) {
+            return Err(Stop::refused("ERR The specified keys must contain string values"));
+        }
+        let [first, second] = [0, 1].map(|at| match &self.values[at] {
+            Reply::Bytes(value) => Some(&value[..]),
+            Reply::Missing => Some(&[][..]),
+            _ => None,
+        });
+        let too_long = Stop::refused(COMMON_TOO_LONG);
+        let Some((first, second)) = first.zip(second) else { return Err(too_long) };
+        let steps = common_steps(first.len(), second.len());
+        if steps > COMMON_STEPS_MAX {
+            return Err(too_long);
+        }
+        requester.work += steps / STEPS_PER_REQUEST;
+        Err(Stop::reply(|reply| common_subsequence(self.form, [first, second], reply)))
+    }
+}
+
+/// MSETNX inside a transaction or script.
+#[derive(Debug)]
+pub(crate) struct MSetNx {
+    pairs: Vec<(Vec<u8>, Vec<u8>)>,
+    is_sorted: bool,
+    /// The number of keys that were found missing, and that have been stored.
+    checked: usize,
+    stored: usize,
+}
+
+impl MSetNx {
+    pub(crate) fn new(call: ProgramCall<'_>) -> Self {
+        let values = call.arguments.skip(1).step_by(2);
+        let pairs = call.sources().zip(values).map(|(key, value)| (key.to_vec(), value.to_vec()));
+        Self { pairs: pairs.collect(), is_sorted: false, checked: 0, stored: 0 }
+    }
+}
+
+impl Work for MSetNx {
+    fn step(&mut self, requester: &mut Requester) -> Step {
+        if !mem::replace(&mut self.is_sorted, true) {
+            // Each core is then visited once. The sort is stable, so a key's last value wins.
+            let (seed, cores) = (requester.context.hash_seed, requester.context.core_count);
+            self.pairs.sort_by_cached_key(|(key, _)| core_of(key, seed, cores));
+        } else if let Some((key, _)) = self.pairs.get(self.checked) {
+            if requester.exists(key)? {
+                return Err(Stop::count(0));
+            }
+            self.checked += 1;
+        } else {
+            let (key, value) = self.pairs.get_mut(self.stored).ok_or_else(|| Stop::count(1))?;
+            requester.set(key, || mem::take(value))?;
+            self.stored += 1;
+        }
+        Ok(())
+    }
+}
