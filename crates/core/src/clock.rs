@@ -117,7 +117,9 @@ impl Clock {
         self.adjust(adjustment);
         if let ClockAdjustment::Step { millis } = adjustment {
             let seconds = millis as f64 / 1000.0;
-            log::warn!(kind = "clock"; "the system clock has changed by {seconds:+.1} s: keys now expire by the new time");
+            log::warn!(kind = "clock";
+                "the system clock has changed by {seconds:+.1} s: keys now expire by the new time"
+            );
         }
     }
 

@@ -12,11 +12,13 @@ use std::time::Duration;
 
 use log::Level;
 
-use crate::core_message::{CoreCommand, CoreEvent, CoreMessage};
-use crate::core_state::CoreState;
+use crate::context::CoreContext;
+use crate::core_message::{CensusMessage, CoreCommand, CoreEvent, CoreMessage, ReplyTo};
 use crate::links::{LinkSettings, LinkTable};
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
+use crate::node_view::NodeView;
+use crate::pubsub::release_publishers;
 use crate::setup::frame_bytes_max;
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::link::{LinkEvent, Peer};
@@ -24,9 +26,10 @@ use ringlane_cluster::manager::{HOT_KEYS_REPORTED, HOT_POINTS_MAX};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::peers::BreakerChange;
 use ringlane_config::cluster::HotKeyConfig;
-use ringlane_engine::LoadingState;
 use ringlane_engine::cluster::NoPeers;
+use ringlane_engine::{Engine, LoadingState};
 use ringlane_io::IoQueue;
+use ringlane_protocol::command_stats::Failure;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
@@ -53,6 +56,9 @@ pub(crate) struct CoreCluster {
     report_at: Instant,
     /// What it has last heard of the latter.
     horizon: Instant,
+    /// Failures among the responses from other nodes, until they are counted. Misses are among
+    /// them, so the buffer is kept between turns.
+    failures: Vec<Failure>,
 }
 
 impl CoreCluster {
@@ -69,7 +75,15 @@ impl CoreCluster {
             node.host.clone(),
         );
         let (commands, never) = (VecDeque::new(), Instant::default());
-        Some(Self { core, node: node.clone(), links, commands, report_at: never, horizon: never })
+        Some(Self {
+            core,
+            node: node.clone(),
+            links,
+            commands,
+            report_at: never,
+            horizon: never,
+            failures: Vec::new(),
+        })
     }
 
     /// Takes a command, which is carried out at the beginning of the turn.
@@ -96,10 +110,10 @@ impl CoreCluster {
         }
     }
 
-    /// Carries out the control executor's commands, and handles what became of links. True if there was
-    /// anything.
-    pub(crate) fn handle_updates(&mut self, core: &mut CoreState) -> bool {
-        let (engine, now) = (&mut core.engine, core.now);
+    /// Carries out the control executor's commands, and handles what became of links. True if there
+    /// was anything.
+    pub(crate) fn handle_updates(&mut self, cx: &mut CoreContext<'_>) -> bool {
+        let (engine, now) = (&mut *cx.engine, cx.now);
         let mut any = false;
         while let Some(update) = self.next_update() {
             any = true;
@@ -112,39 +126,70 @@ impl CoreCluster {
         any
     }
 
-    /// Runs the coordinator's due work, and distributes responses from other nodes. True if there
-    /// were any.
-    pub(crate) fn coordinate(&mut self, core: &mut CoreState, mesh: &mut Mesh) -> bool {
-        let now = core.now;
-        if core.engine.next_deadline().is_some_and(|at| at <= now) && !core.is_log_overrun {
-            if let Some(flushed) = core.engine.due_flush(now, &mut self.links) {
+    /// Runs the coordinator's due work. False if none was due.
+    #[inline]
+    pub(crate) fn tick(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) -> bool {
+        let is_due = cx.engine.next_deadline().is_some_and(|at| at <= cx.now);
+        if is_due {
+            if let Some(flushed) = cx.engine.due_flush(cx.now, &mut self.links) {
                 report(CoreEvent::Flush(flushed), mesh);
             }
-            core.engine.coordinate(now, &mut self.links, |coordinator, turn| {
-                coordinator.tick(turn);
-            });
-            core.end_barriers(mesh);
+            cx.engine
+                .coordinate(cx.now, &mut self.links, |coordinator, turn| coordinator.tick(turn));
         }
+        is_due
+    }
+
+    /// Resumes the work that waited for a link, and distributes responses from other nodes. True if
+    /// there were any.
+    pub(crate) fn coordinate(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) -> bool {
+        let now = cx.now;
         while let Some(peer) = self.links.next_nonfull() {
-            core.engine.coordinate(now, &mut self.links, |coordinator, turn| {
+            cx.engine.coordinate(now, &mut self.links, |coordinator, turn| {
                 coordinator.on_buffer_available(peer, turn);
             });
-            core.release_publishers();
+            release_publishers(cx);
         }
-        if !core.engine.has_replies() {
+        if !cx.engine.has_replies() {
             return false;
         }
-        if let Some(epoch) = core.distribute_replies(mesh) {
+        if let Some(epoch) = self.distribute_replies(cx, mesh) {
             report(CoreEvent::Settled { core: self.core, epoch }, mesh);
         }
         true
     }
 
-    /// Records the memory of links, and logs nodes whose breaker changed.
-    pub(crate) fn look_at_links(&mut self, core: &mut CoreState) {
-        core.edge_stats.link_bytes = self.links.held_bytes();
-        core.edge_stats.link_counters = self.links.counters();
-        core.engine.coordinate(core.now, &mut NoPeers, |coordinator, _| {
+    /// Distributes responses from other nodes to the cores of the requesting clients. Returns an
+    /// epoch if all data assigned to this core in that epoch has just arrived.
+    fn distribute_replies(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) -> Option<u64> {
+        let CoreContext { engine, clients, now, .. } = cx;
+        let own = engine.config().core;
+        let mut monitor = engine.response_hooks.monitor.take();
+
+        let settled = engine.take_replies(|requester, response| {
+            let to = ReplyTo::of(&requester);
+            if requester.core == own {
+                let failure = clients.complete(to, response, monitor.as_deref_mut(), *now);
+                self.failures.extend((failure != Failure::default()).then_some(failure));
+            } else {
+                mesh.reply(requester.core, to, response);
+            }
+        });
+        engine.response_hooks.monitor = monitor;
+        for (requester, ack_count) in engine.take_ack_counts() {
+            mesh.send(
+                requester.core.into(),
+                CoreMessage::Census(CensusMessage::Counted(requester, ack_count)),
+            );
+        }
+        self.failures.drain(..).for_each(|failure| engine.commands.end(failure));
+
+        settled
+    }
+
+    /// Logs the nodes whose circuit breaker has changed.
+    pub(crate) fn log_breaker_changes(&self, engine: &mut Engine, now: Instant) {
+        engine.coordinate(now, &mut NoPeers, |coordinator, _| {
             while let Some(change) = coordinator.next_breaker_change() {
                 self.log_breaker_change(change);
             }
@@ -152,27 +197,28 @@ impl CoreCluster {
     }
 
     /// Reports the state of this core's keys to the cluster manager, once a second.
-    pub(crate) fn report_keys(&mut self, core: &CoreState, mesh: &mut Mesh) {
+    pub(crate) fn report_keys(&mut self, engine: &Engine, view: &NodeView, mesh: &mut Mesh) {
+        let now = view.now();
         // Tombstones that do not fit during loading are old: the recovery metadata accounts for
         // them.
-        if core.now < self.report_at || core.engine.service() != LoadingState::Full {
+        if now < self.report_at || engine.service() != LoadingState::Full {
             return;
         }
-        self.report_at = core.now.after(Duration::from_secs(1));
-        let before = core.engine.shard.tombstone_horizon();
+        self.report_at = now.after(Duration::from_secs(1));
+        let before = engine.shard.tombstone_horizon();
         if std::mem::replace(&mut self.horizon, before) != before {
             report(CoreEvent::TombstonesLost(before), mesh);
         }
-        let coordinator = core.engine.coordinator().expect("it has links");
-        report(CoreEvent::Replicated(self.core, coordinator.replicated(core.now)), mesh);
+        let coordinator = engine.coordinator().expect("the node is in a cluster");
+        report(CoreEvent::Replicated(self.core, coordinator.replicated(now)), mesh);
         if self.node.is_leaving() {
             report(
                 CoreEvent::Released { core: self.core, epoch: coordinator.released_epoch() },
                 mesh,
             );
         }
-        let config = core.settings.cluster.as_ref().expect("it has links");
-        let keys = core.engine.asked_keys.list(core.now);
+        let config = view.settings().cluster.as_ref().expect("the node is in a cluster");
+        let keys = engine.asked_keys.list(now);
         let HotKeyConfig { threshold, window, .. } = config.hot_keys;
         let share = threshold.div_ceil(self.node.config.core_count() as u32);
         let hot = keys.iter().filter(|hot| hot.requests >= share).take(HOT_KEYS_REPORTED);
@@ -184,7 +230,7 @@ impl CoreCluster {
         if config.hot_key_readers().is_some() {
             let requests_min = threshold.saturating_mul(STAYS_HOT);
             let hot = keys.iter().filter(|key| key.requests >= requests_min).take(HOT_POINTS_MAX);
-            for point in hot.filter_map(|hot| core.engine.point(hot.key.get())) {
+            for point in hot.filter_map(|hot| engine.point(hot.key.get())) {
                 report(CoreEvent::Hot(point), mesh);
             }
         }
@@ -214,7 +260,7 @@ impl CoreCluster {
     }
 
     /// Logs that a circuit breaker has opened or closed.
-    pub(crate) fn log_breaker_change(&self, change: BreakerChange) {
+    fn log_breaker_change(&self, change: BreakerChange) {
         let (core, of) = (self.core, change.node);
         let (level, what) = match change.opened {
             true => (Level::Warn, "opened the circuit breaker and pauses requests to unresponsive"),

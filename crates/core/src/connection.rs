@@ -2,25 +2,31 @@
 
 use std::io;
 use std::mem;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::connection_memory::{Charge, ConnectionMemory, Holding, UNCOUNTED_BYTES};
-use super::pending::Pending;
-use super::transport::Transport;
+use memory::{Charge, ConnectionMemory, Holding, UNCOUNTED_BYTES};
+use pending::Pending;
 use ringlane_config::ListenerKind;
 use ringlane_engine::{BoundedOutput, Session};
 use ringlane_io::layer::LayerAcceptor;
 use ringlane_io::{Host, Moved, Token};
 use ringlane_metrics::stats::ConnectionAddress;
 use ringlane_types::time::Instant;
+use transport::Transport;
 
+pub(crate) mod eof_probe;
 mod layered;
+pub(crate) mod memory;
 mod outgoing;
+mod pending;
 mod receiving;
 mod state;
+pub(crate) mod table;
+pub(crate) mod transport;
 
 pub(super) use outgoing::Outgoing;
 pub(super) use state::{Input, Life, List, Lists, Receive};
@@ -135,6 +141,27 @@ impl Connection {
         self.host.local_address(self.socket())
     }
 
+    /// The client's IP address; `None` on a unix socket. Fails if the connection has been reset.
+    pub(super) fn source_ip(&self) -> io::Result<Option<IpAddr>> {
+        Ok(self.peer_address()?.tcp().map(|address| address.ip()))
+    }
+
+    /// The TCP address that the client has connected to.
+    pub(super) fn local_tcp_address(&self) -> Option<SocketAddr> {
+        self.local_address().ok()?.tcp()
+    }
+
+    /// The address of the client, and the one to which it has connected, as Redis writes them.
+    pub(super) fn addresses(&self) -> [String; 2] {
+        let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
+        let local = self.local_address().ok();
+        if let Some(ConnectionAddress::Unix(path)) = &local {
+            return [0; 2].map(|_| format!("{}:0", path.display()));
+        }
+        [self.peer_address().ok(), local]
+            .map(|address| address.and_then(|it| it.tcp()).unwrap_or(unknown).to_string())
+    }
+
     /// The progress of a TCP connection; `None` on a unix socket.
     pub(super) fn bytes_moved(&self) -> Option<Moved> {
         self.host.bytes_moved(self.socket())
@@ -195,7 +222,8 @@ impl Connection {
         self.input != Input::Flowing || self.life >= Life::Draining
     }
 
-    /// Whether a part of a request has arrived that is not a long value of its own. It may be the options of one.
+    /// Whether a part of a request has arrived that is not a long value of its own. It may be the
+    /// options of one.
     pub(super) fn awaits_rest_of_line(&self) -> bool {
         !self.pending.is_empty() && !self.is_stalled() && !self.session.is_amid_value()
     }
@@ -334,9 +362,9 @@ impl Connection {
             || self.input == Input::AwaitingNode
     }
 
-    /// Whether it has been idle for longer than `timeout`. One with a request in progress is not, nor one that
-    /// waits for memory, nor a subscriber, which waits for others; one in the middle of a long value is if none
-    /// of it was transferred for that long.
+    /// Whether it has been idle for longer than `timeout`. One with a request in progress is not,
+    /// nor one that waits for memory, nor a subscriber, which waits for others; one in the middle
+    /// of a long value is if none of it was transferred for that long.
     pub(super) fn is_silent(&mut self, timeout: Duration, now: Instant) -> bool {
         let is_recent = now.since(self.last_active) <= timeout;
         let waits = self.owes_replies()

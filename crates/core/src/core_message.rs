@@ -70,7 +70,7 @@ impl ReplyTo {
 pub enum CoreMessage {
     /// A connection that the sender accepted and hands to the receiver, which has fewer.
     Connection(OwnedFd, ListenerKind, Option<Box<super::quota::QuotaShare>>),
-    /// A connection of the admin port, which has counted it, on behalf of the user with this name, if there are users.
+    /// A connection that the admin port has counted, with its user's name if the node has users.
     Errand(OwnedFd, ListenerKind, Option<Box<[u8]>>),
     /// A query. The receiver returns a [`CoreMessage::Reply`] with the same number.
     Query(u32, CoreQuery),

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use ringlane_io::{SendBuffer, Token};
 
-/// The sends of a core's clients, or of its links, each with the position of the log that has to be synced first.
+/// The sends of a core's clients or links, each with the log position that must be synced first.
 #[derive(Debug, Default)]
 pub(super) struct HeldSends {
     /// The position for the sends of this turn; `None` if they may leave.
@@ -20,7 +20,7 @@ impl HeldSends {
     /// Holds a send of this turn.
     #[cold]
     pub(super) fn push(&mut self, token: Token, output: SendBuffer) {
-        self.sends.push_back((self.until.expect("it may not leave"), token, output));
+        self.sends.push_back((self.until.expect("sends are being held"), token, output));
     }
 
     /// The position that the first one waits for.

@@ -11,33 +11,39 @@
 #![deny(missing_docs, unreachable_pub)]
 
 pub mod audit;
+mod blocking;
+mod clients;
 pub mod clock;
 mod cluster_io;
 mod connection;
-mod connection_memory;
-mod connection_table;
+mod context;
 pub mod core_message;
 mod core_state;
-mod eof_probe;
 pub mod full_disk;
 mod held_sends;
+mod limits;
 mod links;
+mod maintenance_notifications;
 pub mod members;
 pub mod mesh;
+mod monitors;
 mod node;
+mod node_commands;
+mod node_view;
 mod outbound;
-mod pending;
-mod poll_policy;
+mod pubsub;
 pub mod quota;
-mod ready_lists;
-mod sampler;
+mod scheduler;
 mod sending;
 pub mod setup;
 pub mod shared_journal;
 pub mod shared_snapshots;
+mod stats;
 mod topology;
-mod transport;
+mod tracking;
+mod transactions;
 mod turn;
+mod wait_queue;
 mod watchers;
 
 pub use links::NewLink;

@@ -138,7 +138,8 @@ struct Link {
     due: bool,
     /// Sends that have begun; wraps.
     sends: u32,
-    /// The number of the send that is timed, and the end of the first turn that had something for it.
+    /// The number of the send that is timed, and the end of the first turn that had something for
+    /// it.
     timed: Option<(u32, u32)>,
 }
 
@@ -394,7 +395,8 @@ impl LinkTable {
                 let Some(index) = self.index(token) else { return };
                 self.link(index).receiving = false;
                 self.list(index);
-                // Without free buffers it is rearmed at the end of the turn, after a pause at the end of that.
+                // Without free buffers it is rearmed at the end of the turn, after a pause at the
+                // end of that.
                 if !matches!(end, ReceiveEnd::NoBuffers | ReceiveEnd::Cancelled) {
                     self.end(index);
                 }

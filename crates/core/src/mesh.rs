@@ -67,8 +67,8 @@ struct Peer {
     replies_in: Receiver,
 }
 
-/// Builds the meshes of all cores, and the control executor's lanes to them, in core order. `ring_bytes`
-/// is the size of each byte ring.
+/// Builds the meshes of all cores, and the control executor's lanes to them, in core order.
+/// `ring_bytes` is the size of each byte ring.
 pub fn build(core_count: usize, ring_bytes: usize, host: &Host) -> (Vec<Mesh>, Vec<MessageLane>) {
     let interests: Arc<[Interest]> = (0..core_count).map(|_| Interest::default()).collect();
     let mut meshes: Vec<Mesh> = (0..core_count)

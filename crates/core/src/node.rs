@@ -241,7 +241,8 @@ impl SharedNode {
         self.log_fields(level, (kind, source), &[], line);
     }
 
-    /// The same with fields for programs, whose names stay as they are. None may have a key or a value.
+    /// The same with fields for programs, whose names stay as they are. None may have a key or a
+    /// value.
     pub fn log_fields(
         &self,
         level: log::Level,
@@ -265,7 +266,9 @@ impl SharedNode {
     pub fn log_withheld(&self) {
         let now = self.clock.now();
         self.log_limiter().summaries(now, |kind, count| {
-            log::warn!(kind = "suppressed", about = kind.name(), count; "suppressed {count} more log lines about {}", kind.what());
+            log::warn!(kind = "suppressed", about = kind.name(), count;
+                "suppressed {count} more log lines about {}", kind.what()
+            );
         });
     }
 
@@ -408,7 +411,8 @@ impl SharedNode {
         self.flushed_at_millis.store(at.as_millis(), Ordering::Relaxed);
     }
 
-    /// Leaves the cluster as [`SharedNode::leave`] does, but waits for other nodes as long as they need.
+    /// Leaves the cluster as [`SharedNode::leave`] does, but waits for other nodes as long as they
+    /// need.
     pub fn drain(&self) {
         self.draining.store(true, Ordering::SeqCst);
         self.leaving.store(true, Ordering::SeqCst);

@@ -1,6 +1,6 @@
 //! A core's outgoing paths: the mesh to other cores, and the links to other nodes.
 
-use super::connection_memory::{Charge, ConnectionMemory, UNCOUNTED_BYTES};
+use super::connection::memory::{Charge, ConnectionMemory, UNCOUNTED_BYTES};
 use super::core_message::{CoreMessage, ReplyTo};
 use super::links::LinkTable;
 use super::mesh::Mesh;

@@ -40,7 +40,8 @@ pub(super) enum Resource {
 
 const RESOURCES: usize = Resource::Bytes as usize + 1;
 
-/// The usage of all owners. It holds at most twice as many as have a connection or are ahead of their rate.
+/// The usage of all owners. It holds at most twice as many as have a connection or are ahead of
+/// their rate.
 #[derive(Default)]
 pub(super) struct Quotas(Mutex<Owners>);
 
@@ -54,8 +55,8 @@ struct Owners {
 #[derive(Debug, Default)]
 struct Usage {
     amounts: [AtomicU64; RESOURCES],
-    /// When the rate would have allowed all requests so far, in Unix nanoseconds: the theoretical arrival
-    /// time of the generic cell rate algorithm (ITU-T I.371).
+    /// When the rate would have allowed all requests so far, in Unix nanoseconds: the theoretical
+    /// arrival time of the generic cell rate algorithm (ITU-T I.371).
     earned_at: AtomicU64,
 }
 
@@ -88,7 +89,8 @@ impl Quotas {
 }
 
 impl QuotaShare {
-    /// Sets what the connection uses. False if that is more than before, and the owner is above `max` with it.
+    /// Sets what the connection uses. False if that is more than before, and the owner is above
+    /// `max` with it.
     pub(super) fn set(&mut self, resource: Resource, amount: u64, max: Option<u64>) -> bool {
         let before = std::mem::replace(&mut self.own[resource as usize], amount);
         if amount == before {
@@ -104,8 +106,8 @@ impl QuotaShare {
         self.usage.amounts[resource as usize].load(Relaxed)
     }
 
-    /// Counts requests against a `rate` per second. Returns when the connection may make more: behind all
-    /// that were counted before, so the connections of an owner take turns.
+    /// Counts requests against a `rate` per second. Returns when the connection may make more:
+    /// behind all that were counted before, so the connections of an owner take turns.
     pub(super) fn spend(&self, requests: u64, rate: NonZeroU32, now: Instant) -> Instant {
         let cost = requests * 1000 * NANOS_PER_MILLI / u64::from(rate.get());
         self.usage.earned_at.fetch_max(nanos(now), Relaxed);

@@ -5,10 +5,14 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
-use super::connection::{Connection, Life, List};
-use super::connection_memory::Charge;
-use super::core_state::{CoreState, spare};
-use super::held_sends::HeldSends;
+use crate::clients::Clients;
+use crate::connection::memory::Charge;
+use crate::connection::{Connection, DEFERRALS_MAX, Life, List};
+use crate::context::CoreContext;
+use crate::held_sends::HeldSends;
+use crate::limits::rate_limiting::RateLimiters;
+use crate::monitors::{MonitorClients, monitor_disconnect};
+use crate::stats::request_timer::RequestTimer;
 use ringlane_io::{IoQueue, IoRequest, SEND_BYTES_MAX, SendBuffer, SendOutcome, Token};
 use ringlane_types::time::Instant;
 
@@ -33,8 +37,30 @@ const CLOSING_PER_TURN: Duration = Duration::from_micros(200);
 /// microseconds for each.
 const RELEASED_PER_TURN: usize = 64;
 
+/// The parts of a core that take note of a sent reply or a closed connection.
+pub(super) struct SendContext<'c> {
+    pub(super) core: CoreContext<'c>,
+    pub(super) request_timer: &'c mut RequestTimer,
+    pub(super) monitors: &'c mut MonitorClients,
+    pub(super) rate_limiters: &'c mut RateLimiters,
+}
+
+impl SendContext<'_> {
+    /// Closes a finished connection, and removes it from every part.
+    fn remove(&mut self, index: u32) {
+        self.monitors.forget_watched(&mut self.core, index);
+        self.rate_limiters.remove(index);
+        self.request_timer.stopwatch().forget(index);
+        self.core.clients.remove(index, self.core.engine, self.core.node);
+    }
+}
+
 /// Sends the replies of a core's connections.
 pub(super) struct Sending {
+    /// Connections whose replies wait for the rest of their batch, which is still on other cores.
+    deferred: Vec<u32>,
+    /// Connections whose send or close has to wait for the next turn.
+    postponed: Vec<u32>,
     /// Long outputs, and their next byte: they leave in several sends, each after the short ones of
     /// its turn.
     long: VecDeque<(Token, SendBuffer, usize)>,
@@ -43,14 +69,22 @@ pub(super) struct Sending {
     /// When the last short reply was sent.
     short_sent: Instant,
     held: HeldSends,
-    /// Longer outputs are not sent at once. It is 0 while sends are held, so the usual way has no question more.
+    /// Longer outputs are not sent at once. It is 0 while sends are held, which saves a check.
     at_once_bytes_max: usize,
 }
 
 impl Default for Sending {
     fn default() -> Self {
-        let (long, short_sent, held) = Default::default();
-        Self { long, bytes_left: 0, short_sent, held, at_once_bytes_max: SENT_AT_ONCE_BYTES_MAX }
+        let (deferred, postponed, long, short_sent, held) = Default::default();
+        Self {
+            deferred,
+            postponed,
+            long,
+            bytes_left: 0,
+            short_sent,
+            held,
+            at_once_bytes_max: SENT_AT_ONCE_BYTES_MAX,
+        }
     }
 }
 
@@ -60,15 +94,30 @@ impl Sending {
         !self.long.is_empty()
     }
 
+    /// Whether replies wait for the rest of their batch.
+    #[inline]
+    pub(super) fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
+    /// Releases all output that waits for more of its batch.
+    pub(super) fn end_deferrals(&self, clients: &mut Clients) {
+        for &index in &self.deferred {
+            if let Some(connection) = clients.get_mut(index) {
+                connection.deferrals = DEFERRALS_MAX;
+            }
+        }
+    }
+
     /// Handles the end of a send.
     pub(super) fn sent(
         &mut self,
-        core: &mut CoreState,
+        core: &mut CoreContext<'_>,
         token: Token,
         output: SendBuffer,
         outcome: SendOutcome,
     ) {
-        let connection = core.connection(token).expect("a connection outlives its sends");
+        let connection = core.clients.named(token).expect("a connection outlives its sends");
         match outcome {
             SendOutcome::Rest(from) => {
                 connection.out.sent_part();
@@ -81,8 +130,8 @@ impl Sending {
     }
 
     #[inline]
-    fn end_send(&mut self, core: &mut CoreState, token: Token, output: SendBuffer) {
-        let (now, connection) = (core.now, core.connections.at(token.index));
+    fn end_send(&mut self, core: &mut CoreContext<'_>, token: Token, output: SendBuffer) {
+        let (now, connection) = (core.now, core.clients.at(token.index));
         connection.out.sent();
         // A client that waited long for a reply, or took long to read it, has only now become idle.
         // Not recorded as an arrival, since the poll policy counts connections with arrivals per
@@ -92,29 +141,31 @@ impl Sending {
         }
         let waits = connection.waits_for_send();
         let holds = connection.charge != Charge::default();
-        core.counters.bytes_written += output.len() as u64;
-        core.release_output(output);
+        core.clients.counters.bytes_written += output.len() as u64;
+        core.clients.release_output(output, &mut core.engine.shard);
         if waits || holds {
-            core.list(token.index);
-            core.mark_dirty(token.index);
+            core.clients.wake(token.index);
+            core.clients.mark_dirty(token.index);
         }
     }
 
     /// Sends what is due, arms receives, closes what is finished.
-    pub(super) fn send(&mut self, core: &mut CoreState, io: &mut IoQueue) {
+    pub(super) fn send(&mut self, cx: &mut SendContext<'_>, io: &mut IoQueue) {
+        let core = &mut cx.core;
         let beside_short = core.now.distance(self.short_sent) < SHORT_EXPECTED;
         self.bytes_left = if beside_short { TURN_SEND_BYTES_BESIDE_SHORT } else { TURN_SEND_BYTES };
-        while let Some(index) = core.ready_lists.deferred.pop() {
-            core.mark_dirty(index);
+        while let Some(index) = self.deferred.pop() {
+            core.clients.mark_dirty(index);
         }
-        let mut dirty = mem::take(&mut core.ready_lists.dirty);
+        let mut dirty = core.clients.replace_dirty(Vec::new());
         let mut closing_since = None;
         for index in dirty.drain(..) {
-            let Some(connection) = core.connections.get_mut(index) else { continue };
+            let core = &mut cx.core;
+            let Some(connection) = core.clients.get_mut(index) else { continue };
             if connection.life != Life::Open {
                 let uptime = core.node.clock.uptime();
                 if uptime - *closing_since.get_or_insert(uptime) > CLOSING_PER_TURN {
-                    core.ready_lists.postponed.push(index);
+                    self.postponed.push(index);
                     continue;
                 }
             }
@@ -122,16 +173,18 @@ impl Sending {
             let given_up = connection.is_aborted().then(|| connection.out.take());
             if !connection.has_output() {
                 // Allocated for this turn and not needed.
-                core.spare_outputs.extend(spare(&mut connection.out.output.buffer));
-                core.time_replies(index, 0);
+                if connection.out.output.buffer.capacity() > 0 {
+                    let buffer = mem::take(&mut connection.out.output.buffer);
+                    core.clients.keep_buffer(buffer);
+                }
+                cx.request_timer.time_replies(core, index, 0);
             } else if connection.should_defer_send() {
-                core.ready_lists.deferred.push(index);
+                self.deferred.push(index);
             } else if !connection.out.is_sending() {
                 let bytes = connection.bytes_to_send();
                 let is_modest = (SENT_IN_ANY_TURN_BYTES..=SENT_AT_ONCE_BYTES_MAX).contains(&bytes);
                 if is_modest && self.bytes_left == 0 {
-                    assert!(connection.lists.enter(List::Dirty), "it left the list above");
-                    core.ready_lists.postponed.push(index);
+                    self.postpone(connection);
                     continue;
                 }
                 connection.deferrals = 0;
@@ -142,34 +195,45 @@ impl Sending {
                     self.start_through_layer(core, index, io)
                 };
                 if has_left {
-                    core.time_replies(index, bytes);
+                    cx.request_timer.time_replies(core, index, bytes);
                 }
             }
             if let Some(output) = given_up {
-                core.release_output(output);
+                core.clients.release_output(output, &mut core.engine.shard);
             }
-            let Some(connection) = core.connections.get_mut(index) else { continue };
-            let holding = connection.holding();
-            core.memory.reconcile(index, &mut connection.charge, holding);
-            if connection.is_finished() {
-                core.monitor_disconnect(index);
-                let connection = core.connections.at(index);
-                if connection.has_last_word() {
-                    assert!(connection.lists.enter(List::Dirty), "it left the list above");
-                    core.ready_lists.postponed.push(index);
-                } else if connection.receive.uses_buffers() {
-                    connection.abort();
-                } else {
-                    core.remove(index);
-                }
-                continue;
-            }
-            connection.arm(io, &mut core.engine, core.memory.pending_bytes_max());
+            self.arm_or_close(cx, index, io);
         }
         // Those with output left come first in the next turn.
-        mem::swap(&mut dirty, &mut core.ready_lists.postponed);
-        core.ready_lists.dirty = dirty;
-        self.send_long(core, io);
+        mem::swap(&mut dirty, &mut self.postponed);
+        cx.core.clients.replace_dirty(dirty);
+        self.send_long(cx.core.clients, io);
+    }
+
+    /// Charges a connection for what it holds, and starts its next receive or closes it.
+    #[inline(always)]
+    fn arm_or_close(&mut self, cx: &mut SendContext<'_>, index: u32, io: &mut IoQueue) {
+        let core = &mut cx.core;
+        let (connection, memory) = core.clients.with_memory(index);
+        let holding = connection.holding();
+        memory.reconcile(index, &mut connection.charge, holding);
+        if !connection.is_finished() {
+            return connection.arm(io, core.engine, memory.pending_bytes_max());
+        }
+        monitor_disconnect(core, index);
+        let connection = core.clients.at(index);
+        if connection.has_last_word() {
+            self.postpone(connection);
+        } else if connection.receive.uses_buffers() {
+            connection.abort();
+        } else {
+            cx.remove(index);
+        }
+    }
+
+    /// Lists a connection that this turn has taken off the dirty list for the next turn.
+    fn postpone(&mut self, connection: &mut Connection) {
+        assert!(connection.lists.enter(List::Dirty), "the connection has left the dirty list");
+        self.postponed.push(connection.token.index);
     }
 
     /// Starts the held sends whose position in the write-ahead log is at most `synced`. This turn's
@@ -178,9 +242,10 @@ impl Sending {
         &mut self,
         synced: u64,
         until: Option<u64>,
-        core: &mut CoreState,
+        cx: &mut SendContext<'_>,
         io: &mut IoQueue,
     ) {
+        let core = &mut cx.core;
         (self.held.until, self.at_once_bytes_max) = (None, SENT_AT_ONCE_BYTES_MAX);
         self.bytes_left = TURN_SEND_BYTES_BESIDE_SHORT;
         let mut sends_left = RELEASED_PER_TURN;
@@ -188,10 +253,10 @@ impl Sending {
             && sends_left > 0
             && let Some((token, output)) = self.held.next_cleared(synced)
         {
-            let (connection, bytes) = (core.connections.at(token.index), output.len());
+            let (connection, bytes) = (core.clients.at(token.index), output.len());
             connection.lists.leave(List::AwaitingSync);
             self.start(connection, output, core.now, io);
-            core.time_replies(token.index, bytes);
+            cx.request_timer.time_replies(core, token.index, bytes);
             sends_left -= 1;
         }
         if until.is_some() {
@@ -206,9 +271,9 @@ impl Sending {
 
     /// Closes the connections whose sends wait for more than `synced`.
     #[cold]
-    pub(super) fn give_up(&mut self, synced: u64, core: &mut CoreState) {
+    pub(super) fn give_up(&mut self, synced: u64, core: &mut CoreContext<'_>) {
         while let Some((token, output)) = self.held.last_uncleared(synced) {
-            let connection = core.connections.at(token.index);
+            let connection = core.clients.at(token.index);
             connection.lists.leave(List::AwaitingSync);
             connection.abort();
             self.end_send(core, token, output);
@@ -218,20 +283,25 @@ impl Sending {
     /// Passes a connection's replies through its layer and sends the result. An empty result means
     /// that the layer is broken. False if the send is held.
     #[cold]
-    fn start_through_layer(&mut self, core: &mut CoreState, index: u32, io: &mut IoQueue) -> bool {
-        let connection = core.connections.at(index);
-        let wire = core.spare_outputs.pop().unwrap_or_default();
+    fn start_through_layer(
+        &mut self,
+        core: &mut CoreContext<'_>,
+        index: u32,
+        io: &mut IoQueue,
+    ) -> bool {
+        let wire = core.clients.take_buffer();
+        let connection = core.clients.at(index);
         let (output, passed) = connection.take_through_layer(wire);
         if output.is_empty() {
             connection.out.sent();
             connection.abort();
             let given_up = connection.out.take();
-            core.release_output(given_up);
+            core.clients.release_output(given_up, &mut core.engine.shard);
         } else {
             self.start(connection, output, core.now, io);
         }
         if let Some(replies) = passed {
-            core.release_output(replies);
+            core.clients.release_output(replies, &mut core.engine.shard);
         }
         self.held.until.is_none()
     }
@@ -273,14 +343,14 @@ impl Sending {
     }
 
     /// Starts or continues long sends in turn: at least one, however much the short ones were.
-    fn send_long(&mut self, core: &mut CoreState, io: &mut IoQueue) {
+    fn send_long(&mut self, clients: &mut Clients, io: &mut IoQueue) {
         self.bytes_left = self.bytes_left.max(1);
         while self.bytes_left > 0
             && let Some((token, output, from)) = self.long.pop_front()
         {
             let bytes = (output.len() - from).min(SEND_BYTES_MAX);
             self.bytes_left = self.bytes_left.saturating_sub(bytes);
-            let connection = core.connection(token).expect("a connection outlives its sends");
+            let connection = clients.named(token).expect("a connection outlives its sends");
             io.push_back(IoRequest::Send(connection.fd(), token, output, from));
         }
     }

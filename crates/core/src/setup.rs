@@ -113,7 +113,7 @@ pub fn party(node: &SharedNode, advertised: SocketAddr, hash_seed: u64) -> Party
     }
 }
 
-/// Longest message that this node accepts: the largest item with its framing and more, or the longest command.
+/// Longest message that this node accepts: the largest item with framing, or the longest command.
 pub(crate) fn frame_bytes_max(config: &Config, cluster: &ClusterConfig) -> u32 {
     let items = cluster.link_queue_bytes_max + u64::from(config.item_bytes_max);
     let bytes = items.max(config.limits().query_bytes_max() as u64) + AROUND_BYTES;

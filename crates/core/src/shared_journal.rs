@@ -21,7 +21,8 @@ use ringlane_metrics::stats::persistence::JournalStatus;
 
 /// Bytes in the queue beyond which cores take no requests.
 const QUEUE_BYTES_MAX: u64 = 32 << 20;
-/// Beyond these they also interrupt what they have taken: a few bytes of a request can have a long string logged.
+/// Beyond these they also interrupt what they have taken: a few bytes of a request can have a long
+/// string logged.
 const OVERRUN_BYTES: u64 = 2 * QUEUE_BYTES_MAX;
 /// Bytes in the queue for which the writer is woken before its time.
 const GROUP_BYTES: u64 = 512 << 10;
@@ -99,8 +100,8 @@ impl SharedJournal {
         self.is_failing.load(Acquire)
     }
 
-    /// Whether requests have to wait. While the disk fails the queue may grow further, by what is no write of a
-    /// client: an expiry, an eviction or a lease for each item at most.
+    /// Whether requests have to wait. While the disk fails the queue may grow further, by what is
+    /// no write of a client: an expiry, an eviction or a lease for each item at most.
     pub fn is_full(&self) -> bool {
         self.is_full.load(Relaxed) && !self.is_failing()
     }
@@ -115,8 +116,8 @@ impl SharedJournal {
         self.holders.load(Relaxed) > 0
     }
 
-    /// Begins or ends to hold transactions back, for a caller that remembers whether it does. True if it was the last
-    /// one that did.
+    /// Begins or ends to hold transactions back, for a caller that remembers whether it does. True
+    /// if it was the last one that did.
     pub fn hold(&self, is_holding: &mut bool, wants: bool) -> bool {
         match (std::mem::replace(is_holding, wants), wants) {
             (false, true) => _ = self.holders.fetch_add(1, Relaxed),
@@ -146,7 +147,8 @@ impl SharedJournal {
         }
     }
 
-    /// Has `core` be woken after the next sync. Returns the position up to which all is synced already.
+    /// Has `core` be woken after the next sync. Returns the position up to which all is synced
+    /// already.
     pub fn await_sync(&self, core: usize) -> u64 {
         self.awaits_sync[core].store(true, SeqCst);
         self.synced.load(SeqCst)

@@ -10,7 +10,7 @@ use ringlane_protocol::compact::topology::{
 };
 
 const _: () =
-    assert!(topology::NODES_MAX >= ringlane_ring::NODES_MAX, "all nodes fit into the answer");
+    assert!(topology::NODES_MAX >= ringlane_ring::NODES_MAX, "all nodes fit into the reply");
 const _: () = assert!(topology::NODE_ID_BYTES_MAX >= ringlane_ring::NODE_ID_BYTES_MAX);
 
 const _: () = assert!(topology::ZONE_BYTES_MAX >= ringlane_ring::ZONE_BYTES_MAX);

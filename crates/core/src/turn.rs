@@ -3,17 +3,23 @@
 //! A turn reads the clock, handles completions and messages from other cores, expires a bounded
 //! number of items, publishes messages to other cores and requests one send per connection.
 
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster_io::CoreCluster;
+use crate::context::CoreContext;
 use crate::core_message::CoreMessage;
 use crate::core_state::CoreState;
+use crate::limits::stalled::SlowClientTracker;
+use crate::limits::unauthenticated::UnauthenticatedClients;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
+use crate::node_commands::acl::audit_denials;
 use crate::outbound::Outbound;
+use crate::pubsub::{Publications, count_receivers};
 use crate::sending::Sending;
+use crate::tracking::redirects::take_redirected;
+use crate::tracking::{KeyChanges, notify_flush, track_other_nodes};
 use ringlane_engine::Engine;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_io::{IoQueue, IoRequest};
@@ -47,8 +53,6 @@ const LOWERING_PER_TURN: u32 = 4;
 const MESSAGES_PER_TURN: u32 = 8;
 /// After this long, one more is handled.
 const MESSAGES_TIME: Duration = Duration::from_micros(500);
-/// Input of a turn beyond which connections that send much are paced.
-const TURN_INPUT_BYTES: usize = 256 << 10;
 
 /// One core of a node.
 ///
@@ -61,12 +65,15 @@ pub struct Core {
     cluster: Option<Box<CoreCluster>>,
     /// Its end of the write-ahead log, if there is one.
     journal: Option<journaling::CoreJournal>,
+    publications: Publications,
+    key_changes: KeyChanges,
+    unauthenticated: UnauthenticatedClients,
+    slow_clients: SlowClientTracker,
     sending: Sending,
     io: IoQueue,
     number: usize,
-    /// The completions of this turn, and the bytes that they have brought.
+    /// The completions of this turn.
     event_count: u32,
-    input_bytes: usize,
     /// Whether this turn has handled a message of the control executor.
     has_worked: bool,
     heartbeat_armed: bool,
@@ -94,18 +101,19 @@ impl Core {
         let number = engine.config().core as usize;
         let cluster = CoreCluster::new(number as u16, &node).map(Box::new);
         let journal = node.journal.clone().map(journaling::CoreJournal::new);
-        let mut core = CoreState::new(engine, node, listening);
-        core.take_settings();
         Self {
-            core,
+            core: CoreState::new(engine, node, listening),
             mesh,
             cluster,
             journal,
+            publications: Publications::default(),
+            key_changes: KeyChanges::default(),
+            unauthenticated: UnauthenticatedClients::default(),
+            slow_clients: SlowClientTracker::default(),
             sending: Sending::default(),
             io: IoQueue::with_capacity(256),
             number,
             event_count: 0,
-            input_bytes: 0,
             has_worked: false,
             heartbeat_armed: false,
         }
@@ -114,24 +122,29 @@ impl Core {
     /// The engine.
     #[inline]
     pub fn engine(&self) -> &Engine {
-        &self.core.engine
+        self.core.engine()
     }
 
     /// The engine, for snapshots and for the memory of [`IoRequest::ReceiveInto`].
     #[inline]
     pub fn engine_mut(&mut self) -> &mut Engine {
-        &mut self.core.engine
+        self.core.engine_mut()
     }
 
     /// Ends the core.
     pub fn into_engine(self) -> Engine {
-        self.core.engine
+        self.core.into_engine()
     }
 
     /// The time of the current turn.
     #[inline]
     pub fn now(&self) -> Instant {
-        self.core.now
+        self.core.view().now()
+    }
+
+    #[inline]
+    fn node(&self) -> &SharedNode {
+        self.core.view().node()
     }
 
     /// The next operation for the back end.
@@ -143,22 +156,20 @@ impl Core {
     /// Begins a turn at the node's current time, and follows changes of the node's state.
     pub fn begin_turn(&mut self) {
         let core = &mut self.core;
-        core.begin_turn(core.node.clock.now_with_micros());
-        Rc::get_mut(&mut core.scratch).expect("borrowed within a turn only").reset();
-        self.journal.iter_mut().for_each(|journal| journal.instruct(core));
+        core.begin_turn();
+        if let Some(end) = self.journal.as_mut().and_then(|it| it.instruct(&mut core.context())) {
+            core.pause_until(end);
+        }
         core.resume_layers(&mut outbound(&mut self.mesh, &mut self.cluster));
         core.end_part(StallCause::Tls);
-        core.track_changes(&self.mesh);
-        core.poll_settings();
-        core.poll_users(&mut self.mesh);
-        core.poll_watchers();
-        (self.event_count, self.input_bytes, self.has_worked) = (0, 0, false);
+        core.poll_node(&mut self.mesh);
+        (self.event_count, self.has_worked) = (0, false);
         while let Some(message) = self.mesh.next_control_message() {
             self.has_worked = true;
             self.message(self.mesh.control(), message);
         }
         if let Some(cluster) = &mut self.cluster {
-            self.has_worked |= cluster.handle_updates(&mut self.core);
+            self.has_worked |= cluster.handle_updates(&mut self.core.context());
         }
     }
 
@@ -168,28 +179,31 @@ impl Core {
         worked |= self.serve_cores();
         worked |= self.take_messages();
         self.core.end_part(StallCause::Requests);
-        let links = self.cluster.as_mut().map(|cluster| &mut cluster.links);
-        let mut more = self.core.advance_transactions(&mut self.mesh, links);
+        let is_log_overrun = self.is_log_overrun();
+        let mut more = !is_log_overrun
+            && self.core.advance_transactions(outbound(&mut self.mesh, &mut self.cluster));
         self.core.end_part(StallCause::Transactions);
-        self.resume_stalled();
+        self.core.resume_all(&mut outbound(&mut self.mesh, &mut self.cluster));
         self.core.end_part(StallCause::Requests);
         if let Some(cluster) = &mut self.cluster {
-            worked |= cluster.coordinate(&mut self.core, &mut self.mesh);
-            more |= self.core.engine.has_transactions_to_replicate();
+            if !is_log_overrun && cluster.tick(&mut self.core.context(), &mut self.mesh) {
+                self.core.end_barriers(&mut self.mesh);
+            }
+            worked |= cluster.coordinate(&mut self.core.context(), &mut self.mesh);
+            more |= self.core.engine().has_transactions_to_replicate();
             more |= self.core.announce();
-            self.core.track_other_nodes(&mut self.mesh, &mut cluster.links);
+            let cx = self.core.context();
+            track_other_nodes(cx.engine, cx.now, &mut self.mesh, &mut cluster.links);
             self.core.end_part(StallCause::Cluster);
         }
         more |= self.maintain();
         self.core.end_part(StallCause::Maintenance);
-        self.core.notify_changes(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
-        more |= self
-            .core
-            .notify_blocked_clients(&mut self.mesh, self.cluster.as_mut().map(|it| &mut it.links));
-        more |= self.core.deliver_messages(&mut self.mesh);
+        more |= self.core.notify_changes(outbound(&mut self.mesh, &mut self.cluster));
+        let cx = &mut self.core.context();
+        more |= self.publications.deliver_messages(cx, &mut self.key_changes, &mut self.mesh);
         self.core.end_part(StallCause::Notifications);
         more |= self.send_all();
-        let timer = &mut self.core.turns.timer;
+        let timer = self.core.turn_timer();
         (timer.has_worked, timer.has_left_work) = (worked || more, more);
         match (more, worked) {
             (true, _) => TurnOutcome::Busy,
@@ -202,37 +216,40 @@ impl Core {
     #[inline]
     pub fn stop_if_due(&mut self, outcome: TurnOutcome) -> bool {
         // Clients that never pause must not prevent the node from stopping.
-        self.core.node.is_stopping()
-            && (outcome == TurnOutcome::Idle || self.core.node.stopping_for() > PAUSE_MAX)
+        self.node().is_stopping()
+            && (outcome == TurnOutcome::Idle || self.node().stopping_for() > PAUSE_MAX)
             && self.wind_down()
-            && !self.core.node.owes_goodbye()
+            && !self.node().owes_goodbye()
     }
 
     /// Does a slice of the shard's background work. True if there is more.
     #[inline]
     fn maintain(&mut self) -> bool {
-        let shard = &mut self.core.engine.shard;
+        let CoreContext { engine, now, .. } = self.core.context();
+        let shard = &mut engine.shard;
         let most =
             if shard.is_lowering() { LOWERING_PER_TURN + self.event_count } else { u32::MAX };
-        let has_more = shard.maintain(self.core.now, MAINTENANCE_PER_TURN.min(most));
-        self.core.engine.sweep_fields(self.core.now) || has_more
+        let has_more = shard.maintain(now, MAINTENANCE_PER_TURN.min(most));
+        engine.sweep_fields(now) || has_more
     }
 
     /// Takes the responses of other cores and executes their requests. False if there were none.
     #[inline]
     fn serve_cores(&mut self) -> bool {
-        let core = &mut self.core;
-        let now = core.now;
-        let replied = self.mesh.replies(|to, response| core.complete(to, response)) > 0;
+        let scheduler = self.core.scheduler();
+        let must_wait =
+            scheduler.is_held_back() || self.is_log_overrun() && scheduler.is_paused(self.now());
+        let cx = &mut self.core.context();
+        let replied = self.mesh.replies(|to, response| cx.complete(to, response)) > 0;
         let served = match &mut self.cluster {
-            _ if core.is_held_back() || core.is_log_overrun && core.is_paused() => 0,
-            None => self.mesh.serve(&mut core.engine, now, &mut NoPeers),
-            Some(cluster) => self.mesh.serve(&mut core.engine, now, &mut cluster.links),
+            _ if must_wait => 0,
+            None => self.mesh.serve(cx.engine, cx.now, &mut NoPeers),
+            Some(cluster) => self.mesh.serve(cx.engine, cx.now, &mut cluster.links),
         };
         replied || served > 0
     }
 
-    /// Ends a turn: hands over what it has for other cores, clients and other nodes. True if work is left.
+    /// Sends the turn's output to other cores, clients and other nodes. True if work is left.
     #[inline]
     fn send_all(&mut self) -> bool {
         self.end_journal_turn();
@@ -241,42 +258,36 @@ impl Core {
         while let Some(ring) = self.mesh.next_sleeper() {
             self.io.push_back(IoRequest::Wake(ring));
         }
-        self.enforce_limits();
-        self.core.notify_watchers();
-        self.sending.send(&mut self.core, &mut self.io);
-        more |= self.core.notify_watchers_late();
+        if self.node().config.auth_file.is_some() {
+            let max = self.core.view().settings().strangers_max();
+            let cx = &mut self.core.context();
+            self.unauthenticated.check_active(cx.clients, cx.now, max);
+            audit_denials(cx);
+        }
+        more |= self.core.send(&mut self.sending, &mut self.io);
         if let Some(cluster) = &mut self.cluster {
-            cluster.links.set_forward_capacity(self.core.engine.forward_capacity());
+            cluster.links.set_forward_capacity(self.core.engine().forward_capacity());
             more |= cluster.flush(&mut self.io, &mut self.mesh);
         }
         more |= self.await_journal();
-        more |= self.core.has_ready() || self.sending.has_long() || self.core.is_held_back();
+        more |= self.core.has_ready()
+            || self.sending.has_long()
+            || self.core.scheduler().is_held_back();
         if !self.heartbeat_armed {
             let millis = self.heartbeat_millis();
             self.io.push_back(IoRequest::Timer(millis));
-            self.core.expect_heartbeat(millis);
+            let due = self.node().clock.micros().wrapping_add(1000 * millis);
+            self.core.turn_timer().expect_timer(due);
             self.heartbeat_armed = true;
         }
         more
     }
 
-    /// Enforces the limits of the clients that were active in this turn, before their replies are
-    /// sent.
-    fn enforce_limits(&mut self) {
-        if self.core.node.config.auth_file.is_some() {
-            self.core.check_unauthenticated_clients();
-            self.core.audit_denials();
-        }
-        if self.core.has_rate_limiters() {
-            self.core.reconcile_rate_limiters();
-        }
-    }
-
     /// How long an idle core may sleep: until the coordinator has work, at most until items are
     /// due. In a cluster not for long, since new deadlines may appear meanwhile.
     fn heartbeat_millis(&self) -> u32 {
-        match self.core.engine.next_deadline() {
-            Some(at) => (at.since(self.core.now).as_millis() as u32).clamp(2, COORDINATION_MILLIS),
+        match self.core.engine().next_deadline() {
+            Some(at) => (at.since(self.now()).as_millis() as u32).clamp(2, COORDINATION_MILLIS),
             None => HEARTBEAT_MILLIS,
         }
     }
@@ -289,7 +300,7 @@ impl Core {
             && let Some((from, message)) = self.mesh.next_message()
         {
             // Some compare long keys with long patterns.
-            let uptime = self.core.node.clock.uptime();
+            let uptime = self.node().clock.uptime();
             if uptime - *since.get_or_insert(uptime) > MESSAGES_TIME {
                 left = 1;
             }
@@ -328,29 +339,45 @@ impl Core {
                 let cluster = self.cluster.as_mut().expect("only clusters have commands");
                 cluster.accept(command);
             }
-            message => self.core.take_publications(from, message, &mut self.mesh),
+            message => self.take_notification(from, message),
         }
     }
 
-    /// Resumes connections that were held back or lacked buffers.
-    fn resume_stalled(&mut self) {
-        let core = &mut self.core;
-        core.resume_stalled(&mut outbound(&mut self.mesh, &mut self.cluster));
-        core.resume_replies(&mut self.mesh);
-        core.ready_lists.resume_receives(&mut core.connections, TURN_INPUT_BYTES);
+    /// Handles a pub/sub or tracking message of core `from`.
+    fn take_notification(&mut self, from: u32, message: CoreMessage) {
+        let cx = &mut self.core.context();
+        match message {
+            CoreMessage::Publications(publications) => {
+                for (to, publication) in publications {
+                    let requester = to.map(|to| (from, to));
+                    self.publications.receive(cx.engine, requester, publication);
+                }
+            }
+            CoreMessage::Receivers(counts) => {
+                counts.into_iter().for_each(|(to, count)| count_receivers(cx, to, count));
+            }
+            CoreMessage::Changes(keys) => self.key_changes.take_changed_keys(cx.engine, keys),
+            CoreMessage::Redirected { from, to, push } => {
+                take_redirected(cx.engine, cx.clients, from, to, &push, &mut self.mesh)
+            }
+            CoreMessage::Flushed(databases) => notify_flush(cx, databases),
+            _ => unreachable!("the other messages are handled by the caller"),
+        }
     }
 
     /// Shuts down: stops accepting, replies to received requests, and closes connections. True once
     /// everything is done.
     fn wind_down(&mut self) -> bool {
-        self.core.close_all(self.core.node.stopping_for() > Duration::from_secs(3));
-        self.sending.send(&mut self.core, &mut self.io);
+        let hurry = self.node().stopping_for() > Duration::from_secs(3);
+        self.core.context().clients.close_all(hurry);
+        self.sending.send(&mut self.core.send_context(), &mut self.io);
         self.await_journal();
-        let is_late = self.core.node.stopping_for() > Duration::from_secs(4);
+        let is_late = self.node().stopping_for() > Duration::from_secs(4);
         // A collection that a long command has changed in part could not be saved.
-        (self.core.connections.count() == 0 && !self.core.engine.has_locks() || is_late)
-            && self.core.engine.unfinished_keys().next().is_none()
-            && !self.core.engine.shard.is_mid_transaction()
+        (self.core.context().clients.table().count() == 0 && !self.core.engine().has_locks()
+            || is_late)
+            && self.core.engine().unfinished_keys().next().is_none()
+            && !self.core.engine().shard.is_mid_transaction()
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use ringlane_engine::WATCHERS_MAX;
 use ringlane_protocol::watch::WatchFilter;
 
-/// Bytes of lines that may wait for one watcher. With more, cores skip its lines from their next turn on.
+/// Bytes that may be queued for one watcher. Beyond that, cores skip its lines from the next turn.
 const WAITING_BYTES_MAX: usize = 1 << 20;
 
 /// The watchers of a node.

@@ -2,8 +2,8 @@
 
 use std::mem;
 
+use super::transport::Transport;
 use super::{Connection, Life};
-use crate::transport::Transport;
 use ringlane_io::SendBuffer;
 
 impl Connection {
@@ -15,7 +15,7 @@ impl Connection {
         mut wire: Vec<u8>,
     ) -> (SendBuffer, Option<SendBuffer>) {
         let Transport::Layered(layered) = &mut self.transport else {
-            unreachable!("asked for connections with a layer")
+            unreachable!("the connection has a layer")
         };
         let passed = layered.pass(|| self.out.take(), &mut wire);
         // Replies written in the meantime pass through the layer later.

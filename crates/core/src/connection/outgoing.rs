@@ -3,7 +3,7 @@
 use std::mem;
 use std::rc::Rc;
 
-use crate::connection_memory::ConnectionMemory;
+use super::memory::ConnectionMemory;
 use ringlane_engine::BoundedOutput;
 use ringlane_io::{Pinned, SendBuffer};
 use ringlane_protocol::Output;

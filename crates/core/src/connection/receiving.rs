@@ -41,8 +41,8 @@ impl Connection {
         if self.may_fill(FILLED_BYTES) { *FILLED_BYTES.end() } else { RECEIVE_BUFFER_BYTES }
     }
 
-    /// Starts the first receive, of one buffer: what the client sends may be long, and others may be about
-    /// to send the same.
+    /// Starts the first receive, of one buffer: what the client sends may be long, and others may
+    /// be about to send the same.
     pub(crate) fn arm_first(&mut self, io: &mut IoQueue) {
         self.paced = 1;
         self.receive.arm_once();

@@ -241,7 +241,7 @@ mod tests {
         let mut input = Input::default();
         input.await_node();
         input.release();
-        assert_eq!(input, Input::AwaitingNode, "only its answer ends it");
+        assert_eq!(input, Input::AwaitingNode, "only the reply ends the wait");
         assert!(input.end_command());
         assert_eq!(input, Input::HeldBack);
         assert!(!input.end_command());

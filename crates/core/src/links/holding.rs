@@ -7,7 +7,8 @@ use super::{LINKS_FROM, LinkTable};
 use ringlane_io::{IoQueue, IoRequest, Token};
 
 impl LinkTable {
-    /// Sends the frames that have waited for no more than `synced`. Those of this turn wait `until` a position, if any.
+    /// Sends the frames that have waited for no more than `synced`. Those of this turn wait `until`
+    /// a position, if any.
     pub(crate) fn release(&mut self, synced: u64, until: Option<u64>, io: &mut IoQueue) {
         while let Some((token, output)) = self.held.next_cleared(synced) {
             let index = self.index(token).expect("a link outlives its sends");

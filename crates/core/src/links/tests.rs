@@ -194,7 +194,7 @@ fn there_is_no_room_for_a_peer_that_does_not_read_until_it_reads_again() {
     assert_eq!(sides[0].links.counters().waited, 2);
     assert!(sides[0].links.held_bytes() < 2 * (4096 + 200_000), "what waits is bounded");
     assert!(sides[0].links.next_nonfull().is_none());
-    assert!(sides[0].say(peers[0], b"an answer is always taken"));
+    assert!(sides[0].say(peers[0], b"a reply is always taken"));
     until(&mut sides, |sides| sides[1].messages().len() == short + long + 1);
     assert_eq!(sides[0].links.next_nonfull(), Some(peers[0]), "told once");
     assert!(sides[0].links.next_nonfull().is_none());

@@ -28,7 +28,8 @@ impl SharedNode {
         self.settings_news.load(Ordering::Acquire)
     }
 
-    /// Changes all of these settings, or none, and logs what has changed. `by` is the way they came.
+    /// Changes all of these settings, or none, and logs what has changed. `by` is the way they
+    /// came.
     ///
     /// # Errors
     /// Why not, in one sentence.
@@ -47,7 +48,8 @@ impl SharedNode {
         Ok(self.publish(settings, new, by))
     }
 
-    /// Shows the quorums of a new roster among the settings. The coordinators take them from the roster itself.
+    /// Shows the quorums of a new roster among the settings. The coordinators take them from the
+    /// roster itself.
     pub fn record_quorums(&self, agreed: AgreedQuorums) {
         let settings = self.settings.lock().expect("a panic ends the process");
         let mut new = Config::clone(&settings);
@@ -102,8 +104,8 @@ impl SharedNode {
             let allowed = self.host.raise_file_limit(needed);
             if allowed < needed {
                 return Err(format!(
-                    "{needed} open files are needed for {} connections but the limit is {allowed}: allow at \
-                     most {}, or raise it with `prlimit`",
+                    "{needed} open files are needed for {} connections but the limit is \
+                     {allowed}: allow at most {}, or raise it with `prlimit`",
                     new.connections_max,
                     allowed.saturating_sub(self.other_files)
                 ));

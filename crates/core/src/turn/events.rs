@@ -3,18 +3,15 @@
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 
-use super::{Core, TURN_INPUT_BYTES, outbound};
-use crate::connection::{Connection, Life, Receive};
+use super::{Core, outbound};
+use crate::context::CoreContext;
 use crate::core_message::CoreMessage;
-use crate::core_state::CoreState;
 use crate::links::LinkTable;
+use crate::monitors::monitor_connection;
 use crate::quota::QuotaShare;
 use ringlane_config::{ListenerKind, ListenerReach, TransportKind};
-use ringlane_io::{IoEvent, ReceiveEnd, Token};
+use ringlane_io::IoEvent;
 use ringlane_protocol::Protocols;
-
-/// A connection that sends more than this at once may be paced.
-const PACED_BYTES_MIN: usize = 8 << 10;
 
 /// Sent to a connection beyond the limit before it is closed.
 const TOO_MANY: &[u8] = b"ERROR Too many open connections\r\n";
@@ -32,20 +29,23 @@ impl Core {
         if let Some(cluster) = &mut self.cluster
             && LinkTable::own(&event)
         {
-            let (engine, now) = (&mut self.core.engine, self.core.now);
+            let CoreContext { engine, now, .. } = self.core.context();
             cluster.links.handle(event, &mut self.io, |links, from, body| {
                 engine.frame(from, body, now, links);
             });
             return true;
         }
+        let outbound = &mut outbound(&mut self.mesh, &mut self.cluster);
         match event {
             IoEvent::Received { token, bytes, is_last } => {
-                return self.received(token, bytes, is_last);
+                return self.core.received(token, bytes, is_last, outbound);
             }
-            IoEvent::ReceiveEnded { token, end } => return self.receive_ended(token, end),
-            IoEvent::ReceivedInto { token, outcome } => return self.filled(token, outcome),
+            IoEvent::ReceiveEnded { token, end } => return self.core.receive_ended(token, end),
+            IoEvent::ReceivedInto { token, outcome } => {
+                return self.core.filled(token, outcome, outbound);
+            }
             IoEvent::Sent { token, output, outcome } => {
-                self.sending.sent(&mut self.core, token, output, outcome);
+                self.sending.sent(&mut self.core.context(), token, output, outcome);
             }
             IoEvent::Accepted { socket, reach, kind } => self.accepted(socket, reach, kind),
             IoEvent::Timer => self.heartbeat(),
@@ -53,96 +53,14 @@ impl Core {
         true
     }
 
-    fn received(&mut self, token: Token, bytes: &[u8], is_last: bool) -> bool {
-        let core = &mut self.core;
-        let Some(connection) = core.connection(token).filter(|it| it.receive.uses_buffers()) else {
-            return false;
-        };
-        if is_last {
-            connection.receive.end();
-        }
-        core.time_arrival(token.index, bytes.len());
-        let connection = core.connections.at(token.index);
-        core.poll_policy.record_arrival(connection, core.now);
-        core.eof_probes.record(connection);
-        core.counters.bytes_read += bytes.len() as u64;
-        self.input_bytes += bytes.len();
-        let is_much = self.input_bytes > TURN_INPUT_BYTES
-            || connection.is_paced()
-            || core.memory.pressure_level() > 0;
-        if is_much && bytes.len() > PACED_BYTES_MIN {
-            connection.pace();
-        }
-        let is_plain = connection.transport.is_plain();
-        let outbound = &mut outbound(&mut self.mesh, &mut self.cluster);
-        if is_plain {
-            core.input(token.index, bytes, outbound);
-        } else {
-            core.input_through_layer(token.index, bytes, outbound);
-        }
-        if is_last {
-            core.ready_lists.receive_again(core.connections.at(token.index));
-        }
-        true
-    }
-
-    fn receive_ended(&mut self, token: Token, end: ReceiveEnd) -> bool {
-        let Some(connection) = self.core.connection(token) else { return true };
-        if !connection.receive.end() {
-            return false;
-        }
-        match end {
-            ReceiveEnd::EndOfStream => connection.life.advance(Life::HalfClosed),
-            ReceiveEnd::NoBuffers => {
-                self.core.counters.read_buf_oom += 1;
-                self.core.ready_lists.starved.push(token.index);
-            }
-            ReceiveEnd::Cancelled => {}
-            ReceiveEnd::Failed => connection.life.advance(Life::Aborted),
-        }
-        self.core.mark_dirty(token.index);
-        true
-    }
-
-    fn filled(&mut self, token: Token, outcome: Result<usize, ReceiveEnd>) -> bool {
-        let core = &mut self.core;
-        let Some(connection) = core.connection(token).filter(|it| it.receive == Receive::IntoItem)
-        else {
-            return false;
-        };
-        connection.receive.end_into_item();
-        connection.session.received(outcome.unwrap_or(0));
-        match outcome {
-            Ok(bytes) => {
-                core.time_arrival(token.index, bytes);
-                let connection = core.connections.at(token.index);
-                core.poll_policy.record_arrival(connection, core.now);
-                core.counters.bytes_read += bytes as u64;
-                self.input_bytes += bytes;
-                if self.input_bytes > TURN_INPUT_BYTES {
-                    connection.pace();
-                }
-                core.ready_lists.receive_again(core.connections.at(token.index));
-                core.input(token.index, &[], &mut outbound(&mut self.mesh, &mut self.cluster));
-            }
-            Err(ReceiveEnd::EndOfStream) => connection.life.advance(Life::HalfClosed),
-            Err(ReceiveEnd::Cancelled) => {}
-            Err(ReceiveEnd::NoBuffers | ReceiveEnd::Failed) => {
-                connection.life.advance(Life::Aborted)
-            }
-        }
-        core.mark_dirty(token.index);
-        true
-    }
-
     fn accepted(&mut self, socket: OwnedFd, reach: ListenerReach, kind: ListenerKind) {
-        let node = self.core.node.clone();
         let admitted = self.core.admit_address(&socket, kind).ok();
+        let CoreContext { clients, node, .. } = self.core.context();
         let Some(share) = admitted.filter(|_| node.admit(kind)) else {
-            self.core.counters.rejected_connections += 1;
+            clients.counters.rejected_connections += 1;
             return node.host.close(socket, refusal(kind));
         };
-        self.core.counters.total_connections += 1;
+        clients.counters.total_connections += 1;
         let core = match reach {
             ListenerReach::Core => self.number,
             ListenerReach::Node => node.least_loaded_core(self.number),
@@ -162,19 +80,19 @@ impl Core {
         kind: ListenerKind,
         share: Option<Box<QuotaShare>>,
     ) -> u32 {
-        let CoreState { connections, memory, now, node, .. } = &mut self.core;
-        let (host, layers) = (node.host.clone(), node.layers.as_deref());
-        let connection = connections
-            .open(|token| Connection::new(socket, kind, host, layers, token, memory.clone(), *now));
+        let unauthenticated_max = self.core.view().settings().strangers_max();
+        let CoreContext { engine, clients, node, now } = self.core.context();
+        let connection = clients.open(socket, kind, node, now);
         connection.arm_first(&mut self.io);
         let token = connection.token;
         if connection.is_unauthenticated() {
-            self.core.record_unauthenticated(token);
+            self.unauthenticated.record(clients, now, token, unauthenticated_max);
         }
+        monitor_connection(engine, clients, token.index, None);
         if let Some(share) = share {
             self.core.meter_address(token.index, *share);
         }
-        self.core.monitor_connection(token.index, None);
+
         token.index
     }
 }

@@ -3,68 +3,66 @@
 use std::sync::atomic::Ordering;
 
 use super::Core;
+use crate::context::CoreContext;
+use ringlane_engine::LoadingState;
 use ringlane_io::IoRequest;
 use ringlane_metrics::latency::StallCause;
-
-/// Output buffers kept for reuse after a quiet period.
-const OUTPUT_BUFFERS_KEPT_LONG: usize = 16;
 
 impl Core {
     /// Records the back end's count of completions that matched no operation.
     pub fn set_stale_completions(&mut self, count: u64) {
-        self.core.edge_stats.stale_completions = count;
+        self.core.statistics().set_stale_completions(count);
     }
 
     pub(super) fn heartbeat(&mut self) {
         self.heartbeat_armed = false;
-        self.core.turns.timer.find_timer();
+        self.core.turn_timer().find_timer();
         self.core.begin_rare_part();
-        self.core.close_idle();
-        self.core.find_ended_waits();
-        self.core.close_unauthenticated();
-        self.core.count_admin_refusals();
-        self.core.record_outcomes();
-        self.core.reply_to_reloads();
-        self.core.reply_to_saves();
+        self.core.expire_clients();
+        let (scheduler, now) = (self.core.scheduler(), self.now());
+        let (is_paused, has_waiters) = (scheduler.is_paused(now), scheduler.has_waiters());
+        let awake_for = scheduler.awake_for(now);
+        self.unauthenticated.close_expired(self.core.context().clients, now, awake_for);
+        self.core.collect_outcomes();
         self.publish_persistence();
-        self.core.close_stalled();
-        let core = &mut self.core;
-        let missed = core.eof_probes.eof_probe(&mut core.connections, &core.node.host, core.now);
-        self.io.extend(missed.cancelled.into_iter().map(IoRequest::CancelReceive));
-        for token in missed.gone {
-            core.connections.at(token.index).abort();
-            core.mark_dirty(token.index);
+        let cx = &mut self.core.context();
+        if is_paused {
+            self.slow_clients.reset();
+        } else {
+            self.slow_clients.close_stalled(cx, has_waiters);
         }
-        if self.core.memory.should_trim(self.core.now) || self.core.engine.pubsub.should_trim() {
-            self.core.spare_outputs.truncate(OUTPUT_BUFFERS_KEPT_LONG);
+        cx.clients.probe_for_eof(&cx.node.host, now, &mut self.io);
+        if cx.clients.memory().should_trim(now) || cx.engine.pubsub.should_trim() {
+            cx.clients.trim();
             self.io.push_back(IoRequest::TrimHeap);
         }
         if self.number == 0 {
-            self.core.node.log_withheld();
-            self.core.track_system_clock();
+            cx.node.log_withheld();
+            // A standalone node follows its system clock once it has loaded its data.
+            if cx.node.config.cluster.is_none() && cx.engine.service() == LoadingState::Full {
+                cx.node.clock.track_system_clock();
+            }
         }
         if let Some(cluster) = &mut self.cluster {
-            cluster.links.take_queue_times(&mut self.core.turns.timer.report.link_queue);
-            cluster.look_at_links(&mut self.core);
-            cluster.report_keys(&self.core, &mut self.mesh);
-            self.core.review_replica_waits(&mut self.mesh);
-            self.core.look_for_news();
-            self.core.release_publishers();
+            cluster.links.take_queue_times(&mut self.core.turn_timer().report.link_queue);
+            self.core.statistics().record_links(&cluster.links);
+            cluster.log_breaker_changes(self.core.engine_mut(), now);
+            cluster.report_keys(self.core.engine(), self.core.view(), &mut self.mesh);
+            self.core.review_cluster_clients(&mut self.mesh);
         }
-        self.mesh.take_queue_times(&mut self.core.turns.timer.report.mesh_queue);
+        self.mesh.take_queue_times(&mut self.core.turn_timer().report.mesh_queue);
         self.core.end_part(StallCause::Maintenance);
     }
 
-    /// Publishes the change count, which may make a snapshot due, and records in warm-restart memory
-    /// up to when the items are current.
+    /// Publishes the change count, which may make a snapshot due, and records in warm-restart
+    /// memory up to when the items are current.
     fn publish_persistence(&mut self) {
-        let engine = &mut self.core.engine;
-        self.core.node.cores[self.number]
-            .changes
-            .store(engine.shard.change_count(), Ordering::Relaxed);
+        let CoreContext { engine, node, .. } = self.core.context();
+        node.cores[self.number].changes.store(engine.shard.change_count(), Ordering::Relaxed);
         engine.keep_recovery_metadata();
         if engine.shard.take_verified() {
-            log::info!(kind = "memory"; "core {} has verified its warm-restart memory", self.number);
+            let core = self.number;
+            log::info!(kind = "memory"; "core {core} has verified its warm-restart memory");
         }
     }
 }

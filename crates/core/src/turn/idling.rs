@@ -28,12 +28,12 @@ impl Core {
     /// How the back end should wait after a turn that has left no work.
     #[inline]
     pub fn idle_plan(&self) -> IdlePlan {
-        let limit = self.core.settings.busy_poll;
-        if !self.core.ready_lists.deferred.is_empty() {
+        let limit = self.core.view().settings().busy_poll;
+        if self.sending.has_deferred() {
             IdlePlan::Defer(DEFERRAL)
         } else if let Some(time) = self.core.throttled_for() {
             IdlePlan::Pause(time)
-        } else if !limit.is_zero() && self.core.poll_policy.may_poll() {
+        } else if !limit.is_zero() && self.core.poll_policy().may_poll() {
             IdlePlan::Poll(limit)
         } else {
             IdlePlan::Sleep
@@ -54,42 +54,44 @@ impl Core {
 
     /// Has the next turn send the replies that wait for the rest of their batch.
     pub fn end_deferrals(&mut self) {
-        self.core.ready_lists.end_deferrals(&mut self.core.connections);
+        self.sending.end_deferrals(self.core.context().clients);
     }
 
     /// Stops timing the turn, because the back end begins to wait. Returns the uptime.
     #[inline]
     pub fn begin_wait(&mut self) -> Duration {
-        let uptime = self.core.node.clock.uptime();
-        self.core.end_turn(uptime.as_micros() as u32);
+        let uptime = self.node().clock.uptime();
+        self.core.stop_timing(uptime.as_micros() as u32);
         uptime
     }
 
     /// Records how long the back end has polled, and whether something arrived.
     #[inline]
     pub fn record_polled(&mut self, time: Duration, has_arrived: bool) {
-        self.core.poll_policy.record_polled(time, has_arrived);
+        self.core.poll_policy_mut().0.record_polled(time, has_arrived);
     }
 
     /// Records how long the back end has slept instead of polling.
     #[inline]
     pub fn record_slept(&mut self, time: Duration) {
-        self.core.poll_policy.record_slept(time, self.core.settings.busy_poll);
+        let (policy, view) = self.core.poll_policy_mut();
+        policy.record_slept(time, view.settings().busy_poll);
     }
 
     /// How many connections were active in the last whole millisecond.
     #[inline]
     pub fn active_connections(&self) -> u32 {
-        self.core.poll_policy.active_connections(self.core.now)
+        self.core.poll_policy().active_connections(self.now())
     }
 
     /// The CPU time that the calling thread has used, without polling.
     pub fn busy_time(&self) -> Duration {
-        self.core.poll_policy.busy(&self.core.node.host)
+        self.core.poll_policy().busy(&self.node().host)
     }
 
     /// Records the CPU time of a turn that began at the [`Core::busy_time`] `begun`.
     pub fn record_turn_time(&mut self, begun: Duration) {
-        self.core.poll_policy.record_turn(begun, &self.core.node.host);
+        let (policy, view) = self.core.poll_policy_mut();
+        policy.record_turn(begun, &view.node().host);
     }
 }

@@ -19,7 +19,8 @@ use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 
 use super::Core;
-use crate::core_state::CoreState;
+use crate::clients::Clients;
+use crate::context::CoreContext;
 use crate::shared_journal::SharedJournal;
 use ringlane_config::Fsync;
 use ringlane_journal::JournalLane;
@@ -40,6 +41,8 @@ pub(super) struct CoreJournal {
     occupied: Databases,
     /// Sends are held for a flush on a full disk, although `--fsync` is not `always`.
     awaits_flush: bool,
+    /// So much waits for the log that transactions and requests of other cores wait too.
+    is_overrun: bool,
 }
 
 impl CoreJournal {
@@ -51,29 +54,38 @@ impl CoreJournal {
             given_up: 0,
             occupied: Databases::ALL,
             awaits_flush: false,
+            is_overrun: false,
         }
     }
 
     /// Applies the journal's state to the core for this turn. A cluster node refuses no writes: it
-    /// stops instead.
-    pub(super) fn instruct(&mut self, core: &mut CoreState) {
-        let refuses = self.shared.is_failing() && core.node.config.cluster.is_none();
-        core.engine.heed_journal(refuses, self.shared.is_holding());
+    /// stops instead. Returns the time until which clients have to pause, if the queue is full.
+    pub(super) fn instruct(&mut self, cx: &mut CoreContext<'_>) -> Option<Instant> {
+        let refuses = self.shared.is_failing() && cx.node.config.cluster.is_none();
+        cx.engine.heed_journal(refuses, self.shared.is_holding());
         // A node that stops does not wait for a disk to be mended.
-        core.is_log_overrun =
-            self.shared.is_overrun() && !(self.shared.is_failing() && core.node.is_stopping());
+        self.is_overrun =
+            self.shared.is_overrun() && !(self.shared.is_failing() && cx.node.is_stopping());
         if self.shared.is_full() {
-            self.paused_until = core.now.after(Duration::from_millis(1));
-            core.pause_until(self.paused_until);
-        } else if self.paused_until.millis_after(core.now) > 1 {
-            // The time was set back.
-            self.paused_until = core.now;
+            self.paused_until = cx.now.after(Duration::from_millis(1));
+            return Some(self.paused_until);
         }
+        if self.paused_until.millis_after(cx.now) > 1 {
+            // The time was set back.
+            self.paused_until = cx.now;
+        }
+        None
     }
 }
 
 impl Core {
-    /// Hands over the records of this turn, says whether its sends have to wait, and starts those that need no longer.
+    /// Whether transactions and requests of other cores wait for the log in this turn.
+    #[inline]
+    pub(super) fn is_log_overrun(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.is_overrun)
+    }
+
+    /// Hands this turn's records to the log, and holds or releases sends accordingly.
     #[inline]
     pub(super) fn end_journal_turn(&mut self) {
         if self.journal.is_some() {
@@ -81,7 +93,7 @@ impl Core {
         }
     }
 
-    /// Has the core be woken when sends that it holds may leave, or transactions begin. True if it can go on at once.
+    /// Requests a wake-up for when held sends or transactions may go on. True if they may now.
     #[inline]
     pub(super) fn await_journal(&self) -> bool {
         self.journal.as_ref().is_some_and(|journal| self.can_go_on(journal))
@@ -90,23 +102,25 @@ impl Core {
     #[inline(never)]
     fn hand_over(&mut self) {
         let Self { journal, core, cluster, sending, io, .. } = self;
-        let CoreJournal { shared, lane, paused_until, given_up, occupied, awaits_flush } =
-            journal.as_mut().expect("it has one");
+        let CoreJournal { shared, lane, paused_until, given_up, occupied, awaits_flush, .. } =
+            journal.as_mut().expect("the node has a log");
+        let cx = core.context();
         let databases =
-            if shared.is_failing() { core.engine.occupied_databases() } else { Databases::ALL };
+            if shared.is_failing() { cx.engine.occupied_databases() } else { Databases::ALL };
         if std::mem::replace(occupied, databases) != databases {
-            shared.full_disk.set_occupied(core.engine.config().core as usize, databases);
+            shared.full_disk.set_occupied(cx.engine.config().core as usize, databases);
         }
-        core.engine.end_journal_turn(core.now, |turn| shared.append(lane, turn));
+        cx.engine.end_journal_turn(cx.now, |turn| shared.append(lane, turn));
         core.end_part(StallCause::Log);
-        cluster.iter_mut().for_each(|it| it.links.pause(core.now < *paused_until, io));
+        let cx = &mut core.send_context();
+        cluster.iter_mut().for_each(|it| it.links.pause(cx.core.now < *paused_until, io));
         if shared.config.fsync != Fsync::Always {
             // A flush on a full disk is acknowledged when its files are gone.
             if shared.full_disk.pending_flush().is_some() {
                 *awaits_flush = true;
-                sending.release(0, Some(shared.synced.load(Acquire) + 1), core, io);
+                sending.release(0, Some(shared.synced.load(Acquire) + 1), cx, io);
             } else if *awaits_flush {
-                sending.release(u64::MAX, None, core, io);
+                sending.release(u64::MAX, None, cx, io);
                 *awaits_flush = sending.awaited().is_some();
             }
             return;
@@ -119,12 +133,12 @@ impl Core {
         let mut until = Some(promised).filter(|promised| *promised > synced);
         cluster.iter_mut().for_each(|it| it.links.release(synced, until, io));
         if let Some(position) = until.take_if(|_| is_failing) {
-            sending.give_up(synced, core);
+            sending.give_up(synced, &mut cx.core);
             if std::mem::replace(given_up, position) != position {
-                close_without_reply(core);
+                close_without_reply(cx.core.clients);
             }
         }
-        sending.release(synced, until, core, io);
+        sending.release(synced, until, cx, io);
     }
 
     #[inline(never)]
@@ -132,8 +146,8 @@ impl Core {
         let of_links = self.cluster.as_ref().and_then(|it| it.links.awaited());
         let awaited = self.sending.awaited().into_iter().chain(of_links).min();
         awaited.is_some_and(|position| position <= journal.shared.await_sync(self.number))
-            || self.core.now < journal.paused_until && !journal.shared.is_full()
-            || !self.core.engine.shard.admits_transactions()
+            || self.now() < journal.paused_until && !journal.shared.is_full()
+            || !self.core.engine().shard.admits_transactions()
                 && journal.shared.await_admission(self.number)
     }
 }
@@ -141,15 +155,10 @@ impl Core {
 /// Closes the connections with outstanding replies, since the outcome of their requests cannot be
 /// reported.
 #[cold]
-fn close_without_reply(core: &mut CoreState) {
-    for index in 0..core.connections.slots() {
-        if let Some(connection) = core.connections.get_mut(index)
-            && (connection.has_output()
-                || !connection.session.pipeline.is_empty()
-                || connection.session.has_transaction())
-        {
-            connection.abort();
-            core.mark_dirty(index);
-        }
-    }
+fn close_without_reply(clients: &mut Clients) {
+    clients.abort_where(|connection| {
+        connection.has_output()
+            || !connection.session.pipeline.is_empty()
+            || connection.session.has_transaction()
+    });
 }

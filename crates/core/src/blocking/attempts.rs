@@ -1,0 +1,144 @@
+//! A blocked client's attempts to pop elements: when its command arrives, and each time the client
+//! is woken.
+
+use super::{BlockedPops, SHORT, Taking, WRONG_TYPE};
+use crate::clients::Clients;
+use crate::context::CoreContext;
+use crate::core_message::{CoreMessage, WaitMessage};
+use crate::mesh::Mesh;
+use crate::node::SharedNode;
+use ringlane_engine::{Transaction, WaitAttempt};
+use ringlane_protocol::resp::popped;
+use ringlane_types::call::Arguments;
+use ringlane_types::data::{DataItem, EncodedResp};
+use ringlane_types::program::{ProgramCall, ProgramKind};
+use ringlane_types::request::{ReplyLimit, Response};
+
+const TOO_LONG: &[u8] = b"-OOM the answer would be too long: nothing was performed\r\n";
+
+impl BlockedPops {
+    /// Pops from key number `at`, or from all keys for a program. After the last key, the client
+    /// waits.
+    pub(super) fn attempt(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        id: u64,
+        at: usize,
+        mesh: &mut Mesh,
+    ) {
+        let capacity_max = attempt_capacity_max(cx.node);
+        let client = self.waiters.at(id);
+        if client.has_left(cx.clients) {
+            return self.end_wait(cx, id, None, mesh);
+        }
+        // A program without keys still runs, to return its error.
+        if at >= client.keys.len().max(1) {
+            return self.end_round(cx, id, mesh);
+        }
+        self.for_capacity.remove(&id);
+        let (waiter, reply_limit) = (client.waiter, client.reply_limit);
+        client.asked = Some(at);
+        let attempt = match &client.taking {
+            Taking::Function(function) if cx.engine.coordinator().is_none() => {
+                let (function, key) = (*function, client.keys[at].clone());
+                let owner = cx.engine.core_of(key.get());
+                let pop = WaitMessage::Pop { waiter, function, key, allowance: reply_limit };
+                return mesh.send(owner, CoreMessage::Wait(pop));
+            }
+            Taking::Function(function) => WaitAttempt::Function(*function, client.keys[at].get()),
+            Taking::Program(kind, database, arguments) => {
+                client.asked = Some(client.keys.len());
+                let call = ProgramCall { kind: *kind, arguments: Arguments(arguments) };
+                WaitAttempt::Program(call, *database)
+            }
+        };
+        let requester = client.to.requester(cx.engine.config().core);
+        let (core, transaction) =
+            cx.engine.attempt((requester, id), attempt, (reply_limit.0 as usize, capacity_max));
+        mesh.send(core, CoreMessage::Transaction(transaction));
+    }
+
+    /// Takes an attempt that has come home as a transaction.
+    pub(super) fn end_attempt(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        mut transaction: Box<Transaction>,
+        mesh: &mut Mesh,
+    ) {
+        let id = transaction.wait().expect("the transaction is an attempt");
+        let capacity_max = attempt_capacity_max(cx.node);
+        let Some(client) = self.waiters.get_mut(id) else { return };
+        let response = match transaction.reply_to_attempt() {
+            Ok(response) => response,
+            Err(bytes) if bytes > capacity_max => {
+                return self.end_wait(cx, id, Some(TOO_LONG), mesh);
+            }
+            Err(bytes) => return self.await_capacity(cx.clients, id, bytes as u32),
+        };
+        match (response, &mut client.taking) {
+            (Response::Data(data), Taking::Function(_)) => {
+                let key = &client.keys[client.asked.expect("an attempt is under way")];
+                let element = popped(&key.bytes, data);
+                self.take_element(cx, id, element.as_deref(), mesh);
+            }
+            (Response::WrongType, Taking::Function(_)) => {
+                self.take_element(cx, id, Some(WRONG_TYPE), mesh);
+            }
+            (Response::Data(data), Taking::Program(kind, _, arguments)) => match { data }.next() {
+                Some(DataItem::Null) => self.take_element(cx, id, None, mesh),
+                Some(DataItem::Bytes(settled)) if *kind == ProgramKind::XAwait => {
+                    *arguments = settled.to_vec();
+                    self.take_element(cx, id, None, mesh);
+                }
+                _ => self.end_wait(cx, id, Some(data.0), mesh),
+            },
+            // Nothing was done, and it is called again.
+            (Response::Busy, _) if client.is_listed => self.take_element(cx, id, None, mesh),
+            (response, _) => self.end_wait_with(cx, id, Some(&response), mesh),
+        }
+    }
+
+    /// Replies to a client with the popped element, or moves on to its next key.
+    pub(super) fn take_element(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        id: u64,
+        element: Option<&[u8]>,
+        mesh: &mut Mesh,
+    ) {
+        let Some(client) = self.waiters.get_mut(id) else { return };
+        let next_key = client.asked.map_or(0, |asked| asked + 1);
+        // A key that gets another type meanwhile ends no wait, as in Redis.
+        match element.filter(|element| !client.is_listed || *element != WRONG_TYPE) {
+            None => self.attempt(cx, id, next_key, mesh),
+            Some(element) => {
+                self.end_wait_with(cx, id, Some(&Response::Data(EncodedResp(element))), mesh)
+            }
+        }
+    }
+
+    /// Has a client wait for this many bytes of connection memory, and then try again.
+    pub(super) fn await_capacity(&mut self, clients: &mut Clients, id: u64, bytes: u32) {
+        let Some(client) = self.waiters.get_mut(id) else { return };
+        client.asked = None;
+        self.allow(clients, id, SHORT);
+        self.for_capacity.insert(id, bytes);
+    }
+
+    /// Charges a client for a reply of up to this length, replacing its previous reply limit.
+    pub(super) fn allow(&mut self, clients: &mut Clients, id: u64, reply_limit: ReplyLimit) {
+        let client = self.waiters.at(id);
+        if std::mem::replace(&mut client.reply_limit, reply_limit) != reply_limit
+            && let Some(connection) = clients.named(client.to.token)
+        {
+            connection.set_collected(if reply_limit == SHORT { 0 } else { reply_limit.0 as usize });
+            clients.reconcile(client.to.token.index);
+        }
+    }
+}
+
+/// The largest reply limit that an attempt can get.
+fn attempt_capacity_max(node: &SharedNode) -> usize {
+    let config = &node.config;
+    config.wait_bytes_max().max(2 * config.item_bytes_max as usize)
+}

@@ -1,0 +1,230 @@
+//! The WAIT command: blocks a client until enough replicas hold its writes.
+//!
+//! The client's core asks the owner of each written key for an [ack count](AckCount), and asks
+//! again, at growing intervals, for keys with too few replicas. The reply is the smallest count
+//! minus one, since Redis does not count the master.
+
+use std::time::Duration;
+
+use super::UNBLOCKED;
+use crate::connection::{Life, List};
+use crate::context::{CoreContext, encoded};
+use crate::core_message::{CensusMessage, CoreMessage, ReplyTo};
+use crate::links::LinkTable;
+use crate::mesh::Mesh;
+use crate::wait_queue::WaitQueue;
+use ringlane_cluster::coordinator::AckCount;
+use ringlane_cluster::membership::Health;
+use ringlane_engine::{AckCountRequester, Engine};
+use ringlane_io::Token;
+use ringlane_protocol::Decoder;
+use ringlane_protocol::resp::WRITTEN_BYTES_KEPT;
+use ringlane_types::data::DataWriter;
+use ringlane_types::key::KeyBuf;
+use ringlane_types::time::Instant;
+
+/// Longest time between two questions about a key.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Keys that one review asks about again. Further ones wait for the next.
+const KEYS_PER_REVIEW: usize = 256;
+
+/// What a client waits for.
+pub(crate) struct ReplicaQuery {
+    /// The keys that it has written.
+    keys: Vec<KeyBuf>,
+    /// How many replicas are to hold each of them.
+    wanted: u8,
+    /// The timeout, at which the client gets the count even if it is too low.
+    until: Option<Instant>,
+}
+
+/// The clients of this core that wait, one per connection at most.
+#[derive(Default)]
+pub(crate) struct ReplicaWaits {
+    /// A client is due when its keys are to be counted again.
+    waiters: WaitQueue<u32, ReplicaWaiter>,
+    /// The number of the last one.
+    last: u32,
+}
+
+impl ReplicaWaits {
+    /// How many there are.
+    pub(crate) fn len(&self) -> usize {
+        self.waiters.len()
+    }
+
+    /// Has a client wait.
+    pub(crate) fn await_replicas(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        to: ReplyTo,
+        query: ReplicaQuery,
+        mesh: &mut Mesh,
+    ) {
+        let connection = cx.clients.at(to.token.index);
+        connection.input.await_node();
+        assert!(connection.lists.enter(List::Blocked), "a client has one wait at a time");
+        self.last = self.last.wrapping_add(1);
+        while self.waiters.get_mut(self.last).is_some() {
+            self.last = self.last.wrapping_add(1);
+        }
+        let (id, counted) = (self.last, vec![AckCount::default(); query.keys.len()]);
+        let client =
+            ReplicaWaiter { to, query, counted, asked: 0, since: cx.now, has_counts: false };
+        self.waiters.insert(id, client);
+        self.ask_for_ack_counts(cx.engine, id, mesh);
+    }
+
+    /// Asks about the keys that too few are known to hold. Returns their number.
+    fn ask_for_ack_counts(&mut self, engine: &Engine, wait: u32, mesh: &mut Mesh) -> usize {
+        let core = engine.config().core as u16;
+        let ReplicaWaiter { query, counted, asked, .. } = self.waiters.at(wait);
+        for ((key, known), at) in query.keys.iter().zip(counted).zip(0..) {
+            if known.replicas < query.wanted {
+                let ack_count = AckCount { replicas: query.wanted, ..*known };
+                let requester = AckCountRequester { core, wait, key: at };
+                let question = CensusMessage::Ask(requester, key.clone(), ack_count);
+                mesh.send(engine.core_of(key.get()), CoreMessage::Census(question));
+                *asked += 1;
+            }
+        }
+        *asked
+    }
+
+    /// Starts an ack count for a key of this core, or records the result of an ack count.
+    pub(crate) fn on_ack_count(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        message: CensusMessage,
+        links: &mut LinkTable,
+    ) {
+        match message {
+            CensusMessage::Ask(requester, key, ack_count) => {
+                cx.engine.begin_ack_count((requester, key.get(), ack_count), cx.now, links);
+            }
+            CensusMessage::Counted(requester, ack_count) => {
+                self.record_ack_count(cx, requester, ack_count)
+            }
+        }
+    }
+
+    fn record_ack_count(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        requester: AckCountRequester,
+        ack_count: AckCount,
+    ) {
+        let Some(client) = self.waiters.get_mut(requester.wait) else { return };
+        let known = &mut client.counted[requester.key as usize];
+        if ack_count.replicas >= known.replicas {
+            *known = ack_count;
+        }
+        client.asked -= 1;
+        if client.replicas() >= client.query.wanted {
+            self.end_replica_wait(cx, requester.wait, None);
+        } else if client.asked == 0 {
+            let pause = (cx.now.since(client.since) / 4).min(PAUSE_MAX);
+            client.has_counts = true;
+            self.waiters.schedule(requester.wait, Some(cx.now.after(pause)));
+        }
+    }
+
+    /// Ends the waits of timed-out and disconnected clients, and repeats the due ack counts.
+    pub(crate) fn review(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
+        let mut over = Vec::new();
+        for (id, client) in self.waiters.iter_mut() {
+            // A count of 0 would only mean that the first ack counts take longer than the client's
+            // timeout.
+            if !client.has_counts {
+                continue;
+            }
+            let has_left = cx.clients.named(client.to.token).is_none_or(|it| it.life > Life::Open);
+            if has_left || client.query.until.is_some_and(|until| until <= cx.now) {
+                over.push(id);
+            }
+        }
+        over.into_iter().for_each(|id| self.end_replica_wait(cx, id, None));
+        let mut keys = 0;
+        while keys < KEYS_PER_REVIEW
+            && let Some(id) = self.waiters.take_due(cx.now)
+        {
+            keys += self.ask_for_ack_counts(cx.engine, id, mesh);
+        }
+    }
+
+    /// Ends the wait of a connection, if it has one.
+    pub(crate) fn unblock(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        token: Token,
+        is_error: bool,
+    ) -> bool {
+        let found = self.waiters.iter_mut().find(|(_, client)| client.to.token == token);
+        let Some((id, _)) = found else { return false };
+        self.end_replica_wait(cx, id, is_error.then_some(UNBLOCKED));
+        true
+    }
+
+    fn end_replica_wait(&mut self, cx: &mut CoreContext<'_>, id: u32, error: Option<&[u8]>) {
+        let client = self.waiters.remove(id).expect("the client is waiting");
+        if let Some(connection) = cx.clients.named(client.to.token) {
+            connection.lists.leave(List::Blocked);
+        }
+        let count = encoded(|data| data.integer(client.replicas().saturating_sub(1).into()));
+        cx.reply_data(client.to, error.unwrap_or(&count));
+    }
+}
+
+struct ReplicaWaiter {
+    to: ReplyTo,
+    query: ReplicaQuery,
+    /// What is known of each key.
+    counted: Vec<AckCount>,
+    /// The number of outstanding ack counts.
+    asked: usize,
+    since: Instant,
+    /// Whether the first ack counts of all keys have arrived.
+    has_counts: bool,
+}
+
+impl ReplicaWaiter {
+    fn replicas(&self) -> u8 {
+        self.counted.iter().map(|ack_count| ack_count.replicas).min().expect("a wait has a key")
+    }
+}
+
+/// Returns the condition for a WAIT of the connection in slot `index`, or else the immediate
+/// reply.
+pub(crate) fn replica_query(
+    cx: &mut CoreContext<'_>,
+    index: u32,
+    others: u8,
+    millis: u64,
+) -> Result<ReplicaQuery, Vec<u8>> {
+    let copies = cx.node.config.cluster.as_ref().map_or(1, |it| it.replication.replicas());
+    let keys = match &mut cx.clients.at(index).session.decoder {
+        Decoder::Resp(decoder) if copies > 1 => decoder.written_keys().distinct(),
+        _ => Some(Vec::new()),
+    };
+    let mut reply = Vec::new();
+    match keys {
+        None => DataWriter(&mut reply).error(&format!(
+            "ERR WAIT knows only of writes whose keys have at most {WRITTEN_BYTES_KEPT} bytes"
+        )),
+        // As in Redis, if the client has written nothing, every live replica counts.
+        Some(keys) if keys.is_empty() => {
+            let view = cx.node.members().unwrap_or_default();
+            let alive = view.ring_nodes.iter().filter(|it| it.health == Health::Alive).count();
+            DataWriter(&mut reply).integer(alive.clamp(1, copies.into()) as i64 - 1);
+        }
+        Some(keys) => {
+            // More replicas than exist would never acknowledge. For 0, the client gets the
+            // current count.
+            let wanted = if others == 0 { copies } else { others.saturating_add(1).min(copies) };
+            let patience = Duration::from_millis(if others == 0 { 0 } else { millis });
+            let until = (others == 0 || millis > 0).then(|| cx.now.after(patience));
+            return Ok(ReplicaQuery { keys, wanted, until });
+        }
+    }
+    Err(reply)
+}

@@ -1,0 +1,257 @@
+//! The client connections of one core, with their memory account and output buffers.
+
+use std::mem;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+use crate::connection::eof_probe::EofProbeQueue;
+use crate::connection::memory::{ConnectionMemory, Holding};
+use crate::connection::table::ConnectionTable;
+use crate::connection::transport::Transport;
+use crate::connection::{Connection, Life, Receive};
+use crate::core_message::ReplyTo;
+use crate::node::SharedNode;
+use ready_lists::ReadyLists;
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_config::{Config, ListenerKind};
+use ringlane_engine::{Engine, Session};
+use ringlane_io::{Host, IoQueue, IoRequest, SendBuffer, Token, loans};
+use ringlane_metrics::stats::ConnectionCounters;
+use ringlane_shard::Shard;
+use ringlane_types::time::Instant;
+
+mod ready_lists;
+mod replies;
+
+/// Capacity that an output buffer may retain between uses.
+const OUTPUT_BYTES_KEPT: usize = 64 << 10;
+/// Output buffers kept for reuse, and the same after a quiet period.
+const OUTPUT_BUFFERS_KEPT: usize = 256;
+const OUTPUT_BUFFERS_KEPT_LONG: usize = 16;
+
+/// A core's connections, and the lists of those that need work.
+pub(crate) struct Clients {
+    core: u32,
+    table: ConnectionTable,
+    ready: ReadyLists,
+    /// Connections whose receive may have missed the end of the stream.
+    eof_probes: EofProbeQueue,
+    memory: Rc<ConnectionMemory>,
+    spare_outputs: Vec<Vec<u8>>,
+    /// Counters of connection events, for statistics.
+    pub(crate) counters: ConnectionCounters,
+}
+
+impl Clients {
+    pub(crate) fn new(core: u32, config: &Config) -> Self {
+        let share = config.connection_memory_bytes / config.core_count() as u64;
+        Self {
+            core,
+            table: ConnectionTable::default(),
+            ready: ReadyLists::default(),
+            eof_probes: EofProbeQueue::default(),
+            memory: ConnectionMemory::new(share as usize, config.queues.output_bytes_max as usize),
+            spare_outputs: Vec::new(),
+            counters: ConnectionCounters::default(),
+        }
+    }
+
+    /// Adds a connection that a listener of this kind has accepted.
+    pub(crate) fn open(
+        &mut self,
+        socket: OwnedFd,
+        kind: ListenerKind,
+        node: &SharedNode,
+        now: Instant,
+    ) -> &mut Connection {
+        let (host, layers, memory) =
+            (node.host.clone(), node.layers.as_deref(), self.memory.clone());
+        self.table.open(|token| Connection::new(socket, kind, host, layers, token, memory, now))
+    }
+
+    /// Closes a finished connection, and releases what it holds.
+    pub(crate) fn remove(&mut self, index: u32, engine: &mut Engine, node: &SharedNode) {
+        let mut connection = self.table.remove(index);
+        assert!(
+            connection.receive == Receive::Idle && !connection.out.is_sending(),
+            "a removed connection has no operation in flight"
+        );
+        assert_item_free(engine, &connection.session);
+        engine.close(&mut connection.session);
+        let transport = mem::replace(&mut connection.transport, Transport::Plain);
+        if let Some(replies) = transport.into_replies() {
+            self.release_output(replies, &mut engine.shard);
+        }
+        self.memory.reconcile(index, &mut connection.charge, Holding::default());
+        node.cores[self.core as usize].connections.fetch_sub(1, Ordering::Relaxed);
+        node.dismiss(connection.listener);
+        connection.close();
+    }
+
+    /// The slots, for reading.
+    #[inline]
+    pub(crate) fn table(&self) -> &ConnectionTable {
+        &self.table
+    }
+
+    /// The connection with this token, unless it has been removed.
+    #[inline]
+    pub(crate) fn named(&mut self, token: Token) -> Option<&mut Connection> {
+        self.table.named(token)
+    }
+
+    /// The connection in slot `index`, if the slot is in use.
+    #[inline]
+    pub(crate) fn get_mut(&mut self, index: u32) -> Option<&mut Connection> {
+        self.table.get_mut(index)
+    }
+
+    /// The connection in slot `index`, which must be in use.
+    #[inline]
+    pub(crate) fn at(&mut self, index: u32) -> &mut Connection {
+        self.table.at(index)
+    }
+
+    /// Like [`Self::at`], and gives the connection an output buffer.
+    #[inline]
+    pub(crate) fn writable(&mut self, index: u32) -> &mut Connection {
+        let connection = self.table.at(index);
+        connection.out.ensure_buffer(&mut self.spare_outputs);
+        connection
+    }
+
+    /// Like [`Self::at`], with the account that the connection is charged to.
+    #[inline]
+    pub(crate) fn with_memory(&mut self, index: u32) -> (&mut Connection, &ConnectionMemory) {
+        (self.table.at(index), &self.memory)
+    }
+
+    #[inline]
+    pub(crate) fn memory(&self) -> &ConnectionMemory {
+        &self.memory
+    }
+
+    /// Charges a connection for what it holds now.
+    #[inline]
+    pub(crate) fn reconcile(&mut self, index: u32) {
+        let connection = self.table.at(index);
+        let holding = connection.holding();
+        self.memory.reconcile(index, &mut connection.charge, holding);
+    }
+
+    /// The connection with this CLIENT ID, if this core has it.
+    pub(crate) fn find(&self, id: i64) -> Option<&Connection> {
+        let index = Some(place_of(id).1).filter(|index| *index < self.table.slots())?;
+        self.table.get(index).filter(|it| client_id(self.core, it.token) == id)
+    }
+
+    /// Closes a connection at the end of the turn, without sending its replies.
+    pub(crate) fn abort(&mut self, index: u32) {
+        self.at(index).abort();
+        self.mark_dirty(index);
+    }
+
+    /// Aborts the connections that `select` returns true for.
+    pub(crate) fn abort_where(&mut self, mut select: impl FnMut(&mut Connection) -> bool) {
+        for index in 0..self.table.slots() {
+            if self.get_mut(index).is_some_and(&mut select) {
+                self.abort(index);
+            }
+        }
+    }
+
+    /// Closes all connections, after sending their replies unless `hurry` is set.
+    pub(crate) fn close_all(&mut self, hurry: bool) {
+        for index in 0..self.table.slots() {
+            if let Some(connection) = self.table.get_mut(index) {
+                connection.life.advance(if hurry { Life::Aborted } else { Life::Draining });
+                // The core that has it may have stopped.
+                connection.session.abandon_transaction();
+                self.mark_dirty(index);
+            }
+        }
+    }
+
+    /// Queues a connection that has received data for [`Self::probe_for_eof`].
+    #[inline]
+    pub(crate) fn watch_for_eof(&mut self, index: u32) {
+        self.eof_probes.record(self.table.at(index));
+    }
+
+    /// Handles the connections whose stream has ended unnoticed.
+    pub(crate) fn probe_for_eof(&mut self, host: &Host, now: Instant, io: &mut IoQueue) {
+        let missed = self.eof_probes.eof_probe(&mut self.table, host, now);
+        io.extend(missed.cancelled.into_iter().map(IoRequest::CancelReceive));
+        missed.gone.into_iter().for_each(|token| self.abort(token.index));
+    }
+
+    /// Unpins the values of an output that was sent or abandoned, and keeps its buffer.
+    pub(crate) fn release_output(&mut self, output: SendBuffer, shard: &mut Shard) {
+        let SendBuffer { mut buffer, pinned } = output;
+        if !pinned.is_empty() {
+            self.memory.record_freed();
+        }
+        loans::assert_free(buffer.as_ptr(), buffer.capacity(), "a buffer is used again");
+        for part in pinned.into_parts() {
+            part.release(shard);
+        }
+        if buffer.capacity() > 0 && self.spare_outputs.len() < OUTPUT_BUFFERS_KEPT {
+            buffer.clear();
+            buffer.shrink_to(OUTPUT_BYTES_KEPT);
+            self.spare_outputs.push(buffer);
+        }
+    }
+
+    /// Keeps an unused output buffer for other connections.
+    #[inline]
+    pub(crate) fn keep_buffer(&mut self, buffer: Vec<u8>) {
+        self.spare_outputs.push(buffer);
+    }
+
+    /// An empty output buffer.
+    pub(crate) fn take_buffer(&mut self) -> Vec<u8> {
+        self.spare_outputs.pop().unwrap_or_default()
+    }
+
+    /// Frees most of the spare output buffers.
+    pub(crate) fn trim(&mut self) {
+        self.spare_outputs.truncate(OUTPUT_BUFFERS_KEPT_LONG);
+    }
+}
+
+/// The number of a connection: unique on its node, never 0.
+pub(crate) fn client_id(core: u32, token: Token) -> i64 {
+    ReplyTo { token, sequence: 0 }.requester(core).number() as i64
+}
+
+/// The core and the slot that a connection with this number would have.
+pub(crate) fn place_of(id: i64) -> (u32, u32) {
+    ClientRef::place_of(id as u64)
+}
+
+/// Checks, in builds with debug assertions, that no receive is in flight into the item of a value
+/// that is arriving: the engine writes, stores or frees it next.
+#[inline(always)]
+pub(crate) fn assert_item_free(engine: &Engine, session: &Session) {
+    if cfg!(debug_assertions) {
+        for span in session.item_spans() {
+            let start = engine.shard.memory()[span.offset as usize..].as_ptr();
+            loans::assert_free(start, span.bytes as usize, "a value's item is used");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_have_different_numbers() {
+        let token = |index, generation| Token { index, generation };
+        let ids = [(0, token(0, 1)), (1, token(0, 1)), (0, token(1, 1)), (0, token(0, 2))];
+        let ids: std::collections::HashSet<_> =
+            ids.into_iter().map(|(core, token)| client_id(core, token)).collect();
+        assert!(ids.len() == 4 && ids.iter().all(|id| *id > 0));
+    }
+}

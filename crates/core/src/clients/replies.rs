@@ -1,0 +1,81 @@
+//! Writes replies that were not ready at once into their slots in the clients' pipelines.
+
+use super::Clients;
+use crate::connection::Connection;
+use crate::core_message::ReplyTo;
+use ringlane_engine::Monitor;
+use ringlane_protocol::command_stats::Failure;
+use ringlane_protocol::pipeline::{Completion, ReplyPart};
+use ringlane_protocol::{Output, ReplyContext};
+use ringlane_types::data::EncodedResp;
+use ringlane_types::request::Response;
+use ringlane_types::time::Instant;
+
+impl Clients {
+    /// Completes a request with a response from another core or node, if the connection is still
+    /// open. Returns the response's failure, if any.
+    pub(crate) fn complete(
+        &mut self,
+        to: ReplyTo,
+        response: &Response<'_>,
+        monitor: Option<&mut Monitor>,
+        now: Instant,
+    ) -> Failure {
+        let Some(connection) = self.table.named(to.token) else { return Failure::default() };
+        if let Some(monitor) = monitor {
+            monitor.replied(to.token.index, to.sequence, response);
+        }
+        connection.out.ensure_buffer(&mut self.spare_outputs);
+        let completion = Completion::Response(response);
+        let pipeline = &mut connection.session.pipeline;
+        let failure = pipeline.complete(to.sequence, completion, now, &mut connection.out);
+        self.ready.wake(connection);
+        self.ready.mark_dirty(connection);
+        failure
+    }
+
+    /// Writes a part of a long command's reply. `None` means that the rest is lost, which closes
+    /// the connection.
+    pub(crate) fn complete_part(
+        &mut self,
+        to: ReplyTo,
+        part: Option<&ReplyPart<'_>>,
+        monitor: Option<&mut Monitor>,
+        now: Instant,
+    ) {
+        let Some(connection) = self.table.named(to.token) else { return };
+        if let (Some(monitor), Some(part @ ReplyPart { is_first: true, .. })) = (monitor, part) {
+            monitor.replied(to.token.index, to.sequence, &Response::Data(part.data));
+        }
+        connection.out.ensure_buffer(&mut self.spare_outputs);
+        let end = ReplyPart { data: EncodedResp(b""), is_first: false, next: None };
+        connection.session.pipeline.complete_part(part.unwrap_or(&end), now, &mut connection.out);
+        if part.is_none() {
+            connection.abort();
+        }
+        self.ready.wake(connection);
+        self.ready.mark_dirty(connection);
+    }
+
+    /// Writes the reply of a node command and resumes the connection.
+    pub(crate) fn finish(
+        &mut self,
+        to: ReplyTo,
+        now: Instant,
+        write: &dyn Fn(&ReplyContext<'_>, &mut dyn Output),
+    ) {
+        let write = |reply_context: &ReplyContext<'_>, out: &mut dyn Output| {
+            if reply_context.form.has_reply() {
+                write(reply_context, out);
+            }
+        };
+        let Some(connection) = self.table.named(to.token) else { return };
+        let Connection { session, out, .. } = connection;
+        session.pipeline.complete(to.sequence, Completion::Custom(&write), now, out);
+        if connection.input.end_command() {
+            // Its later input is processed in this turn, like that of other stalled connections.
+            self.ready.wake(connection);
+        }
+        self.ready.mark_dirty(connection);
+    }
+}

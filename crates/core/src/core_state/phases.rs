@@ -1,0 +1,184 @@
+//! The steps of an event-loop iteration, and of the heartbeat, that involve several parts.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::CoreState;
+use crate::context::CoreContext;
+use crate::core_message::{CensusMessage, WaitMessage};
+use crate::limits::idle::close_idle;
+use crate::links::LinkTable;
+use crate::mesh::Mesh;
+use crate::node_commands::acl::count_admin_refusals;
+use crate::outbound::Outbound;
+use crate::pubsub::release_publishers;
+use crate::sending::Sending;
+use crate::tracking;
+use crate::tracking::track_changes;
+use crate::transactions;
+use ringlane_engine::Transaction;
+use ringlane_io::IoQueue;
+use ringlane_types::time::Instant;
+
+/// Items evicted or moved per turn to make space for long values; each costs about half a
+/// microsecond.
+const EVICTIONS_PER_TURN: u32 = 512;
+
+impl CoreState {
+    /// Reads the clock and renews the budgets.
+    pub(crate) fn begin_turn(&mut self) {
+        let (now, micros) = self.view.node().clock.now_with_micros();
+        self.turns.begin_turn(self.view.node(), micros, now != self.view.now());
+        if let Some(step) = self.view.set_time(now, &mut self.engine) {
+            self.rewind(step);
+        }
+        self.request_timer.begin_turn(micros);
+        self.scheduler.begin_turn();
+        self.engine.eviction_budget = EVICTIONS_PER_TURN;
+        #[cfg(test)]
+        self.node_commands.reply_due(&mut CoreContext::new(
+            &mut self.engine,
+            &mut self.clients,
+            &self.view,
+        ));
+        Rc::get_mut(&mut self.scratch).expect("borrowed within a turn only").reset();
+    }
+
+    /// Adjusts to a clock that was set back by `step`. Keys keep their expiry times, as in Redis.
+    /// Pauses and timeouts keep their durations, and rate limits start again.
+    #[cold]
+    fn rewind(&mut self, step: Duration) {
+        self.scheduler.rewind(step);
+        self.blocked_pops.rewind(step);
+        self.rate_limiters.rewind(step);
+        self.view.node().quotas.forgive_rates();
+        self.statistics.rewind(step);
+    }
+
+    /// Pauses all clients until `end` at least.
+    pub(crate) fn pause_until(&mut self, end: Instant) {
+        self.scheduler.extend_pause(end);
+    }
+
+    /// Applies what other threads have changed: subscriptions, settings, users and watchers. Runs
+    /// before requests are read, because their clients may already know of a change.
+    #[inline]
+    pub(crate) fn poll_node(&mut self, mesh: &mut Mesh) {
+        self.scheduler.set_held_back(track_changes(&mut self.engine, self.view.node(), mesh));
+        self.view.poll_settings(&mut self.engine);
+        if self.logins.take_news(self.view.node()) {
+            self.apply_user_news(mesh);
+        }
+        self.monitors.poll_watchers(&mut self.engine, self.view.node());
+    }
+
+    /// Takes a transaction that has arrived here, or come home.
+    pub(crate) fn take_transaction(&mut self, transaction: Box<Transaction>) {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        transactions::take(cx, &mut self.blocked_pops, transaction);
+    }
+
+    /// Works on the transactions that are here. True if there is more to do.
+    pub(crate) fn advance_transactions(&mut self, outbound: Outbound<'_>) -> bool {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        transactions::advance(cx, &mut self.blocked_pops, outbound.mesh, outbound.links)
+    }
+
+    /// Handles a message about a blocking pop.
+    pub(crate) fn on_wait(&mut self, message: WaitMessage, mesh: &mut Mesh) {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.blocked_pops.on_wait(cx, message, mesh);
+    }
+
+    /// Handles a message about a WAIT.
+    pub(crate) fn on_ack_count(&mut self, message: CensusMessage, links: &mut LinkTable) {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.replica_waits.on_ack_count(cx, message, links);
+    }
+
+    /// Continues the cluster flushes whose barrier has ended.
+    pub(crate) fn end_barriers(&mut self, mesh: &mut Mesh) {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.node_commands.end_barriers(cx, mesh);
+    }
+
+    /// Pushes maintenance notifications to some more clients. True if others are left.
+    #[inline]
+    pub(crate) fn announce(&mut self) -> bool {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.maintenance.announce(cx)
+    }
+
+    /// Reports this turn's changes to other cores and to blocked clients. True if work is left.
+    #[inline]
+    pub(crate) fn notify_changes(&mut self, outbound: Outbound<'_>) -> bool {
+        let Outbound { mesh, mut links } = outbound;
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        tracking::notify_changes(cx.engine, cx.now, mesh, links.as_deref_mut());
+        self.blocked_pops.notify_blocked_clients(cx, mesh, links)
+    }
+
+    /// Applies the quotas to this turn's active clients, and sends the turn's output. True if a
+    /// watcher needs another turn.
+    #[inline]
+    pub(crate) fn send(&mut self, sending: &mut Sending, io: &mut IoQueue) -> bool {
+        let cx = &mut self.send_context();
+        if cx.rate_limiters.is_active() {
+            cx.rate_limiters.end_turn(&mut cx.core);
+        }
+        cx.monitors.notify_watchers(&mut cx.core);
+        sending.send(cx, io);
+        cx.monitors.notify_watchers_late(&mut cx.core)
+    }
+
+    /// Whether some connection could continue at once.
+    pub(crate) fn has_ready(&self) -> bool {
+        if self.scheduler.is_paused(self.view.now()) {
+            return self.clients.has_due_io();
+        }
+        self.scheduler.has_backlog()
+            || self.clients.has_runnable()
+            || self.clients.has_due_io()
+            || self.blocked_pops.has_capacity_for_element(&self.clients)
+            || (self.clients.memory().is_freed() && self.scheduler.has_waiters())
+    }
+
+    /// How long until a connection that waits for its rate may go on.
+    #[inline]
+    pub(crate) fn throttled_for(&self) -> Option<Duration> {
+        self.rate_limiters.throttled_for(self.view.now())
+    }
+
+    /// How long until something is due for a blocked client.
+    #[inline]
+    pub(crate) fn waits_due_in(&self) -> Option<Duration> {
+        self.blocked_pops.due_in(self.view.node())
+    }
+
+    /// Closes idle connections, and finds the blocking pops that have ended.
+    pub(crate) fn expire_clients(&mut self) {
+        if let Some(timeout) = self.view.settings().idle_timeout
+            && self.scheduler.awake_for(self.view.now()) > timeout
+        {
+            close_idle(&mut self.context(), timeout);
+        }
+        self.blocked_pops.find_ended_waits(&mut self.clients, self.view.now());
+    }
+
+    /// Records statistics, and collects what other threads have finished since the last heartbeat.
+    pub(crate) fn collect_outcomes(&mut self) {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        count_admin_refusals(cx.clients, cx.node);
+        self.statistics.record_outcomes(cx.engine, cx.now);
+        self.node_commands.reply_to_reloads(cx);
+        self.node_commands.reply_to_saves(cx);
+    }
+
+    /// Attends to the clients that wait for other nodes, at each heartbeat.
+    pub(crate) fn review_cluster_clients(&mut self, mesh: &mut Mesh) {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.replica_waits.review(cx, mesh);
+        self.maintenance.look_for_news(cx);
+        release_publishers(cx);
+    }
+}

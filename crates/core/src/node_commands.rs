@@ -1,0 +1,394 @@
+//! Executes commands about the whole node, such as INFO and `stats`: queries every core, combines
+//! the results and replies to the client.
+
+use std::collections::VecDeque;
+use std::fmt::Display;
+
+use slab::Slab;
+
+use crate::clients::Clients;
+use crate::context::{CoreContext, encoded};
+use crate::core_message::{CoreMessage, CoreQuery, CoreReply, ReplyTo};
+use crate::mesh::Mesh;
+use crate::node::SharedNode;
+use crate::shared_snapshots::SaveTicket;
+use crate::tracking::redirects::{Redirect, begin_redirect};
+use big_keys::reply_big_keys;
+use command_plan::Job;
+use listings::{Listed, Listing};
+use ringlane_cluster::version::Version;
+use ringlane_engine::{BigKeysReport, Engine, PrefixCounters};
+use ringlane_io::layer::Reload;
+
+use crate::topology;
+use ringlane_metrics::stats::keyspace::KeysTopic;
+use ringlane_metrics::stats::{CoreStats, Snapshot, Topic, info, latency, render};
+use ringlane_protocol::admin_command::AdminReply;
+use ringlane_protocol::compact::encode_topology;
+use ringlane_protocol::{
+    Output, ReplyContext, ReplyForm, encode_stat, encode_stats_end, encode_stats_text,
+};
+use ringlane_shard::ReassignOutcome;
+use ringlane_types::call::Arguments;
+use ringlane_types::data::DataWriter;
+use ringlane_types::key::Database;
+use ringlane_types::time::Instant;
+use walks::{Delivery, WalkInProgress};
+
+pub(crate) mod acl;
+mod big_keys;
+pub(crate) mod channel_queries;
+pub(crate) mod client_queries;
+pub(crate) mod cluster_flush;
+pub(crate) mod command_plan;
+pub(crate) mod keys;
+#[cfg(test)]
+mod later;
+pub(crate) mod listings;
+pub(crate) mod plan;
+mod redis_cluster;
+mod reloads;
+mod resp_queries;
+mod saves;
+pub(crate) mod users;
+mod walks;
+
+/// Maximum commands that collect statistics at once: each takes tens of KiB per core.
+const COLLECTING_MAX: usize = 8;
+
+/// The node commands whose clients are on this core.
+#[derive(Default)]
+pub(crate) struct NodeCommands {
+    /// Those in progress, by the number under which cores reply.
+    pending: Slab<PendingCommand>,
+    /// How many of them collect statistics.
+    collecting: usize,
+    /// Those that will when it is their turn.
+    awaiting_others: VecDeque<PendingCommand>,
+    /// Long parts of lists that they have asked for.
+    long_slices: usize,
+    /// Those among them whose client must read before they go on.
+    awaiting_reader: Vec<u32>,
+    /// Those that wait for the TLS files to be read again, one per connection.
+    reloads: Vec<(ReplyTo, Reload)>,
+    /// Those that wait for a snapshot, likewise.
+    saves: Vec<(ReplyTo, SaveTicket)>,
+    /// Delayed replies of a test-only command, with their due times.
+    #[cfg(test)]
+    later: Vec<(Instant, ReplyTo)>,
+}
+
+/// A node command in progress.
+struct PendingCommand {
+    to: ReplyTo,
+    kind: Gather,
+    /// Cores that have not replied yet.
+    waiting: usize,
+    collected: Collected,
+}
+
+impl PendingCommand {
+    /// A command that ends with the `waiting`th reply.
+    fn new(to: ReplyTo, kind: Gather, waiting: usize) -> Self {
+        Self { to, kind, waiting, collected: Collected::default() }
+    }
+}
+
+/// How the replies of the cores are combined.
+pub(crate) enum Gather {
+    /// Sends this reply once all cores have confirmed.
+    Acknowledge(AdminReply),
+    Flush(cluster_flush::ClusterFlush),
+    Stats(Topic),
+    /// INFO with these sections, in Redis' cluster mode or not.
+    Info(Vec<u8>, bool),
+    /// LATENCY HISTOGRAM of the commands with these names.
+    Histograms(Vec<u8>),
+    /// What this writes of the statistics.
+    Report(fn(&Snapshot<'_>, &mut DataWriter<'_>)),
+    /// What walks over the keys find, asked for at this time.
+    BigKeys(KeysTopic, Instant),
+    /// DBSIZE.
+    ItemCount(Database),
+    /// PUBSUB NUMSUB for these names.
+    Subscribers(Vec<u8>),
+    Prefixes,
+    /// CLIENT TRACKING with REDIRECT.
+    Redirect(Redirect),
+    /// CLIENT UNBLOCK.
+    Unblock,
+    Reassign,
+    Crawl {
+        classes: Vec<u8>,
+    },
+    /// Written as the cores list it, one after the other.
+    List(Listing),
+    /// Collected from one core after the other.
+    Walk(WalkInProgress),
+    /// Written as the client reads.
+    Delivery(Delivery),
+}
+
+impl Gather {
+    /// Whether every core has to report all of its statistics.
+    fn collects_statistics(&self) -> bool {
+        matches!(
+            self,
+            Gather::Stats(_)
+                | Gather::Info(..)
+                | Gather::Histograms(_)
+                | Gather::Report(_)
+                | Gather::ItemCount(_)
+                | Gather::Crawl { .. }
+        )
+    }
+}
+
+#[derive(Default)]
+struct Collected {
+    newest: Version,
+    stats: Vec<(u32, CoreStats)>,
+    prefixes: PrefixCounters,
+    big_keys: BigKeysReport,
+    subscribers: Vec<usize>,
+    is_found: bool,
+    reassigned: Option<ReassignOutcome>,
+}
+
+impl NodeCommands {
+    /// Starts the work that a command's reply needs.
+    pub(crate) fn begin(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        to: ReplyTo,
+        job: Job,
+        mesh: &mut Mesh,
+    ) {
+        match job {
+            Job::Topology => reply_topology(cx, to),
+            #[cfg(test)]
+            Job::Later => self.reply_later(cx.now, to),
+            Job::Reload(reload) => self.await_reload(cx.clients, to, reload),
+            Job::Save(ticket) => self.await_save(cx.clients, to, ticket),
+            Job::Shared(text) => self.deliver_shared(cx, to, text),
+            Job::Walk(walk, core) => self.begin_walk(cx, to, walk, core, mesh),
+            Job::ListItems(query, left) => {
+                cx.clients.at(to.token.index).out.bytes(query.dump.opening());
+                self.begin_listing(cx.clients, to, Listed::Items { query, left, bytes: 0 }, mesh);
+            }
+            Job::ListConnections(form) => {
+                self.begin_listing(cx.clients, to, Listed::Connections { from: 0, form }, mesh)
+            }
+        }
+    }
+
+    /// Registers a command that ends after `reply_count` replies of cores. Returns the number for
+    /// its queries, or `None` if the command waits for others and sends its query later.
+    pub(crate) fn begin_gather(
+        &mut self,
+        to: ReplyTo,
+        kind: Gather,
+        reply_count: usize,
+    ) -> Option<u32> {
+        let command = PendingCommand::new(to, kind, reply_count);
+        if command.kind.collects_statistics() {
+            if self.collecting == COLLECTING_MAX {
+                self.awaiting_others.push_back(command);
+                return None;
+            }
+            self.collecting += 1;
+        }
+        Some(self.pending.insert(command) as u32)
+    }
+
+    /// Handles core `from`'s reply to command `number`.
+    pub(crate) fn on_reply(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        from: u32,
+        number: u32,
+        reply: CoreReply,
+        mesh: &mut Mesh,
+    ) {
+        if matches!(reply, CoreReply::Survey(None))
+            && self.continue_big_keys_scan(cx.clients, from, number, mesh)
+        {
+            return;
+        }
+        let command = self.pending.get_mut(number as usize).expect("the command is pending");
+        let collected = &mut command.collected;
+        match reply {
+            CoreReply::Done | CoreReply::Survey(None) => {}
+            CoreReply::Version(version) => collected.newest = collected.newest.max(version),
+            CoreReply::Survey(Some(big_keys)) => collected.big_keys.add(&big_keys),
+            CoreReply::Stats(stats) => collected.stats.push((from, *stats)),
+            CoreReply::Prefixes(prefixes) => collected.prefixes.add(&prefixes),
+            CoreReply::Found(is_found) => collected.is_found |= is_found,
+            CoreReply::Reassigned(outcome) => {
+                // One core that moves a page suffices; otherwise the first refusal is reported.
+                if outcome == ReassignOutcome::Started || collected.reassigned.is_none() {
+                    collected.reassigned = Some(outcome);
+                }
+            }
+            CoreReply::Subscribers(counts) => {
+                collected.subscribers.resize(counts.len(), 0);
+                collected.subscribers.iter_mut().zip(counts).for_each(|(all, more)| *all += more);
+            }
+            CoreReply::Slice(slice) => return self.on_slice(cx, number, slice, mesh),
+            CoreReply::Items { lines, count, next } => {
+                return self.on_items(cx, number, &lines, count, next, mesh);
+            }
+            CoreReply::Connections { connections, next } => {
+                return self.on_connections(cx, number, &connections, next, mesh);
+            }
+        }
+        command.waiting -= 1;
+        if command.waiting == 0 && !self.continue_flush(cx.engine, cx.now, number, mesh) {
+            let command = self.pending.remove(number as usize);
+            let has_collected = command.kind.collects_statistics();
+            complete_command(cx, command);
+            if has_collected {
+                self.collecting -= 1;
+                self.collect_for_next(cx.engine, cx.clients, mesh);
+            }
+        }
+    }
+
+    /// Begins to collect statistics for the next client that waits for that and has not left.
+    fn collect_for_next(&mut self, engine: &Engine, clients: &mut Clients, mesh: &mut Mesh) {
+        while let Some(command) = self.awaiting_others.pop_front() {
+            if clients.named(command.to.token).is_none() {
+                continue;
+            }
+            self.collecting += 1;
+            let number = self.pending.insert(command) as u32;
+            // This core has its turn like the others: many may wait.
+            for core in 0..engine.config().core_count {
+                mesh.send(core, CoreMessage::Query(number, CoreQuery::Stats));
+            }
+            return;
+        }
+    }
+}
+
+fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand) {
+    let PendingCommand { to, kind, collected, .. } = command;
+    let Collected { mut stats, prefixes, big_keys, subscribers, is_found, reassigned, .. } =
+        collected;
+    stats.sort_by_key(|(core, _)| *core);
+    let cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
+    let reply = match kind {
+        Gather::Acknowledge(reply) => reply,
+        Gather::Flush(_) => AdminReply::Done,
+        Gather::Reassign => reply_to_reassign(reassigned),
+        Gather::Redirect(redirect) => return begin_redirect(cx, to, &redirect, is_found),
+        Gather::Unblock => return cx.reply_data(to, &encoded(|it| it.integer(is_found.into()))),
+        Gather::Crawl { classes } => {
+            let items = cores.iter().map(|core| core.gauges.items).sum();
+            cx.node.knobs().crawl(&classes, items)
+        }
+        Gather::Prefixes => {
+            let dump = prefixes.dump();
+            return cx.finish(to, &|context, mut out| encode_stats_text(context, &dump, &mut out));
+        }
+        Gather::Stats(topic) => return reply_to_stats(cx, to, topic, &cores),
+        Gather::Info(sections, redis_cluster) => {
+            let mut reply = Vec::new();
+            with_snapshot(cx.node, cx.now, &cores, |snapshot| {
+                let snapshot = &Snapshot { redis_cluster, ..*snapshot };
+                let text = info::render(Arguments(&sections), snapshot);
+                DataWriter(&mut reply).bytes(text.as_bytes());
+            });
+            return cx.reply_data(to, &reply);
+        }
+        Gather::Histograms(names) => {
+            let reply = latency::histograms(Arguments(&names), &cores);
+            return cx.reply_data(to, &reply);
+        }
+        Gather::Report(write) => {
+            let reply =
+                encoded(|data| with_snapshot(cx.node, cx.now, &cores, |it| write(it, data)));
+            return cx.reply_data(to, &reply);
+        }
+        Gather::BigKeys(topic, _) => return reply_big_keys(cx, to, topic, &big_keys, &prefixes),
+        Gather::ItemCount(database) => {
+            let items: u64 = cores.iter().map(|core| core.database_items[database.index()]).sum();
+            return cx.reply_data(to, &encoded(|data| data.integer(items as i64)));
+        }
+        Gather::Subscribers(names) => {
+            let reply = channel_queries::reply_subscribers(&names, &subscribers);
+            return cx.reply_data(to, &reply);
+        }
+        Gather::List(_) | Gather::Walk(_) | Gather::Delivery(_) => {
+            unreachable!("these commands end with their last slice")
+        }
+    };
+    cx.reply_admin(to, reply);
+}
+
+fn reply_to_stats(cx: &mut CoreContext<'_>, to: ReplyTo, topic: Topic, cores: &[CoreStats]) {
+    with_snapshot(cx.node, cx.now, cores, |snapshot| {
+        cx.finish(to, &|reply_context, mut out| {
+            render(topic, snapshot, &mut |name, value| write_stat(reply_context, name, value, out));
+            encode_stats_end(reply_context, &mut out);
+        });
+    });
+}
+
+/// Encodes one line of a `stats` reply.
+fn write_stat(
+    context: &ReplyContext<'_>,
+    name: impl Display,
+    value: impl Display,
+    mut out: &mut dyn Output,
+) {
+    encode_stat(context, name.to_string().as_bytes(), value.to_string().as_bytes(), &mut out);
+}
+
+fn reply_topology(cx: &mut CoreContext<'_>, to: ReplyTo) {
+    let (core, hash_seed) = (cx.engine.config().core as u16, cx.engine.config().hash_seed);
+    topology::report(cx.node, core, hash_seed, |topology| {
+        cx.finish(to, &|reply_context, mut out| {
+            if let ReplyForm::Compact(form) = reply_context.form {
+                encode_topology(form, topology, &mut out);
+            }
+        });
+    });
+}
+
+fn reply_to_reassign(outcome: Option<ReassignOutcome>) -> AdminReply {
+    match outcome {
+        Some(ReassignOutcome::Started) => AdminReply::Done,
+        Some(ReassignOutcome::BadClass) => AdminReply::ReassignBadClass,
+        Some(ReassignOutcome::Busy) => AdminReply::ReassignBusy,
+        Some(ReassignOutcome::Same) => AdminReply::ReassignSame,
+        Some(ReassignOutcome::NoSpare) | None => AdminReply::ReassignNoSpare,
+    }
+}
+
+/// Gives `look` the node's statistics.
+fn with_snapshot(
+    node: &SharedNode,
+    now: Instant,
+    cores: &[CoreStats],
+    look: impl FnOnce(&Snapshot<'_>),
+) {
+    let knobs = *node.knobs();
+    look(&Snapshot {
+        cluster: node.members().as_deref(),
+        now,
+        process: &node.host.process_stats(),
+        config: &node.settings(),
+        knobs: &knobs,
+        slow_log: &node.slow_log(),
+        verbosity: node.verbosity(),
+        flushed_at: node.flushed_at(),
+        boot: node.boot,
+        certificate_expiry: node.certificate_expiry(),
+        persistence: node.snapshot_status().as_ref(),
+        cores,
+        connections: &[],
+        scripts: node.script_counts(),
+        redis_cluster: false,
+    });
+}

@@ -1,0 +1,121 @@
+//! The PUBSUB command: lists the channels that have subscribers on this node, and counts the
+//! subscribers.
+
+use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
+
+use super::walks::{Collected, Frame, Walk};
+use crate::core_message::{ChannelsQuery, CoreQuery, Slice};
+use ringlane_pubsub::PubSub;
+use ringlane_types::call::Arguments;
+use ringlane_types::channel::ChannelKind;
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
+use ringlane_types::glob::Pattern;
+
+/// Parts of the set of names, of which one grows at a time: all at once would take too long.
+const PARTS: usize = 64;
+
+/// PUBSUB CHANNELS, SHARDCHANNELS or NUMPAT.
+pub(super) struct ChannelsWalk {
+    query: ChannelsQuery,
+    /// Only the number of names is wanted.
+    is_counted: bool,
+    known: KnownNames,
+}
+
+impl ChannelsWalk {
+    /// The names of a kind that match a pattern.
+    pub(super) fn names(kind: ChannelKind, pattern: Option<&[u8]>) -> Self {
+        let query = ChannelsQuery { kind, pattern: pattern.map(<[u8]>::to_vec), from: 0 };
+        Self { query, is_counted: false, known: KnownNames::default() }
+    }
+
+    /// How many patterns there are.
+    pub(super) fn pattern_count() -> Self {
+        Self { is_counted: true, ..Self::names(ChannelKind::Pattern, None) }
+    }
+}
+
+impl Walk for ChannelsWalk {
+    fn query(&self, _: usize) -> CoreQuery {
+        CoreQuery::Channels(self.query.clone())
+    }
+
+    fn record(&mut self, slice: &mut Slice) {
+        self.query.from = slice.next.unwrap_or(0) as usize;
+        let mut new = Vec::new();
+        slice.count = 0;
+        for name in EncodedResp(&slice.bytes) {
+            let DataItem::Bytes(name) = name else { unreachable!("a name") };
+            if self.known.add(name) {
+                slice.count += 1;
+                if !self.is_counted {
+                    DataWriter(&mut new).bytes(name);
+                }
+            }
+        }
+        slice.bytes = new;
+    }
+
+    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame {
+        let mut head = Vec::new();
+        let mut reply = DataWriter(&mut head);
+        if next.is_some() {
+            reply.error("ERR too many channels for one answer: use a pattern");
+        } else if self.is_counted {
+            reply.integer(collected.count as i64);
+        } else {
+            reply.list(collected.count);
+            return Frame::Around(head, b"");
+        }
+        Frame::Instead(head)
+    }
+}
+
+/// Names that several cores may have, as 128 bits each: two that are equal in them would take more
+/// names than any node has.
+#[derive(Default)]
+struct KnownNames {
+    parts: Vec<HashSet<(u64, u64)>>,
+    hashers: (RandomState, RandomState),
+}
+
+impl KnownNames {
+    /// Adds a name. False if it is known.
+    fn add(&mut self, name: &[u8]) -> bool {
+        self.parts.resize_with(PARTS, HashSet::new);
+        let print = (self.hashers.0.hash_one(name), self.hashers.1.hash_one(name));
+        self.parts[print.0 as usize % PARTS].insert(print)
+    }
+}
+
+/// Some names of one core that have subscribers.
+pub(crate) fn list(pubsub: &PubSub, query: &ChannelsQuery) -> Slice {
+    let (mut bytes, mut count) = (Vec::new(), 0);
+    // It was checked when it was read.
+    let pattern = query.pattern.as_deref().and_then(Pattern::new);
+    let next = pubsub.some_names(query.kind, query.from, |name, _| {
+        if pattern.as_ref().is_none_or(|pattern| pattern.matches(name)) {
+            DataWriter(&mut bytes).bytes(name);
+            count += 1;
+        }
+    });
+    Slice { bytes, count, next: next.map(|next| next as u64) }
+}
+
+/// The number of one core's subscribers to each of these names.
+pub(crate) fn count_subscribers(pubsub: &PubSub, kind: ChannelKind, names: &[u8]) -> Vec<usize> {
+    Arguments(names).map(|name| pubsub.subscriber_count(kind, name)).collect()
+}
+
+/// Builds the reply to PUBSUB NUMSUB and SHARDNUMSUB.
+pub(super) fn reply_subscribers(names: &[u8], counts: &[usize]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut reply = DataWriter(&mut bytes);
+    reply.list(2 * counts.len());
+    for (name, count) in Arguments(names).zip(counts) {
+        reply.bytes(name);
+        reply.integer(*count as i64);
+    }
+    bytes
+}

@@ -1,0 +1,106 @@
+//! `FLUSHALL`, `FLUSHDB` and `flush_all` in a cluster.
+//!
+//! The core of the client picks one version for the whole flush. That version is newer than every
+//! acknowledged write, and the reply waits until all cores issue newer versions. A flush runs to
+//! its end even if the client disconnects.
+
+use super::{Gather, NodeCommands};
+use crate::context::CoreContext;
+use crate::core_message::{CoreMessage, CoreQuery, CoreReply};
+use crate::mesh::Mesh;
+use ringlane_cluster::flushed::Flushed;
+use ringlane_cluster::version::Version;
+use ringlane_engine::Engine;
+use ringlane_types::key::Databases;
+use ringlane_types::time::Instant;
+
+/// A flush in progress.
+pub(crate) struct ClusterFlush {
+    databases: Databases,
+    delayed_until: Option<Instant>,
+    stage: Stage,
+}
+
+/// What a flush waits for, in order.
+#[derive(Clone, Copy)]
+enum Stage {
+    LocalVersions,
+    RemoteVersions,
+    LocalFlush(Version),
+    RemoteFlush,
+}
+
+impl ClusterFlush {
+    /// A flush that waits for the replies to [`CoreQuery::NextVersion`].
+    pub(super) fn new(databases: Databases, at: Instant, now: Instant) -> Self {
+        Self { databases, delayed_until: (at > now).then_some(at), stage: Stage::LocalVersions }
+    }
+}
+
+impl NodeCommands {
+    /// Starts the next stage of command `number`. False if it is no flush, or is complete.
+    pub(super) fn continue_flush(
+        &mut self,
+        engine: &mut Engine,
+        now: Instant,
+        number: u32,
+        mesh: &mut Mesh,
+    ) -> bool {
+        let core_count = engine.config().core_count;
+        let command = &mut self.pending[number as usize];
+        let Gather::Flush(flush) = &mut command.kind else { return false };
+        assert!(command.waiting == 0, "the previous stage is complete");
+        let coordinator = engine.coordinator_mut().expect("the node is in a cluster");
+        (flush.stage, command.waiting) = match flush.stage {
+            Stage::LocalVersions => {
+                coordinator.pass_version(command.collected.newest);
+                coordinator.begin_barrier(number, Flushed::NOTHING, now);
+                (Stage::RemoteVersions, 1)
+            }
+            Stage::RemoteVersions => {
+                let version = coordinator.next_version(now);
+                // Not the present time: the turn of another core may have begun before it.
+                let at = flush.delayed_until.unwrap_or_default();
+                let query = CoreQuery::FlushUpTo(flush.databases, at, version);
+                for core in 0..core_count {
+                    mesh.send(core, CoreMessage::Query(number, query.clone()));
+                }
+                (Stage::LocalFlush(version), core_count as usize)
+            }
+            Stage::LocalFlush(version) => {
+                let is_due = flush.delayed_until.is_none_or(|at| at <= now);
+                if !is_due {
+                    return false;
+                }
+                coordinator.begin_barrier(number, Flushed::of(flush.databases, version), now);
+                (Stage::RemoteFlush, 1)
+            }
+            Stage::RemoteFlush => return false,
+        };
+        true
+    }
+
+    /// Continues the flushes whose barrier has ended.
+    pub(crate) fn end_barriers(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
+        while let Some(number) = cx.engine.coordinator_mut().and_then(|it| it.next_ended_barrier())
+        {
+            self.on_reply(cx, cx.engine.config().core, number, CoreReply::Done, mesh);
+        }
+    }
+}
+
+/// Issues a version that is newer than all writes of this core.
+pub(crate) fn next_version(engine: &mut Engine, now: Instant) -> Version {
+    engine.coordinator_mut().expect("the node is in a cluster").next_version(now)
+}
+
+/// Flushes this core's keys at time `at`, and all of their writes up to `version`.
+pub(crate) fn flush_up_to(
+    cx: &mut CoreContext<'_>,
+    databases: Databases,
+    at: Instant,
+    version: Version,
+) -> CoreReply {
+    cx.engine.flush_everywhere_at(databases, at, version, cx.now);
+    CoreReply::Done
+}

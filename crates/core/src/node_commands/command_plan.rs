@@ -1,0 +1,78 @@
+//! The work that a command about the whole node needs before it can reply.
+
+use std::sync::Arc;
+
+use super::Gather;
+use super::walks::Walk;
+use crate::blocking::WaitQuery;
+use crate::blocking::replica_waits::ReplicaQuery;
+use crate::context::encoded;
+use crate::core_message::{CoreQuery, ItemsQuery};
+use crate::shared_snapshots::SaveTicket;
+use ringlane_io::layer::Reload;
+use ringlane_protocol::watch::WatchFilter;
+use ringlane_protocol::{AdminReply, ReplyForm};
+use ringlane_types::data::DataWriter;
+use ringlane_types::key::{Database, Databases};
+use ringlane_types::time::Instant;
+
+/// The work that a command needs before its reply can be written.
+pub(crate) enum CommandPlan {
+    /// No work: this is the reply.
+    Reply(AdminReply),
+    /// No work: this RESP data is the reply.
+    Data(Vec<u8>),
+    /// Every core's reply to each of these queries.
+    Ask(Gather, Vec<CoreQuery>),
+    /// Work that [`NodeCommands`](super::NodeCommands) does by itself.
+    Job(Job),
+    /// A flush of these databases, which no transaction finds half done.
+    Flush(Databases, Instant),
+    /// An exchange of the keys of two databases.
+    Swap([Database; 2]),
+    /// A blocking pop.
+    Wait(WaitQuery),
+    /// A wait until enough replicas hold what the client has written.
+    AwaitReplicas(ReplicaQuery),
+    /// `watch` or MONITOR; `None` if the options are invalid.
+    Watch(Option<WatchFilter>),
+    /// A subscription to maintenance notifications.
+    Maintenance,
+    /// No reply: the connection closes and the node stops.
+    Stop,
+}
+
+/// A reply that is streamed, or that waits for another thread.
+pub(crate) enum Job {
+    /// The topology, for HELLO.
+    Topology,
+    /// These bytes, which other clients get too.
+    Shared(Arc<[u8]>),
+    /// A list of this many items at most.
+    ListItems(ItemsQuery, u32),
+    /// A list of all connections, in this form.
+    ListConnections(ReplyForm),
+    /// What this walk collects, beginning with this core.
+    Walk(Box<dyn Walk>, u32),
+    /// The outcome of reading the TLS files again.
+    Reload(Reload),
+    /// The outcome of this snapshot.
+    Save(SaveTicket),
+    /// A reply after one second, for tests.
+    #[cfg(test)]
+    Later,
+}
+
+impl CommandPlan {
+    pub(super) fn walk(walk: impl Walk + 'static, first_core: u32) -> Self {
+        Self::Job(Job::Walk(Box::new(walk), first_core))
+    }
+
+    pub(super) fn data(write: impl FnOnce(&mut DataWriter<'_>)) -> Self {
+        Self::Data(encoded(write))
+    }
+
+    pub(super) fn ask(gather: Gather, query: CoreQuery) -> Self {
+        Self::Ask(gather, vec![query])
+    }
+}

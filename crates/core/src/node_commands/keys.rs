@@ -1,0 +1,264 @@
+//! KEYS, SCAN, RANDOMKEY and the keys of a cluster slot, implemented as scans over one core after
+//! another.
+//!
+//! A cursor encodes the core, the next bucket, and the number of buckets at the start of the scan.
+//! As Redis guarantees, a key that exists for the whole scan is returned, whatever is stored,
+//! removed or moved meanwhile. The server keeps no state between two calls.
+
+use super::walks::{Collected, Frame, Walk};
+use crate::core_message::{CoreQuery, KeySlots, KeysQuery, Slice};
+use ringlane_engine::Engine;
+use ringlane_io::Host;
+use ringlane_protocol::resp::Scan;
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
+use ringlane_types::glob::Pattern;
+use ringlane_types::key::{Database, is_intent};
+use ringlane_types::program::is_staging;
+use ringlane_types::time::Instant;
+
+/// Records that a core looks at before it continues serving, and how many bytes of their keys.
+const RECORDS_AT_ONCE: u32 = 512;
+const COMPARED_AT_ONCE: usize = 256 << 10;
+/// Records looked at before these bytes are counted.
+const RECORDS_COUNTED: usize = 4;
+/// Bits of a bucket's number in a cursor. 2^28 buckets are 16 GiB, half of the largest shard.
+const BUCKET_BITS: u32 = 28;
+
+/// KEYS or SCAN.
+pub(super) struct KeysWalk {
+    query: KeysQuery,
+    /// Records that SCAN may still look at. KEYS ends only with the last core.
+    left: Option<u32>,
+}
+
+/// The cursor of a client for a position of a core's walk; `None` at the end of its last record.
+fn cursor(core: u32, position: u64) -> u64 {
+    let (buckets, bucket) = (position >> 31, position & (u64::from(u32::MAX) >> 1));
+    debug_assert!(buckets < 1 << BUCKET_BITS && bucket < 1 << BUCKET_BITS);
+    u64::from(core) << (2 * BUCKET_BITS) | buckets << BUCKET_BITS | bucket
+}
+
+/// The core and the position of its walk that a cursor names, whatever it claims.
+fn position(cursor: u64) -> (u32, u64) {
+    let mask = (1 << BUCKET_BITS) - 1;
+    let (buckets, bucket) = (cursor >> BUCKET_BITS & mask, cursor & mask);
+    ((cursor >> (2 * BUCKET_BITS)) as u32, buckets << 31 | bucket)
+}
+
+impl KeysWalk {
+    /// SCAN, and the core with which it goes on.
+    pub(super) fn some(database: Database, scan: Scan<'_>, slots: KeySlots) -> (Self, u32) {
+        let (core, position) = position(scan.cursor);
+        let pattern = scan.pattern.map(<[u8]>::to_vec);
+        let value_type = scan.value_type;
+        let query = KeysQuery { position, pattern, value_type, slots, ..KeysQuery::all(database) };
+        (Self { query, left: Some(scan.count) }, core)
+    }
+
+    /// KEYS.
+    pub(super) fn all(database: Database, pattern: &[u8], slots: KeySlots) -> Self {
+        let pattern = Some(pattern.to_vec());
+        Self { query: KeysQuery { pattern, slots, ..KeysQuery::all(database) }, left: None }
+    }
+}
+
+impl Walk for KeysWalk {
+    fn query(&self, bytes_max: usize) -> CoreQuery {
+        let limit = self.left.unwrap_or(u32::MAX).min(RECORDS_AT_ONCE);
+        CoreQuery::Keys(KeysQuery { limit, bytes_max, ..self.query.clone() })
+    }
+
+    fn record(&mut self, slice: &mut Slice) {
+        self.query.position = slice.next.unwrap_or(0);
+        if let (Some(left), Some(_)) = (&mut self.left, slice.next) {
+            *left = left.saturating_sub(RECORDS_AT_ONCE);
+        }
+    }
+
+    fn has_enough(&self) -> bool {
+        self.left == Some(0)
+    }
+
+    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame {
+        let mut head = Vec::new();
+        let mut reply = DataWriter(&mut head);
+        if self.left.is_some() {
+            reply.list(2);
+            let next = next.map_or(0, |core| cursor(core, self.query.position));
+            reply.bytes(next.to_string().as_bytes());
+        } else if next.is_some() {
+            reply.error("ERR too many keys for one answer: use SCAN");
+            return Frame::Instead(head);
+        }
+        reply.list(collected.count);
+        Frame::Around(head, b"")
+    }
+}
+
+/// Candidates per core for RANDOMKEY. With one, a key right behind another would rarely be chosen.
+const CANDIDATES: u64 = 8;
+
+/// RANDOMKEY. Each core finds a few keys behind a random place, and chance decides between all of
+/// them: cores have about equally many.
+pub(super) struct RandomKeyWalk {
+    host: Host,
+    query: KeysQuery,
+    /// The core's walk has come to its end, and begins once more: all keys lie before that place.
+    has_turned: bool,
+    /// How many keys all cores have found, and how many the one that is being asked.
+    found: u64,
+    found_on_core: u64,
+    chosen: Vec<u8>,
+}
+
+impl RandomKeyWalk {
+    pub(super) fn new(database: Database, host: Host) -> Self {
+        let query = KeysQuery { share: Some(host.random() as u32), ..KeysQuery::all(database) };
+        Self { host, query, has_turned: false, found: 0, found_on_core: 0, chosen: Vec::new() }
+    }
+}
+
+impl Walk for RandomKeyWalk {
+    fn query(&self, bytes_max: usize) -> CoreQuery {
+        // A few keys are enough, but in a database with few they are far apart.
+        let limit = if self.query.share.is_some() { CANDIDATES as _ } else { RECORDS_AT_ONCE };
+        CoreQuery::Keys(KeysQuery { limit, bytes_max, ..self.query.clone() })
+    }
+
+    fn record(&mut self, slice: &mut Slice) {
+        self.query.share = None;
+        for item in EncodedResp(&slice.bytes) {
+            let DataItem::Bytes(key) = item else { continue };
+            (self.found, self.found_on_core) = (self.found + 1, self.found_on_core + 1);
+            if self.host.random().is_multiple_of(self.found) {
+                self.chosen = key.to_vec();
+            }
+        }
+        if self.found_on_core >= CANDIDATES {
+            slice.next = None;
+        } else if slice.next.is_none() && !self.has_turned {
+            (self.has_turned, slice.next) = (true, Some(0));
+        }
+        self.query.position = slice.next.unwrap_or(0);
+        if slice.next.is_none() {
+            (self.has_turned, self.found_on_core) = (false, 0);
+            self.query.share = Some(self.host.random() as u32);
+        }
+        slice.bytes.clear();
+    }
+
+    fn reply(&self, _: &Collected, _: Option<u32>) -> Frame {
+        let mut bytes = Vec::new();
+        match self.found {
+            0 => DataWriter(&mut bytes).null(),
+            _ => DataWriter(&mut bytes).bytes(&self.chosen),
+        }
+        Frame::Instead(bytes)
+    }
+}
+
+/// CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT. Keys are not sorted by slot, so all are looked at.
+pub(super) struct SlotKeysWalk {
+    query: KeysQuery,
+    counts_only: bool,
+}
+
+impl SlotKeysWalk {
+    /// The number of keys in a slot.
+    pub(super) fn count(database: Database, slot: u16) -> Self {
+        let query = KeysQuery { slots: KeySlots::One(slot), ..KeysQuery::all(database) };
+        Self { query, counts_only: true }
+    }
+
+    /// Some keys of a slot.
+    pub(super) fn keys(database: Database, slot: u16, keys_max: u32) -> Self {
+        let Self { query, .. } = Self::count(database, slot);
+        Self { query: KeysQuery { keys_max: keys_max as usize, ..query }, counts_only: false }
+    }
+}
+
+impl Walk for SlotKeysWalk {
+    fn query(&self, bytes_max: usize) -> CoreQuery {
+        CoreQuery::Keys(KeysQuery { limit: RECORDS_AT_ONCE, bytes_max, ..self.query.clone() })
+    }
+
+    fn record(&mut self, slice: &mut Slice) {
+        self.query.position = slice.next.unwrap_or(0);
+        if self.counts_only {
+            slice.bytes.clear();
+        } else {
+            self.query.keys_max -= slice.count;
+        }
+    }
+
+    fn has_enough(&self) -> bool {
+        self.query.keys_max == 0
+    }
+
+    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame {
+        let mut bytes = Vec::new();
+        let mut reply = DataWriter(&mut bytes);
+        if self.counts_only {
+            reply.integer(collected.count as i64);
+        } else if next.is_some() && !self.has_enough() {
+            reply.error("ERR too many keys for one answer: ask for fewer");
+        } else {
+            reply.list(collected.count);
+            return Frame::Around(bytes, b"");
+        }
+        Frame::Instead(bytes)
+    }
+}
+
+/// Some of this core's keys.
+pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Slice {
+    let (mut keys, mut count, mut compared) = (Vec::new(), 0, 0);
+    // It was checked when it was read.
+    let pattern = query.pattern.as_deref().and_then(Pattern::new);
+    let begin = match query.share {
+        Some(share) => engine.shard.scan_position(share),
+        None => query.position,
+    };
+    let database = engine.databases().stored(query.database);
+    let (mut left, mut next) = (query.limit as usize, Some(begin));
+    while left > 0
+        && count < query.keys_max
+        && compared < COMPARED_AT_ONCE
+        && keys.len() < query.bytes_max
+        && let Some(position) = next
+    {
+        let limit = left.min(RECORDS_COUNTED);
+        left -= limit;
+        next = engine.shard.scan_records(position, limit, now, |key, record| {
+            compared += key.bytes.len();
+            let is_live = record.item.is_some() && key.database == database;
+            let is_hidden = is_intent(key.bytes) || is_staging(key.bytes) && engine.is_partial(key);
+            if is_live
+                && !is_hidden
+                && query.value_type.is_none_or(|wanted| wanted == record.value_type)
+                && count < query.keys_max
+                && query.slots.include(key.bytes)
+                && pattern.as_ref().is_none_or(|pattern| pattern.matches(key.bytes))
+            {
+                DataWriter(&mut keys).bytes(key.bytes);
+                count += 1;
+            }
+        });
+    }
+    Slice { bytes: keys, count, next }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cursors_name_a_core_and_its_position() {
+        for (core, buckets, bucket) in [(0, 1, 0), (3, 4096, 17), (255, (1 << 28) - 1, 1 << 27)] {
+            let walk = buckets << 31 | bucket;
+            assert_ne!(cursor(core, walk), 0, "0 is the end");
+            assert_eq!(position(cursor(core, walk)), (core, walk));
+        }
+        assert_eq!(position(0), (0, 0));
+    }
+}

@@ -1,0 +1,310 @@
+//! Plans a command about the whole node: decides whether the reply is immediate or needs a query to
+//! the cores.
+
+use std::time::Duration;
+
+use super::acl::plan_acl;
+use super::channel_queries::ChannelsWalk;
+use super::client_queries::{ClientsWalk, client_info};
+use super::cluster_flush::ClusterFlush;
+use super::command_plan::{CommandPlan, Job};
+use super::keys::{KeysWalk, RandomKeyWalk};
+use super::redis_cluster::{plan_cluster_query, shown_slots};
+use super::reloads::plan_reload;
+use super::saves::plan_save;
+use super::{Gather, resp_queries};
+use crate::blocking::replica_waits::replica_query;
+use crate::clients::client_id;
+use crate::connection::Connection;
+use crate::context::CoreContext;
+use crate::core_message::{CoreQuery, ItemsQuery};
+use crate::node::SharedNode;
+use crate::tracking::redirects::Redirect;
+use ringlane_config::live::redis;
+use ringlane_engine::Engine;
+use ringlane_metrics::stats::keyspace::KeysTopic;
+use ringlane_metrics::stats::{Snapshot, Topic, memory, stalls};
+use ringlane_protocol::ReplyForm;
+use ringlane_protocol::admin_command::{AdminCommand, AdminReply, Classes};
+use ringlane_protocol::resp::{ChannelQuery, ClientFilter, RespCommand, RespQuery};
+use ringlane_protocol::text::Dump;
+use ringlane_protocol::watch::WatchFilter;
+use ringlane_ring::slot_of;
+use ringlane_shard::ScanCursor;
+use ringlane_types::call::Arguments;
+use ringlane_types::data::DataWriter;
+use ringlane_types::key::{Database, Databases};
+use ringlane_types::time::Instant;
+
+/// Plans any command but a login, for the connection in slot `index`.
+pub(crate) fn plan_command(
+    cx: &mut CoreContext<'_>,
+    command: AdminCommand<'_>,
+    index: u32,
+    form: ReplyForm,
+) -> CommandPlan {
+    let permissions = cx.node.config.permissions;
+    match command {
+        AdminCommand::Hello => CommandPlan::Job(Job::Topology),
+        AdminCommand::Resp(query) if !form.has_reply() && query.only_reads() => {
+            CommandPlan::Data(Vec::new())
+        }
+        AdminCommand::Resp(query) => plan_query(cx, query, index, form),
+        AdminCommand::LogIn { .. } => unreachable!("logins are planned separately"),
+        AdminCommand::Stats { argument } => match Topic::parse(argument) {
+            None => CommandPlan::Reply(AdminReply::Unknown),
+            Some(topic) => plan_stats(cx.node, cx.now, topic, form),
+        },
+        AdminCommand::FlushAll { .. } if !permissions.flush => {
+            cx.clients.counters.cmd_flush += 1;
+            CommandPlan::Reply(AdminReply::FlushNotAllowed)
+        }
+        AdminCommand::FlushAll { databases, at } => plan_flush(cx, databases, at),
+        AdminCommand::SetConsistency(_) => CommandPlan::Reply(AdminReply::Done),
+        AdminCommand::Verbosity(level) => {
+            cx.node.set_verbosity(level);
+            CommandPlan::Reply(AdminReply::Done)
+        }
+        AdminCommand::MemoryLimit { mebibytes } => plan_memory_limit(cx.node, mebibytes),
+        AdminCommand::Shutdown { .. } if !permissions.shutdown => {
+            CommandPlan::Reply(AdminReply::ShutdownNotEnabled)
+        }
+        AdminCommand::Shutdown { mode_is_known: false } => {
+            CommandPlan::Reply(AdminReply::ShutdownModeUnknown)
+        }
+        AdminCommand::Shutdown { mode_is_known: true } => CommandPlan::Stop,
+        AdminCommand::Dump { .. } if !cx.node.knobs().crawler => {
+            CommandPlan::Reply(AdminReply::CrawlerDisabled)
+        }
+        AdminCommand::Dump { keys_only, .. } if !permissions.dump => {
+            CommandPlan::Reply(AdminReply::DumpNotAllowed { keys_only })
+        }
+        AdminCommand::Dump { keys_only, classes } => match Classes::parse(classes) {
+            None => CommandPlan::Reply(AdminReply::BadClass),
+            Some(_) if cx.clients.at(index).has_replies() => {
+                CommandPlan::Reply(AdminReply::DumpPipelined { keys_only })
+            }
+            Some(classes) => {
+                let dump = if keys_only { Dump::Requests } else { Dump::Metadata };
+                CommandPlan::Job(Job::ListItems(items(dump, classes), u32::MAX))
+            }
+        },
+        AdminCommand::CacheDump { .. } if !permissions.dump => {
+            CommandPlan::Reply(AdminReply::CacheDumpNotAllowed)
+        }
+        AdminCommand::CacheDump { class, limit } => {
+            let limit = if limit == 0 { u32::MAX } else { limit };
+            CommandPlan::Job(Job::ListItems(items(Dump::Cache, Classes::only(class)), limit))
+        }
+        #[cfg(test)]
+        AdminCommand::Watch { names: b"later" } => CommandPlan::Job(Job::Later),
+        AdminCommand::Watch { names } => CommandPlan::Watch(WatchFilter::of_watch(names)),
+        AdminCommand::ReassignPage { from, to } => {
+            CommandPlan::ask(Gather::Reassign, CoreQuery::ReassignPage(from, to))
+        }
+        AdminCommand::Crawl { classes } => {
+            CommandPlan::ask(Gather::Crawl { classes: classes.to_vec() }, CoreQuery::Stats)
+        }
+        AdminCommand::ReloadCertificates => plan_reload(cx.node),
+        AdminCommand::Denied(_) => unreachable!("the engine replies to denied commands"),
+        AdminCommand::SetKnob(knob) => CommandPlan::Reply(cx.node.knobs().apply(knob)),
+    }
+}
+
+fn plan_flush(cx: &mut CoreContext<'_>, databases: Databases, at: Instant) -> CommandPlan {
+    cx.clients.counters.cmd_flush += 1;
+    cx.node.set_flushed_at(at.max(cx.now));
+    if cx.engine.coordinator().is_none() {
+        return CommandPlan::Flush(databases, at);
+    }
+    let flush = ClusterFlush::new(databases, at, cx.now);
+    CommandPlan::ask(Gather::Flush(flush), CoreQuery::NextVersion)
+}
+
+/// Plans the reply to a client that has just logged in.
+pub(super) fn plan_welcome(cx: &mut CoreContext<'_>, index: u32, form: ReplyForm) -> CommandPlan {
+    match form {
+        ReplyForm::Compact(_) => CommandPlan::Job(Job::Topology),
+        ReplyForm::Resp(resp) if resp.command == RespCommand::Hello => {
+            plan_query(cx, RespQuery::Hello, index, form)
+        }
+        _ => CommandPlan::Reply(AdminReply::LoggedIn),
+    }
+}
+
+fn plan_swap(engine: &Engine, databases: [Database; 2]) -> CommandPlan {
+    if engine.coordinator().is_none() {
+        return CommandPlan::Swap(databases);
+    }
+    CommandPlan::data(|data| data.error("ERR SWAPDB needs a standalone node"))
+}
+
+/// Plans a query of Redis' protocol by the connection in slot `index`.
+fn plan_query(
+    cx: &mut CoreContext<'_>,
+    query: RespQuery<'_>,
+    index: u32,
+    form: ReplyForm,
+) -> CommandPlan {
+    let core = cx.engine.config().core;
+    let connection = cx.clients.at(index);
+    let (token, listener) = (connection.token, connection.listener);
+    let redis_cluster = cx.node.config.shows_redis_cluster(listener);
+    let version3 = matches!(form, ReplyForm::Resp(form) if form.version3);
+    match query {
+        RespQuery::Hello => {
+            let settings = cx.node.settings();
+            let (id, zone) = (client_id(core, token), settings.zone());
+            CommandPlan::Data(resp_queries::reply_to_hello(id, zone, version3, redis_cluster))
+        }
+        RespQuery::Redirect(tracking) => {
+            let (redirect, recipient) = Redirect::new(tracking, cx.clients, index);
+            CommandPlan::ask(Gather::Redirect(redirect), CoreQuery::HasClient(recipient))
+        }
+        RespQuery::Unblock { id, is_error } => {
+            CommandPlan::ask(Gather::Unblock, CoreQuery::Unblock(id, is_error))
+        }
+        RespQuery::KeySlot(key) => CommandPlan::data(|data| data.integer(slot_of(key).into())),
+        RespQuery::Cluster(query) => plan_cluster_query(cx.node, connection, query, version3),
+        RespQuery::ClientId => CommandPlan::data(|data| data.integer(client_id(core, token))),
+        RespQuery::ClientInfo => CommandPlan::Data(client_info(cx, index)),
+        RespQuery::Clients(action, arguments) => {
+            let filter = ClientFilter::read(action, arguments).expect("checked by the decoder");
+            let requester = client_id(core, token);
+            CommandPlan::walk(ClientsWalk::new(action, filter, requester), 0)
+        }
+        RespQuery::Config(patterns) => {
+            CommandPlan::Data(resp_queries::reply_to_config(cx.node, patterns))
+        }
+        RespQuery::Pause(millis) => {
+            let until = cx.now.after(Duration::from_millis(millis.into()));
+            CommandPlan::ask(Gather::Acknowledge(AdminReply::Done), CoreQuery::Pause(until))
+        }
+        RespQuery::SetConfig(arguments) => plan_change(cx.node, arguments),
+        RespQuery::Pop(query) => CommandPlan::Wait(query.into()),
+        RespQuery::Await(query) => CommandPlan::Wait(query.into()),
+        RespQuery::SwapDatabases(databases) => plan_swap(cx.engine, databases),
+        RespQuery::SlowLog(query) => {
+            CommandPlan::Data(resp_queries::reply_to_slow_log(cx.node, query))
+        }
+        RespQuery::Monitor(options) => CommandPlan::Watch(WatchFilter::of_monitor(options)),
+        RespQuery::Save(query) => plan_save(cx.node, query),
+        RespQuery::Stalls(query) => {
+            CommandPlan::Data(stalls::reply(&mut cx.node.stalls(), query, cx.now))
+        }
+        RespQuery::Acl(query) => plan_acl(cx, query, index),
+        RespQuery::AwaitReplicas { replicas, millis } => replica_query(cx, index, replicas, millis)
+            .map_or_else(CommandPlan::Data, CommandPlan::AwaitReplicas),
+        RespQuery::Maintenance => CommandPlan::Maintenance,
+        RespQuery::Info(sections) => {
+            CommandPlan::ask(Gather::Info(sections.0.to_vec(), redis_cluster), CoreQuery::Stats)
+        }
+        RespQuery::Histograms(names) => {
+            CommandPlan::ask(Gather::Histograms(names.0.to_vec()), CoreQuery::Stats)
+        }
+        RespQuery::MemoryStats => plan_report(memory::write_stats),
+        RespQuery::MemoryDoctor => plan_report(memory::write_advice),
+        RespQuery::Channels(query) => plan_channel_query(query),
+        RespQuery::Scan(..) | RespQuery::Keys(..) | RespQuery::RandomKey(_) => {
+            plan_key_walk(cx.node, connection, query)
+        }
+        RespQuery::ItemCount(database) => {
+            CommandPlan::ask(Gather::ItemCount(database), CoreQuery::Stats)
+        }
+    }
+}
+
+/// Plans a walk over keys.
+fn plan_key_walk(node: &SharedNode, connection: &Connection, query: RespQuery<'_>) -> CommandPlan {
+    if !node.config.permissions.dump {
+        return CommandPlan::Reply(AdminReply::CacheDumpNotAllowed);
+    }
+    let slots = shown_slots(node, connection);
+    match query {
+        RespQuery::Scan(database, scan) => {
+            let (walk, core) = KeysWalk::some(database, scan, slots);
+            CommandPlan::walk(walk, core)
+        }
+        RespQuery::Keys(database, pattern) => {
+            CommandPlan::walk(KeysWalk::all(database, pattern, slots), 0)
+        }
+        RespQuery::RandomKey(database) => {
+            CommandPlan::walk(RandomKeyWalk::new(database, node.host.clone()), 0)
+        }
+        _ => unreachable!("{query:?} is about something else"),
+    }
+}
+
+fn plan_memory_limit(node: &SharedNode, mebibytes: u64) -> CommandPlan {
+    let wanted = [("memory".into(), mebibytes.to_string())];
+    match node.change_settings(&wanted, "cache_memlimit") {
+        Ok(_) => done_everywhere(),
+        Err(_) => CommandPlan::Reply(AdminReply::MemoryLimitUnreachable),
+    }
+}
+
+/// CONFIG SET.
+fn plan_change(node: &SharedNode, arguments: Arguments<'_>) -> CommandPlan {
+    let outcome = redis::read(arguments).and_then(|wanted| {
+        node.change_settings(&wanted, "CONFIG SET").map_err(|why| {
+            // The error names the first setting that fails alone, or else the first setting.
+            let fails = |at: &usize| node.check_settings(&wanted[*at..=*at]).is_err();
+            let at = (0..wanted.len()).find(fails).unwrap_or(0);
+            redis::refusal({ arguments }.nth(2 * at).unwrap_or_default(), &why)
+        })
+    });
+    let Err(refusal) = outcome else { return done_everywhere() };
+    CommandPlan::data(|data| data.error(&refusal))
+}
+
+fn plan_stats(node: &SharedNode, now: Instant, topic: Topic, form: ReplyForm) -> CommandPlan {
+    let dump_allowed = node.config.permissions.dump;
+    match topic {
+        Topic::Reset => {
+            CommandPlan::ask(Gather::Acknowledge(AdminReply::StatsReset), CoreQuery::ResetCounters)
+        }
+        Topic::Detail(_) | Topic::DetailDump | Topic::DetailUsage if !dump_allowed => {
+            CommandPlan::Reply(AdminReply::DetailNotAllowed)
+        }
+        Topic::DetailUsage => CommandPlan::Reply(AdminReply::DetailUsage),
+        Topic::Detail(on) => {
+            node.knobs().detail = on;
+            CommandPlan::ask(Gather::Acknowledge(AdminReply::Done), CoreQuery::CountPrefixes(on))
+        }
+        Topic::DetailDump => CommandPlan::ask(Gather::Prefixes, CoreQuery::Prefixes),
+        Topic::Keys(_) if !dump_allowed => CommandPlan::Reply(AdminReply::CacheDumpNotAllowed),
+        Topic::Keys(topic) => {
+            let mut queries = vec![CoreQuery::Survey(now)];
+            queries.extend((topic == KeysTopic::Prefixes).then_some(CoreQuery::Prefixes));
+            CommandPlan::Ask(Gather::BigKeys(topic, now), queries)
+        }
+        Topic::Connections => CommandPlan::Job(Job::ListConnections(form)),
+        _ => CommandPlan::ask(Gather::Stats(topic), CoreQuery::Stats),
+    }
+}
+
+fn plan_report(write: fn(&Snapshot<'_>, &mut DataWriter<'_>)) -> CommandPlan {
+    CommandPlan::ask(Gather::Report(write), CoreQuery::Stats)
+}
+
+/// Plans to reply once every core has applied the changed settings.
+fn done_everywhere() -> CommandPlan {
+    CommandPlan::ask(Gather::Acknowledge(AdminReply::Done), CoreQuery::FollowSettings)
+}
+
+fn plan_channel_query(query: ChannelQuery<'_>) -> CommandPlan {
+    match query {
+        ChannelQuery::Names(kind, pattern) => {
+            CommandPlan::walk(ChannelsWalk::names(kind, pattern), 0)
+        }
+        ChannelQuery::PatternCount => CommandPlan::walk(ChannelsWalk::pattern_count(), 0),
+        ChannelQuery::Subscribers(kind, names) => {
+            let query = CoreQuery::Subscribers(kind, names.0.to_vec());
+            CommandPlan::ask(Gather::Subscribers(names.0.to_vec()), query)
+        }
+    }
+}
+
+fn items(dump: Dump, classes: Classes) -> ItemsQuery {
+    ItemsQuery { dump, classes, cursor: ScanCursor::default(), limit: 0 }
+}

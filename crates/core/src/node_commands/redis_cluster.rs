@@ -1,0 +1,87 @@
+//! The CLUSTER command: reports which node serves which slots, and which keys a slot has.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::command_plan::{CommandPlan, Job};
+use super::keys::SlotKeysWalk;
+use crate::connection::Connection;
+use crate::core_message::KeySlots;
+use crate::node::SharedNode;
+use ringlane_metrics::stats::slot_map::{SlotMap, redis_id, redis_shard_id};
+use ringlane_protocol::admin_command::AdminReply;
+use ringlane_protocol::resp::ClusterQuery;
+use ringlane_types::data::DataWriter;
+
+/// Plans a query of a connection.
+pub(super) fn plan_cluster_query(
+    node: &SharedNode,
+    connection: &Connection,
+    query: ClusterQuery<'_>,
+    version3: bool,
+) -> CommandPlan {
+    let mut data = Vec::new();
+    let mut reply = DataWriter(&mut data);
+    if !node.config.shows_redis_cluster(connection.listener) {
+        reply.error("ERR This instance has cluster support disabled");
+        return CommandPlan::Data(data);
+    }
+    let shared = |text| CommandPlan::Job(Job::Shared(text));
+    match query {
+        ClusterQuery::Slots => return shared(slot_map(node, connection).slots.text(version3)),
+        ClusterQuery::Shards => return shared(slot_map(node, connection).shards.text(version3)),
+        ClusterQuery::Nodes => return shared(slot_map(node, connection).nodes.text(version3)),
+
+        ClusterQuery::KeyCount(..) | ClusterQuery::Keys(..) if !node.config.permissions.dump => {
+            return CommandPlan::Reply(AdminReply::CacheDumpNotAllowed);
+        }
+        ClusterQuery::KeyCount(database, slot) => {
+            return CommandPlan::walk(SlotKeysWalk::count(database, slot), 0);
+        }
+        ClusterQuery::Keys(_, _, 0) => reply.list(0),
+        ClusterQuery::Keys(database, slot, count) => {
+            return CommandPlan::walk(SlotKeysWalk::keys(database, slot, count), 0);
+        }
+        ClusterQuery::Info => reply.bytes(slot_map(node, connection).info().as_bytes()),
+        ClusterQuery::NodeId => reply.bytes(redis_id(&node_id(node)).as_bytes()),
+        ClusterQuery::ShardId => reply.bytes(redis_shard_id(&node_id(node)).as_bytes()),
+        ClusterQuery::Failures(id) if slot_map(node, connection).knows(id) => reply.integer(0),
+        ClusterQuery::Failures(id) => {
+            reply.error(&format!("ERR Unknown node {}", id.escape_ascii()));
+        }
+    }
+    CommandPlan::Data(data)
+}
+
+/// The slots whose keys SCAN and KEYS list for a connection. Redis Cluster clients query every
+/// node and merge the replies, so each node lists only its own keys.
+pub(super) fn shown_slots(node: &SharedNode, connection: &Connection) -> KeySlots {
+    let is_one_of_many = node.config.cluster.is_some();
+    match node.config.shows_redis_cluster(connection.listener) && is_one_of_many {
+        true => KeySlots::Own(slot_map(node, connection)),
+        false => KeySlots::All,
+    }
+}
+
+fn slot_map(node: &SharedNode, connection: &Connection) -> Arc<SlotMap> {
+    if node.config.cluster.is_none() {
+        let address = address_for(node, connection);
+        return Arc::new(SlotMap::alone(&node_id(node), address));
+    }
+    node.slot_map().unwrap_or_else(|| Arc::new(SlotMap::unformed()))
+}
+
+/// This node's address for a client. With a wildcard listener, that is the one the client used.
+fn address_for(node: &SharedNode, connection: &Connection) -> SocketAddr {
+    let endpoint = node.config.client_endpoint();
+    let local = connection.local_tcp_address();
+    let ip = endpoint.ip.or(local.map(|local| local.ip().to_canonical()));
+    let port = endpoint.redis_cluster_port.unwrap_or(endpoint.port);
+    SocketAddr::new(ip.unwrap_or([127, 0, 0, 1].into()), port)
+}
+
+/// What this node is called; without a cluster, each start has a name of its own.
+fn node_id(node: &SharedNode) -> String {
+    let cluster = node.config.cluster.as_ref();
+    cluster.map_or_else(|| node.boot.0.to_string(), |cluster| cluster.node_id.clone())
+}

@@ -1,0 +1,81 @@
+//! Builds the replies to Redis commands about the node and the connection, such as HELLO, SLOWLOG
+//! and CONFIG.
+
+use crate::node::SharedNode;
+use ringlane_config::live::redis;
+use ringlane_metrics::latency::SlowLog;
+use ringlane_metrics::stats::info::{REDIS_VERSION, mode_name};
+use ringlane_metrics::stats::slow_log;
+use ringlane_protocol::resp::SlowLogQuery;
+use ringlane_types::call::Arguments;
+use ringlane_types::data::DataWriter;
+use ringlane_types::glob::Pattern;
+
+/// HELLO.
+pub(super) fn reply_to_hello(
+    id: i64,
+    zone: Option<&str>,
+    version3: bool,
+    redis_cluster: bool,
+) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut reply = DataWriter(&mut bytes);
+    reply.map(7 + usize::from(zone.is_some()));
+    for (name, text) in [
+        ("server", "redis"),
+        ("version", REDIS_VERSION),
+        ("mode", mode_name(redis_cluster)),
+        ("role", "master"),
+    ] {
+        reply.bytes(name.as_bytes());
+        reply.bytes(text.as_bytes());
+    }
+    reply.bytes(b"proto");
+    reply.integer(if version3 { 3 } else { 2 });
+    reply.bytes(b"id");
+    reply.integer(id);
+    reply.bytes(b"modules");
+    reply.list(0);
+    if let Some(zone) = zone {
+        reply.bytes(b"availability_zone");
+        reply.bytes(zone.as_bytes());
+    }
+    bytes
+}
+
+/// SLOWLOG.
+pub(super) fn reply_to_slow_log(node: &SharedNode, query: SlowLogQuery) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut reply = DataWriter(&mut bytes);
+    match query {
+        SlowLogQuery::Get(count) => slow_log::write_entries(&node.slow_log(), count, &mut reply),
+        SlowLogQuery::Length => reply.integer(node.slow_log().entries().len() as i64),
+        SlowLogQuery::Reset => {
+            node.change_slow_log(SlowLog::clear);
+            reply.word("OK");
+        }
+    }
+    bytes
+}
+
+/// CONFIG GET: what Redis has too and is true here, and all that CONFIG SET takes.
+pub(super) fn reply_to_config(node: &SharedNode, patterns: Arguments<'_>) -> Vec<u8> {
+    let mut settings = redis::parameters(&node.settings());
+    settings.push((
+        "latency-monitor-threshold",
+        (ringlane_metrics::latency::STALL_MICROS / 1000).to_string(),
+    ));
+    // They were checked when they were read.
+    let patterns = patterns.filter_map(|pattern| Pattern::new(&pattern.to_ascii_lowercase()));
+    let patterns: Vec<Pattern> = patterns.collect();
+    let is_wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
+    let found: Vec<_> = settings.iter().filter(|(name, _)| is_wanted(name)).collect();
+    let mut bytes = Vec::new();
+    let mut reply = DataWriter(&mut bytes);
+    reply.map(found.len());
+    for (name, value) in found {
+        reply.bytes(name.as_bytes());
+        reply.bytes(value.as_bytes());
+    }
+    bytes
+}

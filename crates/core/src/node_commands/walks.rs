@@ -1,0 +1,274 @@
+//! Replies that are collected from all cores: KEYS, SCAN, CLIENT LIST, CLIENT KILL and PUBSUB
+//! CHANNELS.
+//!
+//! The cores are queried one after another, each for a slice at a time. Such a reply begins with
+//! its length, so it is collected first, counted as connection memory, and then sent as the client
+//! reads. Neither phase holds a core for long.
+//!
+//! Many clients can start at once, each while there is still memory for one slice. So only a few
+//! long slices are in transit to a core at a time, and the memory is checked again when a slice
+//! arrives. A slice that does not fit is dropped, and a short slice is requested instead.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::{Gather, NodeCommands, PendingCommand};
+use crate::clients::Clients;
+use crate::connection::Outgoing;
+use crate::context::{CoreContext, encoded};
+use crate::core_message::{CoreMessage, CoreQuery, ReplyTo, Slice};
+use crate::mesh::Mesh;
+use ringlane_protocol::Output;
+
+/// Maximum bytes collected for one reply.
+const COLLECTED_BYTES_MAX: usize = 16 << 20;
+/// About the longest slice, and the longest that needs no connection memory.
+const SLICE_BYTES: usize = 256 << 10;
+const SHORT_SLICE_BYTES: usize = 8 << 10;
+/// Bytes of a shared reply that are written before the client's buffer is checked again.
+const SHARED_AT_ONCE: usize = 16 << 10;
+/// Longer slices that may be on their way to a core.
+const LONG_SLICES_MAX: usize = 16;
+
+/// What is collected from all cores, and what becomes of it.
+pub(crate) trait Walk {
+    /// The query for the current core. `bytes_max` is the approximate size limit, for queries whose
+    /// entries can be long.
+    fn query(&self, bytes_max: usize) -> CoreQuery;
+
+    /// Takes note of a slice, and may leave out some of it.
+    fn record(&mut self, slice: &mut Slice);
+
+    /// Whether the client wants no more.
+    fn has_enough(&self) -> bool {
+        false
+    }
+
+    /// Builds the reply once everything is collected, memory has run out, or the client wants no
+    /// more. In the last two cases `next` is the core at which to continue.
+    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame;
+}
+
+/// How a reply is built from the collected slices.
+pub(crate) enum Frame {
+    /// This comes before it, and this behind, in whatever version of the protocol.
+    Around(Vec<u8>, &'static [u8]),
+    /// This is the whole reply, as [`EncodedResp`](ringlane_types::data::EncodedResp).
+    Instead(Vec<u8>),
+}
+
+/// The slices of a reply.
+#[derive(Default)]
+pub(crate) struct Collected {
+    slices: VecDeque<Vec<u8>>,
+    /// Their bytes.
+    pub(super) bytes: usize,
+    /// The number of entries in the slices.
+    pub(super) count: usize,
+}
+
+/// A complete reply that is being delivered to a client.
+pub(crate) enum Delivery {
+    /// What was collected for it.
+    Collected(Collected),
+    /// What others get, too: the text, and how much of it is written.
+    Shared(Arc<[u8]>, usize),
+}
+
+impl Delivery {
+    /// Writes a part. Returns the bytes still held for this client alone, or `None` at the end.
+    fn write_some(&mut self, out: &mut Outgoing) -> Option<usize> {
+        match self {
+            Self::Collected(reply) => {
+                if let Some(slice) = reply.slices.pop_front() {
+                    out.bytes(&slice);
+                    reply.bytes -= slice.len();
+                }
+                (!reply.slices.is_empty()).then_some(reply.bytes)
+            }
+            Self::Shared(text, written) => {
+                let end = text.len().min(*written + SHARED_AT_ONCE);
+                out.bytes(&text[*written..end]);
+                *written = end;
+                (end < text.len()).then_some(0)
+            }
+        }
+    }
+}
+
+/// A walk in progress.
+pub(crate) struct WalkInProgress {
+    walk: Box<dyn Walk>,
+    /// The core that is asked, and for about how many bytes.
+    core: u32,
+    slice_bytes: usize,
+    collected: Collected,
+}
+
+impl NodeCommands {
+    /// Starts a walk with a core, for a connection whose pipeline holds only this request.
+    pub(super) fn begin_walk(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        to: ReplyTo,
+        walk: Box<dyn Walk>,
+        core: u32,
+        mesh: &mut Mesh,
+    ) {
+        cx.clients.at(to.token.index).input.await_node();
+        let walk = WalkInProgress { walk, core, slice_bytes: 0, collected: Collected::default() };
+        let command = PendingCommand::new(to, Gather::Walk(walk), 1);
+        let number = self.pending.insert(command) as u32;
+        if core < cx.engine.config().core_count {
+            self.continue_walk(cx.clients, number, mesh);
+        } else {
+            self.end_walk(cx, number, None);
+        }
+    }
+
+    fn walk(&mut self, number: u32) -> &mut WalkInProgress {
+        match &mut self.pending[number as usize].kind {
+            Gather::Walk(walk) => walk,
+            _ => unreachable!("only walks ask for slices"),
+        }
+    }
+
+    fn continue_walk(&mut self, clients: &mut Clients, number: u32, mesh: &mut Mesh) {
+        let long_slices = self.long_slices;
+        let has_capacity =
+            long_slices < LONG_SLICES_MAX && clients.memory().has_capacity(SLICE_BYTES);
+        self.long_slices += usize::from(has_capacity);
+        let WalkInProgress { walk, core, slice_bytes, .. } = self.walk(number);
+        *slice_bytes = if has_capacity { SLICE_BYTES } else { SHORT_SLICE_BYTES };
+        mesh.send(*core, CoreMessage::Query(number, walk.query(*slice_bytes)));
+    }
+
+    /// Charges a client with what is collected for it, at once: there may be slices for others in
+    /// this turn. False if it has left.
+    fn charge_collected(&mut self, clients: &mut Clients, number: u32, bytes: usize) -> bool {
+        let PendingCommand { to, .. } = self.pending[number as usize];
+        let Some(connection) = clients.named(to.token) else { return false };
+        connection.set_collected(bytes);
+        clients.reconcile(to.token.index);
+        true
+    }
+
+    /// Handles a slice: requests the next slice, or replies.
+    pub(super) fn on_slice(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        number: u32,
+        mut slice: Slice,
+        mesh: &mut Mesh,
+    ) {
+        let cores = cx.engine.config().core_count;
+        let WalkInProgress { slice_bytes, collected, .. } = self.walk(number);
+        let (is_long, before) = (*slice_bytes > SHORT_SLICE_BYTES, collected.bytes);
+        self.long_slices -= usize::from(is_long);
+        if !self.charge_collected(cx.clients, number, before + slice.bytes.len()) {
+            return self.forget_command(cx.clients, number);
+        }
+        if slice.bytes.len() > 2 * SHORT_SLICE_BYTES && !cx.clients.memory().admits_collected(0) {
+            self.charge_collected(cx.clients, number, before);
+            return match is_long {
+                true => self.continue_walk(cx.clients, number, mesh),
+                false => self.refuse_walk(cx, number),
+            };
+        }
+        let WalkInProgress { walk, core, collected, .. } = self.walk(number);
+        walk.record(&mut slice);
+        *core += u32::from(slice.next.is_none());
+        let bytes = slice.bytes.len();
+        collected.bytes += bytes;
+        collected.count += slice.count;
+        if bytes > 0 {
+            collected.slices.push_back(slice.bytes);
+        }
+        let next = (*core < cores).then_some(*core);
+        let (is_wanted, all_bytes) = (next.is_some() && !walk.has_enough(), collected.bytes);
+        // What finds nothing holds nothing.
+        let is_too_long = all_bytes > COLLECTED_BYTES_MAX
+            || all_bytes > 0 && !cx.clients.memory().admits_collected(bytes);
+        if is_wanted && !is_too_long {
+            self.continue_walk(cx.clients, number, mesh);
+        } else {
+            self.end_walk(cx, number, next);
+        }
+    }
+
+    /// Ends the command with an error, since there is no memory for even a short slice.
+    fn refuse_walk(&mut self, cx: &mut CoreContext<'_>, number: u32) {
+        let PendingCommand { to, .. } = self.pending[number as usize];
+        self.forget_command(cx.clients, number);
+        let reply = encoded(|data| data.error("ERR connection memory is used up: try again"));
+        cx.reply_data(to, &reply);
+    }
+
+    /// Builds the reply, which is sent as the client reads.
+    fn end_walk(&mut self, cx: &mut CoreContext<'_>, number: u32, next: Option<u32>) {
+        let WalkInProgress { walk, collected, .. } = self.walk(number);
+        match walk.reply(collected, next) {
+            Frame::Around(head, tail) => {
+                let around = head.len() + tail.len();
+                collected.slices.push_front(head);
+                collected.slices.push_back(tail.to_vec());
+                collected.bytes += around;
+                let reply = std::mem::take(collected);
+                self.pending[number as usize].kind = Gather::Delivery(Delivery::Collected(reply));
+                self.deliver_reply(cx, number);
+            }
+            Frame::Instead(reply) => {
+                let PendingCommand { to, .. } = self.pending[number as usize];
+                self.forget_command(cx.clients, number);
+                cx.reply_data(to, &reply);
+            }
+        }
+    }
+
+    /// Writes as much of the reply as fits. The rest waits until the client has read.
+    pub(super) fn deliver_reply(&mut self, cx: &mut CoreContext<'_>, number: u32) {
+        let PendingCommand { to, kind, .. } = &mut self.pending[number as usize];
+        let Gather::Delivery(reply) = kind else {
+            unreachable!("only complete replies are delivered")
+        };
+        let to = *to;
+        if cx.clients.named(to.token).is_none() {
+            return self.forget_command(cx.clients, number);
+        }
+        let connection = cx.clients.writable(to.token.index);
+        loop {
+            let Some(bytes_left) = reply.write_some(&mut connection.out) else {
+                self.forget_command(cx.clients, number);
+                return cx.finish(to, &|_, _| {});
+            };
+            connection.set_collected(bytes_left);
+            if connection.is_output_full() {
+                self.awaiting_reader.push(number);
+                return cx.clients.mark_dirty(to.token.index);
+            }
+        }
+    }
+
+    /// Starts writing a reply that is shared with other clients, to a connection whose pipeline
+    /// holds only this request.
+    pub(super) fn deliver_shared(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        to: ReplyTo,
+        text: Arc<[u8]>,
+    ) {
+        cx.clients.at(to.token.index).input.await_node();
+        let reply = Gather::Delivery(Delivery::Shared(text, 0));
+        let command = PendingCommand::new(to, reply, 0);
+        let number = self.pending.insert(command) as u32;
+        self.deliver_reply(cx, number);
+    }
+
+    /// Ends a command whose reply is written, or whose client has disconnected.
+    pub(super) fn forget_command(&mut self, clients: &mut Clients, number: u32) {
+        let PendingCommand { to, .. } = self.pending.remove(number as usize);
+        if let Some(connection) = clients.named(to.token) {
+            connection.set_collected(0);
+        }
+    }
+}

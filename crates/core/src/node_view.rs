@@ -1,0 +1,122 @@
+//! A core's copy of the node's settings and time, refreshed once per event-loop iteration.
+
+use std::mem;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::node::SharedNode;
+use ringlane_config::Config;
+use ringlane_engine::{Engine, HotKeySampler};
+use ringlane_protocol::Limits;
+use ringlane_types::time::Instant;
+
+/// The node, with the settings and the time that apply to the current turn.
+pub(crate) struct NodeView {
+    node: Arc<SharedNode>,
+    settings: Arc<Config>,
+    /// The number of changes that `settings` includes.
+    settings_news: u64,
+    limits: Rc<Limits>,
+    now: Instant,
+    /// The forward steps of the clock that this core has accounted for.
+    skipped_millis: u64,
+}
+
+impl NodeView {
+    /// Reads the node's clock, and applies its settings to `engine`.
+    pub(crate) fn new(node: Arc<SharedNode>, engine: &mut Engine) -> Self {
+        let (settings, limits, now) = (node.settings(), node.config.limits(), node.clock.now());
+        let mut view = Self {
+            node,
+            settings,
+            settings_news: 0,
+            limits: Rc::new(limits),
+            now,
+            skipped_millis: 0,
+        };
+        view.take_settings(engine);
+        view
+    }
+
+    #[inline]
+    pub(crate) fn node(&self) -> &SharedNode {
+        &self.node
+    }
+
+    #[inline]
+    pub(crate) fn settings(&self) -> &Config {
+        &self.settings
+    }
+
+    /// The limits for decoders.
+    #[inline]
+    pub(crate) fn limits(&self) -> Rc<Limits> {
+        self.limits.clone()
+    }
+
+    #[inline]
+    pub(crate) fn now(&self) -> Instant {
+        self.now
+    }
+
+    /// Sets the time of a new turn. Returns the step if a standalone node's clock was set back.
+    #[inline]
+    pub(crate) fn set_time(&mut self, now: Instant, engine: &mut Engine) -> Option<Duration> {
+        let has_stepped = now < self.now || self.node.clock.skipped_millis() != self.skipped_millis;
+        let step = if has_stepped { self.account_for_step(now, engine) } else { None };
+        self.now = now;
+        step
+    }
+
+    #[cold]
+    fn account_for_step(&mut self, now: Instant, engine: &mut Engine) -> Option<Duration> {
+        let total = self.node.clock.skipped_millis();
+        let skipped = total - mem::replace(&mut self.skipped_millis, total);
+        if let Some(coordinator) = engine.coordinator_mut() {
+            coordinator.clock_skipped(Duration::from_millis(skipped));
+            return None;
+        }
+        (now < self.now).then(|| {
+            engine.shard.rewind(self.now, now);
+            self.now.since(now)
+        })
+    }
+
+    /// Takes the settings of the node, if they have changed.
+    #[inline]
+    pub(crate) fn poll_settings(&mut self, engine: &mut Engine) {
+        if self.node.settings_news() != self.settings_news {
+            self.take_settings(engine);
+        }
+        engine.poll_busy_scripts();
+    }
+
+    #[cold]
+    fn take_settings(&mut self, engine: &mut Engine) {
+        // First, so that a change in between is taken twice rather than not at all.
+        self.settings_news = self.node.settings_news();
+        let old = mem::replace(&mut self.settings, self.node.settings());
+        let new = &*self.settings;
+        let (core, secret) = (engine.config().core as usize, engine.config().hash_secret.clone());
+        let is_possible = engine.shard.set_memory_limit(new.shard().memory_bytes);
+        assert!(is_possible, "the limit was checked");
+        engine.shard.set_eviction(new.eviction, new.lfu);
+        engine.shard.set_items_max(new.core_items_max(core));
+        engine.shard.set_thresholds(new.thresholds);
+        engine.set_default_ttl(new.default_ttl);
+        engine.set_oom(new.starved_bytes.is_some());
+        if let Some(scripts) = &self.node.scripts {
+            scripts.set_busy_after(new.scripts.busy_after);
+            scripts.set_oom(new.starved_bytes.is_some());
+        }
+        let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
+        self.limits = Rc::new(new.limits());
+        if cluster.hot_keys.window != old.hot_keys.window {
+            engine.asked_keys = HotKeySampler::new(cluster.hot_keys.window, &secret);
+        }
+        if let Some(coordinator) = engine.coordinator_mut() {
+            coordinator.reconfigure(&cluster.coordinator(core, new.core_count(), secret));
+        }
+    }
+}

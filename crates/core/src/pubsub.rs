@@ -1,0 +1,209 @@
+//! Carries pub/sub messages between cores, and delivers them to this core's subscribers.
+//!
+//! The engine tracks the subscriptions and each subscriber's backlog. This module moves the
+//! messages, and disconnects subscribers that read too slowly.
+
+use std::collections::VecDeque;
+
+use log::Level;
+
+use crate::clients::Clients;
+use crate::connection::{Life, List};
+use crate::context::{CoreContext, encoded};
+use crate::core_message::ReplyTo;
+use crate::mesh::Mesh;
+use crate::tracking::KeyChanges;
+use crate::tracking::redirects::send_redirected;
+use ringlane_engine::{Engine, MESSAGES_PER_REQUEST};
+use ringlane_pubsub::slot_of;
+use ringlane_types::channel::Publication;
+use ringlane_types::data::EncodedResp;
+use ringlane_types::log_limiter::LogKind;
+use ringlane_types::request::Response;
+
+/// Messages queued for subscribers per turn because of publications of other cores. The rest of
+/// those waits for the next turn.
+const QUEUED_PER_TURN: u32 = 4096;
+/// Connections per turn whose messages are written to their output, and bytes of those messages:
+/// more could not be sent in a turn either.
+const DELIVERIES_PER_TURN: usize = 2048;
+const DELIVERED_BYTES: usize = 256 << 10;
+/// Maximum queued publications. Local clients can have only a bounded number in flight. Publishers
+/// on other nodes do not wait, so their excess is dropped.
+const PUBLICATIONS_MAX: usize = 64 << 10;
+/// The same of their bytes, which the cores share.
+const PUBLICATION_BYTES_MAX: usize = 32 << 20;
+
+/// Publications from other cores that are still to be queued for subscribers here, each with the
+/// requester that gets the subscriber count. A publication from another node has no requester.
+#[derive(Default)]
+pub(crate) struct Publications {
+    waiting: VecDeque<(Requester, Publication)>,
+    bytes: usize,
+}
+
+type Requester = Option<(u32, ReplyTo)>;
+
+impl Publications {
+    fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// False if it is dropped.
+    fn push(&mut self, requester: Requester, publication: Publication) -> bool {
+        let has_capacity =
+            self.waiting.len() < PUBLICATIONS_MAX && self.bytes < PUBLICATION_BYTES_MAX;
+        let is_kept = has_capacity || requester.is_some();
+        if is_kept {
+            self.bytes += publication.bytes();
+            self.waiting.push_back((requester, publication));
+        }
+        is_kept
+    }
+
+    fn pop(&mut self) -> Option<(Requester, Publication)> {
+        self.waiting.pop_front().inspect(|(_, publication)| self.bytes -= publication.bytes())
+    }
+
+    /// Queues messages that other cores have published, and writes what waits for this core's
+    /// subscribers to their outputs. True if there is more to do.
+    #[inline]
+    pub(crate) fn deliver_messages(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        changes: &mut KeyChanges,
+        mesh: &mut Mesh,
+    ) -> bool {
+        for publication in cx.engine.take_publications() {
+            self.spread(cx.engine, publication, mesh);
+        }
+        if cx.engine.pubsub.is_idle() && self.is_empty() && changes.is_empty() {
+            return false;
+        }
+        self.carry_messages(cx, changes, mesh)
+    }
+
+    /// Hands a message from another node to all cores that may have subscribers.
+    #[cold]
+    fn spread(&mut self, engine: &mut Engine, publication: Publication, mesh: &mut Mesh) {
+        let slot = slot_of(publication.channel());
+        let here = engine.config().core;
+        for core in (0..engine.config().core_count).filter(|core| *core != here) {
+            if mesh.may_subscribe(core, slot) {
+                mesh.publish_to(core, None, publication.clone());
+            }
+        }
+        self.receive(engine, None, publication);
+    }
+
+    /// Queues a publication for the subscribers here, or drops it if too many are queued.
+    pub(crate) fn receive(
+        &mut self,
+        engine: &mut Engine,
+        requester: Requester,
+        publication: Publication,
+    ) {
+        if !self.push(requester, publication) {
+            engine.pubsub.counters.messages_dropped += 1;
+        }
+    }
+
+    #[cold]
+    fn carry_messages(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        changes: &mut KeyChanges,
+        mesh: &mut Mesh,
+    ) -> bool {
+        // Before a subscription is confirmed.
+        while let Some((slot, is_wanted)) = cx.engine.pubsub.next_change() {
+            mesh.record_interest(slot, is_wanted);
+        }
+        let mut queued = 0;
+        while queued < QUEUED_PER_TURN
+            && let Some((requester, publication)) = self.pop()
+        {
+            let Publication { kind, .. } = publication;
+            let (channel, message) = (publication.channel(), publication.message());
+            let receivers = cx.engine.pubsub.publish(kind, channel, message);
+            queued += 1 + receivers + MESSAGES_PER_REQUEST * cx.engine.pubsub.pattern_requests();
+            if let Some((from, to)) = requester {
+                mesh.report_receivers(from, to, receivers);
+            }
+        }
+        changes.notify_keys(cx, QUEUED_PER_TURN.saturating_sub(queued), mesh);
+        cx.engine.pubsub.bound_waiting();
+        let (mut deliveries, mut bytes) = (0, 0);
+        while deliveries < DELIVERIES_PER_TURN
+            && bytes < DELIVERED_BYTES
+            && let Some(index) = cx.engine.pubsub.next_due()
+        {
+            deliveries += 1;
+            bytes += deliver(cx.engine, cx.clients, index);
+        }
+        send_redirected(cx.engine, cx.clients, mesh);
+        while let Some(index) = cx.engine.pubsub.next_ended() {
+            cx.clients.abort(index);
+            let line = format_args!("disconnected a subscriber that read its messages too slowly");
+            cx.node.log(Level::Warn, LogKind::Subscriber, index, line);
+        }
+        let more = cx.engine.pubsub.maintain();
+        more || cx.engine.pubsub.has_due() || !self.is_empty() || !changes.is_empty()
+    }
+}
+
+/// Retries the publishers that wait for capacity on a link.
+pub(crate) fn release_publishers(cx: &mut CoreContext<'_>) {
+    for index in cx.engine.take_held_publishers() {
+        if let Some(connection) = cx.clients.get_mut(index) {
+            // It is not idle, but waits for us.
+            connection.last_active = cx.now;
+            cx.clients.wake(index);
+        }
+    }
+}
+
+/// Writes a connection's queued messages to its output, as far as they fit. Returns the bytes
+/// written.
+fn deliver(engine: &mut Engine, clients: &mut Clients, index: u32) -> usize {
+    // A closing connection must be able to finish its output.
+    if clients.at(index).life != Life::Open {
+        return 0;
+    }
+    let connection = clients.writable(index);
+    let before = connection.out.bytes_to_send();
+    let is_blocked = connection.lists.contains(List::Blocked);
+    engine.deliver_pushes(&mut connection.session, is_blocked, &mut connection.out);
+    let bytes = connection.out.bytes_to_send() - before;
+    clients.mark_dirty(index);
+    bytes
+}
+
+/// Delivers more of a connection's queued messages, after a send or a reply has freed capacity.
+#[inline]
+pub(crate) fn deliver_rest(engine: &mut Engine, clients: &mut Clients, index: u32) {
+    if clients.table().get(index).is_some_and(|connection| connection.session.has_messages) {
+        deliver(engine, clients, index);
+    }
+}
+
+/// Completes a PUBLISH by the number of subscribers that another core has.
+pub(crate) fn count_receivers(cx: &mut CoreContext<'_>, to: ReplyTo, receivers: u32) {
+    let count = encoded(|data| data.integer(receivers.into()));
+    cx.complete(to, &Response::Data(EncodedResp(&count)));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlane_types::channel::ChannelKind;
+
+    #[test]
+    fn what_other_nodes_publish_waits_only_up_to_a_number_of_bytes() {
+        let long = Publication::new(ChannelKind::Channel, b"", &vec![0; 1 << 20]);
+        let mut publications = Publications::default();
+        let kept = (0..100).filter(|_| publications.push(None, long.clone())).count();
+        assert_eq!(kept, PUBLICATION_BYTES_MAX >> 20);
+        assert!(publications.pop().is_some() && publications.push(None, long));
+    }
+}

@@ -1,0 +1,216 @@
+//! The statistics that a core keeps besides the counters of its engine and its clients.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::context::CoreContext;
+use crate::links::LinkTable;
+use crate::node_view::NodeView;
+use crate::scheduler::poll_policy::PollPolicy;
+use ringlane_engine::{BigKeysReport, BigKeysScan, Engine};
+use ringlane_metrics::latency::{Stopwatch, TurnTimer};
+use ringlane_metrics::stats::rates::OutcomeHistory;
+use ringlane_metrics::stats::{ConnectionStats, CoreClusterStats, CoreStats, LinkCounters};
+use ringlane_protocol::command_stats::{CommandStats, Reads};
+use ringlane_shard::counters::Counters;
+use ringlane_types::key::Database;
+use ringlane_types::time::Instant;
+use sampler::{Measured, Sampler};
+
+pub(crate) mod request_timer;
+mod sampler;
+pub(crate) mod turn_times;
+
+/// A core's history, peaks and samples, and copies of the counters that commands cannot reach.
+pub(crate) struct Statistics {
+    /// The outcomes of commands in the last minutes.
+    history: OutcomeHistory,
+    /// Most bytes of items and index that a heartbeat has seen.
+    peak_bytes: u64,
+    sampler: Sampler,
+    big_keys: BigKeysScan,
+    /// This core's listeners, for `stats conns`.
+    listeners: Vec<ConnectionStats>,
+    /// Bytes held by links to other nodes, and the links' counters, at the last heartbeat.
+    link_bytes: usize,
+    link_counters: LinkCounters,
+    /// Completions that the back end has ignored.
+    stale_completions: u64,
+}
+
+/// The statistics that other parts of the core supply.
+pub(crate) struct StatsSources<'s> {
+    pub(crate) stopwatch: &'s Stopwatch,
+    pub(crate) turn_timer: &'s TurnTimer,
+    pub(crate) poll_policy: &'s PollPolicy,
+    pub(crate) watchers: usize,
+    pub(crate) blocked_clients: usize,
+}
+
+impl Statistics {
+    pub(crate) fn new(listeners: Vec<ConnectionStats>, now: Instant) -> Self {
+        Self {
+            history: OutcomeHistory::new(now.as_secs()),
+            peak_bytes: 0,
+            sampler: Sampler::default(),
+            big_keys: BigKeysScan::default(),
+            listeners,
+            link_bytes: 0,
+            link_counters: LinkCounters::default(),
+            stale_completions: 0,
+        }
+    }
+
+    /// Begins to measure the next batch of commands, if it is chosen as a sample.
+    #[inline]
+    pub(crate) fn begin_sample(&mut self, engine: &Engine, view: &NodeView) -> Option<Measured> {
+        self.sampler.begin(&engine.commands, &view.node().host, view.now())
+    }
+
+    /// Advances the scan for big keys that was requested at `asked`. Returns the finished report.
+    pub(crate) fn scan_big_keys(
+        &mut self,
+        engine: &Engine,
+        asked: Instant,
+        now: Instant,
+    ) -> Option<Arc<BigKeysReport>> {
+        self.big_keys.ask(engine, asked, now)
+    }
+
+    pub(crate) fn listeners(&self) -> &[ConnectionStats] {
+        &self.listeners
+    }
+
+    pub(crate) fn record_links(&mut self, links: &LinkTable) {
+        (self.link_bytes, self.link_counters) = (links.held_bytes(), links.counters());
+    }
+
+    pub(crate) fn set_stale_completions(&mut self, count: u64) {
+        self.stale_completions = count;
+    }
+
+    /// Resets the history and the counters of the engine and the clients, for `stats reset`.
+    pub(crate) fn reset(&mut self, cx: &mut CoreContext<'_>) {
+        self.history = OutcomeHistory::new(cx.now.as_secs());
+        cx.clients.counters = Default::default();
+        cx.engine.shard.reset_counters();
+        cx.engine.pubsub.counters = Default::default();
+        cx.engine.commands = CommandStats::default();
+        if let Some(prefixes) = &mut cx.engine.response_hooks.prefixes {
+            prefixes.clear();
+        }
+    }
+
+    /// Adjusts to a clock that was set back by `step`.
+    pub(crate) fn rewind(&mut self, step: Duration) {
+        (self.sampler, self.big_keys) = Default::default();
+        self.history.rewind(step.as_secs());
+    }
+
+    /// This core's statistics.
+    pub(crate) fn report(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        sources: &StatsSources<'_>,
+    ) -> CoreStats {
+        let commands = command_stats(cx.engine).clone();
+        let shard = &cx.engine.shard;
+        let queues = &cx.node.config.queues;
+        let traffic = cx.engine.traffic;
+        let busy = sources.poll_policy.busy(&cx.node.host);
+        let (connection_bytes, connection_bytes_peak) = cx.clients.memory().usage();
+        let buffer_bytes =
+            u64::from(queues.receive_buffers) * u64::from(queues.receive_buffer_bytes);
+
+        CoreStats {
+            counters: shard.counters().clone(),
+            changes: shard.change_count(),
+            connections: cx.clients.counters.clone(),
+            latency: sources.stopwatch.report(cx.now),
+            messages: cx.engine.pubsub.counters.clone(),
+            subscribers: cx.engine.pubsub.subscribers() as u64,
+            loop_times: sources.turn_timer.report.clone(),
+            polled: sources.poll_policy.polled,
+            watchers: sources.watchers as u64,
+            trackers: cx.engine.pubsub.trackers() as u64,
+            tracked_keys: cx.engine.pubsub.tracked_keys() as u64,
+            gauges: shard.gauges(),
+            types: shard.usage_by_type(),
+            recent: self.history.recent(cx.now.as_secs(), &commands),
+            commands,
+            peak_bytes: self.peak_bytes,
+            database_items: by_known_numbers(cx.engine, shard.database_items()),
+            expiring_items: by_known_numbers(cx.engine, shard.expiring_items()),
+            blocked_clients: sources.blocked_clients as u64,
+            classes: shard.class_stats(cx.now),
+            curr_connections: u64::from(cx.clients.table().count()),
+            connection_bytes: connection_bytes as u64,
+            connection_bytes_peak: connection_bytes_peak as u64,
+            receive_buffers: u64::from(queues.receive_buffers),
+            receive_buffer_bytes: buffer_bytes,
+            receive_buffer_bytes_free: buffer_bytes,
+            local_requests: traffic.taken - traffic.forwarded,
+            forwarded_requests: traffic.forwarded,
+            served_requests: traffic.served,
+            busy,
+            longest_turn: sources.poll_policy.longest_turn,
+            stale_completions: self.stale_completions,
+            idle: cx.node.clock.uptime().saturating_sub(busy),
+            asked_keys: cx.engine.asked_keys.list(cx.now),
+            cluster: self.cluster_stats(cx.engine, cx.now),
+        }
+    }
+
+    /// Notes the counters from which windows are computed. Call it several times a second.
+    pub(crate) fn record_outcomes(&mut self, engine: &mut Engine, now: Instant) {
+        self.history.record(now.as_secs(), command_stats(engine));
+        if let Some(prefixes) = &mut engine.response_hooks.prefixes {
+            prefixes.advance(now.as_secs());
+        }
+        let gauges = engine.shard.gauges();
+        self.peak_bytes = self.peak_bytes.max(gauges.item_bytes + gauges.index_bytes);
+    }
+
+    fn cluster_stats(&self, engine: &Engine, now: Instant) -> Option<Box<CoreClusterStats>> {
+        let coordinator = engine.coordinator()?;
+        let (hint_counters, hints, hint_bytes) = coordinator.hints();
+        let (arriving, transfers, transfer_bytes_left) = coordinator.transfer_progress();
+        Some(Box::new(CoreClusterStats {
+            counters: coordinator.counters(),
+            hint_counters,
+            hints: hints as u64,
+            hint_bytes: hint_bytes as u64,
+            oldest_hint: coordinator.oldest_hint(),
+            transactions_in_doubt: coordinator.transactions_in_doubt() as u64,
+            operations: coordinator.operations() as u64,
+            operation_bytes: coordinator.operation_bytes() as u64,
+            link_bytes: self.link_bytes as u64,
+            link_counters: self.link_counters,
+            breaker_counters: coordinator.breaker_counters(),
+            arriving,
+            transfers: transfers as u64,
+            transfer_bytes_left,
+            tombstones: engine.shard.gauges().tombstones,
+            tombstones_dropped: engine.shard.counters().tombstones_dropped,
+            hot_keys: coordinator.hot_keys(now),
+            breakers: coordinator.breakers(now),
+        }))
+    }
+}
+
+/// Counts of items of each database, by the numbers that clients know.
+fn by_known_numbers(
+    engine: &Engine,
+    items: [u64; Database::COUNT_MAX],
+) -> [u64; Database::COUNT_MAX] {
+    let mut databases = Database::all().map(|database| engine.databases().stored(database));
+    std::array::from_fn(|_| databases.next().map_or(0, |stored| items[stored.index()]))
+}
+
+/// The engine's command statistics, updated with the shard's reads of collections.
+fn command_stats(engine: &mut Engine) -> &CommandStats {
+    let Counters { collection_hits: hits, collection_misses: misses, .. } =
+        *engine.shard.counters();
+    engine.commands.collection_reads = Reads { keys: hits + misses, misses };
+    &engine.commands
+}

@@ -1,0 +1,191 @@
+//! Delivers key changes to clients: invalidations for CLIENT TRACKING, and keyspace notifications.
+//!
+//! Each core records the changes in its shard and sends them to the cores that have interested
+//! clients. Extra invalidations are harmless, so a core that cannot keep up invalidates all keys.
+//! Subscribers must receive every change, so the requests of all clients wait for the delivery, as
+//! they do while Redis writes its notifications. If notifications are lost all the same, their
+//! subscribers are disconnected.
+
+use std::collections::VecDeque;
+
+use log::Level;
+
+use crate::context::CoreContext;
+use crate::core_message::CoreMessage;
+use crate::links::LinkTable;
+use crate::mesh::Mesh;
+use crate::node::SharedNode;
+use keyspace_events::{Announcer, in_json};
+use ringlane_cluster::coordinator::Coordinator;
+use ringlane_engine::Engine;
+use ringlane_pubsub::{BEHIND_SLOT, ChangedKey, ChangedKeys};
+use ringlane_shard::ShardChange;
+use ringlane_types::channel::ChannelKind;
+use ringlane_types::key::{Databases, Key};
+use ringlane_types::log_limiter::LogKind;
+use ringlane_types::time::Instant;
+
+mod keyspace_events;
+pub(crate) mod redirects;
+
+/// Maximum queued lists of changed keys, per core. With more, all keys count as changed.
+const LISTS_MAX: usize = 32;
+/// Number of queued lists at which client requests are held back, if there are subscribers.
+const LISTS_BEHIND: usize = 4;
+
+/// The changed keys that are still to be reported to this core's clients.
+#[derive(Default)]
+pub(crate) struct KeyChanges {
+    lists: VecDeque<ChangedKeys>,
+    /// Whether other cores know that this one cannot keep up.
+    is_behind: bool,
+}
+
+impl KeyChanges {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lists.is_empty()
+    }
+
+    /// Queues changed keys for delivery to clients.
+    pub(crate) fn take_changed_keys(&mut self, engine: &Engine, mut keys: ChangedKeys) {
+        if self.lists.len() >= LISTS_MAX * engine.config().core_count as usize {
+            self.lists.clear();
+            keys.push_all();
+        }
+        self.lists.push_back(keys);
+    }
+
+    /// Notifies clients of changed keys, for about the time of `budget` requests.
+    pub(crate) fn notify_keys(&mut self, cx: &mut CoreContext<'_>, budget: u32, mesh: &Mesh) {
+        let (announcer, mut reported) = (Announcer::new(cx.node, cx.now), 0);
+        let (pubsub, has_events) = (&mut cx.engine.pubsub, cx.engine.reports_events);
+        while reported < budget
+            && let Some(keys) = self.lists.front_mut()
+        {
+            if keys.take_all() {
+                reported += pubsub.invalidate_all();
+                if has_events {
+                    pubsub.end_listeners();
+                    let kind = LogKind::Subscriber;
+                    let line = format_args!(
+                        "disconnected the subscribers to keyspace notifications because some \
+                         notifications were lost"
+                    );
+                    cx.node.log(Level::Warn, kind, "changes", line);
+                }
+            }
+            let Some(ChangedKey { key, author, change }) = keys.next_key() else {
+                self.lists.pop_front();
+                continue;
+            };
+            reported += pubsub.invalidate(key.bytes, author);
+            if has_events && let Some(change) = change {
+                reported += announcer.announce(key, change, pubsub);
+            }
+        }
+        let is_behind = has_events && self.lists.len() >= LISTS_BEHIND;
+        if is_behind != self.is_behind {
+            self.is_behind = is_behind;
+            mesh.record_interest(BEHIND_SLOT, is_behind);
+        }
+    }
+}
+
+/// Tracks the shard's changes while any core has an interested client. Runs before requests are
+/// read, because their clients may already know of a listener. Returns whether requests must
+/// wait until keyspace notifications are delivered.
+#[inline]
+pub(crate) fn track_changes(engine: &mut Engine, node: &SharedNode, mesh: &Mesh) -> bool {
+    let events = node.reports_events();
+    engine.reports_events = events;
+    let is_wanted = engine.pubsub.trackers() > 0
+        || mesh.want_changes(events)
+        || engine.coordinator().is_some_and(Coordinator::has_trackers);
+    if is_wanted != engine.shard.is_followed() {
+        engine.shard.track_changes(is_wanted);
+    }
+    is_wanted && events && mesh.is_behind()
+}
+
+/// Sends this shard's changes to the interested clients of all cores.
+#[inline]
+pub(crate) fn notify_changes(
+    engine: &mut Engine,
+    now: Instant,
+    mesh: &mut Mesh,
+    links: Option<&mut LinkTable>,
+) {
+    if engine.shard.is_followed() {
+        spread_changes(engine, now, mesh, links);
+    }
+}
+
+/// Requests invalidations from other nodes, and forwards them to all cores that have tracking
+/// clients.
+#[inline]
+pub(crate) fn track_other_nodes(
+    engine: &mut Engine,
+    now: Instant,
+    mesh: &mut Mesh,
+    links: &mut LinkTable,
+) {
+    engine.ask_for_changes(now, links);
+    let Some(invalidated) = engine.take_invalidated() else { return };
+    let (here, tracks) = (engine.config().core, engine.pubsub.trackers() > 0);
+    for core in 0..engine.config().core_count {
+        if !(core == here && tracks || mesh.wants_changes(core, false)) {
+            continue;
+        }
+        if invalidated.are_all {
+            mesh.send(core, CoreMessage::Flushed(Databases::NONE));
+        }
+        for key in &invalidated.keys {
+            mesh.notify_change(core, &ChangedKey { key: key.get(), author: 0, change: None });
+        }
+    }
+}
+
+#[cold]
+fn spread_changes(
+    engine: &mut Engine,
+    now: Instant,
+    mesh: &mut Mesh,
+    links: Option<&mut LinkTable>,
+) {
+    let is_clustered = links.is_some();
+    let (here, events) = (engine.config().core, engine.reports_events);
+    let cores: Vec<u32> = (0..engine.config().core_count)
+        .filter(|core| *core == here || mesh.wants_changes(*core, events))
+        .collect();
+    let databases = *engine.databases();
+    let mut flushed = Databases::NONE;
+    engine.take_changes(now, links, |shown| match shown {
+        ShardChange::Record { key, author, change, .. } => {
+            let key = Key { database: databases.shown(key.database), ..key };
+            let changed = ChangedKey { key, author, change };
+            cores.iter().for_each(|core| mesh.notify_change(*core, &changed));
+        }
+        ShardChange::Unknown => cores.iter().for_each(|core| mesh.notify_all_changed(*core)),
+        ShardChange::Flush { databases: gone, .. } => {
+            flushed = gone.iter().map(|it| databases.shown(it)).fold(flushed, Databases::with);
+        }
+    });
+    // The first core is flushed last. Until then clients can read old values there, whatever
+    // invalidations their own cores have sent. In a cluster, cores are flushed in any order.
+    if flushed != Databases::NONE && (here == 0 || is_clustered) {
+        cores.iter().for_each(|core| mesh.send(*core, CoreMessage::Flushed(flushed)));
+    }
+}
+
+/// Invalidates all keys for tracking clients, and notifies subscribers of the flushed
+/// databases.
+pub(crate) fn notify_flush(cx: &mut CoreContext<'_>, flushed: Databases) {
+    let pubsub = &mut cx.engine.pubsub;
+    pubsub.invalidate_all();
+    let Some(channel) = &cx.node.config.notifications.change_channel else { return };
+    for database in flushed.iter() {
+        let message = in_json(None, "flush", database, cx.now.as_millis());
+        pubsub.publish(ChannelKind::Channel, channel.as_bytes(), message.as_bytes());
+    }
+}

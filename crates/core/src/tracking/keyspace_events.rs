@@ -1,0 +1,114 @@
+//! Formats and publishes keyspace notifications and the messages of the change channel.
+
+use std::fmt::Write;
+
+use base64ct::{Base64, Encoding};
+
+use crate::node::SharedNode;
+use ringlane_config::notifications::Notifications;
+use ringlane_pubsub::PubSub;
+use ringlane_types::channel::ChannelKind;
+use ringlane_types::key::{Database, Key};
+use ringlane_types::key_event::{KeyChange, KeyEvent, KeyspaceEvents};
+use ringlane_types::time::Instant;
+
+/// The parameters for building keyspace notifications.
+pub(super) struct Announcer<'s> {
+    settings: &'s Notifications,
+    events: KeyspaceEvents,
+    millis: u64,
+}
+
+impl<'s> Announcer<'s> {
+    pub(super) fn new(node: &'s SharedNode, now: Instant) -> Self {
+        Self {
+            settings: &node.config.notifications,
+            events: node.keyspace_events(),
+            millis: now.as_millis(),
+        }
+    }
+
+    /// Publishes a change to this core's subscribers. Returns the cost in requests.
+    pub(super) fn announce(&self, key: Key<'_>, change: KeyChange, pubsub: &mut PubSub) -> u32 {
+        let mut reported = 0;
+        let mut publish = |channel: &[u8], message: &[u8]| {
+            let receivers = pubsub.publish(ChannelKind::Channel, channel, message);
+            reported += 1 + receivers + pubsub.pattern_requests();
+        };
+        let database = key.database.number();
+        if let Some(channel) = &self.settings.change_channel {
+            let message = in_json(Some(&key), action(change), key.database, self.millis);
+            publish(channel.as_bytes(), message.as_bytes());
+        }
+        for event in change.events().filter(|event| self.events.contain(*event)) {
+            if self.events.are_by_key() {
+                let mut channel = format!("__keyspace@{database}__:").into_bytes();
+                channel.extend_from_slice(&key);
+                publish(&channel, event.name().as_bytes());
+            }
+            if self.events.are_by_event() {
+                let channel = format!("__keyevent@{database}__:{}", event.name());
+                publish(channel.as_bytes(), &key);
+            }
+        }
+        reported
+    }
+}
+
+/// What the channel for changes calls a change.
+fn action(change: KeyChange) -> &'static str {
+    match change.event {
+        _ if change.is_emptied => "delete",
+        KeyEvent::Deleted | KeyEvent::RenameFrom | KeyEvent::MoveFrom => "delete",
+        KeyEvent::Expire | KeyEvent::Persist => "touch",
+        KeyEvent::Expired => "expire",
+        KeyEvent::Evicted => "evict",
+        _ => "set",
+    }
+}
+
+/// What has become of a key, or of all keys of a database, in JSON. In a key that is not text,
+/// other bytes are shown as U+FFFD, and `key_base64` has the exact key.
+pub(super) fn in_json(key: Option<&[u8]>, action: &str, database: Database, millis: u64) -> String {
+    let mut text = String::from("{\"key\":");
+    match key {
+        None => text += "null",
+        Some(key) => {
+            text.push('"');
+            for letter in String::from_utf8_lossy(key).chars() {
+                match letter {
+                    '"' | '\\' => text.extend(['\\', letter]),
+                    _ if letter.is_control() => {
+                        let _ = write!(text, "\\u{:04x}", u32::from(letter));
+                    }
+                    _ => text.push(letter),
+                }
+            }
+            text.push('"');
+            if str::from_utf8(key).is_err() {
+                let _ = write!(text, ",\"key_base64\":\"{}\"", Base64::encode_string(key));
+            }
+        }
+    }
+    let database = database.number();
+    let _ =
+        write!(text, ",\"action\":\"{action}\",\"database\":{database},\"timestamp\":{millis}}}");
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_of_any_bytes_are_valid_json() {
+        let json = |key| in_json(key, "set", Database::FIRST, 7);
+        let rest = ",\"action\":\"set\",\"database\":0,\"timestamp\":7}";
+        assert_eq!(json(Some(b"a\"b\\c\n")), format!("{{\"key\":\"a\\\"b\\\\c\\u000a\"{rest}"));
+        assert_eq!(
+            json(Some(b"\xff")),
+            format!("{{\"key\":\"\u{fffd}\",\"key_base64\":\"/w==\"{rest}")
+        );
+        assert_eq!(json(None), format!("{{\"key\":null{rest}"));
+    }
+}

@@ -1,0 +1,103 @@
+//! CLIENT TRACKING with REDIRECT: sends the invalidations for a client's keys to another
+//! connection, on any core.
+//!
+//! RESP2 clients use this for client-side caching, since RESP2 cannot mix pushes with replies. Both
+//! connections must belong to the same user, so that no user can send unsolicited messages to
+//! another.
+
+use crate::clients::{Clients, client_id, place_of};
+use crate::context::CoreContext;
+use crate::core_message::{CoreMessage, Recipient, ReplyTo};
+use crate::mesh::Mesh;
+use ringlane_engine::Engine;
+use ringlane_io::Token;
+use ringlane_protocol::resp::{Tracking, TrackingMode};
+use ringlane_pubsub::Redirected;
+use ringlane_types::call::Arguments;
+
+/// Bytes of pushes that a turn sends off, and what each counts besides its own.
+const SENT_BYTES_PER_TURN: usize = 128 << 10;
+const MESSAGE_BYTES: usize = 512;
+
+const NO_SUCH_CLIENT: &[u8] = b"-ERR The client ID you want redirect to does not exist\r\n";
+
+/// What a client wants, while the other connection is looked for.
+pub(crate) struct Redirect {
+    mode: TrackingMode,
+    no_loop: bool,
+    prefixes: Vec<u8>,
+    to: i64,
+}
+
+impl Redirect {
+    /// The redirect that the connection in slot `index` asks for, and the recipient to look up.
+    pub(crate) fn new(tracking: Tracking<'_>, clients: &Clients, index: u32) -> (Self, Recipient) {
+        let Tracking { mode, no_loop, prefixes, redirect: to } = tracking;
+        (Self { mode, no_loop, prefixes: prefixes.0.to_vec(), to }, recipient(clients, to, index))
+    }
+}
+
+/// Starts redirecting invalidations to the other connection, if it `exists`.
+pub(crate) fn begin_redirect(
+    cx: &mut CoreContext<'_>,
+    client: ReplyTo,
+    redirect: &Redirect,
+    exists: bool,
+) {
+    let Redirect { mode, no_loop, to, .. } = *redirect;
+    let tracking =
+        Tracking { mode, no_loop, prefixes: Arguments(&redirect.prefixes), redirect: to };
+    let requester = client.requester(cx.engine.config().core);
+    let Some(connection) = cx.clients.named(client.token) else { return };
+    let reply = match exists {
+        true => cx.engine.choose_tracking(&mut connection.session, &tracking, requester),
+        false => NO_SUCH_CLIENT,
+    };
+    cx.reply_data(client, reply);
+}
+
+/// The connection `id`, if it has the user of that in slot `index`.
+fn recipient(clients: &Clients, id: i64, index: u32) -> Recipient {
+    let user = clients.table().get(index).and_then(|connection| connection.session.user());
+    Recipient { id, user: user.map(|user| user.name[..].into()) }
+}
+
+/// That connection, if it is one of this core.
+pub(crate) fn find_recipient(clients: &Clients, recipient: &Recipient) -> Option<Token> {
+    let connection = clients.find(recipient.id)?;
+    let user = connection.session.user().map(|user| &user.name[..]);
+    (user == recipient.user.as_deref()).then_some(connection.token)
+}
+
+/// Sends off some of what clients of this core have redirected.
+pub(crate) fn send_redirected(engine: &mut Engine, clients: &mut Clients, mesh: &mut Mesh) {
+    let (here, mut bytes) = (engine.config().core, 0);
+    while bytes < SENT_BYTES_PER_TURN
+        && let Some(Redirected { from, to, push }) = engine.pubsub.next_redirected()
+    {
+        bytes += MESSAGE_BYTES + push.len();
+        let to = recipient(clients, to, from);
+        let from = Some(client_id(here, clients.at(from).token));
+        mesh.send(place_of(to.id).0, CoreMessage::Redirected { from, to, push: push[..].into() });
+    }
+}
+
+/// Queues a push that another client has redirected. If the recipient has disconnected, that
+/// client gets `tracking-redir-broken`.
+pub(crate) fn take_redirected(
+    engine: &mut Engine,
+    clients: &mut Clients,
+    from: Option<i64>,
+    to: Recipient,
+    push: &[u8],
+    mesh: &mut Mesh,
+) {
+    if let Some(token) = find_recipient(clients, &to) {
+        let session = &mut clients.at(token.index).session;
+        engine.take_redirected(session, token.index, push);
+    } else if let Some(id) = from {
+        let broken = format!(">2\r\n$21\r\ntracking-redir-broken\r\n:{}\r\n", to.id);
+        let (to, push) = (Recipient { id, ..to }, broken.as_bytes().into());
+        mesh.send(place_of(id).0, CoreMessage::Redirected { from: None, to, push });
+    }
+}
