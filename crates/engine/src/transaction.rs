@@ -26,7 +26,7 @@
 //! transaction on one core's keys fits in one slice and needs no locks.
 //!
 //! Commands that depend on values, such as RENAME and EVAL, are programs: see `program`. `flush`
-//! covers FLUSHALL and SWAPDB, `script` any of these among other commands, `clustered` cluster
+//! covers FLUSHALL and SWAPDB, `plan` any of these among other commands, `clustered` cluster
 //! mode, and `continuation` long single commands.
 //!
 //! Rejected alternatives: always locking whole cores, which is simpler but never lets two
@@ -61,9 +61,9 @@ mod keyspace;
 mod locking;
 pub(crate) mod locks;
 mod messages;
+mod plan;
 mod program;
 mod rollback;
-mod script;
 mod snapshot;
 mod warm_restart;
 
@@ -73,7 +73,7 @@ pub use continuation::PartialReply;
 use flush::OnAllKeys;
 use locks::Locks;
 use messages::Messages;
-use script::{Script, Scripted};
+use plan::{PartPlan, Plan};
 
 /// Maximum requests of a part that executes in one slice, without locks if it is the only part.
 const SLICE: usize = 512;
@@ -116,7 +116,7 @@ pub struct Transaction {
     /// It has no requests, but does this to all keys.
     on_all_keys: Option<OnAllKeys>,
     /// The order of its requests, if that matters between cores.
-    script: Option<Box<Script>>,
+    plan: Option<Box<Plan>>,
     verdict: Verdict,
     /// Bytes that the replies may have, and the estimated upper bound of their size.
     capacity: usize,
@@ -149,7 +149,7 @@ struct Part {
     /// How far its keys are locked, as a position in the requests.
     locked: usize,
     replies: Messages,
-    scripted: Scripted,
+    planned: PartPlan,
     undo: UndoLog,
     /// In a cluster.
     asking: Asking,
@@ -161,9 +161,9 @@ struct Part {
 enum Phase {
     /// On its way up: locks the keys of the part that is due,
     Locking,
-    /// and at the last part estimates the replies of a script.
+    /// and at the last part estimates the replies of a plan.
     Estimating,
-    /// At the top: goes where its script leads.
+    /// At the top: goes where its plan leads.
     Following,
     /// On the way down: executes the current part.
     Executing,
@@ -275,7 +275,7 @@ impl Transaction {
             is_open: false,
             unfinished: None,
             on_all_keys: None,
-            script: None,
+            plan: None,
             verdict: Verdict::Executed,
             capacity: 0,
             expected_bytes: 0,
@@ -299,14 +299,14 @@ impl Transaction {
 
     /// Adds a request for core `core`.
     fn push(&mut self, core: u32, request: &Request<'_>) {
-        let hash = self.script.as_ref().map(|script| script.databases.stored_hash(request.hash));
+        let hash = self.plan.as_ref().map(|plan| plan.databases.stored_hash(request.hash));
         let part = self.part(core);
         part.requests.push_request(&Request { hash: hash.unwrap_or(request.hash), ..*request });
         part.may_take_long |=
             matches!(&request.operation, Operation::Call(call) if call.goes_through_elements());
         let end = part.requests.count();
-        if let Some(script) = &mut self.script {
-            script.extend(core, end);
+        if let Some(plan) = &mut self.plan {
+            plan.extend(core, end);
         }
     }
 
@@ -357,7 +357,7 @@ impl Transaction {
 
     /// Whether the transaction fits in one slice of one core, and so cannot be interrupted.
     fn is_short(&self) -> bool {
-        self.script.is_none()
+        self.plan.is_none()
             && self.parts.len() == 1
             && !self.parts[0].may_take_long
             && self.parts[0].requests.count() <= SLICE
@@ -386,7 +386,7 @@ impl Transaction {
             if self.verdict == Verdict::Executed && !self.fits() {
                 self.verdict = Verdict::NeedsCapacity(self.expected_bytes);
             }
-            let follows = self.verdict == Verdict::Executed && self.script.is_some();
+            let follows = self.verdict == Verdict::Executed && self.plan.is_some();
             self.enter(if follows { Phase::Following } else { Phase::Executing });
         }
         self.parts[self.due].core
@@ -405,11 +405,11 @@ impl Transaction {
 
     /// Bytes that it holds.
     fn bytes(&self) -> usize {
-        let held = |Part { requests, replies, asking, scripted, .. }: &Part| {
-            requests.bytes() + replies.bytes() + asking.bytes() + scripted.bytes()
+        let held = |Part { requests, replies, asking, planned, .. }: &Part| {
+            requests.bytes() + replies.bytes() + asking.bytes() + planned.bytes()
         };
-        let script = self.script.as_ref().map_or(0, |script| script.bytes());
-        script + self.parts.iter().map(held).sum::<usize>()
+        let plan = self.plan.as_ref().map_or(0, |plan| plan.bytes());
+        plan + self.parts.iter().map(held).sum::<usize>()
     }
 
     /// Whether it has come home.
@@ -544,7 +544,7 @@ impl Engine {
             }
         }
         if transaction.phase == Phase::Following {
-            let core = self.advance_script(transaction, now, budget)?;
+            let core = self.advance_plan(transaction, now, budget)?;
             if core != self.config.core {
                 return Ok(core);
             }
@@ -555,7 +555,7 @@ impl Engine {
 
 /// Where the part of `core` is.
 fn place_of(parts: &[Part], core: u32) -> usize {
-    parts.binary_search_by_key(&core, |part| part.core).expect("every leg has its part")
+    parts.binary_search_by_key(&core, |part| part.core).expect("every step has its part")
 }
 
 /// A request of a transaction. It has the database that the client knows: others can change places until the

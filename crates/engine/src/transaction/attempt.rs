@@ -67,7 +67,7 @@ impl Transaction {
         match self.verdict {
             Verdict::NeedsCapacity(bytes) => Err(bytes),
             Verdict::Failed => Ok(codec::decode_response(&self.failure).expect(OWN)),
-            _ if self.script.is_some() => Ok(self.next_program_reply()),
+            _ if self.plan.is_some() => Ok(self.next_program_reply()),
             _ => Ok(self.next_reply(self.parts[0].core)),
         }
     }

@@ -233,7 +233,7 @@ impl Engine {
         if transaction.fans_out() {
             return None;
         }
-        if transaction.script.as_ref().is_some_and(|script| script.programs.need_locks()) {
+        if transaction.plan.as_ref().is_some_and(|plan| plan.programs.need_locks()) {
             return Some(SEVERAL_SLOTS);
         }
         let parts = &transaction.parts;

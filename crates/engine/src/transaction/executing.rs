@@ -22,8 +22,8 @@ impl Engine {
         let due = transaction.due;
         if transaction.phase == Phase::Executing {
             self.apply_part(transaction, now, budget)?;
-            // With a script all commands have executed by now. Otherwise a lower core may abort.
-            if transaction.script.is_none() && !transaction.parts[due].undo.is_empty() {
+            // With a plan all commands have executed by now. Otherwise a lower core may abort.
+            if transaction.plan.is_none() && !transaction.parts[due].undo.is_empty() {
                 transaction.held_until.get_or_insert(due);
             }
             if transaction.held_until.is_some() && due > 0 {
@@ -57,8 +57,8 @@ impl Engine {
         let mut outcome = Ok(());
         match (transaction.verdict, transaction.on_all_keys) {
             (Verdict::Executed, Some(what)) => self.execute_on_all_keys(what),
-            (Verdict::Executed, None) => match &transaction.script {
-                Some(script) => self.rearrange_databases(&script.databases),
+            (Verdict::Executed, None) => match &transaction.plan {
+                Some(plan) => self.rearrange_databases(&plan.databases),
                 None => outcome = self.execute_until(transaction, usize::MAX, now, budget),
             },
             (_, Some(_)) => self.transactions.is_closed = false,
@@ -82,12 +82,12 @@ impl Engine {
     ) -> Result<(), Pause> {
         while transaction.number < end
             && !transaction.has_failed()
-            && let Part { watched, requests, scripted, .. } = &transaction.parts[transaction.due]
+            && let Part { watched, requests, planned, .. } = &transaction.parts[transaction.due]
             && let Some((_, next)) = requests.at(transaction.position)
         {
             transaction.pause_if_long(budget)?;
             let number = transaction.number;
-            if number >= watched.len() && scripted.claims.binary_search(&number).is_err() {
+            if number >= watched.len() && planned.claims.binary_search(&number).is_err() {
                 *budget = budget.saturating_sub(self.execute_due(transaction, now)?);
             }
             (transaction.position, transaction.number) = (next, number + 1);

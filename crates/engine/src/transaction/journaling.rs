@@ -205,7 +205,7 @@ impl Transaction {
     fn writes_here(&self) -> bool {
         let mut requests = self.parts[self.due].requests.iter();
         self.has_all_keys() && !self.is_unasked()
-            || self.script.as_ref().is_some_and(|script| !script.only_reads())
+            || self.plan.as_ref().is_some_and(|plan| !plan.only_reads())
             || requests.any(|it| decoded(it, &DatabaseMap::default()).operation.may_change())
     }
 }

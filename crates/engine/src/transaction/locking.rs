@@ -43,9 +43,9 @@ impl Engine {
                 }
                 part.locked = next;
             }
-            if transaction.script.as_ref().is_some_and(|script| !script.programs.is_alone()) {
+            if transaction.plan.as_ref().is_some_and(|plan| !plan.programs.is_alone()) {
                 let (_, held) = self.look_at(&request, now);
-                part.scripted.held.push(held as u32);
+                part.planned.held.push(held as u32);
             }
             if let Some(watched) = part.watched.get(transaction.number) {
                 let (found, _) = self.look_at(&request, now);
@@ -53,7 +53,7 @@ impl Engine {
                     transaction.verdict = Verdict::Changed;
                     return Ok(());
                 }
-            } else if !transaction.is_continuation && transaction.script.is_none() {
+            } else if !transaction.is_continuation && transaction.plan.is_none() {
                 let most = self.config.shard.item_bytes_max as usize;
                 let held = || self.look_at(&request, now).1;
                 let value_bytes =

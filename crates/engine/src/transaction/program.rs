@@ -1,5 +1,5 @@
 //! Runs [programs](ringlane_types::program) (multi-key commands as state machines) as steps of a
-//! [transaction](super::script), alone or within EXEC.
+//! [transaction](super::plan), alone or within EXEC.
 //!
 //! The transaction first visits the cores in ascending order and locks the program's keys through
 //! *claims*: requests that are never executed. Once all locks are held, it moves to the core of
@@ -113,7 +113,7 @@ impl Programs {
         if self.is_alone {
             return needs.capacity_min;
         }
-        let held = |claim: &Claim| parts[place_of(parts, claim.core)].scripted.held[claim.number];
+        let held = |claim: &Claim| parts[place_of(parts, claim.core)].planned.held[claim.number];
         let keys = claims.iter().map(|claim| (claim.hash, held(claim) as usize));
         SHORT_REPLY_BYTES + expected.program_bytes(needs, keys, most)
     }
@@ -122,11 +122,11 @@ impl Programs {
 impl Transaction {
     /// Whether it is a program that a cluster runs without locks.
     pub(super) fn fans_out(&self) -> bool {
-        self.script.as_ref().is_some_and(|script| script.programs.fan_out())
+        self.plan.as_ref().is_some_and(|plan| plan.programs.fan_out())
     }
 
     pub(super) fn programs(&mut self) -> &mut Programs {
-        &mut self.script.as_mut().expect("programs are legs").programs
+        &mut self.plan.as_mut().expect("programs are steps").programs
     }
 
     /// Notes that its only program is all that it does.
@@ -251,7 +251,7 @@ impl Engine {
             let request = Request { key: bytes, hash, operation: Operation::Get(Get::INSPECT) };
             let part = transaction.part(self.owner(&request));
             let number = part.requests.count();
-            part.scripted.claims.push(number);
+            part.planned.claims.push(number);
             part.requests.push_request(&request);
             Claim { core: part.core, number, hash }
         };
@@ -261,18 +261,18 @@ impl Engine {
         } else if claims.is_empty() {
             transaction.part(self.config.core);
         }
-        let script = transaction.begin_stage();
-        script.is_exclusive |= needs.reach > LockScope::Keys;
-        script.push_program(script.programs.running.len());
+        let plan = transaction.begin_stage();
+        plan.is_exclusive |= needs.reach > LockScope::Keys;
+        plan.push_program(plan.programs.running.len());
         let (program, executor) = (Some(program), Executor::new(database));
-        script.programs.running.push(Running { program, executor, needs, claims, databases });
+        plan.programs.running.push(Running { program, executor, needs, claims, databases });
         transaction.begin_stage();
     }
 
     /// Begins a transaction here and now if it is nothing but a program on a few keys of this core, and no other
     /// is here. Most end at once, which saves them two turns. Returns for how many requests that counts.
     pub(super) fn begin_at_once(&mut self, transaction: &mut Transaction, now: Instant) -> u32 {
-        let is_alone = transaction.script.as_ref().is_some_and(|it| it.programs.is_alone);
+        let is_alone = transaction.plan.as_ref().is_some_and(|it| it.programs.is_alone);
         let is_few =
             matches!(&transaction.parts[..], [part] if part.requests.count() <= KEYS_AT_ONCE);
         let is_held_back = self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding)
@@ -308,8 +308,8 @@ impl Engine {
         budget: &mut u32,
     ) -> Result<Option<u32>, Pause> {
         let context = self.context_in(transaction, now);
-        let Transaction { script, parts, unfinished, client, .. } = transaction;
-        let programs = &mut script.as_mut().expect("programs are legs").programs;
+        let Transaction { plan, parts, unfinished, client, .. } = transaction;
+        let programs = &mut plan.as_mut().expect("programs are steps").programs;
         let Running { program, executor, databases, .. } = &mut programs.running[number];
         let program = program.as_deref_mut().expect("a finished program does not run again");
         let access = Access::Locked { parts, continuation: unfinished };

@@ -23,7 +23,7 @@ const AFTER_FLUSH: &[u8] =
 impl Transaction {
     /// Whether a limit aborts it. A single command on one key fails on its own.
     pub(super) fn can_roll_back(&self) -> bool {
-        !self.is_continuation && !self.is_watch && (self.wait.is_none() || self.script.is_some())
+        !self.is_continuation && !self.is_watch && (self.wait.is_none() || self.plan.is_some())
     }
 
     /// Stops its execution. The client gets `reason` as its only reply.

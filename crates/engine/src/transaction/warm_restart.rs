@@ -52,7 +52,7 @@ impl Engine {
             let is_closed = here.is_closed;
             // A flush that has been sent off stays in the notes until all cores have done it.
             let is_flushing = is_closed || here.locking.iter().any(|it| it.is_unasked());
-            if !is_flushing && (transaction.has_all_keys() || transaction.script.is_some()) {
+            if !is_flushing && (transaction.has_all_keys() || transaction.plan.is_some()) {
                 self.keep_notes();
             }
             self.shard.hold_change(is_closed || self.has_locks());

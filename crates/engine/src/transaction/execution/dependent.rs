@@ -1,14 +1,14 @@
 //! Plans, and replies to, the commands between MULTI and EXEC that are not plain single-key
 //! requests.
 //!
-//! Commands that depend on values become programs, and commands on all keys become legs of a
-//! [script](super::super::script). Other node-level commands (INFO,
+//! Commands that depend on values become programs, and commands on all keys become steps of a
+//! [plan](super::super::plan). Other node-level commands (INFO,
 //! CONFIG, KEYS) execute when their reply is due, after the commands on keys. No write may follow
 //! such a command if it reads keys, because the command would see that later write.
 
 use std::collections::VecDeque;
 
-use super::super::script::Leg;
+use super::super::plan::PlanStep;
 use super::super::{OWN, Transaction, messages::encoded};
 use super::{Execution, Stage, inspection};
 use crate::defer::write_reply;
@@ -28,7 +28,7 @@ const WRITE_BEHIND_LOOK: &str = "ERR within MULTI no write may follow KEYS, SCAN
                                  DBSIZE in a cluster: nothing was performed";
 const NOT_IN_CLUSTER: &str =
     "ERR in a cluster no transaction can flush or swap databases: nothing was performed";
-const TOO_MANY_LEGS: &str = "ERR too many commands depend on each other beside one on all keys: \
+const TOO_MANY_STEPS: &str = "ERR too many commands depend on each other beside one on all keys: \
                              nothing was performed";
 
 /// What a transaction makes of such a command.
@@ -158,10 +158,10 @@ impl Engine {
                 }
             }
             Dependent::Flush(databases) => {
-                transaction.push_for_all(Some(Leg::Flush(databases)), cores);
+                transaction.push_for_all(Some(PlanStep::Flush(databases)), cores);
             }
             Dependent::Count(database) => {
-                transaction.push_for_all(Some(Leg::Count(database)), cores);
+                transaction.push_for_all(Some(PlanStep::Count(database)), cores);
             }
             Dependent::Swap(databases) => {
                 transaction.push_for_all(None, cores).databases.swap(databases);
@@ -169,8 +169,8 @@ impl Engine {
             Dependent::Later { looks_at_keys } => *has_looked |= looks_at_keys,
             Dependent::ForbiddenFlush => {}
         }
-        let is_too_long = transaction.script.as_ref().is_some_and(|script| script.is_too_long());
-        if is_too_long { Err(TOO_MANY_LEGS) } else { Ok(()) }
+        let is_too_long = transaction.plan.as_ref().is_some_and(|plan| plan.is_too_long());
+        if is_too_long { Err(TOO_MANY_STEPS) } else { Ok(()) }
     }
 
     /// Writes the reply to a dependent command, which must not be one that executes
