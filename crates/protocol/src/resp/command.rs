@@ -9,6 +9,10 @@
 //! permissions differ from those of its siblings. The row of the parent command only records that
 //! subcommands exist.
 
+use super::flags::{
+    ALLOW_OOM, DENY_OOM, IN_MULTI, IN_SCRIPT, NO_AUTH, NOT_QUEUED, NULL_ARRAY, SCORED, SUBCOMMANDS,
+    WHILE_SUBSCRIBED,
+};
 use crate::categories::SCRIPTING;
 use crate::categories::{
     ADMIN, CONNECTION, FLUSH, READ, READ_BITS, READ_HASH, READ_KEY, READ_LIST, READ_SET, READ_SLOW,
@@ -30,11 +34,13 @@ pub struct RespCommandSpec {
     pub arity: i8,
     /// The function that it calls with its arguments as they are.
     pub function: Option<KeyCommand>,
+    /// The [flags](super::flags) of its last column.
+    flags: u16,
 }
 
 macro_rules! row {
     ($summary:literal $name:expr, $arity:literal $arguments:literal, $access:ident $(to $most:ident)?,
-        $keys:expr, $gather:ident, $categories:expr $(=> $function:ident)?) => {
+        $keys:expr, $gather:ident, $categories:expr $(, $flags:expr)? $(=> $function:ident)?) => {
         RespCommandSpec {
             command: CommandSpec {
                 name: $name,
@@ -51,6 +57,7 @@ macro_rules! row {
                 summary: $summary.trim_ascii(),
             },
             arity: $arity,
+            flags: 0 $(| $flags)?,
             function: match [$(KeyCommand::$function)?].as_slice() {
                 [function] => Some(*function),
                 _ => None,
@@ -61,10 +68,10 @@ macro_rules! row {
 
 macro_rules! commands {
     ($(#[doc = $summary:literal] $variant:ident $name:literal $arity:literal $arguments:literal,
-        $access:ident $(to $most:ident)?, $keys:expr, $gather:ident, $categories:expr $(=> $function:ident)?;)*
+        $access:ident $(to $most:ident)?, $keys:expr, $gather:ident, $categories:expr $(, $flags:expr)? $(=> $function:ident)?;)*
     subcommands
     $(#[doc = $sub_summary:literal] $sub:ident $sub_name:literal $sub_arity:literal $sub_arguments:literal,
-        $sub_access:ident, $sub_keys:expr, $sub_categories:expr;)*) => {
+        $sub_access:ident, $sub_keys:expr, $sub_categories:expr $(, $sub_flags:expr)?;)*) => {
         /// A command of Redis.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(u16)]
@@ -76,9 +83,9 @@ macro_rules! commands {
         /// All commands, in the order of [`RespCommand`]; subcommands stand at the end.
         pub const RESP_COMMANDS: &[RespCommandSpec] = &[
             $(row!($summary text($name), $arity $arguments, $access $(to $most)?, $keys, $gather,
-                $categories $(=> $function)?),)*
+                $categories $(, $flags)? $(=> $function)?),)*
             $(row!($sub_summary $sub_name, $sub_arity $sub_arguments, $sub_access, $sub_keys, Each,
-                $sub_categories),)*
+                $sub_categories $(, $sub_flags)?),)*
         ];
 
         impl RespCommand {
@@ -119,31 +126,25 @@ impl RespCommand {
         Self::named_in_capitals(&capitals[..name.len()])
     }
 
-    /// Whether another word says what is to be done.
-    pub(crate) fn has_subcommands(self) -> bool {
-        matches!(
-            self,
-            Self::Acl
-                | Self::Client
-                | Self::Cluster
-                | Self::Command
-                | Self::Config
-                | Self::Functions
-                | Self::Latency
-                | Self::Memory
-                | Self::Module
-                | Self::Object
-                | Self::PubSub
-                | Self::Script
-                | Self::SlowLog
-                | Self::XGroup
-                | Self::XInfo
-        )
+    /// Whether the command's row has this [flag](super::flags).
+    #[inline]
+    pub(crate) fn has(self, flag: u16) -> bool {
+        self.spec().flags & flag != 0
+    }
+
+    /// Whether the command may take more memory than it frees: Redis' flag `denyoom`. For a script,
+    /// its flags and its commands decide.
+    pub fn may_grow(self) -> bool {
+        let spec = self.spec();
+        let writes = spec.command.access_max > Access::Read
+            && !spec.command.categories.contain(Categories::SCRIPTING);
+        self.has(DENY_OOM)
+            || writes && !self.has(ALLOW_OOM) && spec.function.is_none_or(KeyCommand::may_grow)
     }
 
     /// Whether the command's reply may be a list of pairs.
     pub(crate) fn lists_pairs(self) -> bool {
-        if matches!(self, Self::ZInter | Self::ZUnion | Self::ZDiff) {
+        if self.has(SCORED) {
             return true;
         }
         self.spec().function.is_some_and(|function| {
@@ -151,14 +152,6 @@ impl RespCommand {
                 && !matches!(function, KeyCommand::HScan | KeyCommand::ZScan)
                 && !self.spec().command.categories.contain(Categories::GEO)
         })
-    }
-
-    /// Whether a null in the command's reply is a null array, which RESP2 distinguishes from a null
-    /// string.
-    pub(crate) fn lacks_a_list(self) -> bool {
-        use RespCommand::*;
-        matches!(self, LMPop | ZMPop | BLMPop | BZMPop | XRead | XReadGroup | XRange | XRevRange)
-            || matches!(self, BLPop | BRPop | BZPopMin | BZPopMax)
     }
 
     /// Whether it is one of another command.
@@ -222,9 +215,9 @@ commands! {
     /// Stores a value and returns the old one.
     GetSet b"GETSET" 3 "KEY VALUE", Write, Keys::FIRST, Each, WRITE;
     /// Returns the value of a key and removes it.
-    GetDel b"GETDEL" 2 "KEY", Write, Keys::FIRST, Each, WRITE => GetDel;
+    GetDel b"GETDEL" 2 "KEY", Write, Keys::FIRST, Each, WRITE, ALLOW_OOM => GetDel;
     /// Returns the value of a key and changes when it expires.
-    GetEx b"GETEX" -2 "KEY [EX|PX|EXAT|PXAT TIME|PERSIST]", Read to Write, Keys::FIRST, Each, WRITE;
+    GetEx b"GETEX" -2 "KEY [EX|PX|EXAT|PXAT TIME|PERSIST]", Read to Write, Keys::FIRST, Each, WRITE, ALLOW_OOM;
     /// Appends to a value.
     Append b"APPEND" 3 "KEY VALUE", Write, Keys::FIRST, Each, WRITE;
     /// Returns the length of a value.
@@ -278,23 +271,23 @@ commands! {
     /// Reads numbers of any width within a value.
     BitFieldRo b"BITFIELD_RO" -2 "KEY [GET TYPE OFFSET]...", Read, Keys::FIRST, Each, READ_BITS => BitFieldRead;
     /// Removes keys.
-    Del b"DEL" -2 "KEY...", Write, Keys::ALL, Sum, WRITE_KEY;
+    Del b"DEL" -2 "KEY...", Write, Keys::ALL, Sum, WRITE_KEY, ALLOW_OOM;
     /// Removes keys; their memory is reclaimed in slices, as always.
-    Unlink b"UNLINK" -2 "KEY...", Write, Keys::ALL, Sum, WRITE_KEY;
+    Unlink b"UNLINK" -2 "KEY...", Write, Keys::ALL, Sum, WRITE_KEY, ALLOW_OOM;
     /// Removes a key that has a certain value.
-    DelIfEq b"DELIFEQ" 3 "KEY VALUE", Write, Keys::FIRST, Each, WRITE_KEY => DelIfEq;
+    DelIfEq b"DELIFEQ" 3 "KEY VALUE", Write, Keys::FIRST, Each, WRITE_KEY, ALLOW_OOM => DelIfEq;
     /// Counts the keys that exist.
     Exists b"EXISTS" -2 "KEY...", Read, Keys::ALL, Sum, READ_KEY;
     /// Marks keys as recently used.
     Touch b"TOUCH" -2 "KEY...", Read, Keys::ALL, Sum, READ_KEY;
     /// Renames a key, replacing any key that has the new name.
-    Rename b"RENAME" 3 "KEY KEY", Write, TWO, All, WRITE_KEY;
+    Rename b"RENAME" 3 "KEY KEY", Write, TWO, All, WRITE_KEY, ALLOW_OOM;
     /// Renames a key unless the new name is taken.
-    RenameNx b"RENAMENX" 3 "KEY KEY", Write, TWO, All, WRITE_KEY;
+    RenameNx b"RENAMENX" 3 "KEY KEY", Write, TWO, All, WRITE_KEY, ALLOW_OOM;
     /// Copies the value of a key to another key.
     Copy b"COPY" -3 "KEY KEY [DB NUMBER] [REPLACE]", Write, TWO, All, WRITE_KEY;
     /// Moves a key to another database unless it exists there.
-    Move b"MOVE" 3 "KEY DATABASE", Write, Keys::FIRST, Each, WRITE_KEY;
+    Move b"MOVE" 3 "KEY DATABASE", Write, Keys::FIRST, Each, WRITE_KEY, ALLOW_OOM;
     /// Returns a value with what belongs to it, for RESTORE.
     Dump b"DUMP" 2 "KEY", Read, Keys::FIRST, Each, SCAN => Dump;
     /// Stores what DUMP has returned.
@@ -302,19 +295,19 @@ commands! {
     /// Returns the type of a value.
     Type b"TYPE" 2 "KEY", Read, Keys::FIRST, Each, READ_KEY;
     /// Describes values.
-    Object b"OBJECT" -2 "", None, Keys::NONE, Each, ABOVE;
+    Object b"OBJECT" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
     /// Reports memory usage.
-    Memory b"MEMORY" -2 "", None, Keys::NONE, Each, ABOVE;
+    Memory b"MEMORY" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Sets the TTL of a key in seconds.
-    Expire b"EXPIRE" -3 "KEY SECONDS [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY;
+    Expire b"EXPIRE" -3 "KEY SECONDS [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY, ALLOW_OOM;
     /// Sets the TTL of a key in milliseconds.
-    PExpire b"PEXPIRE" -3 "KEY MILLISECONDS [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY;
+    PExpire b"PEXPIRE" -3 "KEY MILLISECONDS [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY, ALLOW_OOM;
     /// Sets when a key expires, as a Unix time in seconds.
-    ExpireAt b"EXPIREAT" -3 "KEY SECOND [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY;
+    ExpireAt b"EXPIREAT" -3 "KEY SECOND [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY, ALLOW_OOM;
     /// Sets when a key expires, as a Unix time in milliseconds.
-    PExpireAt b"PEXPIREAT" -3 "KEY MILLISECOND [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY;
+    PExpireAt b"PEXPIREAT" -3 "KEY MILLISECOND [NX|XX|GT|LT]", Write, Keys::FIRST, Each, WRITE_KEY, ALLOW_OOM;
     /// Removes the TTL of a key.
-    Persist b"PERSIST" 2 "KEY", Write, Keys::FIRST, Each, WRITE_KEY => Persist;
+    Persist b"PERSIST" 2 "KEY", Write, Keys::FIRST, Each, WRITE_KEY, ALLOW_OOM => Persist;
     /// Returns the remaining TTL of a key in seconds.
     Ttl b"TTL" 2 "KEY", Read, Keys::FIRST, Each, READ_KEY;
     /// Returns the remaining TTL of a key in milliseconds.
@@ -324,101 +317,101 @@ commands! {
     /// Returns when a key expires, as a Unix time in milliseconds.
     PExpireTime b"PEXPIRETIME" 2 "KEY", Read, Keys::FIRST, Each, READ_KEY;
     /// Returns the number of keys.
-    DbSize b"DBSIZE" 1 "", None, Keys::NONE, Each, READ_KEY;
+    DbSize b"DBSIZE" 1 "", None, Keys::NONE, Each, READ_KEY, IN_MULTI;
     /// Returns the keys that match a pattern.
-    Keys b"KEYS" 2 "PATTERN", None, Keys::NONE, Each, SCAN.and(Categories::DANGEROUS);
+    Keys b"KEYS" 2 "PATTERN", None, Keys::NONE, Each, SCAN.and(Categories::DANGEROUS), IN_MULTI;
     /// Iterates over the keys: returns some of them and the next cursor.
-    Scan b"SCAN" -2 "CURSOR [MATCH PATTERN] [COUNT NUMBER] [TYPE NAME]", None, Keys::NONE, Each, SCAN;
+    Scan b"SCAN" -2 "CURSOR [MATCH PATTERN] [COUNT NUMBER] [TYPE NAME]", None, Keys::NONE, Each, SCAN, IN_MULTI;
     /// Returns a random key.
-    RandomKey b"RANDOMKEY" 1 "", None, Keys::NONE, Each, READ_KEY;
+    RandomKey b"RANDOMKEY" 1 "", None, Keys::NONE, Each, READ_KEY, IN_MULTI;
     /// Removes all keys.
-    FlushDb b"FLUSHDB" -1 "[ASYNC|SYNC]", None, Keys::NONE, Each, FLUSH;
+    FlushDb b"FLUSHDB" -1 "[ASYNC|SYNC]", None, Keys::NONE, Each, FLUSH, IN_MULTI;
     /// Removes all keys.
-    FlushAll b"FLUSHALL" -1 "[ASYNC|SYNC]", None, Keys::NONE, Each, FLUSH;
+    FlushAll b"FLUSHALL" -1 "[ASYNC|SYNC]", None, Keys::NONE, Each, FLUSH, IN_MULTI;
     /// Exchanges the keys of two databases.
-    SwapDb b"SWAPDB" 3 "NUMBER NUMBER", None, Keys::NONE, Each, FLUSH;
+    SwapDb b"SWAPDB" 3 "NUMBER NUMBER", None, Keys::NONE, Each, FLUSH, IN_MULTI;
     /// Sends a message to the subscribers of a channel, and returns their number.
-    Publish b"PUBLISH" 3 "CHANNEL MESSAGE", None, Keys::NONE, Sum, PUBSUB;
+    Publish b"PUBLISH" 3 "CHANNEL MESSAGE", None, Keys::NONE, Sum, PUBSUB, IN_MULTI | IN_SCRIPT;
     /// Sends a message to the subscribers of a shard channel, and returns their number.
-    SPublish b"SPUBLISH" 3 "CHANNEL MESSAGE", None, Keys::NONE, Sum, PUBSUB;
+    SPublish b"SPUBLISH" 3 "CHANNEL MESSAGE", None, Keys::NONE, Sum, PUBSUB, IN_MULTI | IN_SCRIPT;
     /// Subscribes to channels.
-    Subscribe b"SUBSCRIBE" -2 "CHANNEL...", None, Keys::NONE, Each, PUBSUB;
+    Subscribe b"SUBSCRIBE" -2 "CHANNEL...", None, Keys::NONE, Each, PUBSUB, WHILE_SUBSCRIBED;
     /// Ends subscriptions to channels, or to all.
-    Unsubscribe b"UNSUBSCRIBE" -1 "[CHANNEL...]", None, Keys::NONE, Each, PUBSUB;
+    Unsubscribe b"UNSUBSCRIBE" -1 "[CHANNEL...]", None, Keys::NONE, Each, PUBSUB, WHILE_SUBSCRIBED;
     /// Subscribes to all channels that match a pattern.
-    PSubscribe b"PSUBSCRIBE" -2 "PATTERN...", None, Keys::NONE, Each, PUBSUB;
+    PSubscribe b"PSUBSCRIBE" -2 "PATTERN...", None, Keys::NONE, Each, PUBSUB, WHILE_SUBSCRIBED;
     /// Ends subscriptions to patterns, or to all.
-    PUnsubscribe b"PUNSUBSCRIBE" -1 "[PATTERN...]", None, Keys::NONE, Each, PUBSUB;
+    PUnsubscribe b"PUNSUBSCRIBE" -1 "[PATTERN...]", None, Keys::NONE, Each, PUBSUB, WHILE_SUBSCRIBED;
     /// Subscribes to shard channels.
-    SSubscribe b"SSUBSCRIBE" -2 "CHANNEL...", None, Keys::NONE, Each, PUBSUB;
+    SSubscribe b"SSUBSCRIBE" -2 "CHANNEL...", None, Keys::NONE, Each, PUBSUB, WHILE_SUBSCRIBED;
     /// Ends subscriptions to shard channels, or to all.
-    SUnsubscribe b"SUNSUBSCRIBE" -1 "[CHANNEL...]", None, Keys::NONE, Each, PUBSUB;
+    SUnsubscribe b"SUNSUBSCRIBE" -1 "[CHANNEL...]", None, Keys::NONE, Each, PUBSUB, WHILE_SUBSCRIBED;
     /// Describes channels that have subscribers.
-    PubSub b"PUBSUB" -2 "", None, Keys::NONE, Each, ABOVE;
+    PubSub b"PUBSUB" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Starts a transaction: further commands are queued until EXEC.
-    Multi b"MULTI" 1 "", None, Keys::NONE, Each, TRANSACTION;
+    Multi b"MULTI" 1 "", None, Keys::NONE, Each, TRANSACTION, NOT_QUEUED;
     /// Executes the commands since MULTI atomically.
-    Exec b"EXEC" 1 "", None, Keys::NONE, Each, TRANSACTION;
+    Exec b"EXEC" 1 "", None, Keys::NONE, Each, TRANSACTION, NOT_QUEUED;
     /// Discards the commands since MULTI.
-    Discard b"DISCARD" 1 "", None, Keys::NONE, Each, TRANSACTION;
+    Discard b"DISCARD" 1 "", None, Keys::NONE, Each, TRANSACTION, NOT_QUEUED;
     /// Makes the next EXEC do nothing if one of these keys has changed by then.
-    Watch b"WATCH" -2 "KEY...", Read, Keys::ALL, All, TRANSACTION;
+    Watch b"WATCH" -2 "KEY...", Read, Keys::ALL, All, TRANSACTION, NOT_QUEUED;
     /// Forgets the keys of WATCH.
-    Unwatch b"UNWATCH" 1 "", None, Keys::NONE, Each, TRANSACTION;
+    Unwatch b"UNWATCH" 1 "", None, Keys::NONE, Each, TRANSACTION, IN_MULTI;
     /// Returns PONG, or its argument.
-    Ping b"PING" -1 "[MESSAGE]", None, Keys::NONE, Each, CONNECTION;
+    Ping b"PING" -1 "[MESSAGE]", None, Keys::NONE, Each, CONNECTION, IN_MULTI | IN_SCRIPT | WHILE_SUBSCRIBED;
     /// Returns its argument.
-    Echo b"ECHO" 2 "MESSAGE", None, Keys::NONE, Each, CONNECTION;
+    Echo b"ECHO" 2 "MESSAGE", None, Keys::NONE, Each, CONNECTION, IN_MULTI | IN_SCRIPT;
     /// Selects the protocol version and describes the server.
-    Hello b"HELLO" -1 "[2|3 [AUTH USER PASSWORD] [SETNAME NAME]]", None, Keys::NONE, Each, CONNECTION;
+    Hello b"HELLO" -1 "[2|3 [AUTH USER PASSWORD] [SETNAME NAME]]", None, Keys::NONE, Each, CONNECTION, NO_AUTH;
     /// Logs in.
-    Auth b"AUTH" -2 "[USER] PASSWORD", None, Keys::NONE, Each, CONNECTION;
+    Auth b"AUTH" -2 "[USER] PASSWORD", None, Keys::NONE, Each, CONNECTION, NO_AUTH;
     /// Selects the database of the connection.
-    Select b"SELECT" 2 "NUMBER", None, Keys::NONE, Each, CONNECTION;
+    Select b"SELECT" 2 "NUMBER", None, Keys::NONE, Each, CONNECTION, IN_MULTI | IN_SCRIPT;
     /// Closes the connection.
-    Quit b"QUIT" -1 "", None, Keys::NONE, Each, CONNECTION;
+    Quit b"QUIT" -1 "", None, Keys::NONE, Each, CONNECTION, NO_AUTH | NOT_QUEUED | WHILE_SUBSCRIBED;
     /// Resets the connection to its initial state.
-    Reset b"RESET" 1 "", None, Keys::NONE, Each, CONNECTION;
+    Reset b"RESET" 1 "", None, Keys::NONE, Each, CONNECTION, NO_AUTH | NOT_QUEUED | WHILE_SUBSCRIBED;
     /// Describes, names or closes connections.
-    Client b"CLIENT" -2 "", None, Keys::NONE, Each, ABOVE;
+    Client b"CLIENT" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
     /// Lets any one replica serve the connection's reads, whatever the read quorum is.
     ReadOnly b"READONLY" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Reverts READONLY.
     ReadWrite b"READWRITE" 1 "", None, Keys::NONE, Each, CONNECTION;
     /// Describes commands.
-    Command b"COMMAND" -1 "", None, Keys::NONE, Each, CONNECTION;
+    Command b"COMMAND" -1 "", None, Keys::NONE, Each, CONNECTION, SUBCOMMANDS | IN_MULTI;
     /// Returns the time of the server.
-    Time b"TIME" 1 "", None, Keys::NONE, Each, CONNECTION;
+    Time b"TIME" 1 "", None, Keys::NONE, Each, CONNECTION, IN_MULTI | IN_SCRIPT;
     /// Describes the server.
-    Info b"INFO" -1 "[SECTION...]", None, Keys::NONE, Each, Categories::SLOW.and(Categories::DANGEROUS);
+    Info b"INFO" -1 "[SECTION...]", None, Keys::NONE, Each, Categories::SLOW.and(Categories::DANGEROUS), IN_MULTI;
     /// Has no effect: no node sends its clients to another.
-    Asking b"ASKING" 1 "", None, Keys::NONE, Each, CONNECTION;
+    Asking b"ASKING" 1 "", None, Keys::NONE, Each, CONNECTION, IN_MULTI;
     /// Returns the role of the server, which is always `master`.
-    Role b"ROLE" 1 "", None, Keys::NONE, Each, ADMIN;
+    Role b"ROLE" 1 "", None, Keys::NONE, Each, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Takes a snapshot, and replies when it is on the disk.
     Save b"SAVE" 1 "", None, Keys::NONE, Each, ADMIN;
     /// Begins a snapshot.
-    BgSave b"BGSAVE" -1 "[SCHEDULE]", None, Keys::NONE, Each, ADMIN;
+    BgSave b"BGSAVE" -1 "[SCHEDULE]", None, Keys::NONE, Each, ADMIN, IN_MULTI;
     /// Begins a snapshot, which replaces the write-ahead log so far.
-    BgRewriteAof b"BGREWRITEAOF" 1 "", None, Keys::NONE, Each, ADMIN;
+    BgRewriteAof b"BGREWRITEAOF" 1 "", None, Keys::NONE, Each, ADMIN, IN_MULTI;
     /// Returns when the last snapshot was complete.
-    LastSave b"LASTSAVE" 1 "", None, Keys::NONE, Each, ADMIN;
+    LastSave b"LASTSAVE" 1 "", None, Keys::NONE, Each, ADMIN, IN_MULTI;
     /// Returns how many other nodes have acknowledged writes.
-    Wait b"WAIT" 3 "REPLICAS MILLISECONDS", None, Keys::NONE, Each, ABOVE;
+    Wait b"WAIT" 3 "REPLICAS MILLISECONDS", None, Keys::NONE, Each, ABOVE, IN_MULTI | IN_SCRIPT;
     /// Describes the cluster to clients that choose nodes themselves.
-    Cluster b"CLUSTER" -2 "", None, Keys::NONE, Each, ABOVE;
+    Cluster b"CLUSTER" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Shows the commands of all clients as they arrive.
     Monitor b"MONITOR" -1 "[MATCH PATTERN] [USER NAME]", None, Keys::NONE, Each, ADMIN;
     /// Reports slow commands.
-    SlowLog b"SLOWLOG" -2 "", None, Keys::NONE, Each, ABOVE;
+    SlowLog b"SLOWLOG" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Reports how long commands took.
-    Latency b"LATENCY" -2 "", None, Keys::NONE, Each, ABOVE;
+    Latency b"LATENCY" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Reports loaded modules; there are none.
-    Module b"MODULE" -2 "", None, Keys::NONE, Each, ABOVE;
+    Module b"MODULE" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Reports settings.
-    Config b"CONFIG" -2 "", None, Keys::NONE, Each, ABOVE;
+    Config b"CONFIG" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Shows and changes users.
-    Acl b"ACL" -2 "", None, Keys::NONE, Each, ABOVE;
+    Acl b"ACL" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
     /// Runs a script in Lua.
     Eval b"EVAL" -3 "SCRIPT NUMKEYS [KEY...] [ARGUMENT...]", Write, Keys::counted(2), All, SCRIPTING;
     /// Runs a script that the node knows.
@@ -432,9 +425,9 @@ commands! {
     /// Runs a function that has declared not to write.
     FCallRo b"FCALL_RO" -3 "FUNCTION NUMKEYS [KEY...] [ARGUMENT...]", Read, Keys::counted(2), All, SCRIPTING;
     /// Manages the scripts that the node knows.
-    Script b"SCRIPT" -2 "", None, Keys::NONE, Each, ABOVE;
+    Script b"SCRIPT" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
     /// Manages libraries of functions.
-    Functions b"FUNCTION" -2 "", None, Keys::NONE, Each, ABOVE;
+    Functions b"FUNCTION" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
 
     /// Adds to the beginning of a list.
     LPush b"LPUSH" -3 "KEY VALUE...", Write, Keys::FIRST, Each, WRITE_LIST => LPush;
@@ -469,7 +462,7 @@ commands! {
     /// Moves the last element of a list to the beginning of another.
     RPopLPush b"RPOPLPUSH" 3 "KEY KEY", Write, TWO, All, slow(WRITE_LIST);
     /// Takes elements of the first list that has any.
-    LMPop b"LMPOP" -4 "NUMKEYS KEY... LEFT|RIGHT [COUNT NUMBER]", Write, Keys::counted(1), All, slow(WRITE_LIST);
+    LMPop b"LMPOP" -4 "NUMKEYS KEY... LEFT|RIGHT [COUNT NUMBER]", Write, Keys::counted(1), All, slow(WRITE_LIST), ALLOW_OOM | NULL_ARRAY;
     /// Returns or stores the elements of a list, set or sorted set in order.
     Sort b"SORT" -2 "KEY [BY PATTERN] [LIMIT OFFSET COUNT] [GET PATTERN...] [ASC|DESC] [ALPHA] [STORE KEY]", Read to Write, STORING, Each, SORT.and(Categories::WRITE);
     /// Returns the elements of a list, set or sorted set in order.
@@ -543,7 +536,7 @@ commands! {
     /// Iterates over the members of a set.
     SScan b"SSCAN" -3 "KEY CURSOR [MATCH PATTERN] [COUNT NUMBER]", Read, Keys::FIRST, Each, READ_SET => SScan;
     /// Moves a member from one set to another.
-    SMove b"SMOVE" 4 "KEY KEY MEMBER", Write, TWO, All, WRITE_SET;
+    SMove b"SMOVE" 4 "KEY KEY MEMBER", Write, TWO, All, WRITE_SET, ALLOW_OOM;
     /// Returns the members that all sets have.
     SInter b"SINTER" -2 "KEY...", Read, Keys::ALL, All, slow(READ_SET);
     /// Counts the members that all sets have.
@@ -595,21 +588,21 @@ commands! {
     /// Takes the members with the highest scores of a sorted set.
     ZPopMax b"ZPOPMAX" -2 "KEY [COUNT]", Write, Keys::FIRST, Each, WRITE_SORTED_SET => ZPopMax;
     /// Takes members of the first sorted set that has any.
-    ZMPop b"ZMPOP" -4 "NUMKEYS KEY... MIN|MAX [COUNT NUMBER]", Write, Keys::counted(1), All, slow(WRITE_SORTED_SET);
+    ZMPop b"ZMPOP" -4 "NUMKEYS KEY... MIN|MAX [COUNT NUMBER]", Write, Keys::counted(1), All, slow(WRITE_SORTED_SET), ALLOW_OOM | NULL_ARRAY;
     /// Stores a part of a sorted set.
     ZRangeStore b"ZRANGESTORE" -5 "KEY KEY START STOP [BYSCORE|BYLEX] [REV] [LIMIT OFFSET COUNT]", Write, TWO, All, slow(WRITE_SORTED_SET);
     /// Returns the members that all sorted sets have.
-    ZInter b"ZINTER" -3 "NUMKEYS KEY... [WEIGHTS NUMBER...] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]", Read, Keys::counted(1), All, slow(READ_SORTED_SET);
+    ZInter b"ZINTER" -3 "NUMKEYS KEY... [WEIGHTS NUMBER...] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]", Read, Keys::counted(1), All, slow(READ_SORTED_SET), SCORED;
     /// Counts the members that all sorted sets have.
     ZInterCard b"ZINTERCARD" -3 "NUMKEYS KEY... [LIMIT NUMBER]", Read, Keys::counted(1), All, slow(READ_SORTED_SET);
     /// Stores the members that all sorted sets have.
     ZInterStore b"ZINTERSTORE" -4 "KEY NUMKEYS KEY... [WEIGHTS NUMBER...] [AGGREGATE SUM|MIN|MAX]", Write, Keys::FIRST.and_counted(2), All, slow(WRITE_SORTED_SET);
     /// Returns the members that any sorted set has.
-    ZUnion b"ZUNION" -3 "NUMKEYS KEY... [WEIGHTS NUMBER...] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]", Read, Keys::counted(1), All, slow(READ_SORTED_SET);
+    ZUnion b"ZUNION" -3 "NUMKEYS KEY... [WEIGHTS NUMBER...] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]", Read, Keys::counted(1), All, slow(READ_SORTED_SET), SCORED;
     /// Stores the members that any sorted set has.
     ZUnionStore b"ZUNIONSTORE" -4 "KEY NUMKEYS KEY... [WEIGHTS NUMBER...] [AGGREGATE SUM|MIN|MAX]", Write, Keys::FIRST.and_counted(2), All, slow(WRITE_SORTED_SET);
     /// Returns the members that only the first sorted set has.
-    ZDiff b"ZDIFF" -3 "NUMKEYS KEY... [WITHSCORES]", Read, Keys::counted(1), All, slow(READ_SORTED_SET);
+    ZDiff b"ZDIFF" -3 "NUMKEYS KEY... [WITHSCORES]", Read, Keys::counted(1), All, slow(READ_SORTED_SET), SCORED;
     /// Stores the members that only the first sorted set has.
     ZDiffStore b"ZDIFFSTORE" -4 "KEY NUMKEYS KEY...", Write, Keys::FIRST.and_counted(2), All, slow(WRITE_SORTED_SET);
     /// Removes a range of a sorted set.
@@ -643,63 +636,63 @@ commands! {
     /// Iterates over the members of a sorted set.
     ZScan b"ZSCAN" -3 "KEY CURSOR [MATCH PATTERN] [COUNT NUMBER] [NOSCORES]", Read, Keys::FIRST, Each, READ_SORTED_SET => ZScan;
     /// Takes the first element of the first list that has one, and waits for it.
-    BLPop b"BLPOP" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_LIST;
+    BLPop b"BLPOP" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_LIST, ALLOW_OOM | NULL_ARRAY;
     /// Takes the last element of the first list that has one, and waits for it.
-    BRPop b"BRPOP" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_LIST;
+    BRPop b"BRPOP" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_LIST, ALLOW_OOM | NULL_ARRAY;
     /// Takes the member with the lowest score of the first sorted set that has one, and waits for it.
-    BZPopMin b"BZPOPMIN" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_SORTED_SET;
+    BZPopMin b"BZPOPMIN" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_SORTED_SET, ALLOW_OOM | NULL_ARRAY;
     /// Takes the member with the highest score of the first sorted set that has one, and waits for it.
-    BZPopMax b"BZPOPMAX" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_SORTED_SET;
+    BZPopMax b"BZPOPMAX" -3 "KEY... SECONDS", Write, WAITED, All, WAIT_SORTED_SET, ALLOW_OOM | NULL_ARRAY;
     /// Moves an element from one list to another, and waits for it.
     BLMove b"BLMOVE" 6 "KEY KEY LEFT|RIGHT LEFT|RIGHT SECONDS", Write, TWO, All, WAIT_LIST;
     /// Moves the last element of a list to the beginning of another, and waits for it.
     BRPopLPush b"BRPOPLPUSH" 4 "KEY KEY SECONDS", Write, TWO, All, WAIT_LIST;
     /// Takes elements of the first list that has any, and waits for them.
-    BLMPop b"BLMPOP" -5 "SECONDS NUMKEYS KEY... LEFT|RIGHT [COUNT NUMBER]", Write, Keys::counted(2), All, WAIT_LIST;
+    BLMPop b"BLMPOP" -5 "SECONDS NUMKEYS KEY... LEFT|RIGHT [COUNT NUMBER]", Write, Keys::counted(2), All, WAIT_LIST, ALLOW_OOM | NULL_ARRAY;
     /// Takes members of the first sorted set that has any, and waits for them.
-    BZMPop b"BZMPOP" -5 "SECONDS NUMKEYS KEY... MIN|MAX [COUNT NUMBER]", Write, Keys::counted(2), All, WAIT_SORTED_SET;
+    BZMPop b"BZMPOP" -5 "SECONDS NUMKEYS KEY... MIN|MAX [COUNT NUMBER]", Write, Keys::counted(2), All, WAIT_SORTED_SET, ALLOW_OOM | NULL_ARRAY;
     /// Adds an entry to a stream.
     XAdd b"XADD" -5 "KEY [NOMKSTREAM] [MAXLEN|MINID [=|~] THRESHOLD [LIMIT NUMBER]] ID FIELD VALUE...", Write, Keys::FIRST, Each, WRITE_STREAM;
     /// Removes the oldest entries of a stream.
-    XTrim b"XTRIM" -4 "KEY MAXLEN|MINID [=|~] THRESHOLD [LIMIT NUMBER]", Write, Keys::FIRST, Each, slow(WRITE_STREAM) => XTrim;
+    XTrim b"XTRIM" -4 "KEY MAXLEN|MINID [=|~] THRESHOLD [LIMIT NUMBER]", Write, Keys::FIRST, Each, slow(WRITE_STREAM), ALLOW_OOM => XTrim;
     /// Removes entries of a stream.
-    XDel b"XDEL" -3 "KEY ID...", Write, Keys::FIRST, Each, WRITE_STREAM => XDel;
+    XDel b"XDEL" -3 "KEY ID...", Write, Keys::FIRST, Each, WRITE_STREAM, ALLOW_OOM => XDel;
     /// Returns the number of entries of a stream.
     XLen b"XLEN" 2 "KEY", Read, Keys::FIRST, Each, READ_STREAM => XLen;
     /// Returns the entries of a stream within a range of ids.
-    XRange b"XRANGE" -4 "KEY START END [COUNT NUMBER]", Read, Keys::FIRST, Each, slow(READ_STREAM) => XRange;
+    XRange b"XRANGE" -4 "KEY START END [COUNT NUMBER]", Read, Keys::FIRST, Each, slow(READ_STREAM), NULL_ARRAY => XRange;
     /// Returns the entries of a stream within a range of ids, the last one first.
-    XRevRange b"XREVRANGE" -4 "KEY END START [COUNT NUMBER]", Read, Keys::FIRST, Each, slow(READ_STREAM) => XRevRange;
+    XRevRange b"XREVRANGE" -4 "KEY END START [COUNT NUMBER]", Read, Keys::FIRST, Each, slow(READ_STREAM), NULL_ARRAY => XRevRange;
     /// Returns the entries of streams after the given ids, and may block.
-    XRead b"XREAD" -4 "[COUNT NUMBER] [BLOCK MILLISECONDS] STREAMS KEY... ID...", Read, STREAMS, All, slow(READ_STREAM).and(Categories::BLOCKING);
+    XRead b"XREAD" -4 "[COUNT NUMBER] [BLOCK MILLISECONDS] STREAMS KEY... ID...", Read, STREAMS, All, slow(READ_STREAM).and(Categories::BLOCKING), NULL_ARRAY;
     /// Delivers entries of streams to a consumer of a group, and may wait for some.
-    XReadGroup b"XREADGROUP" -7 "GROUP GROUP CONSUMER [COUNT NUMBER] [BLOCK MILLISECONDS] [NOACK] STREAMS KEY... ID...", Write, STREAMS, All, slow(WRITE_STREAM).and(Categories::BLOCKING);
+    XReadGroup b"XREADGROUP" -7 "GROUP GROUP CONSUMER [COUNT NUMBER] [BLOCK MILLISECONDS] [NOACK] STREAMS KEY... ID...", Write, STREAMS, All, slow(WRITE_STREAM).and(Categories::BLOCKING), ALLOW_OOM | NULL_ARRAY;
     /// Notes that entries are no longer pending for a group.
-    XAck b"XACK" -4 "KEY GROUP ID...", Write, Keys::FIRST, Each, WRITE_STREAM;
+    XAck b"XACK" -4 "KEY GROUP ID...", Write, Keys::FIRST, Each, WRITE_STREAM, ALLOW_OOM;
     /// Hands pending entries to another consumer.
-    XClaim b"XCLAIM" -6 "KEY GROUP CONSUMER MILLISECONDS ID... [IDLE MILLISECONDS] [TIME MILLISECOND] [RETRYCOUNT NUMBER] [FORCE] [JUSTID] [LASTID ID]", Write, Keys::FIRST, Each, WRITE_STREAM;
+    XClaim b"XCLAIM" -6 "KEY GROUP CONSUMER MILLISECONDS ID... [IDLE MILLISECONDS] [TIME MILLISECOND] [RETRYCOUNT NUMBER] [FORCE] [JUSTID] [LASTID ID]", Write, Keys::FIRST, Each, WRITE_STREAM, ALLOW_OOM;
     /// Hands entries that have been pending for long to another consumer.
-    XAutoClaim b"XAUTOCLAIM" -6 "KEY GROUP CONSUMER MILLISECONDS START [COUNT NUMBER] [JUSTID]", Write, Keys::FIRST, Each, WRITE_STREAM;
+    XAutoClaim b"XAUTOCLAIM" -6 "KEY GROUP CONSUMER MILLISECONDS START [COUNT NUMBER] [JUSTID]", Write, Keys::FIRST, Each, WRITE_STREAM, ALLOW_OOM;
     /// Describes the entries that are pending for a group.
     XPending b"XPENDING" -3 "KEY GROUP [[IDLE MILLISECONDS] START END COUNT [CONSUMER]]", Read, Keys::FIRST, Each, slow(READ_STREAM);
     /// Makes and removes consumer groups and their consumers.
-    XGroup b"XGROUP" -2 "", None, Keys::NONE, Each, ABOVE;
+    XGroup b"XGROUP" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
     /// Describes streams and their groups.
-    XInfo b"XINFO" -2 "", None, Keys::NONE, Each, ABOVE;
+    XInfo b"XINFO" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
     subcommands
 
     /// Gives a stream a consumer group.
     XGroupCreate "XGROUP|CREATE" -5 "KEY GROUP ID|$ [MKSTREAM] [ENTRIESREAD NUMBER]", Write, Keys::SECOND, slow(WRITE_STREAM);
     /// Sets the last id that a group has delivered.
-    XGroupSetId "XGROUP|SETID" -5 "KEY GROUP ID|$ [ENTRIESREAD NUMBER]", Write, Keys::SECOND, slow(WRITE_STREAM);
+    XGroupSetId "XGROUP|SETID" -5 "KEY GROUP ID|$ [ENTRIESREAD NUMBER]", Write, Keys::SECOND, slow(WRITE_STREAM), ALLOW_OOM;
     /// Removes a group.
-    XGroupDestroy "XGROUP|DESTROY" 4 "KEY GROUP", Write, Keys::SECOND, slow(WRITE_STREAM);
+    XGroupDestroy "XGROUP|DESTROY" 4 "KEY GROUP", Write, Keys::SECOND, slow(WRITE_STREAM), ALLOW_OOM;
     /// Gives a group a consumer.
     XGroupCreateConsumer "XGROUP|CREATECONSUMER" 5 "KEY GROUP CONSUMER", Write, Keys::SECOND, slow(WRITE_STREAM);
     /// Removes a consumer, and returns how many entries were pending for it.
-    XGroupDelConsumer "XGROUP|DELCONSUMER" 5 "KEY GROUP CONSUMER", Write, Keys::SECOND, slow(WRITE_STREAM);
+    XGroupDelConsumer "XGROUP|DELCONSUMER" 5 "KEY GROUP CONSUMER", Write, Keys::SECOND, slow(WRITE_STREAM), ALLOW_OOM;
     /// Describes these subcommands.
-    XGroupHelp "XGROUP|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::STREAM);
+    XGroupHelp "XGROUP|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::STREAM), IN_MULTI;
     /// Describes a stream.
     XInfoStream "XINFO|STREAM" -3 "KEY [FULL [COUNT NUMBER]]", Read, Keys::SECOND, slow(READ_STREAM);
     /// Describes the groups of a stream.
@@ -707,7 +700,7 @@ commands! {
     /// Describes the consumers of a group.
     XInfoConsumers "XINFO|CONSUMERS" 4 "KEY GROUP", Read, Keys::SECOND, slow(READ_STREAM);
     /// Describes these subcommands.
-    XInfoHelp "XINFO|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::STREAM);
+    XInfoHelp "XINFO|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::STREAM), IN_MULTI;
     /// Returns the encoding of a value.
     ObjectEncoding "OBJECT|ENCODING" 3 "KEY", Read, Keys::SECOND, READ_KEY;
     /// Returns how often a value was used.
@@ -717,134 +710,134 @@ commands! {
     /// Returns 1, as no value is shared.
     ObjectRefCount "OBJECT|REFCOUNT" 3 "KEY", Read, Keys::SECOND, READ_KEY;
     /// Describes these subcommands.
-    ObjectHelp "OBJECT|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::KEYSPACE);
+    ObjectHelp "OBJECT|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::KEYSPACE), IN_MULTI;
     /// Returns the bytes that a key takes with its value.
     MemoryUsage "MEMORY|USAGE" -3 "KEY [SAMPLES NUMBER]", Read, Keys::SECOND, READ_KEY;
     /// Returns where the node's memory is.
-    MemoryStats "MEMORY|STATS" 2 "", None, Keys::NONE, ADMIN;
+    MemoryStats "MEMORY|STATS" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Says what is wrong with the node's memory, and what helps.
-    MemoryDoctor "MEMORY|DOCTOR" 2 "", None, Keys::NONE, ADMIN;
+    MemoryDoctor "MEMORY|DOCTOR" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Describes these subcommands.
-    MemoryHelp "MEMORY|HELP" 2 "", None, Keys::NONE, ABOVE;
+    MemoryHelp "MEMORY|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
     /// Returns the channels that have subscribers.
-    PubSubChannels "PUBSUB|CHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB;
+    PubSubChannels "PUBSUB|CHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB, IN_MULTI;
     /// Returns how many subscribers channels have.
-    PubSubNumSub "PUBSUB|NUMSUB" -2 "[CHANNEL...]", None, Keys::NONE, PUBSUB;
+    PubSubNumSub "PUBSUB|NUMSUB" -2 "[CHANNEL...]", None, Keys::NONE, PUBSUB, IN_MULTI;
     /// Returns the number of patterns that have subscribers.
-    PubSubNumPat "PUBSUB|NUMPAT" 2 "", None, Keys::NONE, PUBSUB;
+    PubSubNumPat "PUBSUB|NUMPAT" 2 "", None, Keys::NONE, PUBSUB, IN_MULTI;
     /// Returns the shard channels that have subscribers.
-    PubSubShardChannels "PUBSUB|SHARDCHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB;
+    PubSubShardChannels "PUBSUB|SHARDCHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB, IN_MULTI;
     /// Returns how many subscribers shard channels have.
-    PubSubShardNumSub "PUBSUB|SHARDNUMSUB" -2 "[CHANNEL...]", None, Keys::NONE, PUBSUB;
+    PubSubShardNumSub "PUBSUB|SHARDNUMSUB" -2 "[CHANNEL...]", None, Keys::NONE, PUBSUB, IN_MULTI;
     /// Describes these subcommands.
-    PubSubHelp "PUBSUB|HELP" 2 "", None, Keys::NONE, ABOVE;
+    PubSubHelp "PUBSUB|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
     /// Returns the id of the connection.
-    ClientId "CLIENT|ID" 2 "", None, Keys::NONE, CONNECTION;
+    ClientId "CLIENT|ID" 2 "", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Describes the connection.
-    ClientInfo "CLIENT|INFO" 2 "", None, Keys::NONE, CONNECTION;
+    ClientInfo "CLIENT|INFO" 2 "", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Returns the name of the connection.
-    ClientGetName "CLIENT|GETNAME" 2 "", None, Keys::NONE, CONNECTION;
+    ClientGetName "CLIENT|GETNAME" 2 "", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Sets the name of the connection.
-    ClientSetName "CLIENT|SETNAME" 3 "NAME", None, Keys::NONE, CONNECTION;
+    ClientSetName "CLIENT|SETNAME" 3 "NAME", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Sets the name or version of the client's library.
-    ClientSetInfo "CLIENT|SETINFO" 4 "LIB-NAME|LIB-VER VALUE", None, Keys::NONE, CONNECTION;
+    ClientSetInfo "CLIENT|SETINFO" 4 "LIB-NAME|LIB-VER VALUE", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Chooses which commands get a reply: all, none, or all but the next one.
     ClientReply "CLIENT|REPLY" 3 "ON|OFF|SKIP", None, Keys::NONE, CONNECTION;
     /// Chooses whether reading a value leaves it as recently used as it was.
     ClientNoTouch "CLIENT|NO-TOUCH" 3 "ON|OFF", None, Keys::NONE, CONNECTION;
     /// Has no effect: connections are closed for memory only if their clients do not read.
-    ClientNoEvict "CLIENT|NO-EVICT" 3 "ON|OFF", None, Keys::NONE, CONNECTION;
+    ClientNoEvict "CLIENT|NO-EVICT" 3 "ON|OFF", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Enables invalidation messages for client-side caching.
     ClientTracking "CLIENT|TRACKING" -3 "ON|OFF [REDIRECT ID] [BCAST [PREFIX PREFIX]...] [OPTIN|OPTOUT] [NOLOOP]",
         None, Keys::NONE, CONNECTION;
     /// Chooses whether the keys that the next command reads are tracked.
     ClientCaching "CLIENT|CACHING" 3 "YES|NO", None, Keys::NONE, CONNECTION;
     /// Returns the id of the connection that gets the invalidations: 0 for this one, -1 for none.
-    ClientGetRedir "CLIENT|GETREDIR" 2 "", None, Keys::NONE, CONNECTION;
+    ClientGetRedir "CLIENT|GETREDIR" 2 "", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Returns the client's tracking settings.
-    ClientTrackingInfo "CLIENT|TRACKINGINFO" 2 "", None, Keys::NONE, CONNECTION;
+    ClientTrackingInfo "CLIENT|TRACKINGINFO" 2 "", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Chooses whether the client is notified when its node leaves or slots move.
     ClientMaintenance "CLIENT|MAINT_NOTIFICATIONS" -3 "ON|OFF [MOVING-ENDPOINT-TYPE TYPE]", None, Keys::NONE, CONNECTION;
     /// Describes the connections of all clients, or of some.
-    ClientList "CLIENT|LIST" -2 "[FILTER VALUE]...", None, Keys::NONE, CLIENTS;
+    ClientList "CLIENT|LIST" -2 "[FILTER VALUE]...", None, Keys::NONE, CLIENTS, IN_MULTI;
     /// Has the requests of all clients wait for a time.
     ClientPause "CLIENT|PAUSE" -3 "MILLISECONDS [WRITE|ALL]", None, Keys::NONE, CLIENTS;
     /// Ends a pause.
     ClientUnpause "CLIENT|UNPAUSE" 2 "", None, Keys::NONE, CLIENTS;
     /// Ends the wait of a client for an element.
-    ClientUnblock "CLIENT|UNBLOCK" -3 "ID [TIMEOUT|ERROR]", None, Keys::NONE, CLIENTS;
+    ClientUnblock "CLIENT|UNBLOCK" -3 "ID [TIMEOUT|ERROR]", None, Keys::NONE, CLIENTS, IN_MULTI;
     /// Closes connections.
     ClientKill "CLIENT|KILL" -3 "ADDRESS|FILTER VALUE [FILTER VALUE]...", None, Keys::NONE, CLIENTS;
     /// Describes these subcommands.
-    ClientHelp "CLIENT|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::CONNECTION);
+    ClientHelp "CLIENT|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::CONNECTION), IN_MULTI;
     /// Returns which node serves which slots.
-    ClusterSlots "CLUSTER|SLOTS" 2 "", None, Keys::NONE, Categories::SLOW;
+    ClusterSlots "CLUSTER|SLOTS" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
     /// Returns the nodes, each with its slots.
-    ClusterShards "CLUSTER|SHARDS" 2 "", None, Keys::NONE, Categories::SLOW;
+    ClusterShards "CLUSTER|SHARDS" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
     /// Returns a line for each node, with its slots.
-    ClusterNodes "CLUSTER|NODES" 2 "", None, Keys::NONE, Categories::SLOW;
+    ClusterNodes "CLUSTER|NODES" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
     /// Returns whether all slots are served.
-    ClusterInfo "CLUSTER|INFO" 2 "", None, Keys::NONE, Categories::SLOW;
+    ClusterInfo "CLUSTER|INFO" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
     /// Returns the id of the node.
-    ClusterMyId "CLUSTER|MYID" 2 "", None, Keys::NONE, Categories::SLOW;
+    ClusterMyId "CLUSTER|MYID" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
     /// Returns the id of the node's shard.
-    ClusterMyShardId "CLUSTER|MYSHARDID" 2 "", None, Keys::NONE, Categories::SLOW;
+    ClusterMyShardId "CLUSTER|MYSHARDID" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
     /// Returns the slot of a key.
-    ClusterKeySlot "CLUSTER|KEYSLOT" 3 "KEY", None, Keys::NONE, Categories::SLOW;
+    ClusterKeySlot "CLUSTER|KEYSLOT" 3 "KEY", None, Keys::NONE, Categories::SLOW, IN_MULTI;
     /// Returns how many keys of a slot the node has.
-    ClusterCountKeysInSlot "CLUSTER|COUNTKEYSINSLOT" 3 "SLOT", None, Keys::NONE, SCAN;
+    ClusterCountKeysInSlot "CLUSTER|COUNTKEYSINSLOT" 3 "SLOT", None, Keys::NONE, SCAN, IN_MULTI;
     /// Returns keys of a slot that the node has.
-    ClusterGetKeysInSlot "CLUSTER|GETKEYSINSLOT" 4 "SLOT COUNT", None, Keys::NONE, SCAN;
+    ClusterGetKeysInSlot "CLUSTER|GETKEYSINSLOT" 4 "SLOT COUNT", None, Keys::NONE, SCAN, IN_MULTI;
     /// Returns 0 for every node.
-    ClusterCountFailureReports "CLUSTER|COUNT-FAILURE-REPORTS" 3 "NODE", None, Keys::NONE, ADMIN;
+    ClusterCountFailureReports "CLUSTER|COUNT-FAILURE-REPORTS" 3 "NODE", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Describes these subcommands.
-    ClusterHelp "CLUSTER|HELP" 2 "", None, Keys::NONE, ABOVE;
+    ClusterHelp "CLUSTER|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
     /// Returns the number of commands.
-    CommandCount "COMMAND|COUNT" 2 "", None, Keys::NONE, CONNECTION;
+    CommandCount "COMMAND|COUNT" 2 "", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Returns the names of commands.
-    CommandList "COMMAND|LIST" -2 "[FILTERBY MODULE|ACLCAT|PATTERN VALUE]", None, Keys::NONE, CONNECTION;
+    CommandList "COMMAND|LIST" -2 "[FILTERBY MODULE|ACLCAT|PATTERN VALUE]", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Describes commands to programs.
-    CommandInfo "COMMAND|INFO" -2 "[NAME...]", None, Keys::NONE, CONNECTION;
+    CommandInfo "COMMAND|INFO" -2 "[NAME...]", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Describes commands to people.
-    CommandDocs "COMMAND|DOCS" -2 "[NAME...]", None, Keys::NONE, CONNECTION;
+    CommandDocs "COMMAND|DOCS" -2 "[NAME...]", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Returns the keys of a command.
-    CommandGetKeys "COMMAND|GETKEYS" -4 "COMMAND ARGUMENT...", None, Keys::NONE, CONNECTION;
+    CommandGetKeys "COMMAND|GETKEYS" -4 "COMMAND ARGUMENT...", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Describes these subcommands.
-    CommandHelp "COMMAND|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::CONNECTION);
+    CommandHelp "COMMAND|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::CONNECTION), IN_MULTI;
     /// Returns settings.
-    ConfigGet "CONFIG|GET" -3 "PATTERN...", None, Keys::NONE, ADMIN;
+    ConfigGet "CONFIG|GET" -3 "PATTERN...", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Changes settings, all or none.
-    ConfigSet "CONFIG|SET" -4 "NAME VALUE...", None, Keys::NONE, ADMIN;
+    ConfigSet "CONFIG|SET" -4 "NAME VALUE...", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Resets the statistics.
-    ConfigResetStat "CONFIG|RESETSTAT" 2 "", None, Keys::NONE, ADMIN;
+    ConfigResetStat "CONFIG|RESETSTAT" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Always rejected: the configuration file belongs to the operator.
-    ConfigRewrite "CONFIG|REWRITE" 2 "", None, Keys::NONE, ADMIN;
+    ConfigRewrite "CONFIG|REWRITE" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Describes these subcommands.
-    ConfigHelp "CONFIG|HELP" 2 "", None, Keys::NONE, ABOVE;
+    ConfigHelp "CONFIG|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
     /// Returns the slow commands.
-    SlowLogGet "SLOWLOG|GET" -2 "[COUNT]", None, Keys::NONE, ADMIN;
+    SlowLogGet "SLOWLOG|GET" -2 "[COUNT]", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Returns their number.
-    SlowLogLen "SLOWLOG|LEN" 2 "", None, Keys::NONE, ADMIN;
+    SlowLogLen "SLOWLOG|LEN" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Forgets them.
-    SlowLogReset "SLOWLOG|RESET" 2 "", None, Keys::NONE, ADMIN;
+    SlowLogReset "SLOWLOG|RESET" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Describes these subcommands.
-    SlowLogHelp "SLOWLOG|HELP" 2 "", None, Keys::NONE, ABOVE;
+    SlowLogHelp "SLOWLOG|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
     /// Returns the latest and the longest stall of each cause.
-    LatencyLatest "LATENCY|LATEST" 2 "", None, Keys::NONE, ADMIN;
+    LatencyLatest "LATENCY|LATEST" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Returns the stalls of one cause.
-    LatencyHistory "LATENCY|HISTORY" 3 "EVENT", None, Keys::NONE, ADMIN;
+    LatencyHistory "LATENCY|HISTORY" 3 "EVENT", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Forgets stalls.
-    LatencyReset "LATENCY|RESET" -2 "[EVENT...]", None, Keys::NONE, ADMIN;
+    LatencyReset "LATENCY|RESET" -2 "[EVENT...]", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Describes the stalls, with advice.
-    LatencyDoctor "LATENCY|DOCTOR" 2 "", None, Keys::NONE, ADMIN;
+    LatencyDoctor "LATENCY|DOCTOR" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Returns how long commands took, as cumulative histograms.
-    LatencyHistogram "LATENCY|HISTOGRAM" -2 "[COMMAND...]", None, Keys::NONE, ADMIN;
+    LatencyHistogram "LATENCY|HISTOGRAM" -2 "[COMMAND...]", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Describes these subcommands.
-    LatencyHelp "LATENCY|HELP" 2 "", None, Keys::NONE, ABOVE;
+    LatencyHelp "LATENCY|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
     /// Returns the loaded modules.
-    ModuleList "MODULE|LIST" 2 "", None, Keys::NONE, ADMIN;
+    ModuleList "MODULE|LIST" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Describes these subcommands.
-    ModuleHelp "MODULE|HELP" 2 "", None, Keys::NONE, ABOVE;
+    ModuleHelp "MODULE|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
     /// Compiles a script, and returns its SHA-1.
     ScriptLoad "SCRIPT|LOAD" 3 "SCRIPT", None, Keys::NONE, SCRIPTING;
     /// Returns for each script whether the node knows it.
@@ -858,7 +851,7 @@ commands! {
     /// Describes these subcommands.
     ScriptHelp "SCRIPT|HELP" 2 "", None, Keys::NONE, SCRIPTING;
     /// Adds a library, and returns its name.
-    FunctionLoad "FUNCTION|LOAD" -3 "[REPLACE] LIBRARY", None, Keys::NONE, SCRIPTING.and(Categories::WRITE);
+    FunctionLoad "FUNCTION|LOAD" -3 "[REPLACE] LIBRARY", None, Keys::NONE, SCRIPTING.and(Categories::WRITE), DENY_OOM;
     /// Removes a library.
     FunctionDelete "FUNCTION|DELETE" 3 "NAME", None, Keys::NONE, SCRIPTING.and(Categories::WRITE);
     /// Removes all libraries.
@@ -872,25 +865,25 @@ commands! {
     /// Returns all libraries in a form that can be restored.
     FunctionDump "FUNCTION|DUMP" 2 "", None, Keys::NONE, SCRIPTING;
     /// Adds the libraries of a dump.
-    FunctionRestore "FUNCTION|RESTORE" -3 "DUMP [APPEND|REPLACE|FLUSH]", None, Keys::NONE, SCRIPTING.and(Categories::WRITE);
+    FunctionRestore "FUNCTION|RESTORE" -3 "DUMP [APPEND|REPLACE|FLUSH]", None, Keys::NONE, SCRIPTING.and(Categories::WRITE), DENY_OOM;
     /// Describes these subcommands.
     FunctionHelp "FUNCTION|HELP" 2 "", None, Keys::NONE, SCRIPTING;
     /// Returns the user of the connection.
-    AclWhoAmI "ACL|WHOAMI" 2 "", None, Keys::NONE, Categories::SLOW;
+    AclWhoAmI "ACL|WHOAMI" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
     /// Lists the categories, or the commands of one.
-    AclCat "ACL|CAT" -2 "[CATEGORY]", None, Keys::NONE, Categories::SLOW;
+    AclCat "ACL|CAT" -2 "[CATEGORY]", None, Keys::NONE, Categories::SLOW, IN_MULTI;
     /// Lists the names of users.
-    AclUsers "ACL|USERS" 2 "", None, Keys::NONE, ADMIN;
+    AclUsers "ACL|USERS" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Lists the users with their rules.
-    AclList "ACL|LIST" 2 "", None, Keys::NONE, ADMIN;
+    AclList "ACL|LIST" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Creates or changes a user.
     AclSetUser "ACL|SETUSER" -3 "NAME [RULE...]", None, Keys::NONE, ADMIN;
     /// Removes users.
     AclDelUser "ACL|DELUSER" -3 "NAME...", None, Keys::NONE, ADMIN;
     /// Lists the latest refusals of logins and commands.
-    AclLog "ACL|LOG" -2 "[COUNT|RESET]", None, Keys::NONE, ADMIN;
+    AclLog "ACL|LOG" -2 "[COUNT|RESET]", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Describes these subcommands.
-    AclHelp "ACL|HELP" 2 "", None, Keys::NONE, ABOVE;
+    AclHelp "ACL|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 use super::options::Refusal;
 use super::{RespCommand, RespForm};
+use crate::resp::flags;
 use crate::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::command::{Access, Categories};
@@ -367,9 +368,7 @@ impl RespDecoder {
                 }
                 Err(too_long(command, context.limits.command_bytes_max()))
             }
-            Ok(command)
-                if self.mode == Mode::Unauthenticated && !command.is_allowed_before_login() =>
-            {
+            Ok(command) if self.mode == Mode::Unauthenticated && !command.has(flags::NO_AUTH) => {
                 Err(UNAUTHENTICATED.into())
             }
             Ok(_) if denial.is_some() => {
@@ -379,7 +378,9 @@ impl RespDecoder {
             Ok(command) if self.collects(command) => {
                 self.collect(command, (words.count, all), end, context)
             }
-            Ok(command) if self.mode == Mode::Subscriptions && !command.is_for_subscribers() => {
+            Ok(command)
+                if self.mode == Mode::Subscriptions && !command.has(flags::WHILE_SUBSCRIBED) =>
+            {
                 Err(only_for_subscribers(command))
             }
             Ok(command) => {
@@ -490,7 +491,7 @@ impl RespDecoder {
 /// The command called `name`; if that has subcommands, the one that the next word names.
 fn find(name: &[u8], arguments: &mut Arguments<'_>) -> Result<RespCommand, Refusal> {
     let command = RespCommand::named(name).ok_or_else(|| unknown(name, *arguments))?;
-    if !command.has_subcommands() {
+    if !command.has(flags::SUBCOMMANDS) {
         return Ok(command);
     }
     let Some(word) = arguments.next() else { return Ok(command) };

@@ -3,6 +3,7 @@
 use super::{LISTED, RespCommand, RespForm};
 use crate::gather::{Failure, Gathered};
 use crate::line_buffer::LineBuffer;
+use crate::resp::flags;
 use crate::{AdminReply, Output, ReplyContext};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Gather;
@@ -243,7 +244,7 @@ fn encode_items(form: RespForm, mut rest: EncodedResp<'_>, has_pairs: bool, out:
         match item {
             DataItem::List(2) if has_pairs => {}
             DataItem::Null if form.marks & LISTED != 0 => encode_no_list(form, out),
-            DataItem::Null if form.command.lacks_a_list() => {
+            DataItem::Null if form.command.has(flags::NULL_ARRAY) => {
                 encode_no_list(form, out);
             }
             // The summary ends with the list of consumers.

@@ -2,6 +2,7 @@
 
 use super::RespCommand;
 use super::options::{Refusal, SYNTAX};
+use crate::resp::flags;
 use ringlane_types::call::Arguments;
 use ringlane_types::command::{Access, Categories, Keys};
 use ringlane_types::data::DataWriter;
@@ -83,7 +84,7 @@ pub(super) fn keys_of<'b>(words: Arguments<'b>) -> Result<Vec<&'b [u8]>, Refusal
     let mut rest = words;
     let command = rest.next().and_then(RespCommand::named);
     let mut command = command.ok_or("ERR Invalid command specified")?;
-    if command.has_subcommands() {
+    if command.has(flags::SUBCOMMANDS) {
         command = rest.next().and_then(|word| command.subcommand(word)).unwrap_or(command);
     }
     let count = words.count();
@@ -176,12 +177,12 @@ fn information(command: RespCommand, reply: &mut DataWriter<'_>) {
 fn documentation(command: RespCommand, reply: &mut DataWriter<'_>) {
     let row = command.spec();
     name(command, reply);
-    reply.map(2 + usize::from(command.has_subcommands()));
+    reply.map(2 + usize::from(command.has(flags::SUBCOMMANDS)));
     reply.bytes(b"summary");
     reply.bytes(row.command.summary.as_bytes());
     reply.bytes(b"since");
     reply.bytes(row.command.since.as_bytes());
-    if command.has_subcommands() {
+    if command.has(flags::SUBCOMMANDS) {
         reply.bytes(b"subcommands");
         reply.map(command.subcommands().count());
         command.subcommands().for_each(|below| documentation(below, reply));

@@ -1,4 +1,5 @@
 use super::*;
+use crate::resp::flags;
 
 #[test]
 fn each_command_finds_its_own_row_by_its_name_in_any_case() {
@@ -10,7 +11,7 @@ fn each_command_finds_its_own_row_by_its_name_in_any_case() {
         let found =
             if own.is_empty() { found } else { found.subcommand(own.as_bytes()).expect(own) };
         assert_eq!((found, found.spec()), (*command, row));
-        assert_eq!(found.has_subcommands(), found.subcommands().count() > 0, "{name}");
+        assert_eq!(found.has(flags::SUBCOMMANDS), found.subcommands().count() > 0, "{name}");
     }
     assert_eq!(RespCommand::named(b"CLIENT|ID"), None, "it takes two words");
     assert_eq!(RespCommand::Client.subcommand(b"COUNT"), None);
@@ -29,7 +30,7 @@ fn who_may_use_a_command_with_subcommands_may_not_use_all_of_them() {
     ] {
         assert!(!allows(harmless, Categories::DANGEROUS) && allows(harmful, ADMIN));
     }
-    for above in RespCommand::ALL.iter().filter(|command| command.has_subcommands()) {
+    for above in RespCommand::ALL.iter().filter(|command| command.has(flags::SUBCOMMANDS)) {
         assert!(!allows(*above, Categories::ADMIN), "{above:?} does nothing by itself");
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::invocation::{Invocation, too_long};
 use super::{About, Decoded, RespDecoder, WORDS_AT_ONCE_MAX};
+use crate::resp::flags;
 use crate::resp::options::{integer, shown};
 use crate::resp::{AclQuery, RESP_COMMANDS, RespCommand, RespForm, RespQuery, introspection};
 use crate::{AdminCommand, Context, ReplyContext, ReplyForm, Step};
@@ -59,7 +60,7 @@ pub(super) fn check(
         ClientTracking, PSubscribe, Publish, SPublish, SSubscribe, Select, Subscribe,
     };
     use RespCommand::{PubSubChannels, PubSubShardChannels, SwapDb};
-    if command.is_allowed_before_login() {
+    if command.has(flags::NO_AUTH) {
         return Ok(());
     }
     let spec = &command.spec().command;

@@ -30,12 +30,6 @@ impl RespCommand {
             _ => ChannelCommand::Unsubscribe(kind, name),
         })
     }
-
-    /// Whether a subscriber may use the command in RESP2, where replies and messages look alike.
-    pub(super) fn is_for_subscribers(self) -> bool {
-        use RespCommand::*;
-        self.subscribes_to().is_some() || matches!(self, Ping | Quit | Reset)
-    }
 }
 
 /// The error for a subscriber that uses another command.

@@ -23,14 +23,6 @@ const UNAUTHENTICATED_WORD_BYTES_MAX: usize = 16 << 10;
 /// Most bytes of such a command or line.
 pub(super) const UNAUTHENTICATED_BYTES_MAX: usize = UNAUTHENTICATED_WORD_BYTES_MAX + 1024;
 
-impl RespCommand {
-    /// Whether a client may say it that has yet to log in.
-    pub(super) fn is_allowed_before_login(self) -> bool {
-        use RespCommand::*;
-        matches!(self, Auth | Hello | Quit | Reset)
-    }
-}
-
 /// Refuses a command that is longer than those which log in. Redis' words.
 #[cold]
 pub(super) fn check_unauthenticated(input: &[u8], limits: &Limits) -> Result<(), &'static str> {

@@ -7,6 +7,7 @@ use super::arrival::word_count;
 use super::invocation::Invocation;
 use super::{Decoded, Facts, RespDecoder, acl, find};
 use crate::Limits;
+use crate::resp::flags;
 use crate::resp::{RespCommand, TransactionCommand};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::{Access, Categories};
@@ -36,17 +37,11 @@ impl RespCommand {
         rest.take(count).filter(|key| (1..=KEY_BYTES_MAX).contains(&key.len()))
     }
 
-    /// Whether a script may give it. What concerns the connection, the node or all keys it may not.
+    /// Whether a script may call the command.
     fn is_for_scripts(self) -> bool {
-        use RespCommand::*;
-        match self {
-            Ping | Echo | Time | Select | Publish | SPublish | Role | Wait => true,
-            _ => {
-                self.spec().command.access != Access::None
-                    && self != Watch
-                    && !self.is_about_scripts()
-            }
-        }
+        let is_on_keys = self.spec().command.access != Access::None;
+        self.has(flags::IN_SCRIPT)
+            || is_on_keys && !self.has(flags::NOT_QUEUED) && !self.is_about_scripts()
     }
 }
 

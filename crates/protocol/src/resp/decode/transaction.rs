@@ -7,6 +7,7 @@
 use super::arrival::word_count;
 use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
 use super::{Decoded, Facts, Mode, RespDecoder, is_key};
+use crate::resp::flags;
 use crate::resp::options::Refusal;
 use crate::resp::{RespCommand, TransactionCommand};
 use crate::{Context, ImmediateReply, Limits, Step};
@@ -53,42 +54,18 @@ const DISCARDED: &str = "EXECABORT Transaction discarded because of previous err
 const QUEUED: &[u8] = b"+QUEUED\r\n";
 /// Most words of MSETNX within a transaction: it is planned at once.
 const STORED_WORDS_MAX: usize = 1 + 2 * 1024;
-/// Commands of which every subcommand may stand between MULTI and EXEC.
-const NODE_FAMILIES: [&str; 8] =
-    ["CLUSTER", "COMMAND", "CONFIG", "LATENCY", "MEMORY", "MODULE", "PUBSUB", "SLOWLOG"];
 /// Redis' words.
 const NOT_WITHIN: &str = "ERR Command not allowed inside a transaction";
 const TOO_LONG: &str = "OOM the transaction is too long, and is discarded";
 
 impl RespCommand {
-    /// Whether MULTI does not put it off.
-    fn is_about_transactions(self) -> bool {
-        use RespCommand::*;
-        matches!(self, Multi | Exec | Discard | Watch | Quit | Reset)
-    }
-
-    /// Whether the command is allowed between MULTI and EXEC. Commands that change how later
-    /// commands execute or reply are excluded, because the transaction is planned in advance. So
-    /// are commands that wait for the disk or close connections.
+    /// Whether the command is allowed between MULTI and EXEC.
     fn is_collectable(self, version3: bool) -> bool {
-        use RespCommand::*;
-        let spec = &self.spec().command;
-        let family = || spec.name.split('|').next().unwrap_or(spec.name);
-        match self {
-            _ if spec.access != Access::None || self.is_about_scripts() => true,
-            Publish | SPublish | Ping | Echo | Time | Select | Unwatch | Asking => true,
-            FlushDb | FlushAll | SwapDb | DbSize | Keys | Scan | RandomKey | Info | Role => true,
-            ClientId | ClientInfo | ClientList | ClientGetName | ClientSetName | ClientSetInfo => {
-                true
-            }
-            ClientGetRedir | ClientTrackingInfo | ClientUnblock | ClientNoEvict => true,
-            Wait | BgSave | BgRewriteAof | LastSave => true,
-            AclHelp | ClientHelp | ObjectHelp | XGroupHelp | XInfoHelp => true,
-            AclWhoAmI | AclCat | AclUsers | AclList | AclLog => true,
+        self.spec().command.access != Access::None
+            || self.is_about_scripts()
+            || self.has(flags::IN_MULTI)
             // In version 2 a subscriber may not give the commands that follow.
-            _ if self.subscribes_to().is_some() => version3,
-            _ => NODE_FAMILIES.contains(&family()),
-        }
+            || version3 && self.subscribes_to().is_some()
     }
 }
 
@@ -236,7 +213,7 @@ impl RespDecoder {
     /// Whether a command is to be kept for EXEC.
     #[inline]
     pub(super) fn collects(&self, command: RespCommand) -> bool {
-        self.mode == Mode::Collecting && !command.is_about_transactions()
+        self.mode == Mode::Collecting && !command.has(flags::NOT_QUEUED)
     }
 
     /// Keeps a command of this many `words` for EXEC.
