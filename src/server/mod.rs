@@ -343,9 +343,9 @@ fn run_core(
     let mut engine = ringlane_core::setup::engine(&node, core, hash_seed, Rc::new(hash_secret));
     scripts.into_iter().for_each(|host| engine.allow_scripts(host));
     memory.iter_mut().for_each(|memory| memory.move_in(&mut engine, &node));
-    let allowed = engine.shard.allowed_bytes();
-    process::prefer_huge_pages(&mut engine.shard.memory_mut()[..allowed]);
-    let mut prefaulter = Prefaulter::new(engine.shard.memory_mut(), prefault_sender);
+    let allowed = engine.shard().allowed_bytes();
+    process::prefer_huge_pages(&mut engine.shard_mut().memory_mut()[..allowed]);
+    let mut prefaulter = Prefaulter::new(engine.shard_mut().memory_mut(), prefault_sender);
     prefaulter.is_shared = memory.is_some();
     if config.lock_memory
         && let Err(error) = prefaulter.lock_all()
@@ -385,7 +385,7 @@ fn run_core(
         let mut engine = Worker::new(parts).run(&mut snapshots);
         snapshots.into_iter().for_each(|it| it.finish(&mut engine, &node));
         engine.keep_recovery_metadata();
-        engine.shard.close(node.clock.now());
+        engine.into_shard().close(node.clock.now());
     }
 }
 

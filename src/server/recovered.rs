@@ -91,7 +91,7 @@ impl Recovered {
             .filter(|_| *is_partial)
             .for_each(RecoveryMetadata::mark_partial);
         recovery_metadata.take_if(|_| fault.is_some());
-        if recovery_metadata.is_none() && engine.shard.record_count() > 0 {
+        if recovery_metadata.is_none() && engine.shard().record_count() > 0 {
             let why = fault.unwrap_or("the cluster that it belongs to is unknown");
             log::warn!(kind = "members"; "discarding the loaded data: {why}");
         }

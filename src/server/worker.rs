@@ -125,7 +125,7 @@ impl Worker {
         }
         self.events = events;
         let (outcome, now) = (self.core.end_turn(), self.core.now());
-        let prefaults = self.prefaulter.follow(&mut self.core.engine_mut().shard, now);
+        let prefaults = self.prefaulter.follow(&mut self.core.engine_mut().shard_mut(), now);
         if prefaults { TurnOutcome::Busy } else { outcome }
     }
 
@@ -147,8 +147,8 @@ impl Worker {
         self.pin.iter_mut().for_each(|pin| pin.review());
         self.acceptors.resume(&mut self.net, now);
         self.core.set_stale_completions(self.net.stale_completions());
-        self.prefaulter.trim(self.core.engine_mut().shard.untouched_mut(), now);
-        let traffic = &self.core.engine().traffic;
+        self.prefaulter.trim(self.core.engine_mut().shard_mut().untouched_mut(), now);
+        let traffic = &self.core.engine().traffic();
         let shared_requests = traffic.forwarded + traffic.served;
         self.wakeup_coalescing.review(Effort {
             at: now,

@@ -81,7 +81,7 @@ impl Clients {
         engine.close(&mut connection.session);
         let transport = mem::replace(&mut connection.transport, Transport::Plain);
         if let Some(replies) = transport.into_replies() {
-            self.release_output(replies, &mut engine.shard);
+            self.release_output(replies, engine.shard_mut());
         }
         self.memory.reconcile(index, &mut connection.charge, Holding::default());
         node.cores[self.core as usize].connections.fetch_sub(1, Ordering::Relaxed);
@@ -236,7 +236,7 @@ pub(crate) fn place_of(id: i64) -> (u32, u32) {
 pub(crate) fn assert_item_free(engine: &Engine, session: &Session) {
     if cfg!(debug_assertions) {
         for span in session.item_spans() {
-            let start = engine.shard.memory()[span.offset as usize..].as_ptr();
+            let start = engine.shard().memory()[span.offset as usize..].as_ptr();
             loans::assert_free(start, span.bytes as usize, "a value's item is used");
         }
     }

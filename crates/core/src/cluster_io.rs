@@ -164,7 +164,7 @@ impl CoreCluster {
     fn distribute_replies(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) -> Option<u64> {
         let CoreContext { engine, clients, now, .. } = cx;
         let own = engine.config().core;
-        let mut monitor = engine.response_hooks.monitor.take();
+        let mut monitor = engine.response_hooks_mut().monitor.take();
 
         let settled = engine.take_replies(|requester, response| {
             let to = ReplyTo::of(&requester);
@@ -175,14 +175,14 @@ impl CoreCluster {
                 mesh.reply(requester.core, to, response);
             }
         });
-        engine.response_hooks.monitor = monitor;
+        engine.response_hooks_mut().monitor = monitor;
         for (requester, ack_count) in engine.take_ack_counts() {
             mesh.send(
                 requester.core.into(),
                 CoreMessage::Census(CensusMessage::Counted(requester, ack_count)),
             );
         }
-        self.failures.drain(..).for_each(|failure| engine.commands.end(failure));
+        self.failures.drain(..).for_each(|failure| engine.commands_mut().end(failure));
 
         settled
     }
@@ -205,7 +205,7 @@ impl CoreCluster {
             return;
         }
         self.report_at = now.after(Duration::from_secs(1));
-        let before = engine.shard.tombstone_horizon();
+        let before = engine.shard().tombstone_horizon();
         if std::mem::replace(&mut self.horizon, before) != before {
             report(CoreEvent::TombstonesLost(before), mesh);
         }
@@ -218,7 +218,7 @@ impl CoreCluster {
             );
         }
         let config = view.settings().cluster.as_ref().expect("the node is in a cluster");
-        let keys = engine.asked_keys.list(now);
+        let keys = engine.asked_keys().list(now);
         let HotKeyConfig { threshold, window, .. } = config.hot_keys;
         let share = threshold.div_ceil(self.node.config.core_count() as u32);
         let hot = keys.iter().filter(|hot| hot.requests >= share).take(HOT_KEYS_REPORTED);

@@ -53,13 +53,13 @@ impl<'c> CoreContext<'c> {
                 encode_data(form, &EncodedResp(data), &mut out);
             }
         });
-        self.engine.commands.end(failure.get());
+        self.engine.commands_mut().end(failure.get());
     }
 
     /// Completes a request with the response of another core.
     pub(crate) fn complete(&mut self, to: ReplyTo, response: &Response<'_>) {
         let failure = self.clients.complete(to, response, self.engine.monitor(), self.now);
-        self.engine.commands.end(failure);
+        self.engine.commands_mut().end(failure);
     }
 }
 

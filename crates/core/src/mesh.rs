@@ -49,6 +49,8 @@ pub struct Mesh {
     lanes: Vec<Option<MessageLane>>,
     host: Host,
     interests: Arc<[Interest]>,
+    /// Whether keyspace notifications are enabled in this turn.
+    reports_events: bool,
     sleepers: Vec<RawFd>,
     full: bool,
     /// Remaining byte budgets of this turn, which ends with [`Mesh::publish`]: for serving other
@@ -78,6 +80,7 @@ pub fn build(core_count: usize, ring_bytes: usize, host: &Host) -> (Vec<Mesh>, V
             lanes: (0..=core_count).map(|_| None).collect(),
             host: host.clone(),
             interests: interests.clone(),
+            reports_events: false,
             sleepers: Vec::with_capacity(core_count),
             full: false,
             serve_bytes_left: TURN_BYTES,
@@ -195,6 +198,17 @@ impl Mesh {
         self.interests.iter().any(|interest| interest.wants_changes(events))
     }
 
+    /// Whether keyspace notifications are enabled in this turn.
+    #[inline]
+    pub(crate) fn reports_events(&self) -> bool {
+        self.reports_events
+    }
+
+    #[inline]
+    pub(crate) fn set_reports_events(&mut self, is_enabled: bool) {
+        self.reports_events = is_enabled;
+    }
+
     /// Whether some core cannot keep up with its keyspace notifications.
     pub fn is_behind(&self) -> bool {
         self.interests.iter().any(Interest::is_behind)
@@ -269,7 +283,7 @@ impl Mesh {
         links: &mut impl PeerOutbox,
     ) -> usize {
         let mut served = 0;
-        let work = engine.shard.work();
+        let work = engine.shard().work();
         let left = &mut self.serve_bytes_left;
         for (peer, core) in self.peers.iter_mut().zip(0..) {
             let Some(Peer { requests_in, replies_out, .. }) = peer else { continue };
@@ -280,11 +294,11 @@ impl Mesh {
                 && requests_in.take()
             {
                 // The requester may have enabled change notifications just before.
-                let events = engine.reports_events;
-                if !engine.shard.is_followed()
+                let events = self.reports_events;
+                if !engine.shard().is_followed()
                     && self.interests.iter().any(|interest| interest.wants_changes(events))
                 {
-                    engine.shard.track_changes(true);
+                    engine.shard_mut().track_changes(true);
                 }
                 let mut handled_bytes = 0;
                 let requests = requests_in.messages().map(|(Head { to, consistency }, message)| {
@@ -407,7 +421,7 @@ impl Mesh {
 /// Whether more requests of other cores may be executed in a turn that has executed this many,
 /// given the shard's `work` at its start.
 fn is_turn_short(served: usize, engine: &Engine, work: u32) -> bool {
-    let work = engine.shard.work().wrapping_sub(work);
+    let work = engine.shard().work().wrapping_sub(work);
     served + (WORK_WEIGHT * work) as usize <= REQUESTS_PER_TURN
 }
 

@@ -78,7 +78,7 @@ impl NodeView {
             return None;
         }
         (now < self.now).then(|| {
-            engine.shard.rewind(self.now, now);
+            engine.shard_mut().rewind(self.now, now);
             self.now.since(now)
         })
     }
@@ -99,11 +99,11 @@ impl NodeView {
         let old = mem::replace(&mut self.settings, self.node.settings());
         let new = &*self.settings;
         let (core, secret) = (engine.config().core as usize, engine.config().hash_secret.clone());
-        let is_possible = engine.shard.set_memory_limit(new.shard().memory_bytes);
+        let is_possible = engine.shard_mut().set_memory_limit(new.shard().memory_bytes);
         assert!(is_possible, "the limit was checked");
-        engine.shard.set_eviction(new.eviction, new.lfu);
-        engine.shard.set_items_max(new.core_items_max(core));
-        engine.shard.set_thresholds(new.thresholds);
+        engine.shard_mut().set_eviction(new.eviction, new.lfu);
+        engine.shard_mut().set_items_max(new.core_items_max(core));
+        engine.shard_mut().set_thresholds(new.thresholds);
         engine.set_default_ttl(new.default_ttl);
         engine.set_oom(new.starved_bytes.is_some());
         if let Some(scripts) = &self.node.scripts {
@@ -113,7 +113,7 @@ impl NodeView {
         let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
         self.limits = Rc::new(new.limits());
         if cluster.hot_keys.window != old.hot_keys.window {
-            engine.asked_keys = HotKeySampler::new(cluster.hot_keys.window, &secret);
+            *engine.asked_keys_mut() = HotKeySampler::new(cluster.hot_keys.window, &secret);
         }
         if let Some(coordinator) = engine.coordinator_mut() {
             coordinator.reconfigure(&cluster.coordinator(core, new.core_count(), secret));

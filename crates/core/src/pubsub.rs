@@ -77,7 +77,7 @@ impl Publications {
         for publication in cx.engine.take_publications() {
             self.spread(cx.engine, publication, mesh);
         }
-        if cx.engine.pubsub.is_idle() && self.is_empty() && changes.is_empty() {
+        if cx.engine.pubsub().is_idle() && self.is_empty() && changes.is_empty() {
             return false;
         }
         self.carry_messages(cx, changes, mesh)
@@ -104,7 +104,7 @@ impl Publications {
         publication: Publication,
     ) {
         if !self.push(requester, publication) {
-            engine.pubsub.counters.messages_dropped += 1;
+            engine.pubsub_mut().counters.messages_dropped += 1;
         }
     }
 
@@ -116,7 +116,7 @@ impl Publications {
         mesh: &mut Mesh,
     ) -> bool {
         // Before a subscription is confirmed.
-        while let Some((slot, is_wanted)) = cx.engine.pubsub.next_change() {
+        while let Some((slot, is_wanted)) = cx.engine.pubsub_mut().next_change() {
             mesh.record_interest(slot, is_wanted);
         }
         let mut queued = 0;
@@ -125,30 +125,30 @@ impl Publications {
         {
             let Publication { kind, .. } = publication;
             let (channel, message) = (publication.channel(), publication.message());
-            let receivers = cx.engine.pubsub.publish(kind, channel, message);
-            queued += 1 + receivers + MESSAGES_PER_REQUEST * cx.engine.pubsub.pattern_requests();
+            let receivers = cx.engine.pubsub_mut().publish(kind, channel, message);
+            queued += 1 + receivers + MESSAGES_PER_REQUEST * cx.engine.pubsub().pattern_requests();
             if let Some((from, to)) = requester {
                 mesh.report_receivers(from, to, receivers);
             }
         }
         changes.notify_keys(cx, QUEUED_PER_TURN.saturating_sub(queued), mesh);
-        cx.engine.pubsub.bound_waiting();
+        cx.engine.pubsub_mut().bound_waiting();
         let (mut deliveries, mut bytes) = (0, 0);
         while deliveries < DELIVERIES_PER_TURN
             && bytes < DELIVERED_BYTES
-            && let Some(index) = cx.engine.pubsub.next_due()
+            && let Some(index) = cx.engine.pubsub_mut().next_due()
         {
             deliveries += 1;
             bytes += deliver(cx.engine, cx.clients, index);
         }
         send_redirected(cx.engine, cx.clients, mesh);
-        while let Some(index) = cx.engine.pubsub.next_ended() {
+        while let Some(index) = cx.engine.pubsub_mut().next_ended() {
             cx.clients.abort(index);
             let line = format_args!("disconnected a subscriber that read its messages too slowly");
             cx.node.log(Level::Warn, LogKind::Subscriber, index, line);
         }
-        let more = cx.engine.pubsub.maintain();
-        more || cx.engine.pubsub.has_due() || !self.is_empty() || !changes.is_empty()
+        let more = cx.engine.pubsub_mut().maintain();
+        more || cx.engine.pubsub().has_due() || !self.is_empty() || !changes.is_empty()
     }
 }
 

@@ -142,7 +142,7 @@ impl Sending {
         let waits = connection.waits_for_send();
         let holds = connection.charge != Charge::default();
         core.clients.counters.bytes_written += output.len() as u64;
-        core.clients.release_output(output, &mut core.engine.shard);
+        core.clients.release_output(output, core.engine.shard_mut());
         if waits || holds {
             core.clients.wake(token.index);
             core.clients.mark_dirty(token.index);
@@ -199,7 +199,7 @@ impl Sending {
                 }
             }
             if let Some(output) = given_up {
-                core.clients.release_output(output, &mut core.engine.shard);
+                core.clients.release_output(output, core.engine.shard_mut());
             }
             self.arm_or_close(cx, index, io);
         }
@@ -296,12 +296,12 @@ impl Sending {
             connection.out.sent();
             connection.abort();
             let given_up = connection.out.take();
-            core.clients.release_output(given_up, &mut core.engine.shard);
+            core.clients.release_output(given_up, core.engine.shard_mut());
         } else {
             self.start(connection, output, core.now, io);
         }
         if let Some(replies) = passed {
-            core.clients.release_output(replies, &mut core.engine.shard);
+            core.clients.release_output(replies, core.engine.shard_mut());
         }
         self.held.until.is_none()
     }

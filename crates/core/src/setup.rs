@@ -37,14 +37,14 @@ pub fn engine(
         pipeline_bytes_max: config.queues.pipeline_bytes_max as usize,
     });
     if let Some(bytes) = config.core_memory_bytes_max() {
-        engine.shard.make_space_for(bytes);
+        engine.shard_mut().make_space_for(bytes);
     }
-    engine.pubsub = PubSub::new(config.pubsub());
-    engine.pubsub.set_change_channel(config.notifications.change_channel.as_deref());
-    engine.shard.put_off_long_calls();
+    *engine.pubsub_mut() = PubSub::new(config.pubsub());
+    engine.pubsub_mut().set_change_channel(config.notifications.change_channel.as_deref());
+    engine.shard_mut().put_off_long_calls();
     engine.pin_databases(config.pinned_databases);
     if config.journal.is_some() {
-        engine.shard.expect_replay();
+        engine.shard_mut().expect_replay();
     }
     if config.auth_file.is_some() {
         engine.check_rights();
@@ -52,15 +52,15 @@ pub fn engine(
     if !config.permissions.flush {
         engine.forbid_flushes();
     }
-    engine.response_hooks.hides_cas = !config.permissions.cas;
-    engine.response_hooks.prefixes = config.prefix_delimiter.map(|delimiter| {
+    engine.response_hooks_mut().hides_cas = !config.permissions.cas;
+    engine.response_hooks_mut().prefixes = config.prefix_delimiter.map(|delimiter| {
         let mut prefixes = PrefixCounters::new(delimiter);
         prefixes.switch(true);
         prefixes
     });
     if let Some(cluster) = &config.cluster {
-        engine.asked_keys = HotKeySampler::new(cluster.hot_keys.window, &hash_secret);
-        engine.splits_transactions = cluster.split_transactions;
+        *engine.asked_keys_mut() = HotKeySampler::new(cluster.hot_keys.window, &hash_secret);
+        engine.split_transactions(cluster.split_transactions);
         let settings = CoordinatorSettings {
             transaction_bytes_max: cluster.transaction_bytes_max(config.item_bytes_max),
             reply_bytes_max: cluster.effect_bytes_max(config.item_bytes_max),

@@ -64,7 +64,7 @@ impl Statistics {
     /// Begins to measure the next batch of commands, if it is chosen as a sample.
     #[inline]
     pub(crate) fn begin_sample(&mut self, engine: &Engine, view: &NodeView) -> Option<Measured> {
-        self.sampler.begin(&engine.commands, &view.node().host, view.now())
+        self.sampler.begin(engine.commands(), &view.node().host, view.now())
     }
 
     /// Advances the scan for big keys that was requested at `asked`. Returns the finished report.
@@ -93,10 +93,10 @@ impl Statistics {
     pub(crate) fn reset(&mut self, cx: &mut CoreContext<'_>) {
         self.history = OutcomeHistory::new(cx.now.as_secs());
         cx.clients.counters = Default::default();
-        cx.engine.shard.reset_counters();
-        cx.engine.pubsub.counters = Default::default();
-        cx.engine.commands = CommandStats::default();
-        if let Some(prefixes) = &mut cx.engine.response_hooks.prefixes {
+        cx.engine.shard_mut().reset_counters();
+        cx.engine.pubsub_mut().counters = Default::default();
+        *cx.engine.commands_mut() = CommandStats::default();
+        if let Some(prefixes) = &mut cx.engine.response_hooks_mut().prefixes {
             prefixes.clear();
         }
     }
@@ -114,9 +114,9 @@ impl Statistics {
         sources: &StatsSources<'_>,
     ) -> CoreStats {
         let commands = command_stats(cx.engine).clone();
-        let shard = &cx.engine.shard;
+        let shard = cx.engine.shard();
         let queues = &cx.node.config.queues;
-        let traffic = cx.engine.traffic;
+        let traffic = cx.engine.traffic();
         let busy = sources.poll_policy.busy(&cx.node.host);
         let (connection_bytes, connection_bytes_peak) = cx.clients.memory().usage();
         let buffer_bytes =
@@ -127,13 +127,13 @@ impl Statistics {
             changes: shard.change_count(),
             connections: cx.clients.counters.clone(),
             latency: sources.stopwatch.report(cx.now),
-            messages: cx.engine.pubsub.counters.clone(),
-            subscribers: cx.engine.pubsub.subscribers() as u64,
+            messages: cx.engine.pubsub().counters.clone(),
+            subscribers: cx.engine.pubsub().subscribers() as u64,
             loop_times: sources.turn_timer.report.clone(),
             polled: sources.poll_policy.polled,
             watchers: sources.watchers as u64,
-            trackers: cx.engine.pubsub.trackers() as u64,
-            tracked_keys: cx.engine.pubsub.tracked_keys() as u64,
+            trackers: cx.engine.pubsub().trackers() as u64,
+            tracked_keys: cx.engine.pubsub().tracked_keys() as u64,
             gauges: shard.gauges(),
             types: shard.usage_by_type(),
             recent: self.history.recent(cx.now.as_secs(), &commands),
@@ -156,7 +156,7 @@ impl Statistics {
             longest_turn: sources.poll_policy.longest_turn,
             stale_completions: self.stale_completions,
             idle: cx.node.clock.uptime().saturating_sub(busy),
-            asked_keys: cx.engine.asked_keys.list(cx.now),
+            asked_keys: cx.engine.asked_keys().list(cx.now),
             cluster: self.cluster_stats(cx.engine, cx.now),
         }
     }
@@ -164,10 +164,10 @@ impl Statistics {
     /// Notes the counters from which windows are computed. Call it several times a second.
     pub(crate) fn record_outcomes(&mut self, engine: &mut Engine, now: Instant) {
         self.history.record(now.as_secs(), command_stats(engine));
-        if let Some(prefixes) = &mut engine.response_hooks.prefixes {
+        if let Some(prefixes) = &mut engine.response_hooks_mut().prefixes {
             prefixes.advance(now.as_secs());
         }
-        let gauges = engine.shard.gauges();
+        let gauges = engine.shard().gauges();
         self.peak_bytes = self.peak_bytes.max(gauges.item_bytes + gauges.index_bytes);
     }
 
@@ -190,8 +190,8 @@ impl Statistics {
             arriving,
             transfers: transfers as u64,
             transfer_bytes_left,
-            tombstones: engine.shard.gauges().tombstones,
-            tombstones_dropped: engine.shard.counters().tombstones_dropped,
+            tombstones: engine.shard().gauges().tombstones,
+            tombstones_dropped: engine.shard().counters().tombstones_dropped,
             hot_keys: coordinator.hot_keys(now),
             breakers: coordinator.breakers(now),
         }))
@@ -210,7 +210,7 @@ fn by_known_numbers(
 /// The engine's command statistics, updated with the shard's reads of collections.
 fn command_stats(engine: &mut Engine) -> &CommandStats {
     let Counters { collection_hits: hits, collection_misses: misses, .. } =
-        *engine.shard.counters();
-    engine.commands.collection_reads = Reads { keys: hits + misses, misses };
-    &engine.commands
+        *engine.shard().counters();
+    engine.commands_mut().collection_reads = Reads { keys: hits + misses, misses };
+    engine.commands()
 }

@@ -59,7 +59,7 @@ impl KeyChanges {
     /// Notifies clients of changed keys, for about the time of `budget` requests.
     pub(crate) fn notify_keys(&mut self, cx: &mut CoreContext<'_>, budget: u32, mesh: &Mesh) {
         let (announcer, mut reported) = (Announcer::new(cx.node, cx.now), 0);
-        let (pubsub, has_events) = (&mut cx.engine.pubsub, cx.engine.reports_events);
+        let (pubsub, has_events) = (cx.engine.pubsub_mut(), mesh.reports_events());
         while reported < budget
             && let Some(keys) = self.lists.front_mut()
         {
@@ -96,14 +96,14 @@ impl KeyChanges {
 /// read, because their clients may already know of a listener. Returns whether requests must
 /// wait until keyspace notifications are delivered.
 #[inline]
-pub(crate) fn track_changes(engine: &mut Engine, node: &SharedNode, mesh: &Mesh) -> bool {
+pub(crate) fn track_changes(engine: &mut Engine, node: &SharedNode, mesh: &mut Mesh) -> bool {
     let events = node.reports_events();
-    engine.reports_events = events;
-    let is_wanted = engine.pubsub.trackers() > 0
+    mesh.set_reports_events(events);
+    let is_wanted = engine.pubsub().trackers() > 0
         || mesh.want_changes(events)
         || engine.coordinator().is_some_and(Coordinator::has_trackers);
-    if is_wanted != engine.shard.is_followed() {
-        engine.shard.track_changes(is_wanted);
+    if is_wanted != engine.shard().is_followed() {
+        engine.shard_mut().track_changes(is_wanted);
     }
     is_wanted && events && mesh.is_behind()
 }
@@ -116,7 +116,7 @@ pub(crate) fn notify_changes(
     mesh: &mut Mesh,
     links: Option<&mut LinkTable>,
 ) {
-    if engine.shard.is_followed() {
+    if engine.shard().is_followed() {
         spread_changes(engine, now, mesh, links);
     }
 }
@@ -132,7 +132,7 @@ pub(crate) fn track_other_nodes(
 ) {
     engine.ask_for_changes(now, links);
     let Some(invalidated) = engine.take_invalidated() else { return };
-    let (here, tracks) = (engine.config().core, engine.pubsub.trackers() > 0);
+    let (here, tracks) = (engine.config().core, engine.pubsub().trackers() > 0);
     for core in 0..engine.config().core_count {
         if !(core == here && tracks || mesh.wants_changes(core, false)) {
             continue;
@@ -154,7 +154,7 @@ fn spread_changes(
     links: Option<&mut LinkTable>,
 ) {
     let is_clustered = links.is_some();
-    let (here, events) = (engine.config().core, engine.reports_events);
+    let (here, events) = (engine.config().core, mesh.reports_events());
     let cores: Vec<u32> = (0..engine.config().core_count)
         .filter(|core| *core == here || mesh.wants_changes(*core, events))
         .collect();
@@ -181,7 +181,7 @@ fn spread_changes(
 /// Invalidates all keys for tracking clients, and notifies subscribers of the flushed
 /// databases.
 pub(crate) fn notify_flush(cx: &mut CoreContext<'_>, flushed: Databases) {
-    let pubsub = &mut cx.engine.pubsub;
+    let pubsub = cx.engine.pubsub_mut();
     pubsub.invalidate_all();
     let Some(channel) = &cx.node.config.notifications.change_channel else { return };
     for database in flushed.iter() {

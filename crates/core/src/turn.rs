@@ -226,7 +226,7 @@ impl Core {
     #[inline]
     fn maintain(&mut self) -> bool {
         let CoreContext { engine, now, .. } = self.core.context();
-        let shard = &mut engine.shard;
+        let shard = engine.shard_mut();
         let most =
             if shard.is_lowering() { LOWERING_PER_TURN + self.event_count } else { u32::MAX };
         let has_more = shard.maintain(now, MAINTENANCE_PER_TURN.min(most));
@@ -377,7 +377,7 @@ impl Core {
         (self.core.context().clients.table().count() == 0 && !self.core.engine().has_locks()
             || is_late)
             && self.core.engine().unfinished_keys().next().is_none()
-            && !self.core.engine().shard.is_mid_transaction()
+            && !self.core.engine().shard().is_mid_transaction()
     }
 }
 

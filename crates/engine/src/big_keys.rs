@@ -167,9 +167,9 @@ impl BigKeysScan {
             rest: Duration::ZERO,
             continued: now,
         });
-        let counted = engine.response_hooks.prefixes.as_ref();
+        let counted = engine.response_hooks().prefixes.as_ref();
         let delimiter = counted.map_or(PREFIX_DELIMITER, PrefixCounters::delimiter);
-        let next = engine.shard.scan_sizes(cursor, ITEMS_AT_ONCE, now, |item| {
+        let next = engine.shard().scan_sizes(cursor, ITEMS_AT_ONCE, now, |item| {
             found.count(&item, || engine.databases().shown(item.key.database), delimiter);
         });
         if let Some(cursor) = next {

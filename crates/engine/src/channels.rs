@@ -9,9 +9,11 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use super::{BoundedOutput, Engine, Outbox, Session, Stop};
+use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::pipeline::{Allowed, Order};
 use ringlane_protocol::resp::{
-    ChannelCommand, RespForm, encode_confirmation, encode_push, encode_receivers,
+    ChannelCommand, RespForm, Tracking, TrackingMode, encode_confirmation, encode_push,
+    encode_receivers,
 };
 use ringlane_protocol::{Decoder, Output, ReplyContext, ReplyForm};
 use ringlane_pubsub::{Refused, slot_of};
@@ -45,10 +47,10 @@ impl Engine {
     ) -> Option<Stop<'static>> {
         if let ChannelCommand::Publish { channel, message, .. } = command {
             let mut waits = false;
-            self.coordinate(now, outbox, |coordinator, turn| {
+            self.storage.coordinate(now, outbox, |coordinator, turn| {
                 waits = coordinator.would_drop(channel, message.len(), turn.effects);
             });
-            if let Some(part) = self.cluster_part.as_mut().filter(|_| waits) {
+            if let Some(part) = self.storage.cluster.as_mut().filter(|_| waits) {
                 part.held_publishers.insert(outbox.requester(0).connection);
                 return Some(Stop::HeldBack);
             }
@@ -64,7 +66,8 @@ impl Engine {
     /// Takes the connections that wait to publish. The caller must feed them again when a link has
     /// capacity or closes.
     pub fn take_held_publishers(&mut self) -> BTreeSet<u32> {
-        self.cluster_part
+        self.storage
+            .cluster
             .as_mut()
             .map(|part| mem::take(&mut part.held_publishers))
             .unwrap_or_default()
@@ -98,7 +101,7 @@ impl Engine {
         match command {
             ChannelCommand::Publish { kind, channel, message } => {
                 let publication = (kind, channel, message);
-                self.coordinate(now, outbox, |coordinator, turn| {
+                self.storage.coordinate(now, outbox, |coordinator, turn| {
                     coordinator.publish(publication, turn);
                 });
                 self.publish(session, form, publication, out, outbox);
@@ -113,7 +116,7 @@ impl Engine {
                 match self.pubsub.subscribe(id, kind, name) {
                     Ok(()) => self.confirm(session, form, kind, Some(name), out),
                     Err(refused) => {
-                        self.reply(&mut session.pipeline, out, |out| refuse(refused, out));
+                        session.reply(out, |out| refuse(refused, out));
                     }
                 }
             }
@@ -131,7 +134,7 @@ impl Engine {
             ChannelCommand::Track(tracking) => {
                 let reply = self.choose_tracking(session, &tracking, outbox.requester(0));
                 if form.has_reply() {
-                    self.reply(&mut session.pipeline, out, |out| out.bytes(reply));
+                    session.reply(out, |out| out.bytes(reply));
                 }
             }
             ChannelCommand::Forget => {
@@ -139,7 +142,7 @@ impl Engine {
                 if let Decoder::Resp(decoder) = &mut session.decoder {
                     decoder.reset();
                 }
-                self.reply(&mut session.pipeline, out, |out| out.bytes(b"+RESET\r\n"));
+                session.reply(out, |out| out.bytes(b"+RESET\r\n"));
             }
         }
         if let Decoder::Resp(decoder) = &mut session.decoder {
@@ -147,7 +150,7 @@ impl Engine {
             let has = |id| ChannelKind::ALL.iter().any(|kind| pubsub.count(id, *kind) > 0);
             let has_subscribed = session.subscriber.is_some_and(has);
             decoder.record_subscriptions(has_subscribed);
-            if !has_subscribed && !session.has_messages && !self.is_tracking(session) {
+            if !has_subscribed && !session.has_messages && !session.is_tracking(&self.pubsub) {
                 self.forget_subscriber(session);
             }
         }
@@ -202,7 +205,7 @@ impl Engine {
             ChannelKind::Shard => count(kind),
             _ => count(ChannelKind::Channel) + count(ChannelKind::Pattern),
         };
-        self.reply(&mut session.pipeline, out, |out| encode_confirmation(form, name, count, out));
+        session.reply(out, |out| encode_confirmation(form, name, count, out));
     }
 
     fn publish(
@@ -219,12 +222,12 @@ impl Engine {
         session.spend(work);
         let slot = slot_of(channel);
         // Asked once: others subscribe meanwhile.
-        let others: Vec<u32> = (0..self.config.core_count)
-            .filter(|core| *core != self.config.core && outbox.may_subscribe(*core, slot))
+        let others: Vec<u32> = (0..self.router.config().core_count)
+            .filter(|core| *core != self.router.core() && outbox.may_subscribe(*core, slot))
             .collect();
         if others.is_empty() {
             if form.has_reply() {
-                self.reply(&mut session.pipeline, out, |out| encode_receivers(here, out));
+                session.reply(out, |out| encode_receivers(here, out));
             }
             return;
         }
@@ -271,7 +274,7 @@ impl Engine {
         // A blocking command starts only after all earlier commands have their replies.
         match is_blocked && session.pipeline.len() == 1 {
             true => write(out),
-            false => self.reply(&mut session.pipeline, out, write),
+            false => session.reply(out, write),
         }
     }
 
@@ -279,7 +282,7 @@ impl Engine {
         matches!(&session.decoder, Decoder::Resp(decoder) if !decoder.is_within_list())
             && !session.is_in_transaction()
             && !out.is_full()
-            && session.pipeline.bytes_held() < self.config.pipeline_bytes_max
+            && session.pipeline.bytes_held() < self.router.config().pipeline_bytes_max
     }
 
     /// Writes a connection's queued messages to its output, as far as there is space. If messages
@@ -309,6 +312,67 @@ impl Engine {
                 self.write_push(session, is_blocked, out, |out| encode_push(&push, version3, out));
             }
             session.has_messages = self.pubsub.has_messages(id);
+        }
+    }
+
+    /// Queues what another client has redirected to the session of `connection`. In version 2 only a subscriber can
+    /// take it.
+    pub fn take_redirected(&mut self, session: &mut Session, connection: u32, push: &[u8]) {
+        let Decoder::Resp(decoder) = &session.decoder else { return };
+        let version3 = decoder.is_version3();
+        if version3 || self.subscriptions(session) != [0; 3] {
+            let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(connection));
+            self.pubsub.queue_redirected(id, push, version3);
+        }
+    }
+
+    /// Turns tracking on or off for a connection. Returns the reply.
+    pub fn choose_tracking(
+        &mut self,
+        session: &mut Session,
+        tracking: &Tracking<'_>,
+        client: ClientRef,
+    ) -> &'static [u8] {
+        if tracking.mode != TrackingMode::Off {
+            let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(client.connection));
+            for prefix in tracking.prefixes {
+                if self.pubsub.track_prefix(id, prefix).is_err() {
+                    return b"-ERR too many prefixes, or one is too long\r\n";
+                }
+            }
+            self.pubsub.start_tracking(id, if tracking.no_loop { client.number() } else { 0 });
+            self.pubsub.set_redirect(id, tracking.redirect);
+            // Its next request may come before this core looks around.
+            self.storage.shard.track_changes(true);
+        } else if let Some(id) = session.subscriber {
+            self.pubsub.end_tracking(id);
+        }
+        self.record_adjustments();
+        if let Decoder::Resp(decoder) = &mut session.decoder {
+            decoder.record_tracking(tracking);
+        }
+        b"+OK\r\n"
+    }
+
+    /// Notes that a connection has made the changes behind the first `from`, if it might not want to hear of
+    /// its own.
+    #[inline]
+    pub fn set_change_origin(
+        &mut self,
+        session: &Session,
+        from: usize,
+        client: impl FnOnce() -> ClientRef,
+    ) {
+        if session.is_tracking(&self.pubsub) {
+            self.storage.shard.set_change_origin(from, client().number());
+        }
+    }
+
+    /// Notifies a connection that it must not cache the value just returned for `key`, because the
+    /// key was not recorded before the read.
+    pub fn decline_read(&mut self, session: &Session, key: &[u8]) {
+        if let Some(id) = session.subscriber {
+            self.pubsub.decline_to_track(id, key);
         }
     }
 }

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use arrayvec::ArrayVec;
 
-use super::response_hooks::count_prefix;
 use super::store::{ShardStore, enable_tombstones};
-use super::{BATCH, Engine, ResponseHooks};
+use super::{BATCH, Engine, ResponseHooks, Session};
 use crate::prefixes::PrefixCounters;
 use crate::tracking::Invalidated;
 use ringlane_cluster::coordinator::{AckCount, ClientRef, Coordinator, Effects, Turn};
@@ -29,7 +28,7 @@ use ringlane_types::call::Arguments;
 use ringlane_types::channel::{ChannelKind, Publication};
 use ringlane_types::codec;
 use ringlane_types::key::{Database, Databases, Key};
-use ringlane_types::program::Program;
+use ringlane_types::program::{Program, ProgramCall};
 use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
 
@@ -237,18 +236,34 @@ impl ClusterPart {
         };
         ShardStore::new(shard).execute_local(request, version, now)
     }
+
+    #[inline]
+    pub(crate) fn coordinator(&self) -> &Coordinator {
+        &self.coordinator
+    }
+
+    /// Takes the flush that other nodes must hear of before this core's next request.
+    #[inline]
+    pub(crate) fn take_unannounced(&mut self) -> Option<Box<Flushed>> {
+        self.unannounced.take()
+    }
+
+    /// Calls the coordinator with its environment.
+    #[inline]
+    pub(crate) fn coordinate<L: PeerOutbox + ?Sized>(
+        &mut self,
+        shard: &mut Shard,
+        now: Instant,
+        links: &mut L,
+        call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardStore<'_>, TurnEffects<'_, L>>),
+    ) {
+        let Self { coordinator, replies, programs, .. } = self;
+        let effects = &mut TurnEffects { links, replies, programs };
+        call(coordinator, &mut Turn { now, store: &mut ShardStore::new(shard), effects });
+    }
 }
 
 impl Engine {
-    /// Whether a forwarded request may execute after later requests for its key, unless those are
-    /// held back: the request may wait for link capacity, or follow its key to another node. With
-    /// several replicas the coordinator preserves the order; with one, most requests never reach
-    /// the coordinator.
-    #[inline]
-    pub(super) fn may_be_overtaken(&self) -> bool {
-        self.cluster_part.as_ref().is_some_and(|part| part.coordinator.keeps_one_copy())
-    }
-
     /// Puts this engine into cluster mode, with `tombstone_bytes` for deletions. Its shard must be empty.
     pub fn join_cluster(
         &mut self,
@@ -256,11 +271,11 @@ impl Engine {
         retention: &RetentionTimes,
         tombstone_bytes: u64,
     ) {
-        enable_tombstones(&mut self.shard, retention, tombstone_bytes);
-        self.cluster_part = Some(Box::new(ClusterPart {
+        enable_tombstones(&mut self.storage.shard, retention, tombstone_bytes);
+        self.storage.cluster = Some(Box::new(ClusterPart {
             coordinator,
             replies: Replies::default(),
-            programs: ProgramSetup { scripts: None, default_ttl: self.config.default_ttl },
+            programs: ProgramSetup { scripts: None, default_ttl: self.router.config().default_ttl },
             flush_at: BTreeMap::new(),
             unannounced: None,
             unreported: None,
@@ -268,63 +283,14 @@ impl Engine {
         }));
     }
 
-    /// The coordinator, for views.
-    pub fn coordinator(&self) -> Option<&Coordinator> {
-        self.cluster_part.as_ref().map(|cluster_part| &cluster_part.coordinator)
-    }
-
     /// The coordinator, for settings.
     pub fn coordinator_mut(&mut self) -> Option<&mut Coordinator> {
-        self.cluster_part.as_mut().map(|cluster_part| &mut cluster_part.coordinator)
-    }
-
-    /// The ring position of `key`, if there is a ring.
-    #[inline]
-    pub fn point(&self, key: Key<'_>) -> Option<Point> {
-        Some(self.coordinator()?.point_of(key))
-    }
-
-    /// The ring positions of `keys` as they are [placed](Key::placed_as), like [`Engine::point`] but
-    /// cheaper. None on a standalone node.
-    #[inline]
-    pub fn points<const N: usize>(&self, keys: &[&[u8]]) -> ArrayVec<Point, N> {
-        self.coordinator().map_or_else(ArrayVec::new, |coordinator| coordinator.points_of(keys))
-    }
-
-    /// Starts a request to the replicas of a key, possibly including this node.
-    /// [`Engine::take_replies`] delivers the response.
-    #[inline(never)]
-    pub(super) fn ask_replicas(
-        &mut self,
-        requester: ClientRef,
-        ReplicaRequest { request, consistency, point }: ReplicaRequest<'_, '_>,
-        now: Instant,
-        links: &mut (impl PeerOutbox + ?Sized),
-    ) {
-        let cluster_part = self.cluster_part.as_mut().expect("there is a ring");
-        let ClusterPart { coordinator, replies, programs, unannounced, .. } = &mut **cluster_part;
-        if let Some(prefixes) = &mut self.response_hooks.prefixes {
-            // A hit is counted once it is known to be one.
-            count_prefix(prefixes, request, &Response::Miss);
-        }
-        let mut store = ShardStore::new(&mut self.shard);
-        let mut effects = TurnEffects { links, replies, programs };
-        let mut turn = Turn { now, store: &mut store, effects: &mut effects };
-        if let Some(flushed) = unannounced.take() {
-            coordinator.announce_flush(*flushed, &mut turn);
-        }
-        coordinator.request(requester, consistency, point, request, &mut turn);
-    }
-
-    /// Whether no further requests should be started, because too many are in flight.
-    #[inline]
-    pub fn is_saturated(&self) -> bool {
-        self.cluster_part.as_ref().is_some_and(|cluster_part| cluster_part.coordinator.is_full())
+        self.storage.cluster.as_mut().map(|cluster_part| &mut cluster_part.coordinator)
     }
 
     /// Bytes of requests that other nodes may forward now, for this core to coordinate.
     pub fn forward_capacity(&self) -> usize {
-        self.coordinator().map_or(0, Coordinator::forward_capacity)
+        self.storage.coordinator().map_or(0, Coordinator::forward_capacity)
     }
 
     /// Flushes `databases` on all nodes at `at`; here at once if that is not in the future. A later
@@ -339,7 +305,7 @@ impl Engine {
         version: Version,
         now: Instant,
     ) {
-        let cluster_part = self.cluster_part.as_mut().expect("the engine is in cluster mode");
+        let cluster_part = self.storage.cluster.as_mut().expect("the engine is in cluster mode");
         cluster_part.coordinator.pass_version(version);
         let version = version.max(Version(Version::at(at).0.saturating_sub(1)));
         cluster_part.flush_at.extend(databases.iter().map(|database| (database, (at, version))));
@@ -347,7 +313,7 @@ impl Engine {
     }
 
     fn flush_if_due(&mut self, now: Instant) {
-        let Some(cluster_part) = &mut self.cluster_part else { return };
+        let Some(cluster_part) = &mut self.storage.cluster else { return };
         if cluster_part.flush_at.values().all(|(at, _)| *at > now) {
             return;
         }
@@ -361,7 +327,8 @@ impl Engine {
         for reported in [&mut cluster_part.unannounced, &mut cluster_part.unreported] {
             reported.get_or_insert_default().add(&flushed);
         }
-        self.coordinate(now, &mut NoPeers, |coordinator, turn| coordinator.flush(&flushed, turn));
+        self.storage
+            .coordinate(now, &mut NoPeers, |coordinator, turn| coordinator.flush(&flushed, turn));
     }
 
     /// What cluster-wide flushes cover that are due. Flushes it here, and notifies the cores linked
@@ -372,10 +339,10 @@ impl Engine {
         links: &mut (impl PeerOutbox + ?Sized),
     ) -> Option<Flushed> {
         self.flush_if_due(now);
-        let cluster_part = self.cluster_part.as_mut()?;
+        let cluster_part = self.storage.cluster.as_mut()?;
         let unreported = cluster_part.unreported.take();
         if let Some(flushed) = cluster_part.unannounced.take() {
-            self.coordinate(now, links, |coordinator, turn| {
+            self.storage.coordinate(now, links, |coordinator, turn| {
                 coordinator.announce_flush(*flushed, turn);
             });
         }
@@ -384,7 +351,9 @@ impl Engine {
 
     /// When the coordinator next has work, or without one a flush is due.
     pub fn next_deadline(&self) -> Option<Instant> {
-        let Some(cluster_part) = &self.cluster_part else { return self.transactions.next_flush() };
+        let Some(cluster_part) = &self.storage.cluster else {
+            return self.transactions.next_flush();
+        };
         let unreported = cluster_part.unreported.as_ref().map(|_| Instant::default());
         let flush_at = cluster_part.flush_at.values().map(|(at, _)| *at).min();
         let due = [cluster_part.coordinator.next_deadline(), flush_at, unreported];
@@ -401,22 +370,23 @@ impl Engine {
         now: Instant,
         links: &mut (impl PeerOutbox + ?Sized),
     ) {
-        if let Some(cluster_part) = &mut self.cluster_part {
+        if let Some(cluster_part) = &mut self.storage.cluster {
             cluster_part.coordinator.heard(from, body.is_empty(), now);
         }
         let mut messages = Messages::new(body).flatten();
         loop {
             let batch: ArrayVec<_, BATCH> = messages.by_ref().take(BATCH).collect();
             if batch.len() > 1 {
-                let coordinator = self.coordinator();
+                let coordinator = self.storage.coordinator();
                 let keys = batch.iter().filter_map(|message| coordinator?.key_of(message));
-                let hashes: ArrayVec<_, BATCH> = keys.map(|key| self.shard.hash_key(key)).collect();
+                let hashes: ArrayVec<_, BATCH> =
+                    keys.map(|key| self.storage.shard.hash_key(key)).collect();
                 self.prefetch(hashes.iter().copied());
             }
             if batch.is_empty() {
                 return;
             }
-            self.coordinate(now, links, |coordinator, turn| {
+            self.storage.coordinate(now, links, |coordinator, turn| {
                 for message in batch {
                     coordinator.message(from, message, turn);
                 }
@@ -424,25 +394,11 @@ impl Engine {
         }
     }
 
-    /// Passes a notice to the coordinator.
-    pub fn coordinate<L: PeerOutbox + ?Sized>(
-        &mut self,
-        now: Instant,
-        links: &mut L,
-        call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardStore<'_>, TurnEffects<'_, L>>),
-    ) {
-        let Some(cluster_part) = &mut self.cluster_part else { return };
-        let ClusterPart { coordinator, replies, programs, .. } = &mut **cluster_part;
-        let mut store = ShardStore::new(&mut self.shard);
-        let mut effects = TurnEffects { links, replies, programs };
-        call(coordinator, &mut Turn { now, store: &mut store, effects: &mut effects });
-    }
-
     /// Passes the buffered responses to `give`. Returns the epoch up to which all data has arrived,
     /// if that epoch has changed.
     pub fn take_replies(&mut self, mut give: impl FnMut(ClientRef, &Response<'_>)) -> Option<u64> {
-        let ResponseHooks { hides_cas, prefixes, .. } = &mut self.response_hooks;
-        let replies = &mut self.cluster_part.as_mut()?.replies;
+        let ResponseHooks { hides_cas, prefixes, .. } = &mut self.storage.hooks;
+        let replies = &mut self.storage.cluster.as_mut()?.replies;
         let mut rest = &replies.bytes[..];
         for (requester, bytes) in replies.list.drain(..) {
             let (response, after) = rest.split_at(bytes);
@@ -463,7 +419,7 @@ impl Engine {
                     if let Some(prefixes) = prefixes {
                         count_late(prefixes, response);
                     }
-                    if requester.core != self.config.core {
+                    if requester.core != self.router.core() {
                         self.traffic.served += u64::from(response.is_executed());
                     }
                     give(requester, response);
@@ -479,28 +435,28 @@ impl Engine {
     /// Takes the ack counts that were among the responses.
     #[inline]
     pub fn take_ack_counts(&mut self) -> Vec<(AckCountRequester, AckCount)> {
-        let cluster_part = self.cluster_part.as_mut();
+        let cluster_part = self.storage.cluster.as_mut();
         cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.ack_counts))
     }
 
     /// Takes the messages that clients of other nodes have published, for the subscribers of all cores.
     #[inline]
     pub fn take_publications(&mut self) -> Vec<Publication> {
-        let cluster_part = self.cluster_part.as_mut();
+        let cluster_part = self.storage.cluster.as_mut();
         cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.publications))
     }
 
     /// Takes other nodes' notifications about blocked clients.
     #[inline]
     pub fn take_wait_notes(&mut self) -> Vec<WaitNote> {
-        let cluster_part = self.cluster_part.as_mut();
+        let cluster_part = self.storage.cluster.as_mut();
         cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.wait_notes))
     }
 
     /// Takes the keys that have changed on other nodes, for the clients of all cores that keep values.
     #[inline]
     pub fn take_invalidated(&mut self) -> Option<Invalidated> {
-        let invalidated = &mut self.cluster_part.as_mut()?.replies.invalidated;
+        let invalidated = &mut self.storage.cluster.as_mut()?.replies.invalidated;
         (!invalidated.is_empty()).then(|| std::mem::take(invalidated))
     }
 
@@ -509,7 +465,7 @@ impl Engine {
     #[inline]
     pub fn ask_for_changes(&mut self, now: Instant, links: &mut impl PeerOutbox) {
         if self.pubsub.trackers() > 0 {
-            self.coordinate(now, links, |coordinator, turn| {
+            self.storage.coordinate(now, links, |coordinator, turn| {
                 coordinator.ask_for_changes(now, turn.effects);
             });
         }
@@ -523,8 +479,8 @@ impl Engine {
         mut links: Option<&mut impl PeerOutbox>,
         mut visit: impl FnMut(ShardChange<'_>),
     ) {
-        self.shard.take_changes(now, |change| {
-            if let Some((part, links)) = self.cluster_part.as_mut().zip(links.as_deref_mut()) {
+        self.storage.shard.take_changes(now, |change| {
+            if let Some((part, links)) = self.storage.cluster.as_mut().zip(links.as_deref_mut()) {
                 let key = match change {
                     ShardChange::Record { key, .. } => Some(key),
                     ShardChange::Flush { .. } | ShardChange::Unknown => None,
@@ -543,9 +499,68 @@ impl Engine {
     /// Whether there are buffered responses.
     #[inline]
     pub fn has_replies(&self) -> bool {
-        self.cluster_part.as_ref().is_some_and(|cluster_part| {
+        self.storage.cluster.as_ref().is_some_and(|cluster_part| {
             !cluster_part.replies.list.is_empty() || cluster_part.replies.settled.is_some()
         })
+    }
+
+    /// The coordinator, in cluster mode.
+    #[inline]
+    pub fn coordinator(&self) -> Option<&Coordinator> {
+        self.storage.coordinator()
+    }
+
+    /// The ring position of `key`, if there is a ring.
+    #[inline]
+    pub fn point(&self, key: Key<'_>) -> Option<Point> {
+        self.storage.point(key)
+    }
+
+    /// Whether no further requests should be started, because too many are in flight.
+    #[inline]
+    pub fn is_saturated(&self) -> bool {
+        self.storage.is_saturated()
+    }
+
+    /// Passes a notice to the coordinator.
+    pub fn coordinate<L: PeerOutbox + ?Sized>(
+        &mut self,
+        now: Instant,
+        links: &mut L,
+        call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardStore<'_>, TurnEffects<'_, L>>),
+    ) {
+        self.storage.coordinate(now, links, call);
+    }
+
+    /// Records that a connection writes these keys, for a later WAIT.
+    pub fn record_written<'k>(
+        &self,
+        session: &mut Session,
+        keys: impl IntoIterator<Item = Key<'k>>,
+    ) {
+        session.record_written(self.coordinator(), keys);
+    }
+
+    /// Like `record_written`, for the keys that a program may change.
+    pub fn record_changed_by(
+        &self,
+        session: &mut Session,
+        call: ProgramCall<'_>,
+        database: Database,
+    ) {
+        session.record_changed_by(self.coordinator(), call, database);
+    }
+
+    /// Starts an ack count for a key of this core. [`Engine::take_ack_counts`] returns the result.
+    pub fn begin_ack_count(
+        &mut self,
+        (requester, key, ack_count): (AckCountRequester, Key<'_>, AckCount),
+        now: Instant,
+        links: &mut impl PeerOutbox,
+    ) {
+        self.storage.coordinate(now, links, |coordinator, turn| {
+            coordinator.take_ack_count(requester.client(), key, ack_count, turn);
+        });
     }
 }
 

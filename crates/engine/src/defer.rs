@@ -53,12 +53,12 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> u32 {
         let mut allowed = Allowed::default();
-        let mut is_loose = self.may_be_overtaken();
+        let mut is_loose = self.storage.may_be_overtaken();
         let may_be_long = request.operation.is_on_collection();
         if let Some(reply_limit) = request.operation.reply_limit() {
             let bytes_max = self.pipeline_bytes_max(outbox);
             allowed = pipeline.reply_limit(bytes_max, |bytes, claim| outbox.reserve(bytes, claim));
-            if allowed.bytes < self.config.shard.item_bytes_max || may_be_long {
+            if allowed.bytes < self.router.config().shard.item_bytes_max || may_be_long {
                 *reply_limit = ReplyLimit(allowed.bytes);
                 is_loose = true;
             }
@@ -92,13 +92,13 @@ impl Engine {
             return self.execute_limited(request, reply_context, pipeline, now, out);
         }
         let sequence = self.wait(request, order, reply_context, pipeline, outbox);
-        self.record_awaited(sequence, request);
+        self.storage.hooks.record_awaited(sequence, request);
         let consistency = reply_context.form.consistency(pipeline.consistency);
         match point {
             None => outbox.send(*owner, sequence, consistency, request),
             Some(&point) => {
                 let requester = outbox.requester(sequence);
-                self.ask_replicas(
+                self.storage.ask_replicas(
                     requester,
                     ReplicaRequest { request, consistency, point },
                     now,
@@ -123,7 +123,7 @@ impl Engine {
             *reply_limit = ReplyLimit(COPIED_BYTES_MAX);
         }
         let mut failure = Failure::default();
-        self.execute_standalone(request, now, |response| match response {
+        self.storage.execute_standalone(request, now, |response| match response {
             Response::ReplyTooLarge { value_bytes, .. } => {
                 defer(request, reply_context, Some(*value_bytes), pipeline);
             }
@@ -133,7 +133,7 @@ impl Engine {
             }
         });
         self.commands.end(failure);
-        out.pin_values(&mut self.shard);
+        out.pin_values(&mut self.storage.shard);
     }
 
     /// Issues deferred requests as far as there is capacity for their replies. Requests for other
@@ -155,7 +155,12 @@ impl Engine {
         let is_due = pipeline.next_deferred(0) == Some(0) && !out.is_full();
         if is_due
             && needs_slices(pipeline.deferred(0))
-            && !self.send_off_continuation(session, outbox)
+            && !crate::Transaction::dispatch_continuation(
+                &self.router,
+                &mut self.storage.hooks,
+                session,
+                outbox,
+            )
         {
             return Awaited::Capacity;
         }
@@ -170,7 +175,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Awaited {
-        let (mut from, mut left, work) = (0, LOOKED_UP_MAX, self.shard.work());
+        let (mut from, mut left, work) = (0, LOOKED_UP_MAX, self.storage.shard.work());
         while let Some(position) = pipeline.next_deferred(from)
             && !out.is_full()
         {
@@ -180,24 +185,27 @@ impl Engine {
                 from = position + 1;
                 continue;
             }
-            let owner = self.owner(&request);
+            let owner = self.router.owner(&request);
             let mut point = None;
-            if owner == self.config.core && self.cluster_part.is_some() {
+            if owner == self.router.core() && self.storage.cluster.is_some() {
                 if left == 0 {
                     break;
                 }
                 left -= 1;
-                point = self.point(request.full_key()).filter(|at| !self.is_sole_replica(at));
+                point = self
+                    .storage
+                    .point(request.full_key())
+                    .filter(|at| !self.storage.is_sole_replica(at));
             }
             let is_read = request.operation.reply_limit().is_some();
             let is_due = position == 0 || deferred.form().may_overtake();
-            let in_place = owner == self.config.core && point.is_none();
+            let in_place = owner == self.router.core() && point.is_none();
             if in_place && !is_due {
                 from = position + 1;
                 continue;
             }
             if in_place {
-                let has_done_much = self.shard.work().wrapping_sub(work) > WORK_MAX;
+                let has_done_much = self.storage.shard.work().wrapping_sub(work) > WORK_MAX;
                 if has_done_much || self.transactions.locks.hold(request.hash) {
                     return Awaited::Others;
                 }
@@ -210,7 +218,7 @@ impl Engine {
                 from = 0;
                 continue;
             }
-            if outbox.is_full() || (point.is_some() && self.is_saturated()) {
+            if outbox.is_full() || (point.is_some() && self.storage.is_saturated()) {
                 return Awaited::Others;
             }
             let allowed = match is_read.then(|| self.allow(pipeline, position, outbox)) {
@@ -218,14 +226,14 @@ impl Engine {
                 Some(Ok(allowed)) => allowed,
                 Some(Err(awaited)) => return awaited,
             };
-            let limited = (is_read && allowed.bytes < self.config.shard.item_bytes_max)
+            let limited = (is_read && allowed.bytes < self.router.config().shard.item_bytes_max)
                 || request.operation.is_on_collection();
-            let is_loose = limited || self.may_be_overtaken();
+            let is_loose = limited || self.storage.may_be_overtaken();
             let (sequence, deferred) = pipeline.undefer(position, allowed, is_loose);
             let request = codec::decode_request(&deferred.request).expect("decoded above");
             // One whose length is known has been on its way before.
             if deferred.value_bytes.is_none() {
-                self.record_awaited(sequence, &request);
+                self.storage.hooks.record_awaited(sequence, &request);
             }
             let reply_limit = if limited { ReplyLimit(allowed.bytes) } else { ReplyLimit::FULL };
             let request = &request.with_reply_limit(reply_limit);
@@ -235,7 +243,7 @@ impl Engine {
                 None => outbox.send(owner, sequence, consistency, request),
                 Some(point) => {
                     let demand = ReplicaRequest { request, consistency, point };
-                    self.ask_replicas(outbox.requester(sequence), demand, now, outbox);
+                    self.storage.ask_replicas(outbox.requester(sequence), demand, now, outbox);
                 }
             }
         }
@@ -279,7 +287,7 @@ impl Engine {
         let value_bytes = deferred.value_bytes;
         let is_read = request.operation.reply_limit().is_some();
         let is_modest = value_bytes.is_some_and(|bytes| bytes <= COPIED_UNPINNED_BYTES_MAX);
-        if is_read && !is_modest && !self.shard.may_pin() {
+        if is_read && !is_modest && !self.storage.shard.may_pin() {
             return None;
         }
         if !request.operation.returns_copy() && !deferred.form().copies_value() {
@@ -302,9 +310,9 @@ impl Engine {
     ) {
         let request = codec::decode_request(&deferred.request).expect("encoded by this core");
         let request = &request.with_reply_limit(reply_limit);
-        let may_pin = self.shard.may_pin();
+        let may_pin = self.storage.shard.may_pin();
         let mut failure = Failure::default();
-        self.execute_standalone(request, now, |response| {
+        self.storage.execute_standalone(request, now, |response| {
             let completion = Completion::Response(match response {
                 &Response::ReplyTooLarge { value_bytes, .. } => {
                     &Response::ReplyTooLarge { value_bytes, request: &deferred.request }
@@ -318,7 +326,7 @@ impl Engine {
             };
         });
         self.commands.end(failure);
-        out.pin_values(&mut self.shard);
+        out.pin_values(&mut self.storage.shard);
     }
 }
 

@@ -15,6 +15,7 @@
 #![deny(missing_docs, unreachable_pub)]
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrayvec::ArrayVec;
 
@@ -22,82 +23,81 @@ use cluster::PeerOutbox;
 
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::hot_keys::HotKeySettings;
-use ringlane_protocol::command_stats::{CommandId, CommandStats};
-use ringlane_protocol::pipeline::{Claim, Order, Pipeline};
-use ringlane_protocol::{
-    AdminCommand, Context, Decoder, ImmediateReply, Output, ReplyContext, Step,
-};
+use ringlane_programs::Executor;
+use ringlane_protocol::command_stats::CommandStats;
+use ringlane_protocol::pipeline::{Claim, Pipeline};
+use ringlane_protocol::resp::RespDecoder;
+use ringlane_protocol::watch::{Stream, WatchFilter};
+use ringlane_protocol::{Decoder, Output, ReplyContext};
 use ringlane_pubsub::{PubSub, SubscriberId};
 use ringlane_shard::Shard;
+use ringlane_types::DatabaseMap;
 use ringlane_types::channel::Publication;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::Databases;
+use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Consistency, Request};
+use ringlane_types::time::Instant;
 use ringlane_types::users::User;
 
 /// Requests parsed and prefetched together. Enough to hide memory latency, few enough that the
 /// prefetched lines are still in the first-level cache when they are used.
 const BATCH: usize = 24;
 
-mod ack_count;
-mod acl;
-mod batch;
+mod admission;
 mod big_keys;
 mod blocked_clients;
 mod channels;
 pub mod cluster;
 mod config;
 mod defer;
-mod execute;
-mod function;
+mod feed;
 mod hot_key_sampler;
-mod loading;
 mod login;
-mod monitor;
 mod output;
-mod pinning;
 mod prefixes;
-mod preprocess;
 mod progress;
 mod quantum;
 mod recovery_metadata;
 mod response_hooks;
+mod router;
 mod serve;
+mod storage;
 pub mod store;
 mod streaming;
 mod timing;
 mod tracking;
 mod traffic;
 mod transaction;
+mod written_keys;
 
-pub use acl::{Denials, Denied};
+use admission::Admission;
+pub use admission::{Denials, Denied, LoadingState};
 pub use big_keys::{BIG_KEYS_PER_TYPE, BigKey, BigKeysReport, BigKeysScan};
 pub use blocked_clients::{BlockedClients, PLACE_BYTES, RENEW_EVERY, Stock};
 pub use channels::MESSAGES_PER_REQUEST;
 pub use cluster::AckCountRequester;
 pub use config::EngineConfig;
 pub use defer::Awaited;
-pub use execute::Outcome;
-use execute::STANDALONE;
 pub use hot_key_sampler::HotKeySampler;
-pub use loading::LoadingState;
-pub use monitor::{Monitor, Tap, WATCHERS_MAX, WatchedClient};
 pub use output::BoundedOutput;
 pub use prefixes::{
     PREFIX_DELIMITER, PREFIX_WINDOWS, PREFIXES_MAX, PrefixCounters, PrefixCounts, PrefixReads,
 };
 pub use progress::{Progress, Stop};
 pub use quantum::WORK_WEIGHT;
-pub use response_hooks::ResponseHooks;
+pub use response_hooks::{Monitor, ResponseHooks, Tap, WATCHERS_MAX, WatchedClient};
+use router::Router;
 pub use serve::CoreRequest;
+pub use storage::Outcome;
+use storage::Storage;
 use streaming::StreamingBody;
 pub use timing::TimedCalls;
 pub use tracking::Invalidated;
 pub use traffic::Traffic;
-use transaction::Transactions;
 use transaction::execution::Execution;
 pub use transaction::execution::ScriptHost;
 pub use transaction::{PartialReply, Transaction, WaitAttempt};
+use transaction::{TransactionRules, Transactions};
 
 /// Accepts requests for other cores.
 pub trait Outbox: PeerOutbox {
@@ -215,6 +215,17 @@ impl Session {
         self.subscriber.is_some()
     }
 
+    /// The decoder, if the client speaks the Redis protocol.
+    fn redis_decoder(&self) -> Option<&RespDecoder> {
+        if let Decoder::Resp(decoder) = &self.decoder { Some(decoder) } else { None }
+    }
+
+    /// Writes a reply that needs no shard, after all pending replies.
+    pub fn reply(&mut self, out: &mut impl Output, write: impl FnOnce(&mut dyn Output)) {
+        let pipeline = &mut self.pipeline;
+        if pipeline.is_empty() { write(out) } else { pipeline.push_ready(|bytes| write(bytes)) }
+    }
+
     /// Stops before a step that has to wait.
     #[cold]
     fn stop_before<'b>(&mut self, consumed: usize, stop: Stop<'b>) -> Progress<'b> {
@@ -241,38 +252,23 @@ impl Default for Session {
 
 /// One core's shard, and the routing of its connections' requests to it and the other cores.
 pub struct Engine {
-    /// The items of this core.
-    pub shard: Shard,
-    /// Subscriptions of this core's connections, and messages for them.
-    pub pubsub: PubSub,
-    /// Counts of requests by where they were served.
-    pub traffic: Traffic,
-    /// Counts of commands.
-    pub commands: CommandStats,
-    /// The keys that this core's connections ask for most.
-    pub asked_keys: HotKeySampler,
-    /// The final stage of every response.
-    pub response_hooks: ResponseHooks,
-    /// Whether keyspace notifications are sent to subscribers, if there are any.
-    pub reports_events: bool,
-    /// Whether a cluster executes a transaction on several hash tags tag by tag, instead of
-    /// rejecting it.
-    pub splits_transactions: bool,
-    /// Items that may still be evicted or moved to free memory for long values. Unlimited at first;
-    /// the caller sets the budget for each turn.
-    pub eviction_budget: u32,
-    /// Requests that users had no right to, for the caller to take.
-    pub denials: Denials,
-    checks_rights: bool,
-    is_oom: bool,
-    pinned: Databases,
-    service: LoadingState,
-    config: EngineConfig,
-    transactions: Transactions,
-    /// Whether requests must be adjusted or checked before they execute.
+    storage: Storage,
+    router: Router,
+    admission: Admission,
+    /// Whether parsed requests go through [`Engine::admit`].
     has_adjustments: bool,
-    /// The additional state in cluster mode.
-    cluster_part: Option<Box<cluster::ClusterPart>>,
+    /// The transactions that are at this core.
+    transactions: Transactions,
+    transaction_rules: TransactionRules,
+    scripts: Option<Arc<ScriptHost>>,
+    /// The executor of scripts that run without a transaction, kept for its buffers.
+    inline_executor: Executor,
+    pubsub: PubSub,
+    traffic: Traffic,
+    commands: CommandStats,
+    asked_keys: HotKeySampler,
+    /// Items that may still be evicted or moved in this turn to free memory for long values.
+    eviction_budget: u32,
 }
 
 impl Engine {
@@ -282,218 +278,202 @@ impl Engine {
         let mut shard = Shard::new(&config.shard, secret, config.core, config.core_count);
         shard.set_default_ttl(config.default_ttl);
         Self {
-            shard,
+            storage: Storage { shard, cluster: None, hooks: ResponseHooks::default() },
+            admission: Admission::default(),
+            has_adjustments: config.default_ttl.is_some(),
+            transactions: Transactions::new(&config.hash_secret),
+            transaction_rules: TransactionRules::default(),
+            scripts: None,
+            inline_executor: Executor::default(),
             pubsub: PubSub::default(),
             traffic: Traffic::default(),
             commands: CommandStats::default(),
             asked_keys: HotKeySampler::new(HotKeySettings::default().window, &config.hash_secret),
-            response_hooks: ResponseHooks::default(),
-            reports_events: false,
-            splits_transactions: false,
             eviction_budget: u32::MAX,
-            denials: Denials::default(),
-            checks_rights: false,
-            is_oom: false,
-            pinned: Databases::NONE,
-            service: LoadingState::Full,
-            transactions: Transactions::new(&config.hash_secret),
-            has_adjustments: config.default_ttl.is_some(),
-            config,
-            cluster_part: None,
+            router: Router::new(config),
         }
+    }
+
+    /// The items of this core.
+    #[inline]
+    pub fn shard(&self) -> &Shard {
+        &self.storage.shard
+    }
+
+    /// [`Engine::shard`], for changes.
+    #[inline]
+    pub fn shard_mut(&mut self) -> &mut Shard {
+        &mut self.storage.shard
+    }
+
+    /// Drops all but the shard.
+    pub fn into_shard(self) -> Shard {
+        self.storage.shard
+    }
+
+    /// The subscriptions of this core's connections, and the messages for them.
+    #[inline]
+    pub fn pubsub(&self) -> &PubSub {
+        &self.pubsub
+    }
+
+    /// [`Engine::pubsub`], for changes.
+    #[inline]
+    pub fn pubsub_mut(&mut self) -> &mut PubSub {
+        &mut self.pubsub
+    }
+
+    /// The counts of commands.
+    #[inline]
+    pub fn commands(&self) -> &CommandStats {
+        &self.commands
+    }
+
+    /// [`Engine::commands`], for changes.
+    #[inline]
+    pub fn commands_mut(&mut self) -> &mut CommandStats {
+        &mut self.commands
+    }
+
+    /// The counts of requests by where they were served.
+    #[inline]
+    pub fn traffic(&self) -> &Traffic {
+        &self.traffic
+    }
+
+    /// [`Engine::traffic`], for changes.
+    #[inline]
+    pub fn traffic_mut(&mut self) -> &mut Traffic {
+        &mut self.traffic
+    }
+
+    /// The keys that this core's connections ask for most.
+    #[inline]
+    pub fn asked_keys(&self) -> &HotKeySampler {
+        &self.asked_keys
+    }
+
+    /// [`Engine::asked_keys`], for changes.
+    #[inline]
+    pub fn asked_keys_mut(&mut self) -> &mut HotKeySampler {
+        &mut self.asked_keys
+    }
+
+    /// The final stage of every response.
+    #[inline]
+    pub fn response_hooks(&self) -> &ResponseHooks {
+        &self.storage.hooks
+    }
+
+    /// [`Engine::response_hooks`], for changes.
+    #[inline]
+    pub fn response_hooks_mut(&mut self) -> &mut ResponseHooks {
+        &mut self.storage.hooks
     }
 
     /// The settings.
+    #[inline]
     pub fn config(&self) -> &EngineConfig {
-        &self.config
+        self.router.config()
     }
 
-    /// Processes complete requests from `input` until the input ends or processing must stop, and
-    /// writes the replies that are due to `out`.
-    #[expect(clippy::too_many_lines, reason = "one arm per kind of step")]
+    /// The swaps of databases.
     #[inline]
-    pub fn feed<'b>(
-        &mut self,
-        session: &mut Session,
-        input: &'b [u8],
-        context: &Context<'b>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) -> Progress<'b> {
-        let mut at = 0;
-        loop {
-            if !matches!(session.upcoming, InputState::Request)
-                && let Some(stop) =
-                    self.take_upcoming(session, input, &mut at, context, out, outbox)
-            {
-                return Progress { consumed: at, stop };
-            }
-            if at == input.len() {
-                let stop = if session.decoder.has_ended() { Stop::Close } else { Stop::NeedInput };
-                return Progress { consumed: at, stop };
-            }
-            let quantum = session.quantum.max(0) as usize;
-            let capacity = self.pipeline_capacity(&session.pipeline, outbox).min(quantum);
-            if capacity == 0 || out.is_full() || outbox.is_full() {
-                let stop = if quantum == 0 { Stop::QuantumUsed } else { Stop::HeldBack };
-                return Progress { consumed: at, stop };
-            }
-            let begun = at;
-            let mut batch = Batch::new();
-            let mut beyond = self.parse(session, input, &mut at, capacity, context, &mut batch);
-            if self.has_adjustments {
-                self.monitor_batch(&batch, &input[begun..]);
-                self.adjust(session, &mut batch, &mut beyond, context.now);
-                self.authorize(session, (&mut batch, &mut beyond), context.now, out, outbox);
-            }
-            let (before, timed) = (self.shard.work(), self.before_batch(&batch, outbox));
-            // A step other than a request counts as one, whether there is one or not.
-            let mut taken = batch.len() as u32 + 1 + quantum::of_input(at - begun);
-            if self.has_locks() {
-                self.execute_among_locks(&mut batch, session, context.now, out, outbox);
-            } else if self.cluster_part.is_none() {
-                let pipeline = &mut session.pipeline;
-                self.execute_batch::<STANDALONE>(&mut batch, pipeline, context.now, out, outbox);
-            } else {
-                self.execute_clustered(&mut batch, session, context.now, out, outbox);
-            }
-            taken += WORK_WEIGHT * self.shard.work().wrapping_sub(before);
-            session.spend(taken);
-            self.asked_keys.record(self.traffic.taken, &batch, context.now);
-            if let Some(timed) = timed {
-                self.report_batch(timed, &batch, &session.pipeline, outbox);
-            }
-            match beyond {
-                None => {}
-                Some(Step::Request { .. }) => unreachable!("requests go into the batch"),
-                Some(Step::Incomplete) => return Progress { consumed: at, stop: Stop::NeedInput },
-                Some(Step::Close) => return Progress { consumed: at, stop: Stop::Close },
-                Some(Step::Reply { consumed, reply, skip }) => {
-                    self.monitor_replied(&session.decoder, &input[at..], reply);
-                    at += consumed;
-                    if let ImmediateReply::Bytes(bytes) = reply {
-                        session.spend(quantum::of_reply(consumed, bytes.len()));
-                        let command = &input[at - consumed..at];
-                        let called = self.commands.replied(&session.decoder, command, bytes);
-                        self.reply(&mut session.pipeline, out, |out| out.bytes(bytes));
-                        if let Some(command) = called {
-                            timing::report_call(command, b"", &session.pipeline, outbox);
-                        }
-                    }
-                    if skip > 0 {
-                        at += session.drop_body(skip, input.len() - at);
-                    }
-                }
-                Some(Step::Channel { consumed, command, reply_context }) => {
-                    let asked = (command, &reply_context);
-                    if let Some(stop) =
-                        self.try_on_channel(session, asked, context.now, out, outbox)
-                    {
-                        return session.stop_before(at, stop);
-                    }
-                    self.monitor_step(&session.decoder, &input[at..], &reply_context.form, b"");
-                    at += consumed;
-                    self.commands.call(&reply_context.form);
-                    timing::report_call(
-                        CommandId::of(&reply_context.form),
-                        b"",
-                        &session.pipeline,
-                        outbox,
-                    );
-                }
-                Some(Step::Transaction { consumed, command, reply_context }) => {
-                    if !session.pipeline.is_empty() {
-                        return session.stop_before(at, Stop::HeldBack);
-                    }
-                    self.monitor_step(&session.decoder, &input[at..], &reply_context.form, b"");
-                    at += consumed;
-                    session.spend(quantum::of_input(consumed));
-                    self.commands.call(&reply_context.form);
-                    timing::report_single_call(None, &reply_context, &session.pipeline, outbox);
-                    self.begin_transaction(session, command, &reply_context, context, out, outbox);
-                }
-                Some(Step::Admin { consumed, command, reply_context }) => {
-                    if !session.pipeline.is_empty() {
-                        return session.stop_before(at, Stop::HeldBack);
-                    }
-                    self.monitor_admin(
-                        &session.decoder,
-                        &input[at..],
-                        &reply_context.form,
-                        &command,
-                    );
-                    at += consumed;
-                    self.commands.call(&reply_context.form);
-                    timing::report_single_call(
-                        Some(&command),
-                        &reply_context,
-                        &session.pipeline,
-                        outbox,
-                    );
-                    if let AdminCommand::SetConsistency(consistency) = command {
-                        session.pipeline.consistency = consistency;
-                    }
-                    return Progress { consumed: at, stop: Stop::Admin { command, reply_context } };
-                }
-                Some(Step::StoreHeader {
-                    consumed,
-                    request,
-                    reply_context,
-                    value_bytes,
-                    trailer_bytes,
-                }) => {
-                    if session.pipeline.conflicts(Order::of(&request)) {
-                        return session.stop_before(at, Stop::HeldBack);
-                    }
-                    self.monitor_step(
-                        &session.decoder,
-                        &input[at..],
-                        &reply_context.form,
-                        request.key,
-                    );
-                    at += consumed;
-                    self.commands.call(&reply_context.form);
-                    let lengths = (value_bytes, trailer_bytes);
-                    self.begin_value(session, &request, &reply_context, lengths, context.now);
-                    let command = CommandId::of(&reply_context.form);
-                    timing::report_call(command, request.key, &session.pipeline, outbox);
-                }
-            }
+    pub fn databases(&self) -> &DatabaseMap {
+        self.router.databases()
+    }
+
+    /// The core that owns a key.
+    #[inline]
+    pub fn core_of(&self, key: Key<'_>) -> u32 {
+        self.router.core_of(key)
+    }
+
+    /// The hash under which the shard stores a key that clients name.
+    pub fn stored_hash(&self, key: Key<'_>) -> KeyHash {
+        self.router.stored_hash(key)
+    }
+
+    /// Keeps each of these databases whole on one core. All cores must pin the same databases,
+    /// before any has an item.
+    pub fn pin_databases(&mut self, databases: Databases) {
+        self.router.pin(databases);
+        self.record_adjustments();
+    }
+
+    /// Sets the TTL of items that are stored without one from now on.
+    pub fn set_default_ttl(&mut self, ttl: Option<Duration>) {
+        self.router.set_default_ttl(ttl);
+        self.storage.shard.set_default_ttl(ttl);
+        self.storage.cluster.iter_mut().for_each(|part| part.programs.default_ttl = ttl);
+        self.record_adjustments();
+    }
+
+    /// The items that may still be evicted or moved in this turn.
+    #[inline]
+    pub fn eviction_budget(&self) -> u32 {
+        self.eviction_budget
+    }
+
+    /// Sets how many items may be evicted or moved in this turn to free memory for long values. The
+    /// budget is unlimited at first.
+    #[inline]
+    pub fn set_eviction_budget(&mut self, items: u32) {
+        self.eviction_budget = items;
+    }
+
+    /// Allows Lua scripts from now on.
+    pub fn allow_scripts(&mut self, host: Arc<ScriptHost>) {
+        if let Some(cluster) = &mut self.storage.cluster {
+            cluster.programs.scripts = Some((Arc::clone(&host), self.router.core()));
         }
+        self.scripts = Some(host);
+    }
+
+    /// Produces lines for the watchers with these filters from now on. Call this between two turns.
+    ///
+    /// # Panics
+    /// If there are more than [`WATCHERS_MAX`].
+    pub fn set_watchers(&mut self, filters: &[Arc<WatchFilter>]) {
+        self.storage.hooks.set_watchers(filters);
+        self.storage.shard.track_evictions(filters.iter().any(|it| it.has(Stream::Evictions)));
+        self.record_adjustments();
+    }
+
+    /// The state of MONITOR and `watch`, while there are watchers.
+    #[inline]
+    pub fn monitor(&mut self) -> Option<&mut Monitor> {
+        self.storage.hooks.monitor()
+    }
+
+    /// Attributes subsequent requests to the connection in `slot`, which the monitor must have
+    /// [met](Monitor::meet), or to no connection of this core.
+    pub fn attribute_to(&mut self, slot: Option<u32>) {
+        if let Some(monitor) = self.storage.hooks.monitor() {
+            monitor.attribute_to(slot, *self.router.databases());
+        }
+    }
+
+    /// Reports the items that were evicted since the last call to the watchers.
+    pub fn monitor_evictions(&mut self, now: Instant) {
+        let Storage { shard, hooks, .. } = &mut self.storage;
+        hooks.monitor_evictions(shard, self.router.databases(), now);
+    }
+
+    /// Recomputes whether requests must be adjusted or checked before they execute.
+    fn record_adjustments(&mut self) {
+        self.has_adjustments = self.router.has_adjustments()
+            || self.admission.is_active()
+            || self.storage.hooks.monitor.is_some()
+            || self.pubsub.trackers() > 0;
     }
 
     /// Prefetches the data of requests for keys with these hashes: the buckets of all, then their
     /// items.
     #[inline]
     pub fn prefetch(&self, hashes: impl Iterator<Item = KeyHash> + Clone) {
-        hashes.clone().for_each(|hash| self.shard.prefetch_bucket(hash));
-        self.shard.prefetch_items(hashes);
-    }
-
-    /// Writes a reply that needs no shard, after all pending replies.
-    pub fn reply<O: Output>(
-        &self,
-        pipeline: &mut Pipeline,
-        out: &mut O,
-        write: impl FnOnce(&mut dyn Output),
-    ) {
-        if pipeline.is_empty() { write(out) } else { pipeline.push_ready(|bytes| write(bytes)) }
-    }
-
-    /// How many requests the pipeline can accept.
-    fn pipeline_capacity(&self, pipeline: &Pipeline, outbox: &impl Outbox) -> usize {
-        if self.is_saturated() {
-            return 0;
-        }
-        let bytes_max = self.pipeline_bytes_max(outbox);
-        // A batch can exceed the limits, so batches are small where that is not allowed.
-        let restrained = BATCH >> (2 * outbox.pressure_level()).min(4);
-        pipeline.capacity(self.config.pipeline_requests_max, bytes_max).min(restrained)
-    }
-
-    #[inline]
-    fn pipeline_bytes_max(&self, outbox: &impl Outbox) -> usize {
-        self.config.pipeline_bytes_max >> outbox.pressure_level()
+        hashes.clone().for_each(|hash| self.storage.shard.prefetch_bucket(hash));
+        self.storage.shard.prefetch_items(hashes);
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::Session;
 use ringlane_protocol::{Decoder, Protocols, ReplyForm};
-use ringlane_types::users::User;
+use ringlane_types::users::{Rights, User};
 
 impl Session {
     /// A new session that speaks these protocols, and has to log in if it is `guarded`.
@@ -34,5 +34,12 @@ impl Session {
     pub fn user(&self) -> Option<&User> {
         // One of Redis' protocol can log out.
         self.user.as_deref().filter(|_| !self.decoder.is_unauthenticated())
+    }
+
+    /// The permissions of the last user that logged in, unless they are unlimited. They still apply
+    /// to a batch whose next step logs out.
+    #[inline]
+    pub(crate) fn limited_rights(&self) -> Option<&Rights> {
+        self.user.as_ref()?.limited_rights()
     }
 }

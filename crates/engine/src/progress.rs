@@ -13,7 +13,7 @@ pub enum Stop<'b> {
     HeldBack,
     /// [`Session::quantum`](crate::Session::quantum) is used up. Feed the rest again after others had their turn.
     QuantumUsed,
-    /// [`Engine::eviction_budget`](crate::Engine::eviction_budget) ran out before enough memory was
+    /// The [eviction budget](crate::Engine::set_eviction_budget) ran out before enough memory was
     /// freed for a long value. Feed the rest again in a later turn.
     MakingSpace,
     /// [`Outbox::admits_value`](crate::Outbox::admits_value) has refused memory for a value of this many bytes. Release some and feed the rest

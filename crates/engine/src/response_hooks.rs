@@ -1,9 +1,13 @@
 //! Post-processes every response: hides disabled CAS tokens, counts key prefixes and notifies
 //! watchers.
 
-use crate::{Monitor, PrefixCounters};
+use crate::PrefixCounters;
 use ringlane_types::call::KeyCommand;
 use ringlane_types::request::{Operation, Request, Response};
+
+mod monitor;
+
+pub use monitor::{Monitor, Tap, WATCHERS_MAX, WatchedClient};
 
 /// The final stage of every response before it leaves the core that executed the request, for any
 /// requester. The coordinator's later responses get the same treatment in

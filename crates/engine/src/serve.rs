@@ -1,16 +1,19 @@
-//! Serves requests that other cores forward for this core's keys.
+//! Serves requests for this core's keys that do not come from its own connections, mostly those
+//! that other cores forward.
 //!
 //! The requests arrive encoded by the codec and execute in batches, like a connection's requests:
 //! the data of all keys is prefetched before the first lookup.
 
 use arrayvec::ArrayVec;
 
-use crate::cluster::PeerOutbox;
-use crate::{BATCH, Engine, Outcome};
+use crate::cluster::{PeerOutbox, ReplicaRequest};
+use crate::{BATCH, Engine, LoadingState, Outcome};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_ring::Point;
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
-use ringlane_types::request::{Consistency, Get, Operation, Request, Response};
+use ringlane_types::key::Key;
+use ringlane_types::request::{Consistency, Get, Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
 /// A request of another core.
@@ -36,7 +39,7 @@ impl Engine {
         links: &mut (impl PeerOutbox + ?Sized),
         mut reply: impl FnMut(&CoreRequest<'b>, Option<&Response<'_>>) -> bool,
     ) -> bool {
-        let (has_locks, is_followed) = (self.has_locks(), self.shard.is_followed());
+        let (has_locks, is_followed) = (self.has_locks(), self.storage.shard.is_followed());
         let mut batch = ArrayVec::<(CoreRequest<'b>, Request<'b>), BATCH>::new();
         for asked in requests.take(BATCH) {
             // By far the most common one is assembled where it stays.
@@ -56,12 +59,12 @@ impl Engine {
         }
         self.prefetch(batch.iter().map(|(_, request)| request.hash));
         let mut points = ArrayVec::<Point, BATCH>::new();
-        if self.cluster_part.is_some() {
+        if self.storage.cluster.is_some() {
             let keys: ArrayVec<&[u8], BATCH> = batch
                 .iter()
-                .map(|(_, request)| request.full_key().placed_as(self.pinned))
+                .map(|(_, request)| request.full_key().placed_as(self.router.pinned()))
                 .collect();
-            points = self.points(&keys);
+            points = self.storage.points(&keys);
         }
         let mut points = points.into_iter();
         for (asked, request) in &batch {
@@ -69,7 +72,7 @@ impl Engine {
                 return true;
             }
             let (mut is_executed, mut goes_on) = (false, true);
-            let recorded = if is_followed { self.shard.changes_recorded() } else { 0 };
+            let recorded = if is_followed { self.storage.shard.changes_recorded() } else { 0 };
             let placed = (points.next(), request);
             let requester = || asked.requester;
             let outcome =
@@ -87,7 +90,7 @@ impl Engine {
                 goes_on = reply(asked, None);
             }
             if is_followed {
-                self.shard.set_change_origin(recorded, asked.requester.number());
+                self.storage.shard.set_change_origin(recorded, asked.requester.number());
             }
             // Requests that other nodes serve are counted when their responses arrive.
             self.traffic.served += u64::from(is_executed);
@@ -96,5 +99,61 @@ impl Engine {
             }
         }
         false
+    }
+
+    /// Executes `request` for a key of this core at position `point` of the ring, if there is one
+    /// ([`Engine::point`]). `reply` gets the response, if it is available now; `requester` identifies
+    /// the receiver of a later one.
+    #[inline]
+    pub fn execute(
+        &mut self,
+        requester: impl FnOnce() -> ClientRef,
+        consistency: Consistency,
+        (point, request): (Option<Point>, &Request<'_>),
+        now: Instant,
+        links: &mut (impl PeerOutbox + ?Sized),
+        reply: impl FnOnce(&Response<'_>),
+    ) -> Outcome {
+        if let Some(point) = point
+            && !self.storage.is_sole_replica(&point)
+        {
+            self.storage.ask_replicas(
+                requester(),
+                ReplicaRequest { request, consistency, point },
+                now,
+                links,
+            );
+            return Outcome::Pending;
+        }
+        self.storage.execute_standalone(request, now, reply);
+        Outcome::Ready
+    }
+
+    /// Executes a key command without arguments on a key of this core, for a blocked client.
+    /// Returns `None` while a transaction has locked the key.
+    pub fn run_function(
+        &mut self,
+        key: Key<'_>,
+        function: KeyCommand,
+        reply_limit: ReplyLimit,
+        now: Instant,
+        reply: impl FnOnce(&Response<'_>),
+    ) -> Option<()> {
+        let hash = self.router.stored_hash(key);
+        let operation =
+            Operation::Call(Call { reply_limit, ..Call::new(function, Arguments(b"")) });
+        let request = Request { key: key.bytes, hash, operation };
+        let is_free = !self.transactions.locks.hold(hash);
+        is_free.then(|| self.storage.execute_standalone(&request, now, reply))
+    }
+
+    /// Removes a slice of the expired fields of hashes. Returns whether more are left.
+    #[inline]
+    pub fn sweep_fields(&mut self, now: Instant) -> bool {
+        let shard = &mut self.storage.shard;
+        // A collection that is loaded in parts must stay as it is until the last part.
+        self.admission.loading() == LoadingState::Full
+            && !shard.is_mid_transaction()
+            && shard.sweep_fields(now, |hash| self.transactions.locks.hold(hash))
     }
 }

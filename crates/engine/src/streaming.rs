@@ -172,7 +172,8 @@ impl Engine {
         self.record_written(session, [request.full_key()]);
         let has_options = session.decoder.with_options_of_value().is_some();
         // In a cluster a value may belong elsewhere, so it is not received into the shard.
-        let is_here = self.owner(request) == self.config.core && self.cluster_part.is_none();
+        let is_here =
+            self.router.owner(request) == self.router.core() && self.storage.cluster.is_none();
         let target = match is_here {
             true => {
                 let key_bytes = request.key.len();
@@ -187,7 +188,7 @@ impl Engine {
         };
         session.upcoming = InputState::Value(Box::new(StreamingBody {
             request: encoded(request),
-            sequence: match has_options || self.may_be_overtaken() {
+            sequence: match has_options || self.storage.may_be_overtaken() {
                 true => session.pipeline.reserve_allowed(
                     reply_context,
                     Allowed::default(),
@@ -262,7 +263,7 @@ impl Engine {
                 match self.make_space(staging, now) {
                     Ok(None) => return Some(Stop::MakingSpace),
                     Ok(Some(staged)) => {
-                        let spans = self.shard.staged_spans(&staged).collect();
+                        let spans = self.storage.shard.staged_spans(&staged).collect();
                         value.target = Target::Item(staged, spans);
                     }
                     Err(refusal) => {
@@ -278,7 +279,7 @@ impl Engine {
             {
                 return Some(Stop::LacksMemory(value.value_bytes));
             }
-            *at += value.take(rest, &mut self.shard);
+            *at += value.take(rest, &mut self.storage.shard);
             if !value.is_complete() {
                 return Some(Stop::NeedInput);
             }
@@ -313,9 +314,9 @@ impl Engine {
         if self.eviction_budget == 0 {
             return Ok(None);
         }
-        let before = self.shard.work();
-        let made = self.shard.make_space(staging, self.eviction_budget, now);
-        let work = self.shard.work().wrapping_sub(before);
+        let before = self.storage.shard.work();
+        let made = self.storage.shard.make_space(staging, self.eviction_budget, now);
+        let work = self.storage.shard.work().wrapping_sub(before);
         self.eviction_budget = self.eviction_budget.saturating_sub(1 + work);
         made
     }
@@ -332,8 +333,8 @@ impl Engine {
         session.upcoming = InputState::Refused(refused.missing_bytes() as u64);
         let request = codec::decode_request(&refused.request).expect(OWN);
         self.traffic.taken += 1;
-        let mut response = self.shard.refuse_stage(&request, refusal, now);
-        self.response_hooks.finish(&request, &mut response);
+        let mut response = self.storage.shard.refuse_stage(&request, refusal, now);
+        self.storage.hooks.finish(&request, &mut response);
         let completion = Completion::Response(&response);
         let failure = session.pipeline.complete(refused.sequence, completion, now, out);
         self.commands.end(failure);
@@ -371,7 +372,7 @@ impl Engine {
             let completion = Completion::BadDataChunk;
             let malformed = session.pipeline.complete(arrived.sequence, completion, now, out);
             self.commands.withdraw(malformed);
-            return arrived.target.abandon(&mut self.shard);
+            return arrived.target.abandon(&mut self.storage.shard);
         }
         let value = match &arrived.target {
             Target::Awaited(_) => unreachable!("nothing arrives before there is room for it"),
@@ -399,15 +400,15 @@ impl Engine {
             let due = Instant::from_millis(store.deadline.as_millis());
             store.deadline = Deadline::at(due.after(now.since(since)));
         }
-        let owner = self.owner(&request);
+        let owner = self.router.owner(&request);
         self.traffic.taken += 1;
-        if owner != self.config.core {
+        if owner != self.router.core() {
             self.traffic.forwarded += 1;
-            self.record_awaited(sequence, &request);
+            self.storage.hooks.record_awaited(sequence, &request);
             return outbox.send(owner, sequence, consistency, &request);
         }
         let requester = outbox.requester(sequence);
-        let placed = (self.point(request.full_key()), &request);
+        let placed = (self.storage.point(request.full_key()), &request);
         let mut failure = Failure::default();
         let outcome = self.execute(
             || requester,
@@ -421,7 +422,7 @@ impl Engine {
             },
         );
         if outcome == crate::Outcome::Pending {
-            self.record_awaited(sequence, &request);
+            self.storage.hooks.record_awaited(sequence, &request);
         }
         self.commands.end(failure);
     }
@@ -452,7 +453,7 @@ impl Engine {
     pub fn close(&mut self, session: &mut Session) {
         self.forget_subscriber(session);
         if session.is_receiving_value() {
-            session.take_value().target.abandon(&mut self.shard);
+            session.take_value().target.abandon(&mut self.storage.shard);
         }
     }
 }

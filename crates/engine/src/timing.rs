@@ -6,10 +6,10 @@
 
 use arrayvec::ArrayVec;
 
-use crate::{BATCH, Batch, Engine, Outbox, ParsedRequest};
+use crate::{BATCH, Batch, Outbox, ParsedRequest};
 use ringlane_protocol::AdminCommand;
 use ringlane_protocol::ReplyContext;
-use ringlane_protocol::command_stats::{CommandId, is_call};
+use ringlane_protocol::command_stats::{CommandId, CommandStats, is_call};
 use ringlane_protocol::pipeline::Pipeline;
 use ringlane_protocol::resp::RespQuery;
 
@@ -75,34 +75,32 @@ pub(super) fn report_single_call(
     outbox.time(&TimedCalls { are_pending: true, runs_alone: true, ..calls });
 }
 
-impl Engine {
-    /// The first command of a batch and its calls so far, if the caller times them.
-    #[inline]
-    pub(super) fn before_batch(
-        &self,
-        batch: &Batch<'_>,
-        outbox: &impl Outbox,
-    ) -> Option<(CommandId, u64)> {
-        let first = batch.first().filter(|_| outbox.has_clock())?;
-        let command = CommandId::of(&first.reply_context.form);
-        Some((command, self.commands.calls(command)))
-    }
+/// The first command of a batch and its calls so far, if the caller times them.
+#[inline]
+pub(super) fn before_batch(
+    commands: &CommandStats,
+    batch: &Batch<'_>,
+    outbox: &impl Outbox,
+) -> Option<(CommandId, u64)> {
+    let first = batch.first().filter(|_| outbox.has_clock())?;
+    let command = CommandId::of(&first.reply_context.form);
+    Some((command, commands.calls(command)))
+}
 
-    /// Reports the calls of a batch that has executed since [`Engine::before_batch`].
-    #[inline]
-    pub(super) fn report_batch(
-        &self,
-        (command, calls_before): (CommandId, u64),
-        batch: &Batch<'_>,
-        pipeline: &Pipeline,
-        outbox: &mut impl Outbox,
-    ) {
-        let Some(first) = batch.first() else { return };
-        let count = (self.commands.calls(command) - calls_before) as usize;
-        outbox.time(&TimedCalls::new(command, count as u32, first.request.key, pipeline));
-        if count < batch.len() {
-            report_others(command, batch.len() - count, batch, pipeline, outbox);
-        }
+/// Reports the calls of a batch that has executed since [`before_batch`].
+#[inline]
+pub(super) fn report_batch(
+    commands: &CommandStats,
+    (command, calls_before): (CommandId, u64),
+    batch: &Batch<'_>,
+    pipeline: &Pipeline,
+    outbox: &mut impl Outbox,
+) {
+    let Some(first) = batch.first() else { return };
+    let count = (commands.calls(command) - calls_before) as usize;
+    outbox.time(&TimedCalls::new(command, count as u32, first.request.key, pipeline));
+    if count < batch.len() {
+        report_others(command, batch.len() - count, batch, pipeline, outbox);
     }
 }
 

@@ -34,16 +34,20 @@
 //! has to retry.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use crate::defer::defer;
-use crate::{Batch, BoundedOutput, Engine, Outbox, Session};
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_programs::Executor;
+use crate::admission::Admission;
+use crate::cluster::PeerOutbox;
+use crate::router::Router;
+use crate::storage::Storage;
+use crate::{Engine, ScriptHost, Traffic};
+use ringlane_cluster::coordinator::{ClientRef, Coordinator};
+use ringlane_pubsub::PubSub;
 use ringlane_shard::{Continuation, UndoLog};
 use ringlane_types::DatabaseMap;
 use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
-use ringlane_types::key::Database;
+use ringlane_types::key::{Database, Key};
 use ringlane_types::request::{Consistency, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{ReplySizeEstimate, SHORT_REPLY_BYTES, WatchedState};
@@ -61,10 +65,10 @@ mod keyspace;
 mod locking;
 pub(crate) mod locks;
 mod messages;
+mod persistence;
 mod plan;
 mod program;
 mod rollback;
-mod snapshot;
 mod warm_restart;
 
 pub use attempt::WaitAttempt;
@@ -203,24 +207,41 @@ pub(crate) struct Transactions {
     locking: VecDeque<Box<Transaction>>,
     /// On their way down.
     executing: VecDeque<Box<Transaction>>,
-    /// A transaction on all keys has passed on its way up. No other transaction takes locks until
-    /// it returns.
-    is_closed: bool,
     /// When flushes of databases are due. Only the first core has any.
     recorded_flushes: BTreeMap<Database, Instant>,
     /// In a cluster, up to when the records were current when the snapshot under way was begun.
     saved_until: Option<Instant>,
-    /// Databases that have changed places.
-    databases: DatabaseMap,
-    /// No client may flush.
-    forbids_flushes: bool,
     /// On a node that logs its writes.
     journaling: Option<Box<journaling::Journaling>>,
-    /// On a node that runs scripts; and the cores that busy ones held when this turn began.
-    pub(crate) scripts: Option<std::sync::Arc<crate::ScriptHost>>,
-    pub(crate) busy_cores: u64,
-    /// The executor of scripts that run without a transaction, kept for its buffers.
-    inline_executor: Executor,
+}
+
+/// The settings that decide which transactions a node accepts.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct TransactionRules {
+    /// A cluster executes a transaction on several hash tags tag by tag, instead of rejecting it.
+    splits_by_tag: bool,
+    forbids_flushes: bool,
+}
+
+/// The client's side of a transaction: turns commands into requests and programs for each core.
+struct Planner<'p> {
+    router: &'p Router,
+    coordinator: Option<&'p Coordinator>,
+    scripts: Option<&'p Arc<ScriptHost>>,
+    rules: TransactionRules,
+    /// Records the keys that a client caches.
+    pubsub: &'p mut PubSub,
+    admission: &'p mut Admission,
+}
+
+/// The key owner's side of a transaction: locks, executes, commits and unlocks this core's part.
+struct Participant<'p> {
+    transactions: &'p mut Transactions,
+    storage: &'p mut Storage,
+    router: &'p mut Router,
+    traffic: &'p mut Traffic,
+    /// A transaction has swapped databases.
+    has_swapped: bool,
 }
 
 impl Transactions {
@@ -230,27 +251,26 @@ impl Transactions {
             replicating: Replicating::default(),
             locking: VecDeque::new(),
             executing: VecDeque::new(),
-            is_closed: false,
             recorded_flushes: BTreeMap::new(),
             saved_until: None,
-            databases: DatabaseMap::default(),
-            forbids_flushes: false,
             journaling: None,
-            scripts: None,
-            busy_cores: 0,
-            inline_executor: Executor::default(),
         }
     }
 
     /// None is here, or has locked anything here.
     fn are_none(&self) -> bool {
         let are_here = !self.locking.is_empty() || !self.executing.is_empty();
-        !are_here && !self.is_closed && self.locks.are_none()
+        !are_here && !self.locks.is_closed() && self.locks.are_none()
     }
 
     /// When the next flush is due.
     pub(crate) fn next_flush(&self) -> Option<Instant> {
         self.recorded_flushes.values().min().copied()
+    }
+
+    /// Whether a transaction that writes could begin now.
+    fn journal_admits(&self) -> bool {
+        self.journaling.as_ref().is_none_or(|it| !it.refuses && !it.is_holding)
     }
 }
 
@@ -422,8 +442,8 @@ impl Engine {
     /// Takes over a transaction that is not [done](Transaction::is_done).
     pub fn accept(&mut self, transaction: Box<Transaction>) {
         match transaction.phase {
-            Phase::Locking if self.cluster_part.is_some() => {
-                self.transactions.replicating.accept(transaction, self.pinned);
+            Phase::Locking if self.storage.cluster.is_some() => {
+                self.transactions.replicating.accept(transaction, self.router.pinned());
             }
             Phase::Locking => self.transactions.locking.push_back(transaction),
             Phase::Following | Phase::Executing | Phase::Unlocking => {
@@ -439,9 +459,96 @@ impl Engine {
         !self.transactions.locks.are_none()
     }
 
+    fn planner(&mut self) -> Planner<'_> {
+        Planner {
+            router: &self.router,
+            coordinator: self.storage.coordinator(),
+            scripts: self.scripts.as_ref(),
+            rules: self.transaction_rules,
+            pubsub: &mut self.pubsub,
+            admission: &mut self.admission,
+        }
+    }
+
+    /// Lets `work` act on this core's part of transactions.
+    #[inline]
+    fn participate<T>(&mut self, work: impl FnOnce(&mut Participant<'_>) -> T) -> T {
+        let Self { transactions, storage, router, traffic, .. } = self;
+        let mut participant =
+            Participant { transactions, storage, router, traffic, has_swapped: false };
+        let result = work(&mut participant);
+        if participant.has_swapped {
+            // Every core does this for its own clients, before any of them can read again.
+            self.pubsub.invalidate_all();
+            self.record_adjustments();
+        }
+        result
+    }
+
+    /// Sets whether a cluster executes a transaction on several hash tags tag by tag, instead of
+    /// rejecting it.
+    pub fn split_transactions(&mut self, splits: bool) {
+        self.transaction_rules.splits_by_tag = splits;
+    }
+
+    /// Refuses flushes inside transactions, as the node refuses others.
+    pub fn forbid_flushes(&mut self) {
+        self.transaction_rules.forbids_flushes = true;
+    }
+
+    /// Whether a stored key holds only a part of a program's result.
+    pub fn is_partial(&self, key: Key<'_>) -> bool {
+        self.transactions.locks.is_partial(self.router.hash(key))
+    }
+
+    /// Advances the transactions that are here, for about `budget` requests. `pass_on` takes those
+    /// that continue on another core, or go [home](Transaction::client). Returns whether more work
+    /// is ready.
+    pub fn advance_transactions(
+        &mut self,
+        now: Instant,
+        budget: &mut u32,
+        pass_on: impl FnMut(u32, Box<Transaction>),
+    ) -> bool {
+        self.participate(|participant| participant.advance_all(now, budget, pass_on))
+    }
+
+    /// Whether [`Engine::replicate_transactions`] has something to do, or the coordinator for a long one.
+    #[inline]
+    pub fn has_transactions_to_replicate(&self) -> bool {
+        self.transactions.replicating.has_ready()
+            || self.storage.coordinator().is_some_and(|it| {
+                it.has_slices() && (it.holds_tag() || self.storage.shard.admits_transactions())
+            })
+    }
+
+    /// Like [`Engine::advance_transactions`], for the transactions of a cluster.
+    pub fn replicate_transactions(
+        &mut self,
+        now: Instant,
+        budget: &mut u32,
+        links: &mut (impl PeerOutbox + ?Sized),
+        pass_on: impl FnMut(u32, Box<Transaction>),
+    ) {
+        self.participate(|it| it.replicate_transactions(now, budget, links, pass_on));
+    }
+
+    /// The attempt of wait number `wait`, and the core to which it goes first. `capacity` is its
+    /// reply capacity and the most that it may ask for.
+    pub fn attempt(
+        &mut self,
+        wait: (ClientRef, u64),
+        attempt: WaitAttempt<'_>,
+        capacity: (usize, usize),
+    ) -> (u32, Box<Transaction>) {
+        self.planner().attempt(wait, attempt, capacity)
+    }
+}
+
+impl Participant<'_> {
     /// Works on the transactions that are here, for about `budget` requests. `pass_on` takes those that go
     /// on to another core, or [home](Transaction::client). True if there is more to do at once.
-    pub fn advance_transactions(
+    fn advance_all(
         &mut self,
         now: Instant,
         budget: &mut u32,
@@ -465,11 +572,11 @@ impl Engine {
                 }
             }
         }
-        while !self.transactions.is_closed
+        while !self.transactions.locks.is_closed()
             && let Some(mut transaction) = self.transactions.locking.pop_front()
         {
             // Short ones do not look at it themselves.
-            let yields = *budget == 0 || self.shard.snapshot_awaits_commit();
+            let yields = *budget == 0 || self.storage.shard.snapshot_awaits_commit();
             if yields || self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding) {
                 self.transactions.locking.push_front(transaction);
                 // The component that holds the transaction back wakes the core later.
@@ -496,32 +603,6 @@ impl Engine {
         false
     }
 
-    /// Executes a batch while transactions hold locks on this core. Requests for locked keys are
-    /// deferred.
-    #[cold]
-    #[inline(never)]
-    pub(crate) fn execute_among_locks(
-        &mut self,
-        batch: &mut Batch<'_>,
-        session: &mut Session,
-        now: Instant,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) {
-        let pipeline = &mut session.pipeline;
-        for asked in batch {
-            let is_here = asked.owner == self.config.core;
-            self.traffic.taken += 1;
-            self.traffic.forwarded += u64::from(!is_here);
-            if is_here && self.transactions.locks.hold(asked.request.hash) {
-                self.commands.call(&asked.reply_context.form);
-                defer(&asked.request, &asked.reply_context, None, pipeline);
-            } else {
-                self.execute_in_order(asked, (is_here, None), pipeline, now, out, outbox);
-            }
-        }
-    }
-
     /// Does what a transaction has to do here. Returns the core that it goes to.
     fn advance(
         &mut self,
@@ -537,15 +618,15 @@ impl Engine {
             transaction.enter(Phase::Estimating);
         }
         if transaction.phase == Phase::Estimating {
-            transaction.estimate(self.config.shard.item_bytes_max as usize, budget)?;
+            transaction.estimate(self.router.item_bytes_max(), budget)?;
             let core = transaction.next_lock_core();
-            if core != self.config.core {
+            if core != self.router.core() {
                 return Ok(core);
             }
         }
         if transaction.phase == Phase::Following {
             let core = self.advance_plan(transaction, now, budget)?;
-            if core != self.config.core {
+            if core != self.router.core() {
                 return Ok(core);
             }
         }

@@ -219,7 +219,7 @@ impl TestNode {
         let engine = &mut engines[0];
         // Every other turn has spent its budget on others.
         self.turns += 1;
-        engine.eviction_budget = self.turns % 2;
+        engine.set_eviction_budget(self.turns % 2);
         session.quantum = self.quantum;
         let mut at = 0;
         let goes_on = loop {
@@ -252,7 +252,8 @@ impl TestNode {
                 self.engines[0].lend_target(&mut self.session, 1..=direct_bytes.max(1))
         {
             let bytes = target.len().min(piece.len());
-            self.engines[0].shard.memory_mut()[target][..bytes].copy_from_slice(&piece[..bytes]);
+            self.engines[0].shard_mut().memory_mut()[target][..bytes]
+                .copy_from_slice(&piece[..bytes]);
             piece = &piece[bytes..];
             self.session.received(bytes);
             self.feed();
@@ -318,7 +319,7 @@ impl TestNode {
             ));
             true
         });
-        failures.into_iter().for_each(|failure| engines[0].commands.end(failure));
+        failures.into_iter().for_each(|failure| engines[0].commands_mut().end(failure));
         engines[0].resume(session, NOW, out, &mut self.in_transit);
         self.held_max = self.held_max.max(self.session.pipeline.bytes_held());
     }
@@ -353,7 +354,7 @@ impl TestNode {
         }
         let arriving = usize::from(self.session.is_receiving_value());
         assert_eq!(self.session.pipeline.len(), arriving, "everything is answered");
-        self.engines.iter().for_each(|engine| engine.shard.check_invariants());
+        self.engines.iter().for_each(|engine| engine.shard().check_invariants());
     }
 
     fn position(&self) -> (usize, usize, usize) {

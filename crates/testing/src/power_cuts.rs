@@ -233,13 +233,13 @@ impl Life {
         let core = self.turn();
         let Process { cores, queue, lanes, open, history, .. } = &mut self.process;
         let engine = &mut cores.engines[core];
-        engine.shard.maintain(self.now, 8);
+        engine.shard_mut().maintain(self.now, 8);
         engine.end_journal_turn(self.now, |turn| {
             *open += turn.opened;
             queue.append(&mut lanes[core], turn);
         });
-        self.tally.evictions += engine.shard.counters().evictions;
-        engine.shard.reset_counters();
+        self.tally.evictions += engine.shard().counters().evictions;
+        engine.shard_mut().reset_counters();
         let is_new = history.last().is_some_and(|(position, _)| *position < queue.handed());
         if is_new && *open == 0 {
             let items = cores.items(self.now);
@@ -322,14 +322,14 @@ impl Life {
                 && self.process.writer.rotate(base.id, origin).is_ok()
             {
                 let engines = &mut self.process.cores.engines;
-                engines.iter_mut().for_each(|engine| engine.shard.begin_save());
+                engines.iter_mut().for_each(|engine| engine.shard_mut().begin_save());
                 self.process.saving = Some((base, vec![(Vec::new(), true); engines.len()]));
             }
             return;
         };
         let (engine, (records, has_more)) =
             (&mut self.process.cores.engines[core], &mut files[core]);
-        engine.shard.save_removals(records, self.now).expect("there are few");
+        engine.shard_mut().save_removals(records, self.now).expect("there are few");
         for _ in 0..self.chance.below(24) {
             *has_more = *has_more && engine.save_slice(records, self.now, false);
         }
@@ -343,7 +343,7 @@ impl Life {
         let engines = self.process.cores.engines.iter_mut();
         let close =
             |(engine, (mut records, _)): (&mut ringlane_engine::Engine, (Vec<u8>, bool))| {
-                engine.shard.save_removals(&mut records, self.now).expect("there are few");
+                engine.shard_mut().save_removals(&mut records, self.now).expect("there are few");
                 (records, engine.end_save().expect("it was begun"))
             };
         let saved = Saved { base, files: engines.zip(files).map(close).collect() };
@@ -385,6 +385,6 @@ pub fn start_from_any(bytes: &[u8]) {
     for disk in [sealed, FaultyDisk::holding([(1, tail), (2, bytes.to_vec())])] {
         let mut cores = Cores::new(1, SCARCE_BYTES, 0);
         cores.recover(&disk, None, NOW);
-        cores.engines[0].shard.check_invariants();
+        cores.engines[0].shard().check_invariants();
     }
 }

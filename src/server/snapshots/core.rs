@@ -124,8 +124,8 @@ impl CoreSnapshots {
     fn obey(&mut self, order: Order, engine: &mut Engine, now: Instant) {
         match order {
             Order::Save(snapshot_writer) => {
-                engine.shard.begin_save();
-                let _ = snapshot_writer.send(Handover::Begun(engine.shard.change_count()));
+                engine.shard_mut().begin_save();
+                let _ = snapshot_writer.send(Handover::Begun(engine.shard().change_count()));
                 let (batch, spare) = (Vec::new(), vec![Vec::new(); BATCHES_AWAY]);
                 self.save = Some(Save {
                     snapshot_writer,
@@ -160,7 +160,7 @@ impl CoreSnapshots {
             Order::Journal(start) => start.obey(engine, now),
             Order::Forget => engine.forget_loaded(),
             Order::Serve(_waiting) => {
-                engine.shard.reveal_loaded();
+                engine.shard_mut().reveal_loaded();
                 engine.set_service(LoadingState::Full);
             }
         }
@@ -175,7 +175,7 @@ impl CoreSnapshots {
     fn record_deletions(&mut self, engine: &mut Engine, now: Instant) {
         let Some(save) = &mut self.save else { return };
         let before = save.batch.len();
-        let recorded = engine.shard.save_removals(&mut save.batch, now);
+        let recorded = engine.shard_mut().save_removals(&mut save.batch, now);
         save.deletion_bytes += save.batch.len() - before;
         if recorded.is_err() || save.deletion_bytes > DELETION_BYTES_MAX {
             let _ = save.snapshot_writer.send(Handover::Overrun);

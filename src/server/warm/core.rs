@@ -193,7 +193,7 @@ impl CoreMemory {
         let memory = self.memory.take().expect("it moves in once");
         let is_wanted = self.shared.used == Some(MemoryUse::InPlace);
         let (newest_tombstone, is_member) =
-            (memory.newest_tombstone(), engine.shard.has_tombstones());
+            (memory.newest_tombstone(), engine.shard().has_tombstones());
         let discard = |memory: &mut [u8]| {
             // Until `finish`, no other core says that this one has been lost.
             if is_member {
@@ -201,7 +201,7 @@ impl CoreMemory {
             }
             prefault::discard_shared(memory);
         };
-        match engine.shard.move_into(memory, is_wanted, node.clock.now(), discard) {
+        match engine.shard_mut().move_into(memory, is_wanted, node.clock.now(), discard) {
             // Nothing says which cluster its records are of.
             Ok(()) if is_wanted && is_member && self.recovery_metadata.is_empty() => {
                 engine.forget_loaded()
@@ -225,17 +225,17 @@ impl CoreMemory {
         for batch in self.batches.into_iter().flatten() {
             let now = node.clock.now();
             engine
-                .shard
+                .shard_mut()
                 .load_records(&batch, now, |it| left_out += u64::from(it == LoadOutcome::NoSpace));
-            prefaulter.record_used(engine.shard.touched_bytes(), now);
+            prefaulter.record_used(engine.shard().touched_bytes(), now);
         }
         let now = node.clock.now();
-        if shared.used.is_some() && !engine.shard.has_tombstones() {
+        if shared.used.is_some() && !engine.shard().has_tombstones() {
             // Also a core that was dropped must give no CAS token again.
-            left_out += engine.shard.end_loading(0, now.max(shared.seen));
+            left_out += engine.shard_mut().end_loading(0, now.max(shared.seen));
         }
         let mut state = shared.state();
-        state.tally.records += engine.shard.record_count();
+        state.tally.records += engine.shard().record_count();
         state.tally.left_out += left_out;
         drop(state);
         let is_leader = shared.all_cores.wait().is_leader();
@@ -246,9 +246,9 @@ impl CoreMemory {
             if let Some(remaining) = remaining {
                 recovery_metadata.clear();
                 remaining.write(&mut recovery_metadata);
-                engine.shard.keep_recovery_metadata(&recovery_metadata);
+                engine.shard_mut().keep_recovery_metadata(&recovery_metadata);
             }
-            if engine.shard.has_tombstones() {
+            if engine.shard().has_tombstones() {
                 node.recovered.add(&recovery_metadata);
             }
         } else {

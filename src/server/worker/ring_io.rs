@@ -19,7 +19,7 @@ impl Worker {
                     net.receive_once(socket, token, bytes)
                 }
                 IoRequest::ReceiveInto(socket, token, range) => {
-                    let target = &mut self.core.engine_mut().shard.memory_mut()[range];
+                    let target = &mut self.core.engine_mut().shard_mut().memory_mut()[range];
                     // SAFETY: the engine has lent this range: until the core has handled the
                     // completion, its shard neither reads, moves nor reuses it, which the engine
                     // asserts. The worker drops the ring, which waits for the kernel, before the engine.

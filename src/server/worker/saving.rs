@@ -10,7 +10,7 @@ impl Worker {
     /// Each order rings the doorbell, so between two snapshots a turn costs no more than on a node that takes none.
     #[inline(never)]
     pub(super) fn save(&mut self, snapshots: &mut Option<CoreSnapshots>) -> bool {
-        if self.core.engine().shard.is_mid_transaction() {
+        if self.core.engine().shard().is_mid_transaction() {
             return false;
         }
         self.minds_snapshots = false;

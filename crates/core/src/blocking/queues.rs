@@ -127,7 +127,8 @@ impl KeyQueues {
                 mesh.send(waiter.core.into(), CoreMessage::Wait(ready));
             }
         });
-        engine.shard.await_elements(engine.stored_hash(key.get()), is_awaited);
+        let hash = engine.stored_hash(key.get());
+        engine.shard_mut().await_elements(hash, is_awaited);
     }
 
     /// Calls clients of keys that have got elements, or whose turn is over. Returns whether some
@@ -140,7 +141,7 @@ impl KeyQueues {
         mesh: &mut Mesh,
     ) -> bool {
         self.apply_database_swaps(engine);
-        while let Some(mut key) = engine.shard.take_filled() {
+        while let Some(mut key) = engine.shard_mut().take_filled() {
             key.database = engine.databases().shown(key.database);
             self.lists.record_change(&key);
             self.call_next(engine, now, &key, mesh);
@@ -167,11 +168,11 @@ impl KeyQueues {
         if self.databases != *engine.databases() {
             self.databases = *engine.databases();
             self.unseen = self.lists.keys(Bound::Unbounded).next().cloned();
-            engine.shard.await_no_elements();
+            engine.shard_mut().await_no_elements();
         }
     }
 }
 
 fn stock(engine: &Engine, now: Instant, key: &KeyBuf) -> Stock {
-    engine.shard.stock(&key.bytes, engine.stored_hash(key.get()), now)
+    engine.shard().stock(&key.bytes, engine.stored_hash(key.get()), now)
 }

@@ -152,14 +152,14 @@ impl CoreState {
                 CoreReply::Connections { connections, next }
             }
             CoreQuery::Prefixes => CoreReply::Prefixes(Box::new(
-                cx.engine.response_hooks.prefixes.clone().unwrap_or_default(),
+                cx.engine.response_hooks().prefixes.clone().unwrap_or_default(),
             )),
             CoreQuery::Survey(at) => {
                 CoreReply::Survey(self.statistics.scan_big_keys(cx.engine, at, now))
             }
             CoreQuery::CountPrefixes(on) => {
                 // What has been counted remains visible.
-                cx.engine.response_hooks.prefixes.get_or_insert_default().switch(on);
+                cx.engine.response_hooks_mut().prefixes.get_or_insert_default().switch(on);
                 CoreReply::Done
             }
             CoreQuery::ResetCounters => {
@@ -177,14 +177,14 @@ impl CoreState {
                 CoreReply::Done
             }
             CoreQuery::ReassignPage(from, to) => {
-                CoreReply::Reassigned(cx.engine.shard.reassign_page(from, to))
+                CoreReply::Reassigned(cx.engine.shard_mut().reassign_page(from, to))
             }
             CoreQuery::Subscribers(kind, names) => {
-                let pubsub = &cx.engine.pubsub;
+                let pubsub = cx.engine.pubsub();
                 CoreReply::Subscribers(channel_queries::count_subscribers(pubsub, kind, &names))
             }
             CoreQuery::Channels(query) => {
-                CoreReply::Slice(channel_queries::list(&cx.engine.pubsub, &query))
+                CoreReply::Slice(channel_queries::list(cx.engine.pubsub(), &query))
             }
             CoreQuery::Clients(query) => CoreReply::Slice(visit_clients(cx, &query)),
             CoreQuery::HasClient(wanted) => {

@@ -240,7 +240,7 @@ impl CoreState {
         // A running transaction finishes regardless of the quota; later input is checked.
         let shown = if is_metered && connection.session.has_transaction() { &[] } else { input };
         if is_metered {
-            self.rate_limiters.before_feed(connection, self.engine.traffic.of_users, context.now);
+            self.rate_limiters.before_feed(connection, self.engine.traffic().of_users, context.now);
         }
         let (token, core) = (connection.token, self.engine.config().core);
         let Connection { session, out, charge, .. } = connection;
@@ -249,18 +249,18 @@ impl CoreState {
         let stopwatch = self.request_timer.stopwatch();
         let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge, stopwatch };
         let sample = self.statistics.begin_sample(&self.engine, &self.view);
-        let recorded = self.engine.shard.changes_recorded();
+        let recorded = self.engine.shard().changes_recorded();
         let mut fed = self.engine.feed(session, shown, context, out, &mut outbox);
         self.engine.set_change_origin(session, recorded, || outbox.requester(0));
         if let Some(sample) = sample {
-            sample.end(&mut self.engine.commands, &self.view.node().host);
+            sample.end(self.engine.commands_mut(), &self.view.node().host);
         }
         self.scheduler.charge(quantum - session.quantum);
         if is_metered {
             if matches!(fed.stop, Stop::NeedInput) && shown.len() < input.len() {
                 fed.stop = Stop::QuantumUsed;
             }
-            let requests = self.engine.traffic.of_users;
+            let requests = self.engine.traffic().of_users;
             let waits =
                 self.rate_limiters.after_feed(connection, &mut fed.stop, requests, context.now);
             self.clients.counters.quota_waits += u64::from(waits);

@@ -34,7 +34,7 @@ impl CoreState {
         }
         self.request_timer.begin_turn(micros);
         self.scheduler.begin_turn();
-        self.engine.eviction_budget = EVICTIONS_PER_TURN;
+        self.engine.set_eviction_budget(EVICTIONS_PER_TURN);
         #[cfg(test)]
         self.node_commands.reply_due(&mut CoreContext::new(
             &mut self.engine,

@@ -88,7 +88,7 @@ impl CoreState {
     /// their connections.
     fn make_space(&mut self, outbound: &mut Outbound<'_>) {
         while let Some(index) = self.scheduler.next_item_waiter()
-            && self.engine.eviction_budget > 0
+            && self.engine.eviction_budget() > 0
         {
             if let Some(connection) = self.clients.get_mut(index)
                 && connection.lists.contains(List::AwaitingItem)
@@ -186,11 +186,11 @@ impl CoreState {
 
     /// Issues a connection's deferred requests that need not wait any longer.
     fn resume(&mut self, index: u32, outbound: &mut Outbound<'_>) -> Awaited {
-        let (before, now) = (self.engine.shard.work(), self.view.now());
+        let (before, now) = (self.engine.shard().work(), self.view.now());
         let awaited = self.with_session(index, outbound, |engine, session, out, outbox| {
             engine.resume(session, now, out, outbox)
         });
-        let work = self.engine.shard.work().wrapping_sub(before);
+        let work = self.engine.shard().work().wrapping_sub(before);
         self.scheduler.charge(i32::try_from(WORK_WEIGHT * work).unwrap_or(i32::MAX));
         awaited
     }

@@ -75,7 +75,7 @@ impl SlowClientTracker {
         } else if cx.now.since(self.wanted) > WANTED_FOR {
             return self.reset();
         }
-        let lacks_pins = is_wanted && cx.engine.shard.pin_shortage() > 0;
+        let lacks_pins = is_wanted && cx.engine.shard().pin_shortage() > 0;
         let mut stalled = self.look_for_stalled(cx.clients, cx.now, lacks_pins);
         // All others wait for those that may exceed the share.
         let privileged = cx.clients.memory().privileged();

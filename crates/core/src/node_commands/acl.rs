@@ -92,8 +92,8 @@ fn list(
 
 /// Counts and logs the requests that this turn has refused.
 pub(crate) fn audit_denials(cx: &mut CoreContext<'_>) {
-    cx.clients.counters.access_denials += mem::take(&mut cx.engine.denials.count);
-    for (Denied { user, command, denial }, count) in cx.engine.denials.kept.drain(..) {
+    cx.clients.counters.access_denials += mem::take(&mut cx.engine.denials_mut().count);
+    for (Denied { user, command, denial }, count) in cx.engine.denials_mut().kept.drain(..) {
         let (name, reason) = (user.name.escape_ascii(), denial.name());
         let line = format_args!("refused {command} of user {name}: no permission for the {reason}");
         let fields: [(_, &dyn Display); 3] =

@@ -216,7 +216,7 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Sli
     // It was checked when it was read.
     let pattern = query.pattern.as_deref().and_then(Pattern::new);
     let begin = match query.share {
-        Some(share) => engine.shard.scan_position(share),
+        Some(share) => engine.shard().scan_position(share),
         None => query.position,
     };
     let database = engine.databases().stored(query.database);
@@ -229,7 +229,7 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Sli
     {
         let limit = left.min(RECORDS_COUNTED);
         left -= limit;
-        next = engine.shard.scan_records(position, limit, now, |key, record| {
+        next = engine.shard().scan_records(position, limit, now, |key, record| {
             compared += key.bytes.len();
             let is_live = record.item.is_some() && key.database == database;
             let is_hidden = is_intent(key.bytes) || is_staging(key.bytes) && engine.is_partial(key);

@@ -265,6 +265,6 @@ pub(crate) fn list_items(engine: &Engine, now: Instant, query: ItemsQuery) -> Co
         }
     };
     let first = engine.databases().stored(Database::FIRST);
-    let more = engine.shard.scan(first, &mut cursor, limit, now, visit);
+    let more = engine.shard().scan(first, &mut cursor, limit, now, visit);
     CoreReply::Items { lines, count, next: more.then_some(cursor) }
 }

@@ -73,7 +73,7 @@ pub(crate) fn find_recipient(clients: &Clients, recipient: &Recipient) -> Option
 pub(crate) fn send_redirected(engine: &mut Engine, clients: &mut Clients, mesh: &mut Mesh) {
     let (here, mut bytes) = (engine.config().core, 0);
     while bytes < SENT_BYTES_PER_TURN
-        && let Some(Redirected { from, to, push }) = engine.pubsub.next_redirected()
+        && let Some(Redirected { from, to, push }) = engine.pubsub_mut().next_redirected()
     {
         bytes += MESSAGE_BYTES + push.len();
         let to = recipient(clients, to, from);

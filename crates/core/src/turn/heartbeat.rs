@@ -32,7 +32,7 @@ impl Core {
             self.slow_clients.close_stalled(cx, has_waiters);
         }
         cx.clients.probe_for_eof(&cx.node.host, now, &mut self.io);
-        if cx.clients.memory().should_trim(now) || cx.engine.pubsub.should_trim() {
+        if cx.clients.memory().should_trim(now) || cx.engine.pubsub_mut().should_trim() {
             cx.clients.trim();
             self.io.push_back(IoRequest::TrimHeap);
         }
@@ -58,9 +58,9 @@ impl Core {
     /// memory up to when the items are current.
     fn publish_persistence(&mut self) {
         let CoreContext { engine, node, .. } = self.core.context();
-        node.cores[self.number].changes.store(engine.shard.change_count(), Ordering::Relaxed);
+        node.cores[self.number].changes.store(engine.shard().change_count(), Ordering::Relaxed);
         engine.keep_recovery_metadata();
-        if engine.shard.take_verified() {
+        if engine.shard_mut().take_verified() {
             let core = self.number;
             log::info!(kind = "memory"; "core {core} has verified its warm-restart memory");
         }

@@ -147,7 +147,7 @@ impl Core {
         let awaited = self.sending.awaited().into_iter().chain(of_links).min();
         awaited.is_some_and(|position| position <= journal.shared.await_sync(self.number))
             || self.now() < journal.paused_until && !journal.shared.is_full()
-            || !self.core.engine().shard.admits_transactions()
+            || !self.core.engine().shard().admits_transactions()
                 && journal.shared.await_admission(self.number)
     }
 }

@@ -46,7 +46,7 @@ impl Engine {
                 let operation = Operation::Call(Call { arguments: Arguments(&list), ..call });
                 let request = Request { operation, ..request };
                 self.traffic.taken += 1;
-                self.record_awaited(arrived.sequence, &request);
+                self.storage.hooks.record_awaited(arrived.sequence, &request);
                 message = encoded(&request);
                 Response::ReplyTooLarge { value_bytes: 0, request: &message }
             }
@@ -56,14 +56,14 @@ impl Engine {
         let failure =
             session.pipeline.complete(arrived.sequence, Completion::Response(&response), now, out);
         self.commands.end(failure);
-        arrived.target.abandon(&mut self.shard);
+        arrived.target.abandon(&mut self.storage.shard);
     }
 
     fn arrived_value<'s>(&'s self, target: &'s Target) -> Value<'s> {
         match target {
             Target::Awaited(_) => unreachable!("nothing arrives before there is room for it"),
             Target::Item(_, spans) => {
-                Value::Chained(Chained { memory: self.shard.memory(), spans })
+                Value::Chained(Chained { memory: self.storage.shard.memory(), spans })
             }
             Target::Buffer(value) => Value::Whole(value),
         }

@@ -4,12 +4,11 @@
 //! An attempt is therefore atomic, runs in slices if it is long, and in a cluster runs on a quorum
 //! of replicas.
 
+use super::Planner;
 use super::{OWN, Transaction, Verdict};
-use crate::Engine;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
-use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Operation, Request, Response};
@@ -23,10 +22,10 @@ pub enum WaitAttempt<'b> {
     Program(ProgramCall<'b>, Database),
 }
 
-impl Engine {
+impl Planner<'_> {
     /// The attempt of wait number `wait`, and the core to which it goes first. It has `capacity` bytes, and may ask for
     /// up to `capacity_max`.
-    pub fn attempt(
+    pub(super) fn attempt(
         &mut self,
         (client, wait): (ClientRef, u64),
         attempt: WaitAttempt<'_>,
@@ -36,9 +35,10 @@ impl Engine {
         (transaction.wait, transaction.capacity_max) = (Some(wait), capacity_max);
         match attempt {
             WaitAttempt::Function(function, key) => {
-                let hash = KeyHash::of_key(key, &self.config.hash_secret);
+                let hash = self.router.hash(key);
                 let operation = Operation::Call(Call::new(function, Arguments(b"")));
-                transaction.push(self.core_of(key), &Request { key: key.bytes, hash, operation });
+                transaction
+                    .push(self.router.core_of(key), &Request { key: key.bytes, hash, operation });
             }
             WaitAttempt::Program(call, database) => {
                 self.plan_call(&mut transaction, call, database);
@@ -48,7 +48,7 @@ impl Engine {
         transaction.start(capacity);
         let first = transaction.first_core();
         let first = first.filter(|_| !self.is_refused_by_cluster(&mut transaction, false));
-        (first.unwrap_or(self.config.core), transaction)
+        (first.unwrap_or(self.router.core()), transaction)
     }
 }
 

@@ -4,10 +4,10 @@
 //! execution in slices. An empty partial reply means that the command is still running. This module
 //! then polls again, so the connection receives nothing until there is a reply.
 
+use super::Participant;
 use super::fan_out::Halt;
 use super::messages::Messages;
 use super::{OWN, Phase, Transaction};
-use crate::Engine;
 use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -51,7 +51,7 @@ impl Transaction {
     }
 }
 
-impl Engine {
+impl Participant<'_> {
     /// Sends the continuation with this `number` to the coordinator, unless it already has its
     /// response.
     pub(super) fn ask_for_continuation(
@@ -74,10 +74,15 @@ impl Engine {
         let time =
             if transaction.takes_parts { ReplyLimit::IN_PARTS } else { ReplyLimit::IN_SLICES };
         let request = &request.with_reply_limit(time);
-        let point = self.point(request.full_key()).expect("there is a ring");
+        let point = self.storage.point(request.full_key()).expect("there is a ring");
         let requester =
             ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence: 0 };
-        self.ask_replicas(requester, ReplicaRequest { request, consistency, point }, now, links);
+        self.storage.ask_replicas(
+            requester,
+            ReplicaRequest { request, consistency, point },
+            now,
+            links,
+        );
         *budget = budget.saturating_sub(ASKED_REQUESTS);
         Halt::Asked
     }

@@ -10,11 +10,13 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
+use super::Participant;
+use super::Planner;
 use super::fan_out::Halt;
 use super::messages::{Messages, encoded};
 use super::{OWN, Part, Phase, Transaction, Verdict};
 use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
-use crate::{Engine, quantum};
+use crate::quantum;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
@@ -168,6 +170,12 @@ impl Part {
 }
 
 impl Replicating {
+    /// Whether any transaction can continue.
+    #[inline]
+    pub(super) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
     /// Takes over a transaction whose due part is of this core.
     pub(super) fn accept(&mut self, mut transaction: Box<Transaction>, pinned: Databases) {
         let due = transaction.due;
@@ -210,7 +218,7 @@ impl Replicating {
     }
 }
 
-impl Engine {
+impl Planner<'_> {
     /// Fails a transaction that a cluster cannot execute, and returns whether it did. `may_split`
     /// means that the commands are independent.
     pub(super) fn is_refused_by_cluster(
@@ -229,7 +237,7 @@ impl Engine {
         transaction: &Transaction,
         may_split: bool,
     ) -> Option<&'static [u8]> {
-        let bytes_max = self.coordinator()?.transaction_bytes_max();
+        let bytes_max = self.coordinator?.transaction_bytes_max();
         if transaction.fans_out() {
             return None;
         }
@@ -239,7 +247,7 @@ impl Engine {
         let parts = &transaction.parts;
         let may_split = may_split && parts.iter().all(|part| part.watched.is_empty());
         let refusal = if may_split { NOT_SPLIT } else { SEVERAL_SLOTS };
-        let may_split = may_split && self.splits_transactions;
+        let may_split = may_split && self.rules.splits_by_tag;
         if parts.len() > 1 && !may_split {
             return Some(refusal);
         }
@@ -249,23 +257,17 @@ impl Engine {
             return Some(TOO_LONG);
         }
         let messages = parts.iter().flat_map(|part| part.requests.iter());
-        let mut tags = messages
-            .map(|message| codec::decode_request(message).expect(OWN).full_key().tag(self.pinned));
+        let mut tags = messages.map(|message| {
+            codec::decode_request(message).expect(OWN).full_key().tag(self.router.pinned())
+        });
         let first = tags.next();
         (!may_split && tags.any(|tag| Some(tag) != first)).then_some(refusal)
     }
+}
 
-    /// Whether [`Engine::replicate_transactions`] has something to do, or the coordinator for a long one.
-    #[inline]
-    pub fn has_transactions_to_replicate(&self) -> bool {
-        !self.transactions.replicating.ready.is_empty()
-            || self.coordinator().is_some_and(|it| {
-                it.has_slices() && (it.holds_tag() || self.shard.admits_transactions())
-            })
-    }
-
-    /// Works on the transactions of a cluster, as [`Engine::advance_transactions`] does on those of a node.
-    pub fn replicate_transactions(
+impl Participant<'_> {
+    /// Works on the transactions of a cluster, for about `budget` requests.
+    pub(super) fn replicate_transactions(
         &mut self,
         now: Instant,
         budget: &mut u32,
@@ -284,7 +286,9 @@ impl Engine {
                 };
                 match halt {
                     Halt::Core(core) => pass_on(core, transaction),
-                    Halt::Turn => self.transactions.replicating.accept(transaction, self.pinned),
+                    Halt::Turn => {
+                        self.transactions.replicating.accept(transaction, self.router.pinned())
+                    }
                     Halt::Asked => {
                         self.transactions.replicating.by_number.insert(number, transaction);
                     }
@@ -301,7 +305,7 @@ impl Engine {
             *budget = budget.saturating_sub(quantum::of_input(transaction.bytes()));
             match next {
                 Some(core) => pass_on(core, transaction),
-                None => self.transactions.replicating.accept(transaction, self.pinned),
+                None => self.transactions.replicating.accept(transaction, self.router.pinned()),
             }
         }
     }
@@ -318,7 +322,8 @@ impl Engine {
         let is_split = transaction.is_split();
         let (granted, asking) =
             (transaction.granted, &mut transaction.parts[transaction.due].asking);
-        let bytes_max = self.coordinator().expect("there is a ring").transaction_bytes_max();
+        let bytes_max =
+            self.storage.coordinator().expect("there is a ring").transaction_bytes_max();
         let mut spent = 0;
         while asking.under_way < UNDER_WAY_MAX
             && let Some(tag) = asking.tags.get_mut(asking.next)
@@ -338,13 +343,13 @@ impl Engine {
             let first = TransactionStep::read_all(&tag.steps).flatten().next().expect(OWN).request;
             let (function, arguments) = (KeyCommand::Transaction, Arguments(&tag.steps));
             let operation = Operation::Call(Call { function, arguments, reply_limit });
-            let hash = self.shard.hash_key(first.full_key());
+            let hash = self.storage.shard.hash_key(first.full_key());
             let request = &Request { key: first.key, hash, operation };
-            let point = self.point(first.full_key()).expect("there is a ring");
+            let point = self.storage.point(first.full_key()).expect("there is a ring");
             let requester =
                 ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence };
             let demand = ReplicaRequest { request, consistency: Consistency::Configured, point };
-            self.ask_replicas(requester, demand, now, links);
+            self.storage.ask_replicas(requester, demand, now, links);
             asking.under_way += 1;
             spent += REQUESTS_PER_TAG + tag.commands as u32 + quantum::of_input(tag.steps.len());
         }
@@ -393,13 +398,14 @@ impl Engine {
         for (message, &tag) in requests.zip(&part.asking.order) {
             let mut response = lists[tag].next().expect("they were counted");
             if !transaction.is_watch {
-                self.response_hooks
+                self.storage
+                    .hooks
                     .finish(&codec::decode_request(message).expect(OWN), &mut response);
             }
             replies.push_reply(&response);
         }
         drop(lists);
-        self.traffic.count(transaction.client.core == self.config.core, replies.count() as u64);
+        self.traffic.count(transaction.client.core == self.router.core(), replies.count() as u64);
         part.replies = replies;
     }
 }

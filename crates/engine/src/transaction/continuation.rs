@@ -10,13 +10,13 @@
 
 use super::{OWN, Transaction, Verdict, decoded};
 use crate::defer::encoded;
-use crate::{Engine, Outbox, Session};
+use crate::router::Router;
+use crate::{Outbox, ResponseHooks, Session};
 use ringlane_protocol::ReplyForm;
 use ringlane_protocol::pipeline::{Allowed, Claim, ReplyPart};
 use ringlane_types::DatabaseMap;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
-use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
 use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
 
@@ -38,12 +38,13 @@ fn reads_on(request: &Request<'_>) -> bool {
     matches!(request.operation, Operation::Call(call) if call.function == KeyCommand::ContinueReply)
 }
 
-impl Engine {
+impl Transaction {
     /// Dispatches a connection's oldest request as a continuation. Returns false if there is not
     /// enough connection memory yet.
     #[cold]
-    pub(crate) fn send_off_continuation(
-        &mut self,
+    pub(crate) fn dispatch_continuation(
+        router: &Router,
+        hooks: &mut ResponseHooks,
         session: &mut Session,
         outbox: &mut impl Outbox,
     ) -> bool {
@@ -57,27 +58,24 @@ impl Engine {
         let (sequence, deferred) =
             session.pipeline.undefer(0, Allowed { bytes, reserved, alone: true }, true);
         let mut request = codec::decode_request(&deferred.request).expect(OWN);
-        if self.owner(&request) == self.config.core && !reads_on(&request) {
-            self.record_awaited(sequence, &request);
+        if router.owner(&request) == router.core() && !reads_on(&request) {
+            hooks.record_awaited(sequence, &request);
         }
-        let database = self.databases().shown(request.hash.database());
-        request.hash =
-            KeyHash::of_key(Key { database, bytes: request.key }, &self.config.hash_secret);
+        let database = router.databases().shown(request.hash.database());
+        request.hash = router.hash(Key { database, bytes: request.key });
         let mut transaction = Box::new(Transaction::new(outbox.requester(sequence)));
         transaction.is_continuation = true;
         transaction.in_cluster.consistency =
             deferred.form().consistency(session.pipeline.consistency);
         transaction.takes_parts =
             matches!(deferred.form(), ReplyForm::Resp(form) if form.has_reply());
-        transaction.push(self.owner(&request), &request);
+        transaction.push(router.owner(&request), &request);
         transaction.start(bytes as usize);
         assert!(!std::mem::replace(&mut session.is_continuation_away, true), "one at a time");
-        outbox.transact(self.owner(&request), transaction);
+        outbox.transact(router.owner(&request), transaction);
         true
     }
-}
 
-impl Transaction {
     /// Whether the transaction is a single request, whose reply comes from
     /// [`Transaction::reply_continuation`].
     pub fn is_continuation(&self) -> bool {

@@ -1,8 +1,9 @@
 //! Executes a transaction's requests on one core, as many as the turn's budget allows.
 
+use super::Participant;
 use super::messages::encoded;
 use super::{OWN, Part, Pause, Phase, Transaction, Verdict, decoded};
-use crate::{Engine, quantum};
+use crate::quantum;
 use ringlane_shard::Continuation;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
@@ -11,7 +12,7 @@ use ringlane_types::request::{NEEDS_SLICES, ReplyLimit, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::absence;
 
-impl Engine {
+impl Participant<'_> {
     /// Executes and unlocks the part that is due. Returns the next core.
     pub(super) fn finish_part(
         &mut self,
@@ -53,7 +54,7 @@ impl Engine {
         budget: &mut u32,
     ) -> Result<(), Pause> {
         transaction.pause_if_long(budget)?;
-        let recorded = self.shard.changes_recorded();
+        let recorded = self.storage.shard.changes_recorded();
         let mut outcome = Ok(());
         match (transaction.verdict, transaction.on_all_keys) {
             (Verdict::Executed, Some(what)) => self.execute_on_all_keys(what),
@@ -61,14 +62,14 @@ impl Engine {
                 Some(plan) => self.rearrange_databases(&plan.databases),
                 None => outcome = self.execute_until(transaction, usize::MAX, now, budget),
             },
-            (_, Some(_)) => self.transactions.is_closed = false,
+            (_, Some(_)) => self.transactions.locks.reopen(),
             _ => {
                 if let Some(databases) = transaction.databases_at_last_flush() {
                     self.rearrange_databases(&databases);
                 }
             }
         }
-        self.shard.set_change_origin(recorded, transaction.client.number());
+        self.storage.shard.set_change_origin(recorded, transaction.client.number());
         outcome
     }
 
@@ -103,9 +104,9 @@ impl Engine {
             if can_roll_back { transaction.reply_capacity } else { transaction.capacity };
         let Part { requests, replies, undo, .. } = &mut transaction.parts[transaction.due];
         let (message, _) = requests.at(transaction.position).expect("it is due");
-        let request = decoded(message, &self.transactions.databases)
-            .with_reply_limit(ReplyLimit::of(capacity));
-        let (work, before, mut limit_error) = (self.shard.work(), replies.bytes(), None);
+        let request =
+            decoded(message, self.router.databases()).with_reply_limit(ReplyLimit::of(capacity));
+        let (work, before, mut limit_error) = (self.storage.shard.work(), replies.bytes(), None);
         let mut reply = |response: &Response<'_>| match response {
             Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. } => {}
             Response::ReplyTooLarge { value_bytes, .. } if transaction.is_continuation => {
@@ -123,22 +124,22 @@ impl Engine {
                 (false, true) => Continuation::in_parts,
                 (false, false) => Continuation::sliced,
             };
-            self.shard.lend_call(transaction.unfinished.take().unwrap_or_else(new));
+            self.storage.shard.lend_call(transaction.unfinished.take().unwrap_or_else(new));
         }
         if is_watch {
-            match self.shard.execute(&request, now) {
+            match self.storage.shard.execute(&request, now) {
                 Response::Miss => {
-                    let removals = self.shard.watch_absence(request.hash, now);
+                    let removals = self.storage.shard.watch_absence(request.hash, now);
                     reply(&Response::Data(EncodedResp(&absence(removals))));
                 }
                 response => reply(&response),
             }
         } else if can_roll_back {
-            self.execute_undoably(undo, &request, now, reply);
+            self.storage.execute_undoably(undo, &request, now, reply);
         } else {
-            self.execute_standalone(&request, now, reply);
+            self.storage.execute_standalone(&request, now, reply);
         }
-        transaction.unfinished = self.shard.take_unfinished_call();
+        transaction.unfinished = self.storage.shard.take_unfinished_call();
         if transaction.unfinished.is_some() {
             return Err(Pause::Turn);
         }
@@ -149,8 +150,8 @@ impl Engine {
         } else if can_roll_back && request.operation.may_change() {
             self.check_undo_limit(transaction);
         }
-        transaction.count_reply(reply_bytes, self.config.shard.item_bytes_max as usize);
-        self.traffic.count(transaction.client.core == self.config.core, 1);
-        Ok(spent + quantum::WORK_WEIGHT * self.shard.work().wrapping_sub(work))
+        transaction.count_reply(reply_bytes, self.router.item_bytes_max());
+        self.traffic.count(transaction.client.core == self.router.core(), 1);
+        Ok(spent + quantum::WORK_WEIGHT * self.storage.shard.work().wrapping_sub(work))
     }
 }

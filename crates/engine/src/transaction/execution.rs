@@ -11,6 +11,7 @@ mod planning;
 mod replies;
 mod scripting;
 mod scripts;
+mod split_read;
 
 pub use scripting::ScriptHost;
 
@@ -243,7 +244,7 @@ impl Engine {
         outbox: &impl Outbox,
     ) {
         if let TransactionCommand::Program(call) = command {
-            self.record_keys_of(session, call, form);
+            self.planner().record_keys_of(session, call, form);
         }
         let decoder = resp(&mut session.decoder);
         let database = decoder.database();
@@ -260,9 +261,9 @@ impl Engine {
             TransactionCommand::StoreAll(pairs) => (Purpose::StoreAll, pairs.0.to_vec()),
             TransactionCommand::DeleteAll(keys) => (Purpose::DeleteAll, keys.0.to_vec()),
             TransactionCommand::Program(call) => {
-                self.plan_call(&mut transaction, call, database);
+                self.planner().plan_call(&mut transaction, call, database);
                 transaction.leave_program_alone();
-                if let Err(error) = self.check_link_version(call) {
+                if let Err(error) = self.planner().check_link_version(call) {
                     transaction.fail(format!("-{error}\r\n").as_bytes());
                 }
                 transaction.consistency =
@@ -279,9 +280,6 @@ impl Engine {
                 out.bytes(text);
             }
         };
-        if self.service == crate::LoadingState::Refusals {
-            return refuse(crate::loading::LOADING);
-        }
         let planned_bytes = PLANNED_TIMES * commands.len();
         if planned_bytes > CAPACITY_BYTES && !outbox.admits(planned_bytes) {
             return refuse(NO_CONNECTION_MEMORY);
@@ -323,14 +321,18 @@ impl Engine {
         if let (Purpose::Program, Stage::Replying(done)) = (execution.purpose, &execution.stage)
             && done.has_failed()
             && let Some(call) = execution.form.command.program(Arguments(&execution.commands))
-            && let Some(next) = self.fan_out_instead(done, call, execution.database)
+            && let Some(next) = self.planner().fan_out_instead(done, call, execution.database)
         {
             execution.stage = Stage::Planning(next);
         }
         let stop = loop {
             match &execution.stage {
                 Stage::Planning(_) => {
-                    if !self.plan(&mut execution, session, context) {
+                    let mut planned = 0;
+                    let is_planned =
+                        self.planner().plan(&mut execution, session, context, &mut planned);
+                    self.traffic.of_users += planned;
+                    if !is_planned {
                         break Stop::QuantumUsed;
                     }
                     if let Stage::Planning(transaction) = &execution.stage {
@@ -418,30 +420,36 @@ impl Engine {
             return execution.on_complete(transaction);
         }
         transaction.start(capacity);
-        let here = self.config.core;
+        let here = self.router.core();
         let Some(core) = transaction.first_core() else {
             return execution.on_complete(transaction);
         };
-        if self.is_refused_by_cluster(&mut transaction, execution.purpose == Purpose::Execute) {
+        if self
+            .planner()
+            .is_refused_by_cluster(&mut transaction, execution.purpose == Purpose::Execute)
+        {
             return execution.on_complete(transaction);
         }
-        if self.shard.has_journal() && self.cluster_part.is_none() {
+        if self.storage.shard.has_journal() && self.storage.cluster.is_none() {
             // Each request can have a long string logged.
             let part = &mut transaction.parts[0];
             part.may_take_long |= part.requests.count() > crate::BATCH;
         }
-        let is_free = self.cluster_part.is_none() && self.transactions.are_none();
+        let is_free = self.storage.cluster.is_none() && self.transactions.are_none();
         if core == here && transaction.is_short() && is_free {
             // Watchers are notified when the replies are written, as for a dispatched transaction.
-            let client = self.monitor().and_then(|monitor| monitor.current.take());
-            let home = self.advance_in_journal(&mut transaction, now, &mut { u32::MAX });
+            let client = self.storage.hooks.monitor().and_then(|monitor| monitor.current.take());
+            let home = self
+                .participate(|it| it.advance_in_journal(&mut transaction, now, &mut { u32::MAX }));
             self.attribute_to(client);
             assert_eq!(home, Ok(here), "nothing is in its way");
             return execution.on_complete(transaction);
         }
         let is_program = execution.purpose == Purpose::Program;
         if let Some(session) = session.filter(|_| is_program && core == here && is_free) {
-            session.spend(self.begin_at_once(&mut transaction, now));
+            let client = self.storage.hooks.monitor().and_then(|monitor| monitor.current.take());
+            session.spend(self.participate(|it| it.begin_at_once(&mut transaction, now)));
+            self.attribute_to(client);
             if transaction.is_done() {
                 return execution.on_complete(transaction);
             }

@@ -5,9 +5,12 @@
 //! that owns the key. Nothing is locked: like MGET, the command may see one key before a change and
 //! another key after it.
 
+use super::Participant;
+use super::Planner;
 use super::{Phase, Transaction};
-use crate::Engine;
 use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
+use crate::router::Router;
+use crate::storage::Storage;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_programs::{Keyspace, ProgramRequest};
 use ringlane_types::codec;
@@ -34,7 +37,8 @@ pub(super) enum Halt {
 
 /// The keys of the whole cluster, which a program reads one by one from their replicas.
 struct ReplicaKeys<'k, L: ?Sized> {
-    engine: &'k mut Engine,
+    router: &'k Router,
+    storage: &'k mut Storage,
     links: &'k mut L,
     requester: ClientRef,
     consistency: Consistency,
@@ -50,7 +54,7 @@ impl<L: PeerOutbox + ?Sized> Keyspace for ReplicaKeys<'_, L> {
     }
 
     fn hash(&self, key: Key<'_>) -> KeyHash {
-        KeyHash::of_key(key, &self.engine.config.hash_secret)
+        self.router.hash(key)
     }
 
     fn admit_step(&mut self, _home: Option<u32>) -> Result<(), Halt> {
@@ -63,20 +67,20 @@ impl<L: PeerOutbox + ?Sized> Keyspace for ReplicaKeys<'_, L> {
 
     fn execute(&mut self, asked: &ProgramRequest<'_>, _: &mut Vec<u8>) -> Result<(), Halt> {
         assert!(!asked.request.operation.may_change(), "only a read-only program fans out");
-        let owner = self.engine.owner(&asked.request);
-        if owner != self.engine.config.core {
+        let owner = self.router.owner(&asked.request);
+        if owner != self.router.core() {
             return Err(Halt::Core(owner));
         }
         let request = &asked.request.with_reply_limit(ReplyLimit::FULL);
-        let point = self.engine.point(request.full_key()).expect("there is a ring");
+        let point = self.storage.point(request.full_key()).expect("there is a ring");
         let request = ReplicaRequest { request, consistency: self.consistency, point };
-        self.engine.ask_replicas(self.requester, request, self.context.now, self.links);
+        self.storage.ask_replicas(self.requester, request, self.context.now, self.links);
         self.spend(ASKED_REQUESTS);
         Err(Halt::Asked)
     }
 }
 
-impl Engine {
+impl Planner<'_> {
     /// What takes the place of a transaction of nothing but `call` if a coordinator has found that too long.
     pub(super) fn fan_out_instead(
         &self,
@@ -98,7 +102,9 @@ impl Engine {
         transaction.leave_program_alone();
         Some(transaction)
     }
+}
 
+impl Participant<'_> {
     /// Runs the program of the transaction with this `number` as far as it gets.
     pub(super) fn fan_out(
         &mut self,
@@ -110,8 +116,15 @@ impl Engine {
         let (context, consistency) = (self.context_in(transaction, now), transaction.consistency);
         let requester =
             ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence: 0 };
-        let keys =
-            &mut ReplicaKeys { engine: self, links, requester, consistency, context, budget };
+        let keys = &mut ReplicaKeys {
+            router: self.router,
+            storage: self.storage,
+            links,
+            requester,
+            consistency,
+            context,
+            budget,
+        };
         let (program, executor) = transaction.programs().running(0);
         let spent = match executor.run(program, keys) {
             Ok(finish) => transaction.finish_program(0, finish, false, context.reply_bytes_max),

@@ -17,8 +17,8 @@
 //! That requires ordering each transaction before or after the flush when some of its cores have
 //! already decided.
 
+use super::Participant;
 use super::{Pause, Transaction};
-use crate::Engine;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::DatabaseMap;
 use ringlane_types::key::{Database, Databases};
@@ -94,13 +94,7 @@ impl Transaction {
     }
 }
 
-impl Engine {
-    /// Which databases have changed places.
-    #[inline]
-    pub fn databases(&self) -> &DatabaseMap {
-        &self.transactions.databases
-    }
-
+impl Participant<'_> {
     /// Closes this core to further transactions, once none has keys here.
     pub(super) fn close_for(&mut self, what: OnAllKeys) -> Result<(), Pause> {
         if matches!(what, OnAllKeys::Flush(_, Begins::At(_))) {
@@ -109,7 +103,7 @@ impl Engine {
         if !self.transactions.locks.are_none() {
             return Err(Pause::Locked);
         }
-        self.transactions.is_closed = true;
+        self.transactions.locks.close();
         Ok(())
     }
 
@@ -122,7 +116,7 @@ impl Engine {
             }
             OnAllKeys::Flush(databases, Begins::Now | Begins::Forced) => self.flush_now(databases),
             OnAllKeys::Flush(databases, Begins::AsRecorded) => {
-                self.shard.flush(self.transactions.databases.stored_in(databases));
+                self.storage.shard.flush(self.router.databases().stored_in(databases));
             }
             OnAllKeys::Swap(databases) => {
                 let mut order = DatabaseMap::default();
@@ -130,28 +124,23 @@ impl Engine {
                 self.rearrange_databases(&order);
             }
         }
-        self.transactions.is_closed = false;
+        self.transactions.locks.reopen();
     }
 
     /// Flushes databases here, in place of flushes that are due later.
     pub(super) fn flush_now(&mut self, databases: Databases) {
         self.transactions.recorded_flushes.retain(|database, _| !databases.contains(*database));
-        self.shard.flush(self.transactions.databases.stored_in(databases));
+        self.storage.shard.flush(self.router.databases().stored_in(databases));
     }
 
     /// Gives each database the keys of the one that `order` names for it.
     pub(super) fn rearrange_databases(&mut self, order: &DatabaseMap) {
         if !order.is_identity() {
-            self.transactions.databases.rearrange(order);
-            // Every core does this for its own clients, before any of them can read again.
-            self.pubsub.invalidate_all();
-            self.record_adjustments();
+            let mut databases = *self.router.databases();
+            databases.rearrange(order);
+            self.router.set_databases(databases);
+            self.has_swapped = true;
         }
-    }
-
-    /// Has flushes within transactions be refused, as the node refuses others.
-    pub fn forbid_flushes(&mut self) {
-        self.transactions.forbids_flushes = true;
     }
 
     /// Sends off the flushes that have become due.
@@ -165,7 +154,7 @@ impl Engine {
         if due != Databases::NONE {
             let flush = OnAllKeys::Flush(due, Begins::AsRecorded);
             let nobody = ClientRef::default();
-            let cores = self.config.core_count;
+            let cores = self.router.config().core_count;
             self.transactions.locking.push_back(Transaction::on_all_keys(nobody, flush, cores));
         }
     }

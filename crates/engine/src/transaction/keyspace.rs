@@ -4,8 +4,9 @@
 //! its budget is spent. An inline program that stops takes the lock and continues with the same
 //! executor.
 
+use super::Participant;
 use super::{Part, place_of};
-use crate::{Engine, quantum};
+use crate::quantum;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_programs::{Keyspace, ProgramRequest};
 use ringlane_shard::{Continuation, UndoLog};
@@ -40,8 +41,8 @@ pub(super) enum Access<'k> {
 }
 
 /// This core's keys, as one program sees them during one turn.
-pub(super) struct CoreKeys<'k> {
-    pub(super) engine: &'k mut Engine,
+pub(super) struct CoreKeys<'k, 'p> {
+    pub(super) participant: &'k mut Participant<'p>,
     pub(super) client: ClientRef,
     pub(super) context: ProgramContext,
     /// The swaps of databases by earlier commands of the transaction.
@@ -50,17 +51,17 @@ pub(super) struct CoreKeys<'k> {
     pub(super) budget: &'k mut u32,
 }
 
-impl CoreKeys<'_> {
+impl CoreKeys<'_, '_> {
     /// Whether the program may use the key of `request`, which the shard knows by `hash`.
     ///
     /// # Errors
     /// The key is locked on another core.
     fn holds(&self, request: &Request<'_>, hash: KeyHash) -> Result<bool, Halt> {
-        let owner = self.engine.owner(request);
-        let is_here = owner == self.engine.config.core;
+        let owner = self.participant.router.owner(request);
+        let is_here = owner == self.participant.router.core();
         match &self.access {
             Access::Inline(_) => Ok(is_here),
-            _ if is_here => Ok(self.engine.transactions.locks.belongs_to(hash, self.client)),
+            _ if is_here => Ok(self.participant.transactions.locks.belongs_to(hash, self.client)),
             Access::Locked { parts, .. } if parts.iter().any(|part| part.core == owner) => {
                 Err(Halt::Core(owner))
             }
@@ -69,7 +70,7 @@ impl CoreKeys<'_> {
     }
 }
 
-impl Keyspace for CoreKeys<'_> {
+impl Keyspace for CoreKeys<'_, '_> {
     type Stop = Halt;
 
     fn context(&self) -> ProgramContext {
@@ -77,12 +78,12 @@ impl Keyspace for CoreKeys<'_> {
     }
 
     fn hash(&self, key: Key<'_>) -> KeyHash {
-        self.databases.stored_hash(KeyHash::of_key(key, &self.engine.config.hash_secret))
+        self.databases.stored_hash(self.participant.router.hash(key))
     }
 
     fn admit_step(&mut self, home: Option<u32>) -> Result<(), Halt> {
         match home {
-            Some(core) if core != self.engine.config.core => Err(Halt::Core(core)),
+            Some(core) if core != self.participant.router.core() => Err(Halt::Core(core)),
             _ if *self.budget == 0 => Err(Halt::Turn),
             _ => Ok(()),
         }
@@ -93,16 +94,16 @@ impl Keyspace for CoreKeys<'_> {
     }
 
     fn execute(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Halt> {
-        let hash = self.engine.databases().stored_hash(asked.request.hash);
+        let hash = self.participant.router.databases().stored_hash(asked.request.hash);
         if !self.holds(&asked.request, hash)? {
             codec::append_response(&Response::Data(EncodedResp(UNDECLARED_KEY)), response);
             self.spend(1);
             return Ok(());
         }
         self.admit_step(None)?;
-        let (engine, request) = (&mut *self.engine, Request { hash, ..asked.request });
-        let (recorded, work) = (engine.shard.changes_recorded(), engine.shard.work());
-        let changes = asked.completes_change.then(|| engine.shard.change_count());
+        let (core, request) = (&mut *self.participant, Request { hash, ..asked.request });
+        let (recorded, work) = (core.storage.shard.changes_recorded(), core.storage.shard.work());
+        let changes = asked.completes_change.then(|| core.storage.shard.change_count());
         let mut spent = 2;
         let undo = match &mut self.access {
             Access::Inline(undo) => undo,
@@ -111,38 +112,38 @@ impl Keyspace for CoreKeys<'_> {
                     && request.operation.is_on_collection()
                 {
                     spent += ARGUMENT_REQUESTS * call.arguments.count() as u32;
-                    engine
+                    core.storage
                         .shard
                         .lend_call(continuation.take().unwrap_or_else(Continuation::sliced));
                 }
-                let here = place_of(parts, engine.config.core);
+                let here = place_of(parts, core.router.core());
                 parts[here].undo.overdraft = parts.iter().find_map(|part| part.undo.overdraft);
                 &mut parts[here].undo
             }
         };
-        engine.shard.count_reads(asked.counts_reads);
-        engine.execute_undoably(undo, &request, self.context.now, |it| match it {
+        core.storage.shard.count_reads(asked.counts_reads);
+        core.storage.execute_undoably(undo, &request, self.context.now, |it| match it {
             Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. } => {}
             _ => _ = codec::append_response(it, response),
         });
-        engine.shard.count_reads(true);
-        changes.into_iter().for_each(|count| engine.shard.set_change_count(count));
-        engine.shard.set_change_origin(recorded, self.client.number());
-        engine.shard.notify_changes(recorded, asked.event);
+        core.storage.shard.count_reads(true);
+        changes.into_iter().for_each(|count| core.storage.shard.set_change_count(count));
+        core.storage.shard.set_change_origin(recorded, self.client.number());
+        core.storage.shard.notify_changes(recorded, asked.event);
         if let Access::Locked { continuation, .. } = &mut self.access {
-            **continuation = engine.shard.take_unfinished_call();
+            **continuation = core.storage.shard.take_unfinished_call();
         }
         if asked.event != EventOverride::AsUsual || response.is_empty() {
-            engine.transactions.locks.record_piece(&request, self.client);
+            core.transactions.locks.record_piece(&request, self.client);
         }
         if response.is_empty() {
             return Err(Halt::Turn);
         }
-        engine.traffic.count(self.client.core == engine.config.core, 1);
+        core.traffic.count(self.client.core == core.router.core(), 1);
         spent += quantum::of_input(codec::encoded_request_bytes(&request) + response.len());
-        spent += quantum::WORK_WEIGHT * engine.shard.work().wrapping_sub(work);
+        spent += quantum::WORK_WEIGHT * core.storage.shard.work().wrapping_sub(work);
         let is_locked = matches!(self.access, Access::Locked { .. });
-        if is_locked && request.operation.may_change() && engine.shard.is_undo_full() {
+        if is_locked && request.operation.may_change() && core.storage.shard.is_undo_full() {
             return Err(Halt::UndoFull);
         }
         self.spend(spent);

@@ -1,12 +1,12 @@
 //! Locks and checks a transaction's keys on one core before execution, and unlocks them afterwards.
 
+use super::Participant;
 use super::{Pause, Transaction, Verdict, decoded};
-use crate::Engine;
 use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{ReplySizeEstimate, SHORT_REPLY_BYTES, WatchedState};
 
-impl Engine {
+impl Participant<'_> {
     /// Locks the keys of a part, checks the watched keys, and estimates the maximum size of the
     /// replies.
     pub(super) fn lock_part(
@@ -30,7 +30,7 @@ impl Engine {
                 return Err(Pause::Turn);
             }
             *budget = budget.saturating_sub(1);
-            let request = decoded(message, &self.transactions.databases);
+            let request = decoded(message, self.router.databases());
             let locks = &mut self.transactions.locks;
             if !needs_locks && !locks.admit(request.hash, client) {
                 (transaction.position, transaction.number, transaction.expected_bytes) = (0, 0, 0);
@@ -49,12 +49,12 @@ impl Engine {
             }
             if let Some(watched) = part.watched.get(transaction.number) {
                 let (found, _) = self.look_at(&request, now);
-                if !watched.holds(found, || self.shard.removals_of(request.hash)) {
+                if !watched.holds(found, || self.storage.shard.removals_of(request.hash)) {
                     transaction.verdict = Verdict::Changed;
                     return Ok(());
                 }
             } else if !transaction.is_continuation && transaction.plan.is_none() {
-                let most = self.config.shard.item_bytes_max as usize;
+                let most = self.router.item_bytes_max();
                 let held = || self.look_at(&request, now).1;
                 let value_bytes =
                     transaction.expected.value_bytes((&request, message.len()), most, held);
@@ -69,7 +69,7 @@ impl Engine {
     /// What is under a request's key, and the length of its value.
     fn look_at(&mut self, request: &Request<'_>, now: Instant) -> (WatchedState, usize) {
         let request = Request { operation: Operation::Get(Get::INSPECT), ..*request };
-        match self.shard.execute(&request, now) {
+        match self.storage.shard.execute(&request, now) {
             Response::Hit(hit) => {
                 (WatchedState::Item(hit.cas, hit.deadline), hit.value_bytes as usize)
             }
@@ -93,7 +93,7 @@ impl Engine {
             }
             *budget -= 1;
             let (message, next) = part.requests.at(transaction.position).expect("it was locked");
-            let request = decoded(message, &self.transactions.databases);
+            let request = decoded(message, self.router.databases());
             self.transactions.locks.give_back(request.hash, transaction.client);
             transaction.position = next;
         }

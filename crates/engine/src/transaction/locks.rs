@@ -1,4 +1,7 @@
 //! The lock table of a core: the keys that transactions hold until they finish.
+//!
+//! A lock has one of three scopes: one key; all keys, for a script; or all keys against other
+//! transactions only, for a flush, so that plain requests do not wait while the flush does.
 
 use std::collections::HashMap;
 
@@ -11,6 +14,8 @@ pub(crate) struct Locks {
     owners: HashMap<KeyHash, ClientRef, ahash::RandomState>,
     /// The client that has locked all keys, including keys that do not exist yet.
     owner_of_all: Option<ClientRef>,
+    /// A flush or SWAPDB has passed this core, and no other transaction may lock until it returns.
+    is_closed: bool,
     /// The lock on all keys was released, and has not been requested since.
     owes_turn: bool,
     /// Collections that programs change piece by piece: the last [`PARTIAL_MAX`] of each owner.
@@ -22,6 +27,7 @@ impl Locks {
         Self {
             owners: HashMap::with_hasher(secret.table_hasher()),
             owner_of_all: None,
+            is_closed: false,
             owes_turn: false,
             partial: Vec::new(),
         }
@@ -31,6 +37,21 @@ impl Locks {
     #[inline]
     pub(crate) fn are_none(&self) -> bool {
         self.owners.is_empty() & self.owner_of_all.is_none()
+    }
+
+    /// Whether other transactions must wait for a flush or SWAPDB.
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// Locks all keys against other transactions.
+    pub(super) fn close(&mut self) {
+        assert!(self.are_none(), "a core is closed only after its last lock is released");
+        self.is_closed = true;
+    }
+
+    pub(super) fn reopen(&mut self) {
+        self.is_closed = false;
     }
 
     /// Whether the key with this hash is locked, for whomever.

@@ -13,9 +13,9 @@
 //! Rejected alternative: dispatching the stages from the connection, which may have to wait for its
 //! client while keys are locked.
 
+use super::Participant;
 use super::program::Programs;
 use super::{Part, Pause, Phase, SHORT_REPLY_BYTES, Transaction, Verdict, decoded, place_of};
-use crate::Engine;
 use ringlane_types::DatabaseMap;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
@@ -220,7 +220,7 @@ impl Transaction {
     }
 }
 
-impl Engine {
+impl Participant<'_> {
     /// Follows a plan as far as it stays here. Returns the next core.
     pub(super) fn advance_plan(
         &mut self,
@@ -236,7 +236,7 @@ impl Engine {
                 plan.counts.reverse();
                 // All parts are locked, so the way down can start at this core and wrap around.
                 let count = transaction.parts.len();
-                let here = transaction.parts.iter().position(|it| it.core == self.config.core);
+                let here = transaction.parts.iter().position(|it| it.core == self.router.core());
                 let first = here.filter(|_| !plan.is_exclusive).unwrap_or(count - 1);
                 transaction.last = (first + 1) % count;
                 return Ok(transaction.go_to(first, Phase::Executing));
@@ -252,7 +252,7 @@ impl Engine {
                     continue;
                 }
             };
-            if core != self.config.core {
+            if core != self.router.core() {
                 return Ok(core);
             }
             if let PlanStep::Requests { end, .. } = step {
@@ -264,15 +264,17 @@ impl Engine {
                 return Err(Pause::Turn);
             }
             if let PlanStep::Flush(databases) = step {
-                if !self.shard.commit(&mut transaction.parts[visited].undo, budget) {
+                if !self.storage.shard.commit(&mut transaction.parts[visited].undo, budget) {
                     return Err(Pause::Turn);
                 }
                 plan.flushes += usize::from(visited == 0);
                 self.flush_now(databases);
             } else if let PlanStep::Count(database) = step {
-                let stored = self.transactions.databases.stored(database);
+                let stored = self.router.databases().stored(database);
                 let before = if visited == 0 { None } else { plan.counts.pop() };
-                plan.counts.push(before.unwrap_or(0) + self.shard.database_items()[stored.index()]);
+                plan.counts.push(
+                    before.unwrap_or(0) + self.storage.shard.database_items()[stored.index()],
+                );
             }
             *budget = budget.saturating_sub(ALL_KEYS_REQUESTS);
             let is_last = visited + 1 == transaction.parts.len();
@@ -288,12 +290,12 @@ impl Engine {
         now: Instant,
         budget: &mut u32,
     ) -> Result<(), Pause> {
-        let due = place_of(&transaction.parts, self.config.core);
+        let due = place_of(&transaction.parts, self.router.core());
         transaction.due = due;
         (transaction.position, transaction.number) = transaction.parts[due].planned.cursor;
-        let recorded = self.shard.changes_recorded();
+        let recorded = self.storage.shard.changes_recorded();
         let outcome = self.execute_until(transaction, end, now, budget);
-        self.shard.set_change_origin(recorded, transaction.client.number());
+        self.storage.shard.set_change_origin(recorded, transaction.client.number());
         transaction.parts[due].planned.cursor = (transaction.position, transaction.number);
         outcome
     }

@@ -14,11 +14,13 @@
 
 use std::collections::VecDeque;
 
+use super::Participant;
+use super::Planner;
 use super::keyspace::{Access, CoreKeys, Halt};
 use super::messages::Messages;
 use super::rollback::UNDO_FULL;
 use super::{OWN, Part, Pause, SHORT_REPLY_BYTES, Transaction, Verdict, place_of};
-use crate::{Engine, quantum};
+use crate::quantum;
 use ringlane_programs::{Executor, Finish};
 use ringlane_types::DatabaseMap;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -171,10 +173,10 @@ impl Transaction {
     }
 }
 
-impl Engine {
+impl Planner<'_> {
     /// Refuses a program that an older member of the cluster could not run.
     pub(super) fn check_link_version(&self, call: ProgramCall<'_>) -> Result<(), &'static str> {
-        let view = self.coordinator().and_then(|coordinator| coordinator.view());
+        let view = self.coordinator.and_then(|coordinator| coordinator.view());
         let is_too_new =
             view.is_some_and(|it| it.roster().link_version() < call.kind.link_version());
         if is_too_new { Err(MIXED_VERSIONS) } else { Ok(()) }
@@ -188,7 +190,7 @@ impl Engine {
         database: Database,
     ) {
         if let Some(key) = self.sole_tag(call, database) {
-            let (step, hash) = (call.to_step(), KeyHash::of_key(key, &self.config.hash_secret));
+            let (step, hash) = (call.to_step(), self.router.hash(key));
             let operation = Operation::Call(Call::new(KeyCommand::Program, Arguments(&step)));
             return self.plan_step(transaction, &Request { key: key.bytes, hash, operation });
         }
@@ -207,7 +209,7 @@ impl Engine {
             call.keys_in(database).chain(staging.as_deref().map(|bytes| Key { database, bytes }));
         let program = ringlane_programs::start(call, database);
         let mut needs = ringlane_programs::needs(call);
-        if self.pinned.contains(database) {
+        if self.router.pinned().contains(database) {
             needs.reach = needs.reach.min(LockScope::Cores);
         }
         self.plan_program(transaction, (program, needs), keys, database);
@@ -222,17 +224,18 @@ impl Engine {
         call: ProgramCall<'k>,
         database: Database,
     ) -> Option<Key<'k>> {
-        self.coordinator()?;
+        self.coordinator?;
         let first = Key { database, bytes: call.keys().next()? };
         let first = call.target_in(database).filter(|it| it.database == database).unwrap_or(first);
-        let has_tag = |key: Key<'_>| key.tag(self.pinned) == first.tag(self.pinned);
-        let stays = call.reach() < LockScope::Node || self.pinned.contains(database);
+        let has_tag =
+            |key: Key<'_>| key.tag(self.router.pinned()) == first.tag(self.router.pinned());
+        let stays = call.reach() < LockScope::Node || self.router.pinned().contains(database);
         (stays && call.keys_in(database).all(has_tag)).then_some(first)
     }
 
     /// Adds a request that stands for a program which the coordinator of its key runs.
     pub(super) fn plan_step(&self, transaction: &mut Transaction, request: &Request<'_>) {
-        let core = self.owner(request);
+        let core = self.router.owner(request);
         transaction.begin_stage().programs.coordinated.push_back(core);
         transaction.push(core, request);
     }
@@ -247,9 +250,9 @@ impl Engine {
     ) {
         let databases = transaction.begin_stage().databases;
         let claim = |key: Key<'_>| {
-            let (hash, bytes) = (self.hash_among(&databases, key), key.bytes);
+            let (hash, bytes) = (databases.stored_hash(self.router.hash(key)), key.bytes);
             let request = Request { key: bytes, hash, operation: Operation::Get(Get::INSPECT) };
-            let part = transaction.part(self.owner(&request));
+            let part = transaction.part(self.router.owner(&request));
             let number = part.requests.count();
             part.planned.claims.push(number);
             part.requests.push_request(&request);
@@ -257,9 +260,9 @@ impl Engine {
         };
         let claims: Vec<Claim> = keys.map(claim).collect();
         if needs.reach == LockScope::Node {
-            transaction.push_for_all(None, self.config.core_count);
+            transaction.push_for_all(None, self.router.config().core_count);
         } else if claims.is_empty() {
-            transaction.part(self.config.core);
+            transaction.part(self.router.core());
         }
         let plan = transaction.begin_stage();
         plan.is_exclusive |= needs.reach > LockScope::Keys;
@@ -268,36 +271,9 @@ impl Engine {
         plan.programs.running.push(Running { program, executor, needs, claims, databases });
         transaction.begin_stage();
     }
+}
 
-    /// Begins a transaction here and now if it is nothing but a program on a few keys of this core, and no other
-    /// is here. Most end at once, which saves them two turns. Returns for how many requests that counts.
-    pub(super) fn begin_at_once(&mut self, transaction: &mut Transaction, now: Instant) -> u32 {
-        let is_alone = transaction.plan.as_ref().is_some_and(|it| it.programs.is_alone);
-        let is_few =
-            matches!(&transaction.parts[..], [part] if part.requests.count() <= KEYS_AT_ONCE);
-        let is_held_back = self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding)
-            || self.shard.snapshot_awaits_commit();
-        if !is_alone || !is_few || is_held_back || transaction.is_exclusive() {
-            return 0;
-        }
-        let mut budget = REQUESTS_AT_ONCE;
-        // Watchers hear as much of it as of one that travels.
-        let client = self.monitor().and_then(|monitor| monitor.current.take());
-        // Wherever it has come to, it can be accepted there.
-        let _ = self.advance_as_change(transaction, now, &mut budget);
-        self.attribute_to(client);
-        REQUESTS_AT_ONCE - budget
-    }
-
-    /// Whether a key, as it is stored, has a part of what a program is making of it.
-    pub fn is_partial(&self, key: Key<'_>) -> bool {
-        self.transactions.locks.is_partial(KeyHash::of_key(key, &self.config.hash_secret))
-    }
-
-    fn hash_among(&self, databases: &DatabaseMap, key: Key<'_>) -> KeyHash {
-        databases.stored_hash(KeyHash::of_key(key, &self.config.hash_secret))
-    }
-
+impl Participant<'_> {
     /// Runs the program with this number as far as it stays here. Returns the core that it goes to, if it is
     /// not done.
     pub(super) fn run_program(
@@ -313,13 +289,23 @@ impl Engine {
         let Running { program, executor, databases, .. } = &mut programs.running[number];
         let program = program.as_deref_mut().expect("a finished program does not run again");
         let access = Access::Locked { parts, continuation: unfinished };
-        let keys =
-            &mut CoreKeys { engine: self, client: *client, context, databases, access, budget };
+        let keys = &mut CoreKeys {
+            participant: self,
+            client: *client,
+            context,
+            databases,
+            access,
+            budget,
+        };
         match executor.run(program, keys) {
             Ok(finish) => {
-                let most = self.config.shard.item_bytes_max as usize;
-                let spent =
-                    transaction.finish_program(number, finish, self.cluster_part.is_none(), most);
+                let most = self.router.item_bytes_max();
+                let spent = transaction.finish_program(
+                    number,
+                    finish,
+                    self.storage.cluster.is_none(),
+                    most,
+                );
                 *budget = budget.saturating_sub(spent);
             }
             Err(Halt::UndoFull) => transaction.abort(&Response::Data(EncodedResp(UNDO_FULL))),
@@ -334,28 +320,28 @@ impl Engine {
     pub(super) fn context_in(&self, transaction: &mut Transaction, now: Instant) -> ProgramContext {
         let Transaction { capacity, capacity_max, reply_capacity, .. } = *transaction;
         match transaction.programs().is_alone {
-            true => self.program_context(now, capacity, capacity_max),
+            true => self.router.program_context(now, capacity, capacity_max),
             false => ProgramContext {
                 reply_bytes_max: reply_capacity,
-                ..self.program_context(now, capacity, capacity)
+                ..self.router.program_context(now, capacity, capacity)
             },
         }
     }
 
-    pub(super) fn program_context(
-        &self,
-        now: Instant,
-        capacity: usize,
-        capacity_max: usize,
-    ) -> ProgramContext {
-        ProgramContext {
-            now,
-            capacity,
-            capacity_max,
-            reply_bytes_max: self.config.shard.item_bytes_max as usize,
-            default_ttl: self.config.default_ttl,
-            hash_seed: self.config.hash_seed,
-            core_count: self.config.core_count,
+    /// Begins a transaction here and now if it is nothing but a program on a few keys of this core, and no other
+    /// is here. Most end at once, which saves them two turns. Returns for how many requests that counts.
+    pub(super) fn begin_at_once(&mut self, transaction: &mut Transaction, now: Instant) -> u32 {
+        let is_alone = transaction.plan.as_ref().is_some_and(|it| it.programs.is_alone);
+        let is_few =
+            matches!(&transaction.parts[..], [part] if part.requests.count() <= KEYS_AT_ONCE);
+        let is_held_back = self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding)
+            || self.storage.shard.snapshot_awaits_commit();
+        if !is_alone || !is_few || is_held_back || transaction.is_exclusive() {
+            return 0;
         }
+        let mut budget = REQUESTS_AT_ONCE;
+        // Wherever it has come to, it can be accepted there.
+        let _ = self.advance_as_change(transaction, now, &mut budget);
+        REQUESTS_AT_ONCE - budget
     }
 }

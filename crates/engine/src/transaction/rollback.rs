@@ -4,9 +4,10 @@
 //! command has executed, and each core commits or rolls back just before it unlocks. A flush cannot
 //! be undone, so it commits the commands before it.
 
+use super::Participant;
 use super::messages::encoded;
 use super::{Pause, Transaction, Verdict};
-use crate::Engine;
+use crate::storage::Storage;
 use ringlane_shard::{Overdraft, UndoLog};
 use ringlane_types::data::EncodedResp;
 use ringlane_types::limit_errors::{LONG_REPLY, allows_long_reply};
@@ -48,7 +49,7 @@ impl Transaction {
     }
 }
 
-impl Engine {
+impl Storage {
     /// Executes a request of a transaction so that it can be rolled back.
     pub(super) fn execute_undoably(
         &mut self,
@@ -74,9 +75,25 @@ impl Engine {
         self.shard.allow_overdraft(Overdraft::None);
     }
 
+    /// Commits or rolls back a few writes at once.
+    pub(super) fn commit_or_roll_back_now(
+        &mut self,
+        mut undo: UndoLog,
+        has_failed: bool,
+        now: Instant,
+    ) {
+        let is_settled = match has_failed {
+            true => self.shard.roll_back(&mut undo, &mut { u32::MAX }, now),
+            false => self.shard.commit(&mut undo, &mut { u32::MAX }),
+        };
+        assert!(is_settled, "the budget has no limit");
+    }
+}
+
+impl Participant<'_> {
     /// Aborts a transaction whose last write has filled the undo log.
     pub(super) fn check_undo_limit(&self, transaction: &mut Transaction) {
-        if self.shard.is_undo_full() && transaction.verdict == Verdict::Executed {
+        if self.storage.shard.is_undo_full() && transaction.verdict == Verdict::Executed {
             transaction.abort(&Response::Data(EncodedResp(UNDO_FULL)));
         }
     }
@@ -92,23 +109,9 @@ impl Engine {
         let budget = if transaction.is_short() { &mut { u32::MAX } } else { budget };
         let undo = &mut transaction.parts[transaction.due].undo;
         let is_settled = match transaction.verdict {
-            Verdict::Failed => self.shard.roll_back(undo, budget, now),
-            _ => self.shard.commit(undo, budget),
+            Verdict::Failed => self.storage.shard.roll_back(undo, budget, now),
+            _ => self.storage.shard.commit(undo, budget),
         };
         if is_settled { Ok(()) } else { Err(Pause::Turn) }
-    }
-
-    /// Commits or rolls back a few writes at once.
-    pub(super) fn commit_or_roll_back_now(
-        &mut self,
-        mut undo: UndoLog,
-        has_failed: bool,
-        now: Instant,
-    ) {
-        let is_settled = match has_failed {
-            true => self.shard.roll_back(&mut undo, &mut { u32::MAX }, now),
-            false => self.shard.commit(&mut undo, &mut { u32::MAX }),
-        };
-        assert!(is_settled, "the budget has no limit");
     }
 }

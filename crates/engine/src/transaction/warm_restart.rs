@@ -5,37 +5,21 @@
 //! a shard that had not finished its part is therefore discarded, and no old value survives next to
 //! a new one.
 
+use super::Participant;
 use super::{Pause, Transaction};
-use crate::Engine;
 use ringlane_shard::DatabaseNotes;
-use ringlane_types::key::{Database, Databases};
+use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
 
-impl Engine {
-    /// Restores the database state that the previous process saved. Overdue flushes execute before
-    /// any request is served.
-    pub fn take_notes(&mut self, notes: &DatabaseNotes, now: Instant) {
-        let flushes =
-            || Database::all().zip(notes.flush_due).filter_map(|(it, at)| Some((it, at?)));
-        let due = flushes().filter(|(_, at)| *at <= now);
-        let due = due.fold(Databases::NONE, |due, (database, _)| due.with(database));
-        if due != Databases::NONE {
-            self.shard.flush(notes.places.stored_in(due));
-        }
-        self.transactions.databases = notes.places;
-        self.record_adjustments();
-        if self.config.core == 0 {
-            self.transactions.recorded_flushes = flushes().collect();
-        }
-        self.keep_notes();
-    }
-
+impl Participant<'_> {
     /// Saves the current database mapping and delayed flushes in the shard.
-    pub fn keep_notes(&mut self) {
+    pub(super) fn keep_notes(&mut self) {
         let recorded = &self.transactions.recorded_flushes;
         let due = |number: usize| recorded.get(&Database::from_bits(number as u8)).copied();
-        let places = self.transactions.databases;
-        self.shard.keep_notes(&DatabaseNotes { places, flush_due: std::array::from_fn(due) });
+        let places = *self.router.databases();
+        self.storage
+            .shard
+            .keep_notes(&DatabaseNotes { places, flush_due: std::array::from_fn(due) });
     }
 
     /// Does what a transaction has to do here, as a part of one change.
@@ -45,17 +29,17 @@ impl Engine {
         now: Instant,
         budget: &mut u32,
     ) -> Result<u32, Pause> {
-        self.shard.hold_change(true);
+        self.storage.shard.hold_change(true);
         let outcome = self.advance_in_journal(transaction, now, budget);
-        if self.shard.is_persistent() {
+        if self.storage.shard.is_persistent() {
             let here = &self.transactions;
-            let is_closed = here.is_closed;
+            let is_closed = here.locks.is_closed();
             // A flush that has been sent off stays in the notes until all cores have done it.
             let is_flushing = is_closed || here.locking.iter().any(|it| it.is_unasked());
             if !is_flushing && (transaction.has_all_keys() || transaction.plan.is_some()) {
                 self.keep_notes();
             }
-            self.shard.hold_change(is_closed || self.has_locks());
+            self.storage.shard.hold_change(is_closed || !self.transactions.locks.are_none());
         }
         outcome
     }

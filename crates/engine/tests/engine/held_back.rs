@@ -54,7 +54,7 @@ fn each_channel_is_subscribed_to_once_though_the_client_has_to_read_between() {
     let mut node = node();
     node.talk(&command("SUBSCRIBE a"), &[], &[1]);
     for _ in 0..20 {
-        node.engines[0].pubsub.publish(ChannelKind::Channel, b"a", &[b'm'; 100]);
+        node.engines[0].pubsub_mut().publish(ChannelKind::Channel, b"a", &[b'm'; 100]);
     }
     reported(&mut node);
     node.talk(&commands(&["SUBSCRIBE b c d", "PING end"]), &[], &[1]);
@@ -72,7 +72,7 @@ fn nobody_hears_of_a_change_before_the_value_that_was_read_after_it() {
     reported(&mut node);
     node.arrive(&commands(&["MULTI", &format!("GET {key}"), "EXEC"]), 1);
     assert!(node.session.is_transaction_away());
-    node.engines[0].pubsub.invalidate(key.as_bytes(), 0);
+    node.engines[0].pubsub_mut().invalidate(key.as_bytes(), 0);
     node.engines[0].deliver(&mut node.session, &mut node.out);
     node.talk(b"", &[], &[1]);
     assert!(!node.out.is_full());

@@ -80,7 +80,7 @@ fn a_value_with_a_ttl_behind_it_is_received_into_its_item() {
     let [span] = *node.session.item_spans() else { panic!("it has no item of one piece") };
     node.talk(&input[100..], &[], &[5000]);
     // Were it copied, this would change nothing.
-    node.engines[0].shard.memory_mut()[span.offset as usize] = b'!';
+    node.engines[0].shard_mut().memory_mut()[span.offset as usize] = b'!';
     node.talk(&[command("GETRANGE K 0 1", 0), command("TTL K", 0)].concat(), &[], &[1]);
     assert_eq!(reported(&node), r"+OK\r\n$2\r\n!b\r\n:100\r\n");
 }
@@ -102,5 +102,5 @@ fn what_is_no_word_behind_a_value_ends_the_connection_and_stores_nothing() {
     node.talk(&input, &[100], &[1]);
     assert_eq!(reported(&node), r"-ERR Protocol error: expected \'$\', got \'*\'\r\n");
     assert!(node.is_closed);
-    assert_eq!(node.engines[0].shard.counters().total_items, 0);
+    assert_eq!(node.engines[0].shard().counters().total_items, 0);
 }

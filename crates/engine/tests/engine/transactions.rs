@@ -334,7 +334,7 @@ impl Node {
             }
             if self.clients.iter().all(|client| client.is_done) {
                 assert!(self.engines.iter().all(|engine| !engine.has_locks()), "all is unlocked");
-                self.engines.iter().for_each(|engine| engine.shard.check_invariants());
+                self.engines.iter().for_each(|engine| engine.shard().check_invariants());
                 return;
             }
         }

@@ -115,7 +115,7 @@ impl Cores {
                 pipeline_requests_max: 64,
                 pipeline_bytes_max: 1 << 20,
             });
-            engine.shard.expect_replay();
+            engine.shard_mut().expect_replay();
             engine
         };
         Self {
@@ -149,7 +149,7 @@ impl Cores {
                     if number >= summary.flushed[stored] {
                         record.key.database = layout.shown[stored];
                         let owner = self.owner(record.key.bytes);
-                        self.engines[owner].shard.load_record(&record, now);
+                        self.engines[owner].shard_mut().load_record(&record, now);
                     }
                 }
             }
@@ -163,10 +163,10 @@ impl Cores {
             .replay(disk, (layout, BTreeMap::new()), |_| true, visit)
             .expect("it was checked");
         for (engine, batch) in self.engines.iter_mut().zip(batches) {
-            engine.shard.replay_changes(&batch, now);
-            engine.shard.end_replay(now);
+            engine.shard_mut().replay_changes(&batch, now);
+            engine.shard_mut().end_replay(now);
             engine.take_replayed_layout(&replay);
-            engine.shard.end_loading(replay.next_version, now);
+            engine.shard_mut().end_loading(replay.next_version, now);
         }
         recovery
     }
@@ -199,11 +199,11 @@ impl Cores {
         let (key, owner) = (name.as_bytes(), self.owner(name.as_bytes()));
         let engine = &mut self.engines[owner];
         let database = engine.databases().stored(Database::from_bits(database));
-        let hash = engine.shard.hash_key(Key { database, bytes: key });
+        let hash = engine.shard().hash_key(Key { database, bytes: key });
         if engine.unfinished_keys().any(|it| it == hash) {
             return Some(Seen::UNKNOWN);
         }
-        let record = engine.shard.record(key, hash, now)?;
+        let record = engine.shard().record(key, hash, now)?;
         let (item, version, value_type) = (record.item?, record.version, record.value_type);
         let (deadline, flags, marks) = (item.deadline, item.flags, item.marks);
         let seen = |value| Some(Seen { deadline, version, flags, marks, value_type, value });
@@ -221,7 +221,8 @@ impl Cores {
             ),
         };
         let operation = Operation::Call(Call::new(function, Arguments(arguments)));
-        let Response::Data(data) = engine.shard.execute(&Request { key, hash, operation }, now)
+        let Response::Data(data) =
+            engine.shard_mut().execute(&Request { key, hash, operation }, now)
         else {
             panic!("{name} cannot be read");
         };

@@ -25,10 +25,10 @@ pub(in crate::server::snapshots) struct JournalStart {
 impl JournalStart {
     /// Ends the replay, and has all further changes recorded.
     pub(super) fn obey(self, engine: &mut Engine, now: Instant) {
-        engine.shard.end_replay(now);
+        engine.shard_mut().end_replay(now);
         if let Some(replay) = &self.replay {
             engine.take_replayed_layout(replay);
-            engine.shard.end_loading(replay.next_version, now);
+            engine.shard_mut().end_loading(replay.next_version, now);
         }
         engine.begin_journal(self.has_left_out, self.are_due);
         // On a full disk, reads must not wait for this turn to be synced.

@@ -43,8 +43,8 @@ impl CoreSnapshots {
     ) -> bool {
         let serves = node.config.snapshots.as_ref().is_some_and(|it| it.serves_while_loading);
         // Existing items cannot be distinguished from loaded items.
-        if serves && engine.shard.record_count() == 0 {
-            engine.shard.hide_loaded(node.clock.now());
+        if serves && engine.shard().record_count() == 0 {
+            engine.shard_mut().hide_loaded(node.clock.now());
             engine.set_service(LoadingState::Misses);
         } else {
             engine.set_service(LoadingState::Refusals);
@@ -53,7 +53,7 @@ impl CoreSnapshots {
         while engine.service() != LoadingState::Full && begun.elapsed() < PATIENCE {
             let now = node.clock.now();
             if self.load_batch(engine, now) {
-                prefaulter.record_used(engine.shard.touched_bytes(), now);
+                prefaulter.record_used(engine.shard().touched_bytes(), now);
                 continue;
             }
             match self.orders.recv_timeout(PATIENCE / 8) {
@@ -73,7 +73,7 @@ impl CoreSnapshots {
         now: Instant,
     ) -> bool {
         let is_overrun = &shared(node).is_overrun;
-        if engine.shard.hides_too_many() && !is_overrun.swap(true, Relaxed) {
+        if engine.shard().hides_too_many() && !is_overrun.swap(true, Relaxed) {
             log::warn!(kind = "snapshot";
                 "clients wrote more keys than can be tracked during loading: requests are refused \
                  until loading ends"
@@ -90,9 +90,9 @@ impl CoreSnapshots {
         let Some(Load { batches, report, terms, tally }) = &mut self.load else { return false };
         match batches.recv_timeout(BATCH_PATIENCE) {
             Ok(batch) if terms.is_none() => {
-                tally.left_out += engine.shard.replay_changes(&batch, now)
+                tally.left_out += engine.shard_mut().replay_changes(&batch, now)
             }
-            Ok(batch) => engine.shard.load_records(&batch, now, |outcome| match outcome {
+            Ok(batch) => engine.shard_mut().load_records(&batch, now, |outcome| match outcome {
                 LoadOutcome::Done => {}
                 LoadOutcome::Expired => tally.expired += 1,
                 LoadOutcome::NoSpace => tally.left_out += 1,
@@ -101,8 +101,8 @@ impl CoreSnapshots {
             Err(RecvTimeoutError::Disconnected) => {
                 let (next_version, chosen) =
                     terms.as_ref().map_or((0, now), |it| (it.next_version, it.chosen));
-                tally.evicted = engine.shard.end_loading(next_version, chosen);
-                tally.items = engine.shard.record_count() - engine.shard.tombstone_count();
+                tally.evicted = engine.shard_mut().end_loading(next_version, chosen);
+                tally.items = engine.shard().record_count() - engine.shard().tombstone_count();
                 terms.iter().for_each(|terms| engine.load_flushes(&terms.first_core, chosen));
                 let _ = report.send(*tally);
                 self.load = None;

@@ -1,4 +1,4 @@
-//! Plans, and replies to, the commands between MULTI and EXEC that are not plain single-key
+//! Plans the commands between MULTI and EXEC that are not plain single-key
 //! requests.
 //!
 //! Commands that depend on values become programs, and commands on all keys become steps of a
@@ -6,23 +6,14 @@
 //! CONFIG, KEYS) execute when their reply is due, after the commands on keys. No write may follow
 //! such a command if it reads keys, because the command would see that later write.
 
-use std::collections::VecDeque;
-
 use super::super::plan::PlanStep;
-use super::super::{OWN, Transaction, messages::encoded};
+use super::super::{Planner, Transaction};
 use super::{Execution, Stage, inspection};
-use crate::defer::write_reply;
-use crate::{BoundedOutput, Engine, Session, quantum};
-use ringlane_programs::{Executor, Keyspace, ProgramRequest};
-use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::RespQuery;
-use ringlane_protocol::{AdminCommand, AdminReply, Context, ReplyContext, Step, encode_admin};
-use ringlane_types::codec;
-use ringlane_types::data::{DataWriter, EncodedResp};
-use ringlane_types::hash::KeyHash;
-use ringlane_types::key::{Database, Databases, Key};
-use ringlane_types::program::{ProgramCall, ProgramContext, ProgramKind};
-use ringlane_types::request::{Get, Operation, Request, Response};
+use ringlane_protocol::{AdminCommand, Context, Step};
+use ringlane_types::key::{Database, Databases};
+use ringlane_types::program::{ProgramCall, ProgramKind};
+use ringlane_types::request::{Get, Operation, Request};
 
 const WRITE_BEHIND_LOOK: &str = "ERR within MULTI no write may follow KEYS, SCAN or RANDOMKEY, nor \
                                  DBSIZE in a cluster: nothing was performed";
@@ -49,43 +40,6 @@ pub(super) enum Dependent<'b> {
     },
 }
 
-/// The responses that a split transaction has collected for a program, in the order of its reads.
-struct CollectedReads {
-    responses: VecDeque<Vec<u8>>,
-    context: ProgramContext,
-    spent: u32,
-}
-
-impl Keyspace for CollectedReads {
-    type Stop = std::convert::Infallible;
-
-    fn context(&self) -> ProgramContext {
-        self.context
-    }
-
-    fn hash(&self, _: Key<'_>) -> KeyHash {
-        KeyHash::default()
-    }
-
-    fn admit_step(&mut self, _: Option<u32>) -> Result<(), Self::Stop> {
-        Ok(())
-    }
-
-    fn spend(&mut self, requests: u32) {
-        self.spent += requests;
-    }
-
-    fn execute(
-        &mut self,
-        _: &ProgramRequest<'_>,
-        response: &mut Vec<u8>,
-    ) -> Result<(), Self::Stop> {
-        *response = self.responses.pop_front().expect("the program reads each key once");
-        self.spend(quantum::of_input(response.len()));
-        Ok(())
-    }
-}
-
 impl Execution {
     /// Stops planning, and fails the transaction with this error.
     pub(super) fn refuse(&mut self, error: &str) {
@@ -95,27 +49,27 @@ impl Execution {
     }
 }
 
-impl Engine {
+impl Planner<'_> {
     /// Classifies a step that is neither a request nor an immediate reply.
     pub(super) fn dependent<'b>(&self, step: &Step<'b>, database: Database) -> Dependent<'b> {
         use RespQuery::*;
         if let Some(call) = step.nested_program() {
             let is_split = call.kind == ProgramKind::Lcs
-                && self.splits_transactions
-                && self.cluster_part.is_some()
+                && self.rules.splits_by_tag
+                && self.coordinator.is_some()
                 && self.sole_tag(call, database).is_none();
             return if is_split { Dependent::SplitRead(call) } else { Dependent::Program(call) };
         }
         match *step {
             Step::Admin { command: AdminCommand::FlushAll { databases, .. }, .. } => {
-                match self.transactions.forbids_flushes {
+                match self.rules.forbids_flushes {
                     true => Dependent::ForbiddenFlush,
                     false => Dependent::Flush(databases),
                 }
             }
             Step::Admin { command: AdminCommand::Resp(query), .. } => match query {
                 SwapDatabases(databases) => Dependent::Swap(databases),
-                ItemCount(database) if self.cluster_part.is_none() => Dependent::Count(database),
+                ItemCount(database) if self.coordinator.is_none() => Dependent::Count(database),
                 ItemCount(_) | Keys(..) | Scan(..) | RandomKey(_) => {
                     Dependent::Later { looks_at_keys: true }
                 }
@@ -134,9 +88,9 @@ impl Engine {
         (transaction, has_looked): (&mut Transaction, &mut bool),
         context: &Context<'_>,
     ) -> Result<(), &'static str> {
-        let cores = self.config.core_count;
+        let cores = self.router.config().core_count;
         match dependent {
-            Dependent::Flush(_) | Dependent::Swap(_) if self.cluster_part.is_some() => {
+            Dependent::Flush(_) | Dependent::Swap(_) if self.coordinator.is_some() => {
                 return Err(NOT_IN_CLUSTER);
             }
             Dependent::Flush(_) | Dependent::Swap(_) => {
@@ -154,7 +108,7 @@ impl Engine {
                 let operation = Operation::Get(Get { omits_value: false, ..Get::INSPECT });
                 for key in call.keys() {
                     let request = Request { operation, ..inspection(key, database, context) };
-                    transaction.push(self.owner(&request), &request);
+                    transaction.push(self.router.owner(&request), &request);
                 }
             }
             Dependent::Flush(databases) => {
@@ -171,54 +125,6 @@ impl Engine {
         }
         let is_too_long = transaction.plan.as_ref().is_some_and(|plan| plan.is_too_long());
         if is_too_long { Err(TOO_MANY_STEPS) } else { Ok(()) }
-    }
-
-    /// Writes the reply to a dependent command, which must not be one that executes
-    /// [later](Dependent::Later).
-    pub(super) fn reply_to_dependent(
-        &mut self,
-        (dependent, reply_context): (Dependent<'_>, &ReplyContext<'_>),
-        (database, transaction): (Database, &mut Transaction),
-        session: &mut Session,
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-    ) {
-        // What is no response of a shard, and not the same in both versions of the protocol.
-        let mut bytes = Vec::new();
-        let data = |data: &[u8]| Some(encoded(&Response::Data(EncodedResp(data))));
-        let response = match dependent {
-            Dependent::SplitRead(call) => {
-                let read = |key| encoded(&transaction.next_reply(self.core_of(key)));
-                let responses = call.keys_in(database).map(read).collect();
-                let context = self.program_context(context.now, usize::MAX, usize::MAX);
-                let mut reads = CollectedReads { responses, context, spent: 0 };
-                let mut executor = Executor::new(database);
-                let Ok(_) =
-                    executor.run(&mut *ringlane_programs::start(call, database), &mut reads);
-                session.spend(reads.spent);
-                Some(encoded(&executor.reply()))
-            }
-            Dependent::Program(_) => Some(encoded(&transaction.next_program_reply())),
-            Dependent::Count(_) => {
-                DataWriter(&mut bytes).integer(transaction.next_count() as i64);
-                None
-            }
-            Dependent::Flush(_) | Dependent::Swap(_) => data(b"+OK\r\n"),
-            Dependent::ForbiddenFlush => {
-                encode_admin(reply_context, AdminReply::FlushNotAllowed, &mut bytes);
-                None
-            }
-            Dependent::Later { .. } => unreachable!("the node answers it"),
-        };
-        self.commands.call(&reply_context.form);
-        if let Some(response) = response {
-            session.spend(quantum::of_input(response.len()));
-            let response = codec::decode_response(&response).expect(OWN);
-            self.commands.end(Failure::of(&reply_context.form, &response));
-            write_reply(reply_context, &response, &mut session.pipeline, context.now, out);
-        } else if reply_context.form.has_reply() {
-            self.reply(&mut session.pipeline, out, |out| out.bytes(&bytes));
-        }
     }
 }
 

@@ -4,22 +4,26 @@
 use super::super::{Transaction, Verdict};
 use super::dependent::{Dependent, check_write};
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
-use crate::{Engine, Session, quantum};
+use crate::transaction::Planner;
+use crate::{Session, quantum};
 use ringlane_protocol::resp::{RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
+use ringlane_types::DatabaseMap;
 use ringlane_types::command::Access;
 use ringlane_types::limit_errors::is_limit_error;
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Delete, Get, Operation, Request, Store};
 use ringlane_types::transaction::WatchedState;
 
-impl Engine {
-    /// Decodes what is to be done. False if that goes on in another turn.
+impl Planner<'_> {
+    /// Plans conditions and commands, and counts them in `planned`. Returns false if planning
+    /// continues in another turn.
     pub(super) fn plan(
         &mut self,
         execution: &mut Execution,
         session: &mut Session,
         context: &Context<'_>,
+        planned: &mut u64,
     ) -> bool {
         while session.quantum > 0 {
             let before = execution.bytes();
@@ -30,7 +34,7 @@ impl Engine {
             }
             let copied = execution.bytes() - before;
             session.spend(1 + quantum::of_input(copied));
-            self.traffic.of_users += 1;
+            *planned += 1;
         }
         false
     }
@@ -47,7 +51,7 @@ impl Engine {
             Purpose::Execute => {
                 let Some(Watched { key, hash, seen }) = watched.pop() else { return false };
                 let request = Request { key: &key, hash, operation: Operation::Get(Get::INSPECT) };
-                transaction.expect(self.owner(&request), &request, seen);
+                transaction.expect(self.router.owner(&request), &request, seen);
             }
             Purpose::StoreIfNone => {
                 let Some(key) = take_word(commands, position) else {
@@ -56,7 +60,7 @@ impl Engine {
                 };
                 take_word(commands, position).expect("pairs");
                 let request = inspection(key, *database, context);
-                transaction.expect(self.owner(&request), &request, WatchedState::Nothing);
+                transaction.expect(self.router.owner(&request), &request, WatchedState::Nothing);
             }
         }
         true
@@ -113,7 +117,7 @@ impl Engine {
                 *position += consumed;
                 check_write(*has_looked && request.operation.may_change())?;
                 if form.is_tracked() && reads(&reply_context) {
-                    self.record_read(session, request.key);
+                    session.record_read(self.pubsub, request.key);
                 }
                 self.plan_request(request, transaction, context);
             }
@@ -138,7 +142,7 @@ impl Engine {
             mut step @ (Step::Transaction { consumed, reply_context, .. }
             | Step::Admin { consumed, reply_context, .. }) => {
                 *position += consumed;
-                self.authorize_step(session, (&mut step, &reply_context)).map_err(|denial| {
+                self.admission.authorize_nested(session, self.router.databases(), &mut step, &reply_context).map_err(|denial| {
                     let name = denial.name();
                     format!(
                         "NOPERM this user has no permissions for the {name}: nothing was performed"
@@ -171,10 +175,10 @@ impl Engine {
         form: RespForm,
     ) {
         if form.is_tracked() && !call.writes() {
-            call.keys().for_each(|key| self.record_read(session, key));
+            call.keys().for_each(|key| session.record_read(self.pubsub, key));
         }
         let database = resp(&mut session.decoder).database();
-        self.record_changed_by(session, call, database);
+        session.record_changed_by(self.coordinator, call, database);
     }
 
     fn plan_request(
@@ -183,8 +187,9 @@ impl Engine {
         transaction: &mut Transaction,
         context: &Context<'_>,
     ) {
-        request.operation.apply_default_ttl(self.config.default_ttl, context.now);
-        transaction.push(self.owner(&request), &request);
+        // The core that executes the request applies the swaps of that moment.
+        self.router.adjust(&mut request, &DatabaseMap::default(), context.now);
+        transaction.push(self.router.owner(&request), &request);
     }
 }
 

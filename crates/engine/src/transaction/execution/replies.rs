@@ -2,9 +2,11 @@
 
 use std::ops::ControlFlow;
 
+use super::super::messages::encoded;
 use super::super::rollback::LONG_REPLIES;
 use super::super::{OWN, Transaction, Verdict};
 use super::dependent::Dependent;
+use super::split_read;
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::defer::write_reply;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
@@ -15,7 +17,10 @@ use ringlane_protocol::resp::{
 use ringlane_protocol::{
     AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step, encode,
 };
+use ringlane_protocol::{AdminReply, encode_admin};
 use ringlane_types::codec;
+use ringlane_types::data::{DataWriter, EncodedResp};
+use ringlane_types::key::Database;
 use ringlane_types::request::Response;
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::transaction::{WatchedState, seen_in};
@@ -113,7 +118,7 @@ impl Engine {
                 return None;
             };
             let request = inspection(key, *database, context);
-            let seen = seen_in(&transaction.next_reply(self.owner(&request)));
+            let seen = seen_in(&transaction.next_reply(self.router.owner(&request)));
             resp(&mut session.decoder).watch(Watched { key: key.into(), hash: request.hash, seen });
         }
         Some(Stop::QuantumUsed)
@@ -135,8 +140,8 @@ impl Engine {
         match next_step(session, *form, rest, context) {
             Step::Request { consumed, request, reply_context, .. } => {
                 *position += consumed;
-                let response = transaction.next_reply(self.owner(&request));
-                if let Some(monitor) = self.monitor() {
+                let response = transaction.next_reply(self.router.owner(&request));
+                if let Some(monitor) = self.storage.hooks.monitor() {
                     monitor.transacted(&request, &response);
                 }
                 self.commands.call(&reply_context.form);
@@ -148,7 +153,7 @@ impl Engine {
                 if let ImmediateReply::Bytes(bytes) = reply {
                     session.spend(quantum::of_reply(consumed, bytes.len()));
                     self.commands.replied(&session.decoder, &rest[..consumed], bytes);
-                    self.reply(&mut session.pipeline, out, |out| out.bytes(bytes));
+                    session.reply(out, |out| out.bytes(bytes));
                 }
             }
             Step::Channel { consumed, command, reply_context } => {
@@ -175,7 +180,7 @@ impl Engine {
             }
             step @ (Step::Transaction { consumed, reply_context, .. }
             | Step::Admin { consumed, reply_context, .. }) => {
-                let dependent = self.dependent(&step, session.decoder.database());
+                let dependent = self.planner().dependent(&step, session.decoder.database());
                 if let Dependent::Later { .. } = dependent {
                     if !session.pipeline.is_empty() {
                         return ControlFlow::Break(Some(Stop::HeldBack));
@@ -230,6 +235,51 @@ impl Engine {
         let reply_context = ReplyContext { form: ReplyForm::Resp(form), key: &[], tail: &[] };
         self.commands.end(Failure::of(&reply_context.form, failure));
         encode(&reply_context, failure, now, out);
+    }
+
+    /// Writes the reply to a dependent command, which must not be one that executes
+    /// [later](Dependent::Later).
+    fn reply_to_dependent(
+        &mut self,
+        (dependent, reply_context): (Dependent<'_>, &ReplyContext<'_>),
+        (database, transaction): (Database, &mut Transaction),
+        session: &mut Session,
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+    ) {
+        // What is no response of a shard, and not the same in both versions of the protocol.
+        let mut bytes = Vec::new();
+        let data = |data: &[u8]| Some(encoded(&Response::Data(EncodedResp(data))));
+        let response = match dependent {
+            Dependent::SplitRead(call) => {
+                let read = |key| encoded(&transaction.next_reply(self.router.core_of(key)));
+                let responses = call.keys_in(database).map(read).collect();
+                let context = self.router.program_context(context.now, usize::MAX, usize::MAX);
+                let (executor, spent) = split_read::run(call, database, responses, context);
+                session.spend(spent);
+                Some(encoded(&executor.reply()))
+            }
+            Dependent::Program(_) => Some(encoded(&transaction.next_program_reply())),
+            Dependent::Count(_) => {
+                DataWriter(&mut bytes).integer(transaction.next_count() as i64);
+                None
+            }
+            Dependent::Flush(_) | Dependent::Swap(_) => data(b"+OK\r\n"),
+            Dependent::ForbiddenFlush => {
+                encode_admin(reply_context, AdminReply::FlushNotAllowed, &mut bytes);
+                None
+            }
+            Dependent::Later { .. } => unreachable!("the node answers it"),
+        };
+        self.commands.call(&reply_context.form);
+        if let Some(response) = response {
+            session.spend(quantum::of_input(response.len()));
+            let response = codec::decode_response(&response).expect(OWN);
+            self.commands.end(Failure::of(&reply_context.form, &response));
+            write_reply(reply_context, &response, &mut session.pipeline, context.now, out);
+        } else if reply_context.form.has_reply() {
+            session.reply(out, |out| out.bytes(&bytes));
+        }
     }
 }
 

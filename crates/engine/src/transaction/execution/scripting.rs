@@ -17,7 +17,6 @@ use ringlane_types::program::{Program, ProgramContext, ProgramStep};
 use ringlane_types::request::Response;
 use ringlane_types::users::User;
 
-mod busy;
 mod runner;
 mod step;
 
@@ -62,6 +61,12 @@ impl ScriptHost {
         core_count: usize,
     ) -> Self {
         Self { scripts, limits, secret, pools: (0..core_count).map(|_| Pool::default()).collect() }
+    }
+
+    /// One bit for each core that a busy script holds.
+    #[inline]
+    pub(crate) fn busy_cores(&self) -> u64 {
+        self.scripts.busy_cores()
     }
 
     /// Maximum bytes of a script's memory, and of the reply to one of its commands.

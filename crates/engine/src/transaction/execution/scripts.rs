@@ -18,6 +18,7 @@ use super::scripting::{
 use super::{CAPACITY_BYTES_MIN, Execution, Purpose, Stage, resp};
 use crate::defer::write_reply;
 use crate::transaction::keyspace::{Access as KeyAccess, CoreKeys};
+use crate::transaction::{Participant, Planner};
 use crate::transaction::{Phase, Transaction};
 use crate::{BoundedOutput, Engine, InputState, Outbox, Session, quantum};
 use ringlane_cluster::coordinator::ClientRef;
@@ -30,7 +31,6 @@ use ringlane_types::DatabaseMap;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::command::Access;
 use ringlane_types::data::EncodedResp;
-use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::program::{LockScope, ProgramNeeds};
 use ringlane_types::request::{Operation, Request, Response};
@@ -41,7 +41,7 @@ pub(super) const SWITCHED_OFF: &str =
 /// Requests after which a script that has begun at once leaves the rest to other turns.
 const AT_ONCE_REQUESTS: u32 = 512;
 
-impl Engine {
+impl Planner<'_> {
     /// What a connection asks of scripts.
     fn script_call<'b>(
         &mut self,
@@ -50,18 +50,19 @@ impl Engine {
         database: Database,
     ) -> ScriptCall<Arguments<'b>> {
         if form.is_tracked() {
-            command.script_keys(arguments).for_each(|key| self.record_read(session, key));
+            command.script_keys(arguments).for_each(|key| session.record_read(self.pubsub, key));
         }
-        if self.cluster_part.is_some() && command.spec().command.access_max > Access::Read {
+        if self.coordinator.is_some() && command.spec().command.access_max > Access::Read {
             let keys = command.script_keys(arguments).map(|bytes| Key { database, bytes });
-            self.record_written(session, keys);
+            session.record_written(self.coordinator, keys);
         }
         let user = session.user.as_ref().filter(|user| user.limited_rights().is_some()).cloned();
         let mut call =
             ScriptCall { command, arguments, version3: form.version3, database, user, cores: 0 };
-        let cores = self.script_keys(&call).map(|bytes| self.core_of(Key { database, bytes }));
+        let cores =
+            self.script_keys(&call).map(|bytes| self.router.core_of(Key { database, bytes }));
         call.cores = match cores.fold(0, |cores, core| cores | 1 << (core % u64::BITS)) {
-            0 if command.runs_script() && self.cluster_part.is_none() => u64::MAX,
+            0 if command.runs_script() && self.coordinator.is_none() => u64::MAX,
             cores => cores,
         };
         call
@@ -73,8 +74,7 @@ impl Engine {
         call: &ScriptCall<Arguments<'b>>,
     ) -> impl Iterator<Item = &'b [u8]> + Clone + use<'b> {
         let mut declared = call.command.script_keys(call.arguments).peekable();
-        let is_pinned =
-            call.command.runs_script() && self.pinned_databases().contains(call.database);
+        let is_pinned = call.command.runs_script() && self.router.pinned().contains(call.database);
         let any = (is_pinned && declared.peek().is_none()).then_some(&b"key"[..]);
         declared.chain(any)
     }
@@ -87,13 +87,13 @@ impl Engine {
         asked: (RespForm, RespCommand, Arguments<'_>),
         database: Database,
     ) -> Result<(), String> {
-        let host = self.transactions.scripts.clone().ok_or(SWITCHED_OFF)?;
+        let host = self.scripts.cloned().ok_or(SWITCHED_OFF)?;
         let call = self.script_call(session, asked, database);
-        if self.cluster_part.is_some() {
+        if self.coordinator.is_some() {
             return self.plan_script_step(transaction, &host, &call);
         }
         // Among other commands, the maximum size of one value is reserved for the script's reply.
-        self.plan_script_call(transaction, host, call, self.config.shard.item_bytes_max as usize);
+        self.plan_script_call(transaction, host, call, self.router.item_bytes_max());
         Ok(())
     }
 
@@ -107,14 +107,14 @@ impl Engine {
         let mut keys = self.script_keys(call).map(|bytes| Key { database: call.database, bytes });
         let key =
             keys.next().ok_or("ERR in a cluster MULTI takes only scripts that declare a key")?;
-        if keys.any(|other| other.tag(self.pinned) != key.tag(self.pinned)) {
+        if keys.any(|other| other.tag(self.router.pinned()) != key.tag(self.router.pinned())) {
             return Err(
                 "CROSSSLOT Keys in request don't hash to the same slot: give them one {tag}".into(),
             );
         }
-        let step = host.step_of(call, self.config.default_ttl)?;
+        let step = host.step_of(call, self.router.config().default_ttl)?;
         let operation = Operation::Call(Call::new(KeyCommand::Script, Arguments(&step)));
-        let hash = KeyHash::of_key(key, &self.config.hash_secret);
+        let hash = self.router.hash(key);
         self.plan_step(transaction, &Request { key: key.bytes, hash, operation });
         Ok(())
     }
@@ -129,81 +129,17 @@ impl Engine {
         let (keys, database) = (self.script_keys(&call), call.database);
         // It begins at the last core that it locks.
         let (reach, core) =
-            match keys.clone().map(|bytes| self.core_of(Key { database, bytes })).max() {
+            match keys.clone().map(|bytes| self.router.core_of(Key { database, bytes })).max() {
                 Some(core) => (LockScope::Cores, core),
-                None if call.command.runs_script() && self.cluster_part.is_none() => {
-                    (LockScope::Node, self.config.core_count - 1)
+                None if call.command.runs_script() && self.coordinator.is_none() => {
+                    (LockScope::Node, self.router.config().core_count - 1)
                 }
-                None => (LockScope::Keys, self.config.core),
+                None => (LockScope::Keys, self.router.core()),
             };
         let needs = ProgramNeeds { capacity_min, ..needs_of(&call, reach) };
         let program = Box::new(ScriptProgram::new(host, core, call));
         let keys = keys.map(|bytes| Key { database, bytes });
         self.plan_program(transaction, (program, needs), keys, database);
-    }
-
-    /// Starts a scripting command. All earlier requests of the connection must have their replies.
-    pub(super) fn begin_script(
-        &mut self,
-        session: &mut Session,
-        asked: (RespForm, RespCommand, Arguments<'_>),
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) {
-        let (form, database) = (asked.0, resp(&mut session.decoder).database());
-        // Lent, not shared: all cores would write to its count of references.
-        let host = match self.transactions.scripts.take() {
-            Some(host) if self.service != crate::LoadingState::Refusals => host,
-            host => {
-                let off = format!("-{SWITCHED_OFF}\r\n");
-                let refusal = if host.is_some() { crate::loading::LOADING } else { off.as_bytes() };
-                self.transactions.scripts = host;
-                return self.reply_to_script(
-                    session,
-                    (form, &Response::Data(EncodedResp(refusal))),
-                    context,
-                    out,
-                    outbox,
-                );
-            }
-        };
-        let call = self.script_call(session, asked, database);
-        if !self.may_begin_at_once(&call) {
-            let stage = self.send_script(&host, call, context, outbox);
-            await_script(session, asked, context.now, stage);
-        } else {
-            let (needs, here) = (needs_of(&call, LockScope::Cores), self.config.core);
-            let logged = self.shard.journal_position();
-            session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
-            let mut runner = host.begin(here, call);
-            self.shard.hold_change(true);
-            let mut executor = std::mem::take(&mut self.transactions.inline_executor);
-            executor.reset(database);
-            let (mut undo, client) = (UndoLog::default(), outbox.requester(0));
-            let script = InlineScript { host: &host, runner: &mut runner };
-            let (has_finished, spent) =
-                self.run_inline(script, &mut executor, &mut undo, client, context);
-            session.spend(spent);
-            if has_finished {
-                self.transactions.locks.record_all_whole();
-                self.reply_to_script(session, (form, &executor.reply()), context, out, outbox);
-                self.commit_or_roll_back_now(undo, runner.is_aborted(), context.now);
-                host.end(here, runner);
-                executor.reset(database);
-                self.transactions.inline_executor = executor;
-            } else {
-                let mut transaction = self.script_transaction(context, outbox);
-                let program = Box::new(ScriptProgram::of(Arc::clone(&host), here, runner));
-                self.plan_program(&mut transaction, (program, needs), std::iter::empty(), database);
-                transaction.parts[0].undo = undo;
-                self.take_over(&mut transaction, executor, logged);
-                outbox.transact(here, transaction);
-                await_script(session, asked, context.now, Stage::Away);
-            }
-            self.shard.hold_change(self.transactions.is_closed || self.has_locks());
-        }
-        self.transactions.scripts = Some(host);
     }
 
     /// Makes a transaction of a command about scripts. Returns the stage of its connection.
@@ -214,13 +150,13 @@ impl Engine {
         context: &Context<'_>,
         outbox: &mut impl Outbox,
     ) -> Stage {
-        let mut transaction = self.script_transaction(context, outbox);
+        let mut transaction = script_transaction(context, outbox);
         let planned_bytes = super::PLANNED_TIMES * call.arguments.0.len();
         if planned_bytes > super::CAPACITY_BYTES && !outbox.admits(planned_bytes) {
             transaction.fail(super::NO_CONNECTION_MEMORY);
             return Stage::Planning(transaction);
         }
-        let is_clustered = self.cluster_part.is_some();
+        let is_clustered = self.coordinator.is_some();
         if is_clustered && self.script_keys(&call).next().is_some() {
             if let Err(error) = self.plan_script_step(&mut transaction, host, &call) {
                 transaction.fail(format!("-{}\r\n", error.replace(['\r', '\n'], " ")).as_bytes());
@@ -236,48 +172,12 @@ impl Engine {
         // It has no keys, neither here nor at replicas.
         transaction.start(CAPACITY_BYTES_MIN);
         transaction.enter(Phase::Following);
-        outbox.transact(self.config.core, transaction);
+        outbox.transact(self.router.core(), transaction);
         Stage::Away
     }
+}
 
-    fn may_begin_at_once(&self, call: &ScriptCall<Arguments<'_>>) -> bool {
-        if !call.command.runs_script() {
-            use RespCommand::*;
-            // What needs an interpreter stands in line, so that few are at work. So does what may wait for the disk.
-            return !matches!(
-                call.command,
-                ScriptLoad | FunctionLoad | FunctionRestore | FunctionDelete | FunctionFlush
-            );
-        }
-        let is_here = match self.config.core_count {
-            1 => true,
-            count => count <= u64::BITS && call.cores == 1 << self.config.core,
-        };
-        is_here
-            && self.cluster_part.is_none()
-            && self.transactions.are_none()
-            && self.journal_admits()
-            && !self.shard.snapshot_awaits_commit()
-    }
-
-    fn script_transaction(&self, context: &Context<'_>, outbox: &impl Outbox) -> Box<Transaction> {
-        let mut transaction = Box::new(Transaction::new(outbox.requester(0)));
-        transaction.capacity_max = super::reply_bytes_max(context);
-        transaction
-    }
-
-    /// Puts the transaction of a script that has begun at once into the state that it would have by now.
-    fn take_over(&mut self, transaction: &mut Transaction, executor: Executor, logged: usize) {
-        transaction.leave_program_alone();
-        transaction.start(CAPACITY_BYTES_MIN);
-        transaction.enter(Phase::Following);
-        assert!(self.transactions.locks.take_all(transaction.client), "nobody has had a turn");
-        *transaction.programs().running(0).1 = executor;
-        if self.shard.journal_position() > logged {
-            self.open_in_journal(transaction);
-        }
-    }
-
+impl Participant<'_> {
     /// Runs a script without locks. Returns whether the script has finished, and the cost in
     /// requests.
     fn run_inline(
@@ -290,8 +190,8 @@ impl Engine {
     ) -> (bool, u32) {
         let capacity = super::reply_bytes_max(context);
         let mut keys = CoreKeys {
-            context: self.program_context(context.now, capacity, capacity),
-            engine: self,
+            context: self.router.program_context(context.now, capacity, capacity),
+            participant: self,
             client,
             databases: &DatabaseMap::default(),
             access: KeyAccess::Inline(undo),
@@ -306,6 +206,99 @@ impl Engine {
             script.runner.is_done() && executor.run(&mut script, &mut keys).is_ok(),
             2 * AT_ONCE_REQUESTS,
         )
+    }
+}
+
+impl Engine {
+    /// Starts a scripting command. All earlier requests of the connection must have their replies.
+    pub(super) fn begin_script(
+        &mut self,
+        session: &mut Session,
+        asked: (RespForm, RespCommand, Arguments<'_>),
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let (form, database) = (asked.0, resp(&mut session.decoder).database());
+        // Lent, not shared: all cores would write to its count of references.
+        let Some(host) = self.scripts.take() else {
+            let error = format!("-{SWITCHED_OFF}\r\n");
+            let response = Response::Data(EncodedResp(error.as_bytes()));
+            return self.reply_to_script(session, (form, &response), context, out, outbox);
+        };
+        let call = self.planner().script_call(session, asked, database);
+        if !self.may_begin_at_once(&call) {
+            let stage = self.planner().send_script(&host, call, context, outbox);
+            await_script(session, asked, context.now, stage);
+        } else {
+            let (needs, here) = (needs_of(&call, LockScope::Cores), self.router.core());
+            let logged = self.storage.shard.journal_position();
+            session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
+            let mut runner = host.begin(here, call);
+            self.storage.shard.hold_change(true);
+            let mut executor = std::mem::take(&mut self.inline_executor);
+            executor.reset(database);
+            let (mut undo, client) = (UndoLog::default(), outbox.requester(0));
+            let script = InlineScript { host: &host, runner: &mut runner };
+            let (has_finished, spent) = self
+                .participate(|it| it.run_inline(script, &mut executor, &mut undo, client, context));
+            session.spend(spent);
+            if has_finished {
+                self.transactions.locks.record_all_whole();
+                self.reply_to_script(session, (form, &executor.reply()), context, out, outbox);
+                self.storage.commit_or_roll_back_now(undo, runner.is_aborted(), context.now);
+                host.end(here, runner);
+                executor.reset(database);
+                self.inline_executor = executor;
+            } else {
+                let mut transaction = script_transaction(context, outbox);
+                let program = Box::new(ScriptProgram::of(Arc::clone(&host), here, runner));
+                self.planner().plan_program(
+                    &mut transaction,
+                    (program, needs),
+                    std::iter::empty(),
+                    database,
+                );
+                transaction.parts[0].undo = undo;
+                self.take_over(&mut transaction, executor, logged);
+                outbox.transact(here, transaction);
+                await_script(session, asked, context.now, Stage::Away);
+            }
+            self.storage.shard.hold_change(self.transactions.locks.is_closed() || self.has_locks());
+        }
+        self.scripts = Some(host);
+    }
+
+    fn may_begin_at_once(&self, call: &ScriptCall<Arguments<'_>>) -> bool {
+        if !call.command.runs_script() {
+            use RespCommand::*;
+            // What needs an interpreter stands in line, so that few are at work. So does what may wait for the disk.
+            return !matches!(
+                call.command,
+                ScriptLoad | FunctionLoad | FunctionRestore | FunctionDelete | FunctionFlush
+            );
+        }
+        let is_here = match self.router.config().core_count {
+            1 => true,
+            count => count <= u64::BITS && call.cores == 1 << self.router.core(),
+        };
+        is_here
+            && self.storage.cluster.is_none()
+            && self.transactions.are_none()
+            && self.transactions.journal_admits()
+            && !self.storage.shard.snapshot_awaits_commit()
+    }
+
+    /// Puts the transaction of a script that has begun at once into the state that it would have by now.
+    fn take_over(&mut self, transaction: &mut Transaction, executor: Executor, logged: usize) {
+        transaction.leave_program_alone();
+        transaction.start(CAPACITY_BYTES_MIN);
+        transaction.enter(Phase::Following);
+        assert!(self.transactions.locks.take_all(transaction.client), "nobody has had a turn");
+        *transaction.programs().running(0).1 = executor;
+        if self.storage.shard.journal_position() > logged {
+            self.participate(|it| it.open_in_journal(transaction));
+        }
     }
 
     /// Writes a script's reply, and publishes its messages.
@@ -343,7 +336,12 @@ impl Engine {
             else {
                 if let Step::Admin { reply_context, .. } = step {
                     // Only to have it logged.
-                    let _ = self.authorize_step(session, (&mut step, &reply_context));
+                    let _ = self.admission.authorize_nested(
+                        session,
+                        self.router.databases(),
+                        &mut step,
+                        &reply_context,
+                    );
                 }
                 break;
             };
@@ -352,6 +350,12 @@ impl Engine {
             messages = &messages[consumed..];
         }
     }
+}
+
+fn script_transaction(context: &Context<'_>, outbox: &impl Outbox) -> Box<Transaction> {
+    let mut transaction = Box::new(Transaction::new(outbox.requester(0)));
+    transaction.capacity_max = super::reply_bytes_max(context);
+    transaction
 }
 
 fn needs_of(call: &ScriptCall<Arguments<'_>>, reach: LockScope) -> ProgramNeeds {

@@ -106,7 +106,7 @@ fn there_is_room_for_what_a_later_command_reads_of_a_result() {
 fn saved(node: &mut Node) -> BTreeMap<String, usize> {
     let (mut records, mut counts) = (Vec::new(), BTreeMap::new());
     for engine in &mut node.engines {
-        engine.shard.begin_save();
+        engine.shard_mut().begin_save();
         while engine.save_slice(&mut records, NOW, true) {}
         engine.end_save();
     }

@@ -117,7 +117,7 @@ proptest! {
     ) {
         let round = |within: &Vec<_>| transaction(within.iter().map(|drawn| step("key", *drawn)));
         let mut pair = pair(replication);
-        pair.nodes[0].engine.splits_transactions = true;
+        pair.nodes[0].engine.split_transactions(true);
         assert_as_alone(&mut pair, &rounds.iter().flat_map(round).collect::<Vec<_>>());
     }
 }
@@ -133,7 +133,7 @@ fn a_key_that_is_renamed_to_itself_spoils_no_watch() {
 fn keys_of_several_tags_are_refused_where_they_would_have_to_change_as_one() {
     for splits in [false, true] {
         let mut pair = pair((2, 2, 1));
-        pair.nodes[0].engine.splits_transactions = splits;
+        pair.nodes[0].engine.split_transactions(splits);
         let within = "MULTI; SET a 1; RENAME a b; EXEC";
         for commands in ["WATCH a; MULTI; SET b 1; EXEC", "MSETNX a 1 b 1", "RENAME a b", within] {
             assert!(pair.say(commands).contains("-CROSSSLOT "), "{commands}");
@@ -148,7 +148,7 @@ fn keys_of_several_tags_are_refused_where_they_would_have_to_change_as_one() {
 #[test]
 fn a_command_on_keys_of_one_tag_is_part_of_a_transaction_that_is_split() {
     let mut pair = pair((2, 2, 1));
-    pair.nodes[0].engine.splits_transactions = true;
+    pair.nodes[0].engine.split_transactions(true);
     let steps =
         ["SET {a}1 x", "SET {b}1 y", "RENAME {a}1 {a}2", "COPY {b}2 {b}1", "MGET {a}2 {b}1"];
     assert_as_alone(&mut pair, &transaction(steps.map(String::from).into_iter()));
@@ -166,7 +166,7 @@ fn no_transaction_of_a_cluster_flushes() {
 #[test]
 fn a_tag_that_is_refused_fails_its_commands_only() {
     let mut pair = pair((2, 2, 1));
-    pair.nodes[0].engine.splits_transactions = true;
+    pair.nodes[0].engine.split_transactions(true);
     let many = std::iter::repeat_n("MSET {a}1 1 {a}2 2".to_owned(), 257);
     let reported = pair.ask(&transaction(many.chain(["DEL {a}1 b".into(), "SET c 1".into()])));
     assert!(

@@ -11,7 +11,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use crate::Engine;
+use crate::ResponseHooks;
 use ringlane_protocol::watch::{Stream, WatchFilter};
 use ringlane_types::DatabaseMap;
 use ringlane_types::users::DEFAULT_USER;
@@ -115,6 +115,11 @@ impl Monitor {
         }
     }
 
+    /// Attributes subsequent requests to the connection in `slot`, or to none.
+    pub(crate) fn attribute_to(&mut self, slot: Option<u32>, databases: DatabaseMap) {
+        (self.current, self.databases) = (slot, databases);
+    }
+
     /// The taps, in the order of their watchers.
     pub fn taps(&mut self) -> &mut [Tap] {
         &mut self.taps
@@ -180,14 +185,14 @@ fn has_key(key: &[u8]) -> impl Fn(&WatchFilter) -> bool {
     move |filter| filter.pattern.as_ref().is_none_or(|pattern| pattern.matches(key))
 }
 
-impl Engine {
+impl ResponseHooks {
     /// Makes lines for the watchers with these filters from now on. Call it between two turns.
     ///
     /// # Panics
     /// If they are more than [`WATCHERS_MAX`].
-    pub fn set_watchers(&mut self, filters: &[Arc<WatchFilter>]) {
+    pub(crate) fn set_watchers(&mut self, filters: &[Arc<WatchFilter>]) {
         assert!(filters.len() <= WATCHERS_MAX, "{} watchers", filters.len());
-        let mut monitor = self.response_hooks.monitor.take().unwrap_or_default();
+        let mut monitor = self.monitor.take().unwrap_or_default();
         let before = mem::take(&mut monitor.taps);
         monitor.taps.extend(filters.iter().map(|filter| {
             let same = before.iter().find(|tap| Arc::ptr_eq(&tap.filter, filter));
@@ -200,23 +205,12 @@ impl Engine {
                 skipped: 0,
             }
         }));
-        self.response_hooks.monitor = (!filters.is_empty()).then_some(monitor);
-        self.shard.track_evictions(filters.iter().any(|filter| filter.has(Stream::Evictions)));
-        self.record_adjustments();
+        self.monitor = (!filters.is_empty()).then_some(monitor);
     }
 
     /// What this core does for watchers, if there are any.
     #[inline]
-    pub fn monitor(&mut self) -> Option<&mut Monitor> {
-        self.response_hooks.monitor.as_deref_mut()
-    }
-
-    /// Attributes subsequent requests to the connection in `slot`, which the monitor must have
-    /// [met](Monitor::meet), or to no connection of this core.
-    pub fn attribute_to(&mut self, slot: Option<u32>) {
-        let databases = *self.databases();
-        if let Some(monitor) = self.monitor() {
-            (monitor.current, monitor.databases) = (slot, databases);
-        }
+    pub(crate) fn monitor(&mut self) -> Option<&mut Monitor> {
+        self.monitor.as_deref_mut()
     }
 }

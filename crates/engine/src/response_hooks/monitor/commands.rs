@@ -4,7 +4,7 @@
 //! key but never a value, because memcached clients send their passwords as values.
 
 use super::{Monitor, client, has_key};
-use crate::{Batch, Engine, ParsedRequest};
+use crate::{Batch, ParsedRequest, ResponseHooks};
 use ringlane_protocol::command_stats::{CommandId, is_call};
 use ringlane_protocol::resp::{RawCommand, RawCommandWord, RespCommand};
 use ringlane_protocol::watch::{Stream, WatchFilter};
@@ -12,7 +12,7 @@ use ringlane_protocol::{AdminCommand, Decoder, ImmediateReply, ReplyForm};
 use ringlane_types::command::Categories;
 use ringlane_types::key::{Database, Key};
 
-impl Engine {
+impl ResponseHooks {
     /// Shows the requests of a batch that is not adjusted yet, and with which `input` begins.
     #[cold]
     pub(crate) fn monitor_batch(&mut self, batch: &Batch<'_>, input: &[u8]) {

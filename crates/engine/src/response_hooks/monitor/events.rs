@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 
 use super::line::Line;
 use super::{Monitor, client, has_key};
-use crate::Engine;
+use crate::ResponseHooks;
 use ringlane_protocol::watch::Stream;
+use ringlane_shard::Shard;
+use ringlane_types::DatabaseMap;
 use ringlane_types::call::KeyCommand;
 use ringlane_types::command::Access;
 use ringlane_types::data::EncodedResp;
@@ -248,7 +250,7 @@ impl Monitor {
     }
 }
 
-impl Engine {
+impl ResponseHooks {
     /// Records that another core or node will respond to request `sequence` of the connection being
     /// fed.
     #[inline]
@@ -259,10 +261,14 @@ impl Engine {
     }
 
     /// Shows the items that were evicted since the last time.
-    pub fn monitor_evictions(&mut self, now: Instant) {
-        let databases = *self.databases();
-        let Some(monitor) = &mut self.response_hooks.monitor else { return };
-        let lost = self.shard.take_evicted(|Key { database, bytes: key }, item| {
+    pub(crate) fn monitor_evictions(
+        &mut self,
+        shard: &mut Shard,
+        databases: &DatabaseMap,
+        now: Instant,
+    ) {
+        let Some(monitor) = &mut self.monitor else { return };
+        let lost = shard.take_evicted(|Key { database, bytes: key }, item| {
             let chosen = monitor.choose(Stream::Evictions, None, has_key(key));
             if chosen != 0 {
                 let line = monitor.line.event(monitor.micros, "eviction").encoded("key", key);

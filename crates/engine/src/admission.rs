@@ -1,0 +1,466 @@
+//! Admission: decides whether a command may execute now, on its connection's own core.
+//!
+//! A command is refused while the node loads its data (LOADING), while a script has held its keys
+//! for too long (BUSY), while `maxmemory` is below a node's minimum (OOM), and when its user lacks
+//! a permission (NOPERM). With a realistic memory limit the shard refuses a write instead, when
+//! an allocation fails. A node without users and in none of these states skips admission.
+
+use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, quantum};
+use ringlane_protocol::pipeline::Completion;
+use ringlane_protocol::resp::{
+    OUT_OF_MEMORY, RespCommand, RespDecoder, RespQuery, TransactionCommand,
+};
+use ringlane_protocol::{
+    AdminCommand, AdminReply, Decoder, ImmediateReply, ReplyContext, ReplyForm, Step, encode_admin,
+};
+use ringlane_types::DatabaseMap;
+use ringlane_types::data::EncodedResp;
+use ringlane_types::request::Response;
+use ringlane_types::time::Instant;
+use ringlane_types::users::Denial;
+
+mod acl;
+
+pub use acl::{Denials, Denied};
+
+const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
+const BUSY: &[u8] = b"-BUSY a script is running: wait, or use SCRIPT KILL or FUNCTION KILL\r\n";
+const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
+
+/// How a core treats requests for items while the node loads its data. Logins, statistics,
+/// settings and pub/sub work in every state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LoadingState {
+    /// Requests execute normally.
+    #[default]
+    Full,
+    /// The shards [hide](ringlane_shard::Shard::hide_loaded) the items loaded so far. Only commands
+    /// that list keys are refused.
+    Misses,
+    /// All requests for items are refused.
+    Refusals,
+}
+
+/// Why a command does not execute.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Refusal {
+    Loading,
+    Busy,
+    OutOfMemory,
+    Forbidden(Denial),
+}
+
+impl Refusal {
+    fn response(self) -> Response<'static> {
+        match self {
+            Self::Loading => Response::Loading,
+            Self::Busy => Response::Data(EncodedResp(BUSY)),
+            Self::OutOfMemory => Response::OutOfMemory,
+            Self::Forbidden(_) => Response::Forbidden,
+        }
+    }
+}
+
+/// The states of a core in which commands are refused.
+#[derive(Default)]
+pub(crate) struct Admission {
+    loading: LoadingState,
+    is_oom: bool,
+    checks_rights: bool,
+    /// One bit for each core that a busy script holds.
+    busy_cores: u64,
+    denials: Denials,
+}
+
+impl Admission {
+    #[inline]
+    pub(crate) fn loading(&self) -> LoadingState {
+        self.loading
+    }
+
+    /// Whether any command can be refused.
+    pub(crate) fn is_active(&self) -> bool {
+        self.checks_rights
+            || self.is_oom
+            || self.busy_cores != 0
+            || self.loading != LoadingState::Full
+    }
+
+    fn is_busy(&self, core: u32) -> bool {
+        self.busy_cores >> (core % u64::BITS) & 1 == 1
+    }
+
+    /// Checks a single-key request.
+    fn check_request(
+        &self,
+        session: &Session,
+        databases: &DatabaseMap,
+        ParsedRequest { request, reply_context, owner }: &mut ParsedRequest<'_>,
+    ) -> Option<Refusal> {
+        let (is_redis, may_grow) = match reply_context.form {
+            ReplyForm::Resp(form) => (true, self.is_oom && form.command.may_grow()),
+            _ => (false, self.is_oom && request.operation.may_grow()),
+        };
+        if self.loading == LoadingState::Refusals {
+            return Some(Refusal::Loading);
+        }
+        // Other protocols have no BUSY error, and a command on several keys is not cut in two.
+        if is_redis && self.is_busy(*owner) && !reply_context.form.command().keys.are_many() {
+            return Some(Refusal::Busy);
+        }
+        if may_grow {
+            return Some(Refusal::OutOfMemory);
+        }
+        let rights = session.limited_rights()?;
+        acl::check_request(rights, databases, request, reply_context).err().map(Refusal::Forbidden)
+    }
+
+    /// Checks a step that is not a single-key request.
+    fn check_step(
+        &self,
+        session: &Session,
+        core_count: u32,
+        databases: &DatabaseMap,
+        step: &mut Step<'_>,
+    ) -> Option<Refusal> {
+        let redis = session.redis_decoder();
+        if self.is_loading_for(step, redis) {
+            return Some(Refusal::Loading);
+        }
+        if self.busy_cores != 0 {
+            // The keys of a transaction are not known yet, so it is refused only if all are held.
+            let holds_all = (0..core_count).all(|core| self.is_busy(core));
+            if is_ping(step, redis) || runs_script(step) || holds_all && is_in_multi(step, redis) {
+                return Some(Refusal::Busy);
+            }
+        }
+        if self.is_oom && may_grow(step, redis) {
+            return Some(Refusal::OutOfMemory);
+        }
+        let (rights, database) = (session.limited_rights()?, session.decoder.database());
+        acl::check_step(rights, databases, step, database).err().map(Refusal::Forbidden)
+    }
+
+    fn is_loading_for(&self, step: &Step<'_>, redis: Option<&RespDecoder>) -> bool {
+        match (self.loading, step) {
+            (LoadingState::Full, _) => false,
+            (_, Step::Admin { command, .. }) if lists_keys(command) => true,
+            (LoadingState::Misses, _) => false,
+            (_, Step::Admin { command, .. }) => changes_items(command),
+            (_, Step::StoreHeader { .. } | Step::Transaction { .. }) => true,
+            // Start-up scripts wait for the end of loading with PING.
+            _ => is_ping(step, redis),
+        }
+    }
+
+    /// Checks the permissions for a command inside a transaction, and records a denial.
+    pub(crate) fn authorize_nested(
+        &mut self,
+        session: &Session,
+        databases: &DatabaseMap,
+        step: &mut Step<'_>,
+        reply_context: &ReplyContext<'_>,
+    ) -> Result<(), Denial> {
+        let Some(rights) = session.limited_rights() else { return Ok(()) };
+        acl::check_step(rights, databases, step, session.decoder.database())
+            .inspect_err(|denial| self.record(session, reply_context, Refusal::Forbidden(*denial)))
+    }
+
+    fn record(&mut self, session: &Session, reply_context: &ReplyContext<'_>, refusal: Refusal) {
+        if let (Refusal::Forbidden(denial), Some(user)) = (refusal, &session.user) {
+            self.denials.record(user, reply_context, denial);
+        }
+    }
+}
+
+impl Engine {
+    /// How this core treats requests for items while the node loads.
+    pub fn service(&self) -> LoadingState {
+        self.admission.loading
+    }
+
+    /// Sets the [loading state](Engine::service).
+    pub fn set_service(&mut self, service: LoadingState) {
+        self.admission.loading = service;
+        self.record_adjustments();
+    }
+
+    /// Starts or stops refusing commands that may allocate memory.
+    pub fn set_oom(&mut self, is_oom: bool) {
+        self.admission.is_oom = is_oom;
+        self.record_adjustments();
+    }
+
+    /// Checks the permissions of users from now on.
+    pub fn check_rights(&mut self) {
+        self.admission.checks_rights = true;
+        self.record_adjustments();
+    }
+
+    /// The requests that users had no permission for, for the caller to take.
+    #[inline]
+    pub fn denials_mut(&mut self) -> &mut Denials {
+        &mut self.admission.denials
+    }
+
+    /// Checks whether a script has become busy or has ended. Call this in each turn.
+    #[inline]
+    pub fn poll_busy_scripts(&mut self) {
+        if let Some(host) = &self.scripts
+            && host.busy_cores() != self.admission.busy_cores
+        {
+            self.admission.busy_cores = host.busy_cores();
+            self.record_adjustments();
+        }
+    }
+
+    /// Adjusts a parsed batch and the step `beyond` it, and replies to the commands that may not
+    /// execute. If any is refused, the others of the batch execute here, so that each error keeps
+    /// its position among the replies.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn admit<'b>(
+        &mut self,
+        session: &mut Session,
+        (batch, beyond): (&mut Batch<'b>, &mut Option<Step<'b>>),
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        self.adjust(session, batch, beyond, now);
+        if self.admission.busy_cores != 0 {
+            // The connection's own script may have ended in this very turn.
+            self.poll_busy_scripts();
+        }
+        if session.user.is_some() {
+            let is_command = !matches!(beyond, None | Some(Step::Incomplete));
+            self.traffic.of_users += batch.len() as u64 + u64::from(is_command);
+        }
+        if !self.admission.is_active() && session.limited_rights().is_none() {
+            return;
+        }
+        let (databases, cores) = (*self.router.databases(), self.router.config().core_count);
+        let last = beyond
+            .as_mut()
+            .and_then(|it| self.admission.check_step(session, cores, &databases, it));
+        let is_admitted =
+            |it: &mut _| self.admission.check_request(session, &databases, it).is_none();
+        if last.is_none() && batch.iter_mut().all(is_admitted) {
+            return;
+        }
+        let (count, work) = (batch.len() as u32, self.storage.shard.work());
+        for mut asked in batch.drain(..) {
+            match self.admission.check_request(session, &databases, &mut asked) {
+                Some(refusal) => self.refuse(session, &asked.reply_context, refusal, now, out),
+                None => self.execute_admitted(asked, session, now, out, outbox),
+            }
+        }
+        session.spend(count + WORK_WEIGHT * self.storage.shard.work().wrapping_sub(work));
+        if let Some(refusal) = last {
+            *beyond = beyond.take().map(|step| self.refuse_step(session, step, refusal, now, out));
+        }
+    }
+
+    /// Applies pinned and swapped databases and the default TTL, and records tracked reads.
+    fn adjust<'b>(
+        &mut self,
+        session: &Session,
+        batch: &mut Batch<'b>,
+        beyond: &mut Option<Step<'b>>,
+        now: Instant,
+    ) {
+        self.router.pin_owners(batch);
+        if session.is_tracking(&self.pubsub) {
+            session.record_reads(&mut self.pubsub, batch);
+        }
+        let following = match beyond {
+            Some(Step::StoreHeader { request, .. }) => Some(request),
+            _ => None,
+        };
+        for request in batch.iter_mut().map(|asked| &mut asked.request).chain(following) {
+            self.router.adjust(request, self.router.databases(), now);
+        }
+    }
+
+    /// Replies to a refused request, which may be a part of a multi-key command.
+    fn refuse(
+        &mut self,
+        session: &mut Session,
+        reply_context: &ReplyContext<'_>,
+        refusal: Refusal,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+    ) {
+        self.admission.record(session, reply_context, refusal);
+        self.commands.call(&reply_context.form);
+        let sequence = session.pipeline.reserve(reply_context);
+        let completion = Completion::Response(&refusal.response());
+        self.commands.end(session.pipeline.complete(sequence, completion, now, out));
+    }
+
+    /// Replies to a refused step. Returns the step that consumes its input instead.
+    fn refuse_step<'b>(
+        &mut self,
+        session: &mut Session,
+        step: Step<'b>,
+        refusal: Refusal,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+    ) -> Step<'b> {
+        let (consumed, skip) = match (&step, refusal) {
+            (&Step::Reply { consumed, .. }, _) if !is_in_multi(&step, session.redis_decoder()) => {
+                let error = if refusal == Refusal::Busy { BUSY } else { LOADING };
+                return Step::Reply { consumed, reply: ImmediateReply::Bytes(error), skip: 0 };
+            }
+            (&Step::Reply { consumed, .. }, _)
+            | (
+                &Step::Transaction { consumed, command: TransactionCommand::Execute, .. },
+                Refusal::Busy | Refusal::OutOfMemory,
+            ) => {
+                self.discard_transaction(session, &step, refusal, out);
+                (consumed, 0)
+            }
+            (&Step::StoreHeader { consumed, reply_context, value_bytes, trailer_bytes, .. }, _) => {
+                self.refuse(session, &reply_context, refusal, now, out);
+                (consumed, u64::from(value_bytes) + u64::from(trailer_bytes))
+            }
+            (&Step::Admin { consumed, reply_context, .. }, Refusal::Loading) => {
+                reply_to_admin(session, &reply_context, AdminReply::Loading, out);
+                (consumed, 0)
+            }
+            (
+                &Step::Admin { consumed, reply_context, .. }
+                | &Step::Transaction { consumed, reply_context, .. },
+                _,
+            ) => {
+                forget_transaction(session, &step);
+                if let Refusal::Forbidden(denial) = refusal {
+                    self.admission.record(session, &reply_context, refusal);
+                    reply_to_admin(session, &reply_context, AdminReply::Forbidden(denial), out);
+                } else {
+                    self.refuse(session, &reply_context, refusal, now, out);
+                }
+                (consumed, 0)
+            }
+            _ => unreachable!("{step:?} is never refused"),
+        };
+        session.spend(quantum::of_input(consumed));
+        Step::Reply { consumed, reply: ImmediateReply::Silence, skip }
+    }
+
+    /// Discards the transaction to which `step` adds a command, or whose EXEC it is.
+    fn discard_transaction(
+        &mut self,
+        session: &mut Session,
+        step: &Step<'_>,
+        refusal: Refusal,
+        out: &mut impl BoundedOutput,
+    ) {
+        let Decoder::Resp(decoder) = &mut session.decoder else { return };
+        let (prefix, has_reply) = match *step {
+            Step::Transaction { reply_context, .. } => {
+                decoder.take_collected();
+                (DISCARDED, reply_context.form.has_reply())
+            }
+            // The transaction was discarded before, but this is the reason that Redis names.
+            Step::Reply { reply, .. } if RespDecoder::is_discarded_by(reply) => (DISCARDED, true),
+            _ => {
+                decoder.record_refusal();
+                ("", true)
+            }
+        };
+        let error = if refusal == Refusal::Busy {
+            BUSY[1..].trim_ascii_end()
+        } else {
+            OUT_OF_MEMORY.as_bytes()
+        };
+        let line = [b"-", prefix.as_bytes(), error, b"\r\n"].concat();
+        self.commands.replied(&session.decoder, b"", &line);
+        if has_reply {
+            session.reply(out, |out| out.bytes(&line));
+        }
+    }
+}
+
+fn reply_to_admin(
+    session: &mut Session,
+    reply_context: &ReplyContext<'_>,
+    reply: AdminReply,
+    out: &mut impl BoundedOutput,
+) {
+    if reply_context.form.has_reply() {
+        session.reply(out, |mut out| encode_admin(reply_context, reply, &mut out));
+    }
+}
+
+/// Ends the transaction of a refused EXEC, and fails that of a refused WATCH.
+fn forget_transaction(session: &mut Session, step: &Step<'_>) {
+    if let (Step::Transaction { command, .. }, Decoder::Resp(decoder)) =
+        (step, &mut session.decoder)
+    {
+        match command {
+            TransactionCommand::Execute => drop(decoder.take_collected()),
+            TransactionCommand::Watch(_) => decoder.record_unwatched(),
+            _ => {}
+        }
+    }
+}
+
+fn is_ping(step: &Step<'_>, redis: Option<&RespDecoder>) -> bool {
+    matches!(step, Step::Reply { reply: ImmediateReply::Bytes([b'+', ..]), .. })
+        && redis.and_then(RespDecoder::last_command) == Some(RespCommand::Ping)
+}
+
+fn runs_script(step: &Step<'_>) -> bool {
+    matches!(
+        step,
+        Step::Transaction { command: TransactionCommand::Script(command, _), reply_context, .. }
+            if command.runs_script() && reply_context.form.has_reply()
+    )
+}
+
+/// Whether the step queues a command after MULTI, or is the EXEC of a transaction.
+fn is_in_multi(step: &Step<'_>, redis: Option<&RespDecoder>) -> bool {
+    match (step, redis) {
+        (&Step::Transaction { command, .. }, _) => command == TransactionCommand::Execute,
+        (&Step::Reply { reply, .. }, Some(decoder)) => {
+            decoder.collected_by(reply).is_some() || RespDecoder::is_discarded_by(reply)
+        }
+        _ => false,
+    }
+}
+
+/// Whether the step executes or queues a command that may allocate memory.
+fn may_grow(step: &Step<'_>, redis: Option<&RespDecoder>) -> bool {
+    match *step {
+        Step::StoreHeader { .. } => true,
+        Step::Transaction { command: TransactionCommand::Execute, .. } => {
+            redis.is_some_and(RespDecoder::collected_may_grow)
+        }
+        Step::Transaction { reply_context, .. } | Step::Admin { reply_context, .. } => {
+            matches!(reply_context.form, ReplyForm::Resp(form) if form.command.may_grow())
+        }
+        Step::Reply { reply, .. } => {
+            redis.and_then(|decoder| decoder.collected_by(reply)).is_some_and(RespCommand::may_grow)
+        }
+        _ => false,
+    }
+}
+
+fn lists_keys(command: &AdminCommand<'_>) -> bool {
+    use RespQuery::{ItemCount, Keys, RandomKey, Scan};
+    matches!(
+        command,
+        AdminCommand::Dump { .. }
+            | AdminCommand::CacheDump { .. }
+            | AdminCommand::Resp(ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..))
+    )
+}
+
+fn changes_items(command: &AdminCommand<'_>) -> bool {
+    use RespQuery::{Await, Pop, SwapDatabases};
+    matches!(
+        command,
+        AdminCommand::FlushAll { .. } | AdminCommand::Resp(Pop(_) | Await(_) | SwapDatabases(_))
+    )
+}

@@ -1,0 +1,403 @@
+//! The request path: parses a connection's input in batches while prefetching their items, and
+//! executes the requests in order.
+
+use arrayvec::ArrayVec;
+
+use crate::defer::defer;
+use crate::storage::{CLUSTERED, STANDALONE};
+use crate::{
+    BATCH, Batch, BoundedOutput, Engine, EngineConfig, InputState, Outbox, ParsedRequest, Progress,
+    Session, Stop, WORK_WEIGHT, quantum, timing,
+};
+use ringlane_protocol::command_stats::CommandId;
+use ringlane_protocol::pipeline::{Order, Pipeline};
+use ringlane_protocol::{AdminCommand, Context, ImmediateReply, ReplyContext, Step, probable_key};
+use ringlane_ring::Point;
+use ringlane_types::hash::{KeyHash, core_of};
+use ringlane_types::request::{Request, Response};
+use ringlane_types::time::Instant;
+
+/// Input bytes after which a batch ends even if it is not full. A long value may evict its own size
+/// in small items, and that work is only counted after the batch.
+const BATCH_BYTES: usize = 16 << 10;
+
+/// Inputs whose first keys are prefetched together. More would push each other out of the caches.
+const INPUTS_AHEAD_MAX: usize = 128;
+/// A shard that has used less memory is in the caches anyway.
+const CACHED_BYTES_MAX: usize = 4 << 20;
+
+impl Engine {
+    /// Processes complete requests from `input` until the input ends or processing must stop, and
+    /// writes the replies that are due to `out`.
+    #[expect(clippy::too_many_lines, reason = "one arm per kind of step")]
+    #[inline]
+    pub fn feed<'b>(
+        &mut self,
+        session: &mut Session,
+        input: &'b [u8],
+        context: &Context<'b>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> Progress<'b> {
+        let mut at = 0;
+        loop {
+            if !matches!(session.upcoming, InputState::Request)
+                && let Some(stop) =
+                    self.take_upcoming(session, input, &mut at, context, out, outbox)
+            {
+                return Progress { consumed: at, stop };
+            }
+            if at == input.len() {
+                let stop = if session.decoder.has_ended() { Stop::Close } else { Stop::NeedInput };
+                return Progress { consumed: at, stop };
+            }
+            let quantum = session.quantum.max(0) as usize;
+            let capacity = self.pipeline_capacity(&session.pipeline, outbox).min(quantum);
+            if capacity == 0 || out.is_full() || outbox.is_full() {
+                let stop = if quantum == 0 { Stop::QuantumUsed } else { Stop::HeldBack };
+                return Progress { consumed: at, stop };
+            }
+            let begun = at;
+            let mut batch = Batch::new();
+            let mut beyond = self.parse(session, input, &mut at, capacity, context, &mut batch);
+            if self.has_adjustments {
+                self.storage.hooks.monitor_batch(&batch, &input[begun..]);
+                self.admit(session, (&mut batch, &mut beyond), context.now, out, outbox);
+            }
+            let (before, timed) =
+                (self.storage.shard.work(), timing::before_batch(&self.commands, &batch, outbox));
+            // A step other than a request counts as one, whether there is one or not.
+            let mut taken = batch.len() as u32 + 1 + quantum::of_input(at - begun);
+            if self.has_locks() {
+                self.execute_among_locks(&mut batch, session, context.now, out, outbox);
+            } else if self.storage.cluster.is_none() {
+                let pipeline = &mut session.pipeline;
+                self.execute_batch::<STANDALONE>(&mut batch, pipeline, context.now, out, outbox);
+            } else {
+                self.execute_clustered(&mut batch, session, context.now, out, outbox);
+            }
+            taken += WORK_WEIGHT * self.storage.shard.work().wrapping_sub(before);
+            session.spend(taken);
+            self.asked_keys.record(self.traffic.taken, &batch, context.now);
+            if let Some(timed) = timed {
+                timing::report_batch(&self.commands, timed, &batch, &session.pipeline, outbox);
+            }
+            match beyond {
+                None => {}
+                Some(Step::Request { .. }) => unreachable!("requests go into the batch"),
+                Some(Step::Incomplete) => return Progress { consumed: at, stop: Stop::NeedInput },
+                Some(Step::Close) => return Progress { consumed: at, stop: Stop::Close },
+                Some(Step::Reply { consumed, reply, skip }) => {
+                    self.storage.hooks.monitor_replied(&session.decoder, &input[at..], reply);
+                    at += consumed;
+                    if let ImmediateReply::Bytes(bytes) = reply {
+                        session.spend(quantum::of_reply(consumed, bytes.len()));
+                        let command = &input[at - consumed..at];
+                        let called = self.commands.replied(&session.decoder, command, bytes);
+                        session.reply(out, |out| out.bytes(bytes));
+                        if let Some(command) = called {
+                            timing::report_call(command, b"", &session.pipeline, outbox);
+                        }
+                    }
+                    if skip > 0 {
+                        at += session.drop_body(skip, input.len() - at);
+                    }
+                }
+                Some(Step::Channel { consumed, command, reply_context }) => {
+                    let asked = (command, &reply_context);
+                    if let Some(stop) =
+                        self.try_on_channel(session, asked, context.now, out, outbox)
+                    {
+                        return session.stop_before(at, stop);
+                    }
+                    self.storage.hooks.monitor_step(
+                        &session.decoder,
+                        &input[at..],
+                        &reply_context.form,
+                        b"",
+                    );
+                    at += consumed;
+                    self.commands.call(&reply_context.form);
+                    timing::report_call(
+                        CommandId::of(&reply_context.form),
+                        b"",
+                        &session.pipeline,
+                        outbox,
+                    );
+                }
+                Some(Step::Transaction { consumed, command, reply_context }) => {
+                    if !session.pipeline.is_empty() {
+                        return session.stop_before(at, Stop::HeldBack);
+                    }
+                    self.storage.hooks.monitor_step(
+                        &session.decoder,
+                        &input[at..],
+                        &reply_context.form,
+                        b"",
+                    );
+                    at += consumed;
+                    session.spend(quantum::of_input(consumed));
+                    self.commands.call(&reply_context.form);
+                    timing::report_single_call(None, &reply_context, &session.pipeline, outbox);
+                    self.begin_transaction(session, command, &reply_context, context, out, outbox);
+                }
+                Some(Step::Admin { consumed, command, reply_context }) => {
+                    if !session.pipeline.is_empty() {
+                        return session.stop_before(at, Stop::HeldBack);
+                    }
+                    self.storage.hooks.monitor_admin(
+                        &session.decoder,
+                        &input[at..],
+                        &reply_context.form,
+                        &command,
+                    );
+                    at += consumed;
+                    self.commands.call(&reply_context.form);
+                    timing::report_single_call(
+                        Some(&command),
+                        &reply_context,
+                        &session.pipeline,
+                        outbox,
+                    );
+                    if let AdminCommand::SetConsistency(consistency) = command {
+                        session.pipeline.consistency = consistency;
+                    }
+                    return Progress { consumed: at, stop: Stop::Admin { command, reply_context } };
+                }
+                Some(Step::StoreHeader {
+                    consumed,
+                    request,
+                    reply_context,
+                    value_bytes,
+                    trailer_bytes,
+                }) => {
+                    if session.pipeline.conflicts(Order::of(&request)) {
+                        return session.stop_before(at, Stop::HeldBack);
+                    }
+                    self.storage.hooks.monitor_step(
+                        &session.decoder,
+                        &input[at..],
+                        &reply_context.form,
+                        request.key,
+                    );
+                    at += consumed;
+                    self.commands.call(&reply_context.form);
+                    let lengths = (value_bytes, trailer_bytes);
+                    self.begin_value(session, &request, &reply_context, lengths, context.now);
+                    let command = CommandId::of(&reply_context.form);
+                    timing::report_call(command, request.key, &session.pipeline, outbox);
+                }
+            }
+        }
+    }
+
+    /// How many requests the pipeline can accept.
+    pub(crate) fn pipeline_capacity(&self, pipeline: &Pipeline, outbox: &impl Outbox) -> usize {
+        if self.storage.is_saturated() {
+            return 0;
+        }
+        let bytes_max = self.pipeline_bytes_max(outbox);
+        // A batch can exceed the limits, so batches are small where that is not allowed.
+        let restrained = BATCH >> (2 * outbox.pressure_level()).min(4);
+        pipeline.capacity(self.router.config().pipeline_requests_max, bytes_max).min(restrained)
+    }
+
+    #[inline]
+    pub(crate) fn pipeline_bytes_max(&self, outbox: &impl Outbox) -> usize {
+        self.router.config().pipeline_bytes_max >> outbox.pressure_level()
+    }
+
+    /// Prefetches for the first request of each of these inputs, which are about to be fed. It is a guess, and one
+    /// for database 0: nothing is known of their connections.
+    #[inline(never)]
+    pub fn prefetch_inputs<'b>(&self, inputs: impl Iterator<Item = &'b [u8]>) {
+        if self.storage.shard.touched_bytes() <= CACHED_BYTES_MAX {
+            return;
+        }
+        let EngineConfig { core, core_count, hash_seed, ref hash_secret, .. } =
+            *self.router.config();
+        let keys = inputs.take(INPUTS_AHEAD_MAX).filter_map(probable_key);
+        let own = keys.filter(|key| core_of(key, hash_seed, core_count) == core);
+        let hashes: ArrayVec<_, INPUTS_AHEAD_MAX> =
+            own.map(|key| KeyHash::of(key, hash_secret)).collect();
+        self.prefetch(hashes.iter().copied());
+    }
+
+    /// Parses at most `capacity` requests into `batch` until it is full or a step is not a request;
+    /// that step is returned unconsumed. Prefetches the data of the batch.
+    #[inline]
+    fn parse<'b>(
+        &mut self,
+        session: &mut Session,
+        input: &'b [u8],
+        at: &mut usize,
+        capacity: usize,
+        context: &Context<'b>,
+        batch: &mut Batch<'b>,
+    ) -> Option<Step<'b>> {
+        debug_assert!((1..=BATCH).contains(&capacity));
+        let end = input.len().min(*at + BATCH_BYTES);
+        let beyond = loop {
+            let rest = &input[*at..];
+            let plain = session.decoder.next_plain(
+                rest,
+                context,
+                #[inline(always)]
+                |consumed, request, reply_context| {
+                    self.add_to_batch(batch, request, reply_context);
+                    consumed
+                },
+            );
+            if let Some(consumed) = plain {
+                *at += consumed;
+            } else {
+                match session.decoder.next_other(rest, context) {
+                    Step::Request { consumed, request, reply_context, skip } => {
+                        *at += consumed;
+                        if skip > 0 {
+                            *at += session.drop_body(skip, input.len() - *at);
+                        }
+                        self.add_to_batch(batch, request, reply_context);
+                    }
+                    step => break Some(step),
+                }
+                // Looked at where it is: a copy would cost each request fifty instructions.
+                if batch.last().is_some_and(ParsedRequest::may_take_long) {
+                    break None;
+                }
+            }
+            if batch.len() == capacity || *at >= end {
+                break None;
+            }
+        };
+        if batch.len() > 1 {
+            let own = batch.iter().filter(|asked| asked.owner == self.router.core());
+            self.storage.shard.prefetch_items(own.map(|asked| asked.request.hash));
+        }
+        beyond
+    }
+
+    #[inline(always)]
+    fn add_to_batch<'b>(
+        &self,
+        batch: &mut Batch<'b>,
+        request: Request<'b>,
+        reply_context: ReplyContext<'b>,
+    ) {
+        let owner = self.router.usual_owner(&request);
+        if owner == self.router.core() {
+            self.storage.shard.prefetch_bucket(request.hash);
+        }
+        batch.push(ParsedRequest { request, reply_context, owner });
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn execute_clustered(
+        &mut self,
+        batch: &mut Batch<'_>,
+        session: &mut Session,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let writes = batch.iter().filter(|asked| asked.request.operation.may_change());
+        self.record_written(session, writes.map(|asked| asked.request.full_key()));
+        self.execute_batch::<CLUSTERED>(batch, &mut session.pipeline, now, out, outbox);
+    }
+
+    /// Executes or forwards the batch's requests in order.
+    #[inline]
+    fn execute_batch<const IS_CLUSTERED: bool>(
+        &mut self,
+        batch: &mut Batch<'_>,
+        pipeline: &mut Pipeline,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let points = if IS_CLUSTERED { self.points_of(batch) } else { ArrayVec::new() };
+        let mut points = points.iter();
+        let is_finished = self.storage.hooks.is_idle();
+        self.traffic.taken += batch.len() as u64;
+        for asked in batch {
+            let ParsedRequest { request, reply_context, owner } = &*asked;
+            let is_own = *owner == self.router.core();
+            let point = if IS_CLUSTERED && is_own { points.next() } else { None };
+            let is_here = is_own && point.is_none_or(|point| self.storage.is_sole_replica(point));
+            self.traffic.forwarded += u64::from(!is_own);
+            if is_here
+                && pipeline.is_empty()
+                && self.storage.shard.may_pin()
+                && !reply_context.form.is_part()
+                // As for other cores' keys, a long value is copied only when there is memory for
+                // the copy.
+                && !(request.operation.returns_copy() || reply_context.form.copies_value())
+            {
+                let commands = &mut self.commands;
+                let reply = |response: &Response<'_>| {
+                    if !matches!(response, Response::Hit(_)) {
+                        commands.end_with(&reply_context.form, response);
+                    }
+                    commands.call_and_encode(reply_context, response, now, out);
+                };
+                self.storage.execute_here::<IS_CLUSTERED>(request, now, is_finished, reply);
+                out.pin_values(&mut self.storage.shard);
+                continue;
+            }
+            self.execute_in_order(asked, (is_here, point), pipeline, now, out, outbox);
+        }
+    }
+
+    /// Executes a batch while transactions hold locks on this core. Requests for locked keys are
+    /// deferred.
+    #[cold]
+    #[inline(never)]
+    fn execute_among_locks(
+        &mut self,
+        batch: &mut Batch<'_>,
+        session: &mut Session,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let pipeline = &mut session.pipeline;
+        for asked in batch {
+            let is_here = asked.owner == self.router.core();
+            self.traffic.taken += 1;
+            self.traffic.forwarded += u64::from(!is_here);
+            if is_here && self.transactions.locks.hold(asked.request.hash) {
+                self.commands.call(&asked.reply_context.form);
+                defer(&asked.request, &asked.reply_context, None, pipeline);
+            } else {
+                self.execute_in_order(asked, (is_here, None), pipeline, now, out, outbox);
+            }
+        }
+    }
+
+    /// The ring positions of this core's keys in `batch`.
+    fn points_of(&self, batch: &Batch<'_>) -> ArrayVec<Point, BATCH> {
+        let own = batch.iter().filter(|asked| asked.owner == self.router.core());
+        let keys: ArrayVec<&[u8], BATCH> =
+            own.map(|asked| asked.request.full_key().placed_as(self.router.pinned())).collect();
+        self.storage.points(&keys)
+    }
+
+    /// Executes one request of a batch of which others are refused.
+    pub(crate) fn execute_admitted(
+        &mut self,
+        asked: ParsedRequest<'_>,
+        session: &mut Session,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let batch = &mut Batch::from_iter([asked]);
+        match self.storage.cluster {
+            Some(_) if !self.has_locks() => {
+                self.execute_clustered(batch, session, now, out, outbox)
+            }
+            _ => self.execute_among_locks(batch, session, now, out, outbox),
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Maps a key to the core that owns it, by hash tag or by pinned database, and to the database in
+//! which the shard stores it after SWAPDB.
+//!
+//! All keys of a pinned database count as having one hash tag ([`Key::placed_as`]), so they get
+//! every guarantee that keys of one tag have. Parsing ignores pinning, and the owner is corrected
+//! along with the other request adjustments, so a node that pins nothing pays nothing.
+//!
+//! A pinned database is never swapped, so clients and shards know it by the same number.
+
+use std::time::Duration;
+
+use crate::{Batch, EngineConfig};
+use ringlane_types::DatabaseMap;
+use ringlane_types::hash::{KeyHash, core_of};
+use ringlane_types::key::{Databases, Key};
+use ringlane_types::program::ProgramContext;
+use ringlane_types::request::Request;
+use ringlane_types::time::Instant;
+
+/// The placement of keys on this node, and the settings that it follows.
+pub(crate) struct Router {
+    config: EngineConfig,
+    pinned: Databases,
+    databases: DatabaseMap,
+}
+
+impl Router {
+    pub(crate) fn new(config: EngineConfig) -> Self {
+        Self { config, pinned: Databases::NONE, databases: DatabaseMap::default() }
+    }
+
+    #[inline]
+    pub(crate) fn config(&self) -> &EngineConfig {
+        &self.config
+    }
+
+    /// The number of this core.
+    #[inline]
+    pub(crate) fn core(&self) -> u32 {
+        self.config.core
+    }
+
+    #[inline]
+    pub(crate) fn item_bytes_max(&self) -> usize {
+        self.config.shard.item_bytes_max as usize
+    }
+
+    pub(crate) fn set_default_ttl(&mut self, ttl: Option<Duration>) {
+        self.config.default_ttl = ttl;
+    }
+
+    /// The databases that are kept whole on one core.
+    #[inline]
+    pub(crate) fn pinned(&self) -> Databases {
+        self.pinned
+    }
+
+    pub(crate) fn pin(&mut self, databases: Databases) {
+        self.pinned = databases;
+    }
+
+    /// The swaps of databases.
+    #[inline]
+    pub(crate) fn databases(&self) -> &DatabaseMap {
+        &self.databases
+    }
+
+    pub(crate) fn set_databases(&mut self, databases: DatabaseMap) {
+        self.databases = databases;
+    }
+
+    /// The core that owns a key.
+    #[inline]
+    pub(crate) fn core_of(&self, key: Key<'_>) -> u32 {
+        core_of(key.placed_as(self.pinned), self.config.hash_seed, self.config.core_count)
+    }
+
+    /// The core that owns a request's key.
+    #[inline]
+    pub(crate) fn owner(&self, request: &Request<'_>) -> u32 {
+        self.core_of(request.full_key())
+    }
+
+    /// The owner of a request's key if its database is not pinned.
+    #[inline]
+    pub(crate) fn usual_owner(&self, request: &Request<'_>) -> u32 {
+        core_of(request.key, self.config.hash_seed, self.config.core_count)
+    }
+
+    /// The hash of a key in the database that clients name.
+    #[inline]
+    pub(crate) fn hash(&self, key: Key<'_>) -> KeyHash {
+        KeyHash::of_key(key, &self.config.hash_secret)
+    }
+
+    /// The hash under which the shard stores that key.
+    pub(crate) fn stored_hash(&self, key: Key<'_>) -> KeyHash {
+        self.databases.stored_hash(self.hash(key))
+    }
+
+    /// Whether parsed requests need [`Router::adjust`] or a corrected owner.
+    pub(crate) fn has_adjustments(&self) -> bool {
+        self.config.default_ttl.is_some()
+            || self.has_unusual_owners()
+            || !self.databases.is_identity()
+    }
+
+    fn has_unusual_owners(&self) -> bool {
+        self.pinned != Databases::NONE && self.config.core_count > 1
+    }
+
+    /// Corrects the owners of the requests for pinned databases.
+    pub(crate) fn pin_owners(&self, batch: &mut Batch<'_>) {
+        if self.has_unusual_owners() {
+            for asked in batch.iter_mut().filter(|it| self.pinned.contains(it.request.database())) {
+                asked.owner = self.owner(&asked.request);
+            }
+        }
+    }
+
+    /// Applies the default TTL to a client's request, and maps its database through `databases`.
+    pub(crate) fn adjust(&self, request: &mut Request<'_>, databases: &DatabaseMap, now: Instant) {
+        request.hash = databases.stored_hash(request.hash);
+        request.operation.apply_default_ttl(self.config.default_ttl, now);
+    }
+
+    /// The context of a program that runs on this node.
+    pub(crate) fn program_context(
+        &self,
+        now: Instant,
+        capacity: usize,
+        capacity_max: usize,
+    ) -> ProgramContext {
+        ProgramContext {
+            now,
+            capacity,
+            capacity_max,
+            reply_bytes_max: self.item_bytes_max(),
+            default_ttl: self.config.default_ttl,
+            hash_seed: self.config.hash_seed,
+            core_count: self.config.core_count,
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! The engine's interface to snapshots, the write-ahead log and warm restarts.
+//!
+//! The shard saves and loads its own items. The engine adds what transactions know: half-changed
+//! collections, swapped databases, delayed flushes and, in a cluster, the recovery metadata.
+
+use std::time::Duration;
+
+use super::decoded;
+use super::journaling::Journaling;
+use crate::Engine;
+use crate::cluster::NoPeers;
+use ringlane_cluster::flushed::Flushed;
+use ringlane_cluster::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster::version::Version;
+use ringlane_journal::{JournalReplay, JournalTurn};
+use ringlane_shard::{CollectionState, DatabaseNotes};
+use ringlane_snapshot::CoreSummary;
+use ringlane_types::DatabaseMap;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Database, Databases};
+use ringlane_types::time::{Deadline, Instant};
+
+/// Shorter than the time after its writing for which recovery metadata covers newer versions.
+const MARK_EVERY: Duration = Duration::from_secs(1);
+
+impl Engine {
+    /// Takes the databases as a replay has left them.
+    pub fn take_replayed_layout(&mut self, replay: &JournalReplay) {
+        let mut databases = DatabaseMap::default();
+        for (stored, shown) in Database::all().zip(replay.layout.shown) {
+            databases.swap([shown, databases.shown(stored)]);
+        }
+        self.router.set_databases(databases);
+        self.record_adjustments();
+        self.transactions.recorded_flushes.clear();
+        for (database, due) in Database::all().zip(replay.layout.flush_due) {
+            if self.router.core() == 0 && !due.is_never() {
+                let at = Instant::from_millis(due.as_millis());
+                self.transactions.recorded_flushes.insert(database, at);
+            }
+        }
+    }
+
+    /// Records all changes from now on: see [`Shard::begin_journal`](ringlane_shard::Shard::begin_journal). The
+    /// first is a flush of the databases that `are_due`, the same on all cores. Its first turn is to be handed over
+    /// before it serves.
+    pub fn begin_journal(&mut self, records_misses: bool, are_due: Databases) {
+        self.storage.shard.begin_journal(records_misses);
+        if are_due != Databases::NONE {
+            self.participate(|it| it.flush_now(are_due));
+        }
+        if self.storage.cluster.is_none() {
+            // Marks from an earlier run in a cluster must not apply to the records that follow.
+            self.storage.shard.mark_journal(&[]);
+        }
+        let journaling = Journaling::new(self.participate(|it| it.layout()));
+        self.transactions.journaling = Some(Box::new(journaling));
+    }
+
+    /// Says whether writes are refused, and whether transactions wait before they take locks.
+    pub fn heed_journal(&mut self, refuses: bool, is_holding: bool) {
+        if let Some(journaling) = &mut self.transactions.journaling {
+            (journaling.refuses, journaling.is_holding) = (refuses, is_holding);
+            self.storage.shard.refuse_writes(refuses);
+            self.storage.shard.admit_transactions(!is_holding);
+        }
+    }
+
+    /// The databases, as clients know them, in which this core holds items.
+    pub fn occupied_databases(&self) -> Databases {
+        let items = self.storage.shard.database_items();
+        let stored = Database::all().filter(|it| items[it.index()] > 0);
+        stored.map(|it| self.router.databases().shown(it)).fold(Databases::NONE, Databases::with)
+    }
+
+    /// Hands over what has changed since the last call, if anything has. Due before anything leaves the core.
+    pub fn end_journal_turn(&mut self, now: Instant, hand_over: impl FnOnce(&JournalTurn<'_>)) {
+        if self.storage.cluster.is_some() {
+            self.mark_recovery_metadata(now);
+        }
+        let Some(journaling) = &mut self.transactions.journaling else { return };
+        journaling.end_turn(&mut self.storage.shard, self.router.core() as u16, hand_over);
+    }
+
+    /// Logs where the data of a cluster's node comes from, as soon as that is known and then once a second.
+    fn mark_recovery_metadata(&mut self, now: Instant) {
+        let Some(journaling) = &self.transactions.journaling else { return };
+        if now < journaling.mark_at && self.storage.shard.is_journal_marked() {
+            return;
+        }
+        let recovery_metadata = self.storage.recovery_metadata();
+        if let Some(journaling) =
+            self.transactions.journaling.as_mut().filter(|_| !recovery_metadata.is_empty())
+        {
+            journaling.mark_at = now.after(MARK_EVERY);
+            self.storage.shard.mark_journal(&recovery_metadata);
+        }
+    }
+
+    /// Appends the records of the next slice of a snapshot that the shard has begun. False after the last one.
+    /// If the core `has_stopped`, open transactions are rolled back, and a collection that a single
+    /// command has left half changed is left out.
+    pub fn save_slice(&mut self, out: &mut Vec<u8>, now: Instant, has_stopped: bool) -> bool {
+        if self.transactions.saved_until.is_none() {
+            self.transactions.saved_until = Some(self.storage.current_until(now));
+        }
+        if has_stopped {
+            // Every program has an undo log, so no partial result remains.
+            self.transactions.locks.record_all_whole();
+            self.storage.shard.roll_back_all(now);
+        }
+        let changing: Vec<_> = self.unfinished_keys().collect();
+        let is_changing =
+            |hash| changing.contains(&hash) || self.transactions.locks.is_partial(hash);
+        self.storage.shard.save_slice(out, now, |hash| match is_changing(hash) {
+            false => CollectionState::Whole,
+            true if has_stopped => CollectionState::Torn,
+            true => CollectionState::Changing,
+        })
+    }
+
+    /// The collections that a long command has done a part of its work on. Those of programs are known to the locks.
+    pub fn unfinished_keys(&self) -> impl Iterator<Item = KeyHash> {
+        let transactions = &self.transactions;
+        let here = transactions.executing.iter().chain(&transactions.locking);
+        here.filter(|it| it.unfinished.is_some() && !it.is_in_program()).map(|it| {
+            let (message, _) = it.parts[it.due].requests.at(it.position).expect("it has begun");
+            decoded(message, self.router.databases()).hash
+        })
+    }
+
+    /// Ends the snapshot, if there is one, and returns this core's summary for the manifest.
+    pub fn end_save(&mut self) -> Option<CoreSummary> {
+        let (until, horizon) =
+            (self.transactions.saved_until.take(), self.storage.shard.saved_horizon());
+        let mut summary = self.storage.shard.end_save()?;
+        summary.recovery_metadata =
+            self.storage.recovery_metadata_as_of(until.unwrap_or_default(), horizon);
+        for stored in Database::all() {
+            summary.shown[stored.index()] = self.router.databases().shown(stored);
+        }
+        for (database, at) in &self.transactions.recorded_flushes {
+            summary.flush_due[database.index()] = Deadline::at(*at);
+        }
+        Some(summary)
+    }
+
+    /// Drops all that was loaded of a snapshot.
+    pub fn forget_loaded(&mut self) {
+        self.storage.shard.forget_loaded();
+        self.transactions.recorded_flushes.clear();
+        self.participate(|it| it.keep_notes());
+    }
+
+    /// Notes the delayed flushes of a snapshot that were not due at `chosen`, when its records were chosen.
+    pub fn load_flushes(&mut self, first_core: &CoreSummary, chosen: Instant) {
+        for (database, due) in Database::all().zip(first_core.flush_due) {
+            if self.router.core() == 0 && !due.is_never() && !due.is_past(chosen) {
+                // One that a client has asked for meanwhile is the later word.
+                let due = Instant::from_millis(due.as_millis());
+                self.transactions.recorded_flushes.entry(database).or_insert(due);
+            }
+        }
+        self.participate(|it| it.keep_notes());
+    }
+
+    /// Restores the database state that the previous process saved. Overdue flushes execute before
+    /// any request is served.
+    pub fn take_notes(&mut self, notes: &DatabaseNotes, now: Instant) {
+        let flushes =
+            || Database::all().zip(notes.flush_due).filter_map(|(it, at)| Some((it, at?)));
+        let due = flushes().filter(|(_, at)| *at <= now);
+        let due = due.fold(Databases::NONE, |due, (database, _)| due.with(database));
+        if due != Databases::NONE {
+            self.storage.shard.flush(notes.places.stored_in(due));
+        }
+        self.router.set_databases(notes.places);
+        self.record_adjustments();
+        if self.router.core() == 0 {
+            self.transactions.recorded_flushes = flushes().collect();
+        }
+        self.participate(|it| it.keep_notes());
+    }
+
+    /// Puts that beside the records, if their memory outlives the process.
+    pub fn keep_recovery_metadata(&mut self) {
+        if self.storage.shard.is_persistent() {
+            self.storage.shard.keep_recovery_metadata(&self.storage.recovery_metadata());
+        }
+    }
+
+    /// Finishes loading a core of a cluster node. `recovery_metadata` describes the loaded records,
+    /// and is extended with the facts that only the records reveal. Without recovery metadata the
+    /// records are dropped.
+    pub fn restore(&mut self, recovery_metadata: Option<&mut RecoveryMetadata>, now: Instant) {
+        match recovery_metadata {
+            Some(it) => {
+                it.horizon = it.horizon.max(self.storage.shard.take_unloaded_tombstones());
+                for database in Database::all() {
+                    let version = Version(self.storage.shard.flushed_records(database));
+                    it.flushed.add(&Flushed::of(Databases::only(database), version));
+                }
+                self.storage.coordinate(now, &mut NoPeers, |core, turn| core.restore(it, turn));
+            }
+            // In the log, all cores have to say so.
+            None if self.storage.shard.has_journal() => self.forget_loaded(),
+            None if self.storage.shard.record_count() > 0
+                || self.transactions.next_flush().is_some() =>
+            {
+                self.forget_loaded();
+            }
+            None => {}
+        }
+    }
+}
