@@ -25,7 +25,7 @@
 //! - A write computed from the current record (`incr`, `cas`, `append`, `delete`) is *guarded*: a
 //!   replica refuses the write if it holds a record that the coordinator had not seen.
 //!
-//! Requests from one connection for one key execute in order (`KeyQueues`).
+//! Requests from one connection for one key execute in order (`clients`).
 //!
 //! If a link is congested, an operation keeps its request until the link has capacity
 //! (`congested`). Congestion does not count as a failure.
@@ -36,22 +36,19 @@
 //! operation's state and phase, and `progress` for the events that advance it.
 //!
 //! Reads have three shortcuts: they prefer the nearest replica (`replica_selector`), contact no
-//! replica for a hot key (`leases`), and can bypass an unreachable quorum (`stale`). A
+//! replica for a hot key (`read_cache`), and can bypass an unreachable quorum (`stale`). A
 //! `transaction` is a guarded write of several keys.
 //!
 //! A write to a large collection is replicated as a delta. A replica that lacks the preceding
 //! version runs a `catch_up`.
+//!
+//! [`Coordinator`] itself dispatches events and moves operations through their phases. Each of its
+//! parts owns the state of one mechanism, and gets its neighbours as arguments.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrayvec::ArrayVec;
-
 use super::breaker::BreakerState;
-use super::delta_log::DeltaLog;
-use super::hints::Hints;
-use super::hot_keys::HotKeys;
 use super::identity::{Boot, NodeKey};
 use super::link::{Peer, PeerBuffer};
 use super::message::{
@@ -59,67 +56,74 @@ use super::message::{
     TransactionMessage,
 };
 use super::peers::{BreakerChange, BreakerCounters, Peers};
-use super::promises::Promises;
 use super::roster::RosterMember;
 use super::store::ReplicaStore;
 use super::version::{TieBreaker, Version, VersionClock};
 use super::view::View;
+use anti_entropy::AntiEntropy;
+use arrayvec::ArrayVec;
+use catch_up::CatchUps;
+use clients::Clients;
+use congested::Sent;
+use flushing::Barriers;
+use handoff::HintedHandoff;
+use intents::Intents;
+use local_replica::LocalReplica;
+use operation::{Kind, Origin, Progress, RequestInfo};
+use operations::Operations;
+use phase::Phase;
+use range_transfer::RangeTransfers;
+use read_cache::ReadCache;
+use replica_selector::ReplicaSelector;
 use ringlane_ring::{Point, REPLICAS_MAX};
+use ringlane_types::call::Arguments;
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::codec;
-use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
-use ringlane_types::request::Consistency;
-use ringlane_types::request::{Request, Response};
+use ringlane_types::program::Program;
+use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
-use ringlane_types::{call::Arguments, program::Program};
+use scheduler::Scheduler;
+use shared::shared;
+use tag_lock::TagLock;
+use timer::{Timer, Timers};
+use topology::Topology;
 
 mod ack_count;
 mod anti_entropy;
-mod background_tasks;
 mod catch_up;
-mod catch_up_queue;
 mod client_ref;
-mod commit;
+mod clients;
+mod commands;
 mod completion;
 mod congested;
-mod evidence;
-mod execution;
-mod exports;
 mod flushing;
 mod forwarding;
-mod full_replicas;
-mod grants;
 mod handoff;
-mod hedging;
 mod intents;
-mod key_queue;
-mod leases;
-mod leaving;
+mod local_replica;
 mod long_calls;
 mod minority;
-mod newest;
 mod notices;
-mod old_data;
 mod on_demand_transfer;
 mod operation;
 mod operations;
 mod phase;
 mod progress;
-mod pubsub;
-mod range_source;
 mod range_transfer;
+mod read_cache;
 mod reading;
 mod recovery;
 mod replica;
 mod replica_selector;
 mod replicas;
 mod report;
+mod resuming;
 mod routing;
+mod scheduler;
 mod serving;
 mod settings;
 mod shared;
-mod staging;
 mod stale;
 mod tag_lock;
 #[cfg(test)]
@@ -127,37 +131,16 @@ mod tests;
 mod timer;
 mod tombstones;
 mod topology;
-mod tracking;
 mod transaction;
 mod transaction_keys;
 mod unconfirmed_writes;
 mod undo;
-mod waiting;
 mod writing;
 
 pub use ack_count::AckCount;
-use ack_count::LatestWrites;
-use anti_entropy::AntiEntropy;
-use background_tasks::BackgroundTasks;
 pub use client_ref::ClientRef;
-use congested::{CapacityQueues, Sent};
-use grants::Grants;
-pub use grants::LEASE_MAX;
-use hedging::Hedging;
-use key_queue::{KeyQueues, QueueKey};
-pub use leases::LeaseSettings;
-use leases::Leases;
-use operation::{Kind, Origin, Progress, RequestInfo};
-use operations::Operations;
-use phase::Phase;
-use range_source::RangeSource;
-use range_transfer::RangeTransfers;
-use replica_selector::ReplicaSelector;
-pub use settings::{CoordinatorCounters, CoordinatorSettings};
-use timer::{Timer, Timers};
-use topology::Topology;
-use tracking::Trackers;
-use unconfirmed_writes::UnconfirmedWrites;
+pub use read_cache::LEASE_MAX;
+pub use settings::{CoordinatorCounters, CoordinatorSettings, LeaseSettings};
 
 /// How often an operation in progress is checked.
 pub const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -243,43 +226,27 @@ pub struct Coordinator {
     settings: CoordinatorSettings,
     topology: Topology,
     clock: VersionClock,
-    operations: Operations,
-    key_queues: KeyQueues,
-    capacity_queues: CapacityQueues,
-    /// When operations are to be checked, in order.
-    checks: VecDeque<(Instant, OperationId)>,
-    hedging: Hedging,
-    holding: tag_lock::TagLock,
-    hints: Hints,
-    /// When a write that was coordinated here last missed a replica for good.
-    missed_replica_at: Instant,
-    attempts: UnconfirmedWrites,
-    promises: Promises,
-    intents: intents::Intents,
-    evidence: evidence::Evidence,
-    recoveries: BTreeMap<Point, recovery::Recovery>,
-    full_replicas: full_replicas::FullReplicas,
-    history: DeltaLog,
-    catch_ups: catch_up_queue::CatchUps,
-    exports: exports::Exports,
-    /// Keys for whose backlogs operations wait.
-    busy_keys: Vec<ringlane_types::key::KeyBuf>,
-    hot_keys: HotKeys,
-    leases: Leases,
-    grants: Grants,
-    replica_selector: ReplicaSelector,
-    trackers: Trackers,
-    latest_writes: LatestWrites,
-    /// The newest version up to which any database is flushed.
-    flushed: Version,
-    barriers: flushing::Barriers,
-    watermark: old_data::FreshnessWatermark,
-    transfers: RangeTransfers,
-    range_source: RangeSource,
-    leaving: Option<Box<leaving::Leaving>>,
-    anti_entropy: AntiEntropy,
     timers: Timers,
     counters: CoordinatorCounters,
+
+    // Requests in progress.
+    operations: Operations,
+    scheduler: Scheduler,
+    clients: Clients,
+    tag_lock: TagLock,
+    replica_selector: ReplicaSelector,
+    read_cache: ReadCache,
+    barriers: Barriers,
+
+    // The records of this core.
+    replica: LocalReplica,
+    intents: Intents,
+
+    // Repair.
+    handoff: HintedHandoff,
+    catch_ups: CatchUps,
+    transfers: RangeTransfers,
+    anti_entropy: AntiEntropy,
 }
 
 type Members = ArrayVec<(NodeKey, Boot), REPLICAS_MAX>;
@@ -301,35 +268,17 @@ impl Coordinator {
             topology: Topology::new(me, boot, &settings, peers, hasher()),
             clock: VersionClock::new(TieBreaker::of_slot(0), settings.retention.drift),
             operations: Operations::new(settings.operations_max, boot),
-            key_queues: KeyQueues::new(hasher()),
-            capacity_queues: CapacityQueues::new(hasher()),
-            checks: VecDeque::new(),
-            hedging: Hedging::default(),
-            holding: tag_lock::TagLock::default(),
-            hints: Hints::new(settings.hints),
-            missed_replica_at: Instant::default(),
-            attempts: UnconfirmedWrites::new(settings.hash_secret.clone()),
-            promises: Promises::default(),
-            intents: intents::Intents::new(&settings),
-            evidence: Default::default(),
-            recoveries: BTreeMap::new(),
-            full_replicas: Default::default(),
-            history: DeltaLog::new(hasher()),
-            catch_ups: catch_up_queue::CatchUps::new(hasher()),
-            exports: exports::Exports::default(),
-            busy_keys: Vec::new(),
-            hot_keys: HotKeys::new(settings.hot_keys, hasher()),
-            leases: Leases::new(settings.hot_keys.cache_bytes_max, hasher()),
-            grants: Grants::new(hasher()),
+            scheduler: Scheduler::new(hasher()),
+            clients: Clients::new(settings.hash_secret.clone()),
+            tag_lock: TagLock::default(),
             replica_selector: ReplicaSelector::new(me, hasher()),
-            trackers: Trackers::default(),
-            latest_writes: LatestWrites::default(),
-            flushed: Version::NONE,
-            barriers: flushing::Barriers::default(),
-            watermark: old_data::FreshnessWatermark::default(),
-            transfers: RangeTransfers::new(hasher()),
-            range_source: RangeSource::default(),
-            leaving: None,
+            read_cache: ReadCache::new(&settings),
+            barriers: Barriers::default(),
+            replica: LocalReplica::new(settings.hash_secret.clone()),
+            intents: Intents::new(me, &settings),
+            handoff: HintedHandoff::new(settings.hints),
+            catch_ups: CatchUps::new(hasher()),
+            transfers: RangeTransfers::new(settings.hash_secret.clone()),
             anti_entropy: AntiEntropy::default(),
             timers,
             counters: CoordinatorCounters::default(),
@@ -344,7 +293,7 @@ impl Coordinator {
 
     /// Bytes of keys, requests, responses and former values held by operations in progress.
     pub fn operation_bytes(&self) -> usize {
-        self.operations.held_bytes() + self.holding.bytes() + self.intents.bytes()
+        self.operations.held_bytes() + self.tag_lock.bytes() + self.intents.bytes()
     }
 
     /// Bytes of requests that other nodes may forward now. They have a limit of their own, since
@@ -390,7 +339,7 @@ impl Coordinator {
     /// computed once and passed on.
     #[inline]
     pub fn point_of(&self, key: Key<'_>) -> Point {
-        self.settings.ring_hash.point_of(self.topology.placed_as(key))
+        self.topology.point_of(key)
     }
 
     /// Like [`Coordinator::point_of`] for each of `keys`, as they are [placed](Key::placed_as), but cheaper.
@@ -404,7 +353,7 @@ impl Coordinator {
     /// store.
     #[inline]
     pub fn is_sole_replica(&self, point: Point) -> bool {
-        self.topology.is_sole_replica(point) && !self.holding.holds(point)
+        self.topology.is_sole_replica(point) && !self.tag_lock.holds(point)
     }
 
     /// Whether each key is on a single node. Then the caller keeps a connection's requests for a key in order.
@@ -432,15 +381,15 @@ impl Coordinator {
     ) {
         debug_assert!(point == self.point_of(request.full_key()), "computed from the key");
         let bytes = codec::encoded_request_bytes(request);
-        if self.holds_too_much(Origin::Client(requester), request.key.len() + bytes) {
+        let origin = Origin::Client(requester);
+        if self.operations.holds_too_much(origin, request.key.len() + bytes, &self.settings) {
             self.counters.busy += 1;
             return turn.effects.reply(requester, &Response::Busy);
         }
         let kind = Kind::of(&request.operation);
         let is_stale = self.settings.stale_reads && consistency == Consistency::Configured;
         let consistency = if is_stale { Consistency::Stale } else { consistency };
-        let (origin, until) = (Origin::Client(requester), self.until(turn.now));
-        let asked = RequestInfo { origin, kind, consistency, point, until };
+        let asked = RequestInfo { origin, kind, consistency, point, until: self.until(turn.now) };
         let Some(mut operation) = self.operations.begin(asked) else {
             self.counters.quorum_failures += 1;
             let needed = self.needed(kind, consistency);
@@ -456,12 +405,10 @@ impl Coordinator {
         let unreported = Request { hash: request.hash.public(), ..*request };
         codec::encode_request(&unreported, &mut task.request);
         let id = task.id;
-        let queue = |this: &Self| QueueKey::of(requester, this.hash(request.full_key()));
         // Half, so that the message around the request need not be measured.
-        let keeps_order = self.settings.replication.replicas() > 1
-            || bytes > crate::flow::LONG_BYTES / 2
-            || !self.key_queues.is_empty() && self.key_queues.has(queue(self));
-        if keeps_order && !self.key_queues.enter(queue(self), requester.sequence, id) {
+        let may_be_overtaken =
+            self.settings.replication.replicas() > 1 || bytes > crate::flow::LONG_BYTES / 2;
+        if !self.clients.admit(requester, request.full_key(), id, may_be_overtaken) {
             operation.phase = Phase::Queued;
             return self.operations.give_back(operation, Progress::Waits);
         }
@@ -502,8 +449,10 @@ impl Coordinator {
     ) {
         // By reference: moving a message right after writing it field by field would stall on store
         // forwarding.
-        if self.holding.is_active() && self.concerns_hold(bytes) {
-            self.defer(from, bytes);
+        if self.tag_lock.is_active()
+            && self.tag_lock.concerns(bytes, &self.topology, &self.operations)
+        {
+            self.tag_lock.defer(from, bytes, &self.settings, &mut self.timers);
         } else if NodeMessage::is_one(bytes) {
             match &NodeMessage::read(bytes) {
                 Ok(message) => self.node_message(from, message, turn),
@@ -516,7 +465,7 @@ impl Coordinator {
             }
         } else if TransactionMessage::is_one(bytes) {
             match &TransactionMessage::read(bytes) {
-                Ok(message) => self.transaction_message(from, (message, bytes), turn),
+                Ok(message) => self.transaction_message(from, message, bytes, turn),
                 Err(_) => self.counters.malformed += 1,
             }
         } else if CollectionMessage::is_one(bytes) {
@@ -534,22 +483,22 @@ impl Coordinator {
 
     /// Does what is due. To be called when the deadline has passed; harmless at any time.
     pub fn tick<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
-        self.run_barriers(turn.now, turn.effects);
+        self.barriers.tick(&mut shared!(self), turn.now, turn.effects);
         self.run_hedges(turn);
         self.run_checks(turn);
         self.look_at_backlogs(turn);
         self.continue_hold(turn);
         self.run_recoveries(turn);
         self.begin_queued(turn);
-        self.hand_over_hints(turn);
-        self.announce_memory(turn);
-        if !self.holding.is_active() {
-            let BackgroundTasks { transfers, anti_entropy, mut shared, .. } =
-                self.background_tasks();
-            transfers.tick(&mut shared, turn);
-            anti_entropy.tick(&mut shared, turn);
-            self.continue_leaving(turn);
-            self.run_catch_ups(turn);
+        self.handoff.tick(&self.topology, &mut self.timers, turn);
+        self.replica.announce_memory(&self.topology, &mut self.timers, turn);
+        if !self.tag_lock.is_active() {
+            let shared = &mut shared!(self);
+            self.transfers.tick(&mut self.catch_ups, shared, turn);
+            self.anti_entropy.tick(shared, turn);
+            let has_grants = self.read_cache.delay_transfer(None, turn.now);
+            self.transfers.continue_leaving(has_grants, shared, turn);
+            self.catch_ups.tick(shared, turn);
             self.resume_held(turn);
         }
     }
@@ -582,10 +531,5 @@ impl Coordinator {
             }
             PeerBuffer::Unlinked => Sent::No,
         }
-    }
-
-    /// The hash of `key` as used by this node's shards.
-    fn hash(&self, key: Key<'_>) -> KeyHash {
-        KeyHash::of_key(key, &self.settings.hash_secret)
     }
 }

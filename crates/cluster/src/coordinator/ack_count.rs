@@ -9,18 +9,12 @@
 //! write quorum is a minority, too few replicas may be alive for that, so the core then remembers
 //! the versions of the latest writes.
 
-use super::super::store::ReplicaStore;
-use super::super::version::Version;
-use super::operation::{Ending, Operation, Step, Task};
-use super::phase::Phase;
-use super::replicas::State;
-use super::{ClientRef, Coordinator, Effects, Turn};
+use super::operation::Task;
+use crate::version::Version;
 use ringlane_ring::REPLICAS_MAX;
-use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
-use ringlane_types::key::Key;
-use ringlane_types::request::{Consistency, Operation as Command, Request, Response};
+use ringlane_types::request::{Operation as Command, Response};
 
 /// Latest writes whose versions a core remembers, at most.
 const WRITES_KEPT: usize = 4096;
@@ -36,7 +30,7 @@ pub struct AckCount {
 }
 
 impl AckCount {
-    fn to_bytes(self) -> [u8; 9] {
+    pub(super) fn to_bytes(self) -> [u8; 9] {
         let mut bytes = [self.replicas; 9];
         bytes[..8].copy_from_slice(&self.floor.0.to_le_bytes());
         bytes
@@ -61,7 +55,7 @@ impl AckCount {
         }
     }
 
-    fn asked_by(task: &Task) -> Self {
+    pub(super) fn asked_by(task: &Task) -> Self {
         match codec::decode_request(&task.request).map(|request| request.operation) {
             Ok(Command::Call(call)) => Self::from_bytes(call.arguments.0),
             _ => unreachable!("its kind says what it is"),
@@ -75,91 +69,20 @@ impl AckCount {
 pub(super) struct LatestWrites(Vec<(u64, Version)>);
 
 impl LatestWrites {
-    fn record(&mut self, hash: u64, version: Version) {
+    pub(super) fn record(&mut self, hash: u64, version: Version) {
         self.0.resize(WRITES_KEPT, (0, Version::NONE));
         let (held, newest) = &mut self.0[Self::place(hash)];
         *newest = if *held == hash { version.max(*newest) } else { version };
         *held = hash;
     }
 
-    fn version(&self, hash: u64) -> Version {
+    pub(super) fn version(&self, hash: u64) -> Version {
         let found = self.0.get(Self::place(hash)).filter(|(held, _)| *held == hash);
         found.map_or(Version::NONE, |(_, version)| *version)
     }
 
     fn place(hash: u64) -> usize {
         (hash >> 16) as usize % WRITES_KEPT
-    }
-}
-
-impl Coordinator {
-    /// Counts the replicas that hold the latest acknowledged write of `key`. The response is
-    /// delivered through `turn.effects` and decoded by [`AckCount::replied_by`].
-    pub fn take_ack_count<S: ReplicaStore, O: Effects>(
-        &mut self,
-        requester: ClientRef,
-        key: Key<'_>,
-        mut ack_count: AckCount,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        let hash = self.hash(key);
-        if ack_count.floor == Version::NONE {
-            ack_count.floor = self.latest_writes.version(hash.to_bits());
-        }
-        let arguments = ack_count.to_bytes();
-        let operation = Command::Call(Call::new(KeyCommand::AckCount, Arguments(&arguments)));
-        let request = Request { key: key.bytes, hash, operation };
-        self.request(requester, Consistency::One, self.point_of(key), &request, turn);
-    }
-
-    /// Records that a client's request has been executed under `version`.
-    #[inline]
-    pub(super) fn record_executed(&mut self, task: &Task, version: Version) {
-        if task.asked.kind.may_change() && !self.settings.replication.writes_meet() {
-            for key in task.keys() {
-                self.latest_writes.record(self.hash(key).to_bits(), version);
-            }
-        }
-    }
-
-    /// Continues an ack count whose replicas have returned nothing newer than `held`.
-    #[cold]
-    pub(super) fn count_replicas<S: ReplicaStore, O: Effects>(
-        &mut self,
-        operation: &mut Operation,
-        held: Version,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Step {
-        let Operation { task, phase: Phase::Reading(read) } = operation else {
-            unreachable!("the caller has seen its phase");
-        };
-        let Some(since) = read.searches_since else {
-            read.searches_since = Some(turn.now);
-            return self.read(operation, REPLICAS_MAX, turn);
-        };
-        let asked = AckCount::asked_by(task);
-        let has_met = !self.settings.replication.may_miss_writes(read.replicas.replied() as u8);
-        // What is remembered may be newer than all records: the request changed nothing, or its item is gone.
-        let floor = match (asked.floor, has_met) {
-            (Version::NONE, true) => Some(held),
-            (Version::NONE, false) => None,
-            (floor, true) => Some(floor.min(held)),
-            (floor, false) => Some(floor),
-        };
-        let holders = read.replicas.iter().filter(|replica| match replica.state {
-            _ if replica.node == self.topology.me => floor.is_some_and(|floor| held >= floor),
-            State::Replied(version) => floor.is_some_and(|floor| version >= floor),
-            _ => false,
-        });
-        let replicas = holders.count() as u8;
-        if replicas < asked.replicas && self.may_be_found(task.key.get(), read, since, turn.now) {
-            return Step::Wait;
-        }
-        self.repair(task.key.get(), read, held, turn);
-        let counted = AckCount { floor: floor.unwrap_or(Version::NONE), replicas }.to_bytes();
-        task.response.clear();
-        codec::append_response(&Response::Data(EncodedResp(&counted)), &mut task.response);
-        Step::End(Ending::Executed)
     }
 }
 

@@ -18,266 +18,227 @@
 //! Rejected alternative: pushing the pieces, which needs a second kind of flow control besides the
 //! receiver's pace.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::super::link::Peer;
-use super::super::message::{CollectionMessage, IntentMessage, Message};
-use super::super::record::Record;
-use super::super::store::{Merged, ReplicaStore};
-use super::super::version::Version;
-use super::background_tasks::BackgroundTasks;
-use super::catch_up_queue::{
-    ASK_AGAIN_AFTER, CatchUp, CatchUpTarget, PATIENCE, RUNNING_MAX, Staging, URGENT_MAX,
-};
-use super::operation::Operation;
-use super::phase::Phase;
-use super::range_transfer::Arrival;
 use super::replicas::{Replicas, State};
-use super::{CHECK_EVERY, Coordinator, Effects, Timer, Turn};
-use ringlane_types::key::Key;
+use super::shared::Shared;
+use super::{Effects, Timer, Timers, Turn};
+use crate::key_map::KeyMap;
+use crate::link::Peer;
+use crate::message::WriteOutcome;
+use crate::record::{Record, RecordBuf};
+use crate::store::{Merged, ReplicaStore};
+use crate::version::Version;
+use exports::Export;
+use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::time::Instant;
 
-/// A source that has sent no piece yet is given up sooner.
-const FIRST_PATIENCE: Duration = Duration::from_secs(1);
-/// A collection that has found no memory is left alone for this long.
-const REST: Duration = Duration::from_secs(10);
+mod exports;
+mod pulling;
+mod staging;
 
-/// The next step of a catch-up after a reply.
-enum Next {
-    Piece,
-    StartOver,
-    /// The record would replace an intent, so it is requested again after a pause.
-    Postpone,
-    /// The source has nothing more.
-    Done,
-    /// It cannot be stored.
-    Rest,
+/// Maximum number of concurrent catch-ups, whose replies may all arrive in one turn. The second
+/// limit includes urgent catch-ups, which a request is waiting for.
+const RUNNING_MAX: usize = 3;
+const URGENT_MAX: usize = 16;
+/// Maximum number of queued catch-ups. Further catch-ups are dropped and must be requested again.
+const WAITING_MAX: usize = 4096;
+/// A request is resent after this long without a reply.
+pub(super) const ASK_AGAIN_AFTER: Duration = Duration::from_millis(250);
+/// A silent source is given up after this.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// That another core has a newer version of a key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CatchUpTarget {
+    pub source: Peer,
+    pub version: Version,
+    /// The ticket of the source's hint that says so; 0 for none.
+    pub hint: u64,
+    /// Whether a request waits for it.
+    pub is_urgent: bool,
 }
 
-impl Coordinator {
-    /// Handles a message of a catch-up.
-    #[cold]
-    pub(super) fn collection_message<S: ReplicaStore, O: Effects>(
+impl CatchUpTarget {
+    /// A target that no request is waiting for.
+    pub(super) fn of(source: Peer, version: Version) -> Self {
+        Self { source, version, hint: 0, is_urgent: false }
+    }
+
+    /// One that a request waits for.
+    pub(super) fn urgent(source: Peer, version: Version) -> Self {
+        Self { is_urgent: true, ..Self::of(source, version) }
+    }
+}
+
+/// One catch-up.
+#[derive(Debug)]
+struct CatchUp {
+    key: KeyBuf,
+    lead: CatchUpTarget,
+    /// The version that the source was known to have before the present question.
+    asked_for: Version,
+    /// Of the present question; 0 before the first.
+    ticket: u64,
+    /// The piece that it asks for, and the store's import of those before.
+    piece: u32,
+    import: Option<u64>,
+    /// Deltas cannot be applied to the local record, so a full copy is needed.
+    needs_whole: bool,
+    /// Set if the copy is kept beside the stored record instead of being merged.
+    stages: Option<Staging>,
+    due: Instant,
+    heard_at: Instant,
+}
+
+/// Why a copy is staged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Staging {
+    /// It is a result of the undecided transaction with this version.
+    Result(Version),
+    /// It will replace the record of an aborted intent.
+    Base,
+}
+
+/// A complete copy that waits for the other keys of its transaction.
+#[derive(Debug)]
+struct StagedCopy {
+    key: KeyBuf,
+    /// The store's import, if it is a large collection.
+    import: Option<u64>,
+    record: RecordBuf,
+    until: Instant,
+}
+
+impl StagedCopy {
+    fn is_of(&self, key: Key<'_>, version: Version) -> bool {
+        self.record.version() == version && self.key.get() == key
+    }
+}
+
+/// The catch-ups of one core, and the exports that serve those of other cores.
+#[derive(Debug)]
+pub(super) struct CatchUps {
+    running: Vec<CatchUp>,
+    staged: Vec<StagedCopy>,
+    bases: BTreeMap<KeyBuf, StagedCopy>,
+    waiting: KeyMap<CatchUpTarget>,
+    order: VecDeque<KeyBuf>,
+    /// Keys that are left alone, and until when.
+    resting: VecDeque<(KeyBuf, Instant)>,
+    /// The collections that other cores are copying from this one.
+    exports: Vec<Export>,
+}
+
+impl CatchUps {
+    pub(super) fn new(hasher: ahash::RandomState) -> Self {
+        let (waiting, order) = (KeyMap::new(hasher), VecDeque::new());
+        Self {
+            running: Vec::new(),
+            staged: Vec::new(),
+            bases: BTreeMap::new(),
+            waiting,
+            order,
+            resting: VecDeque::new(),
+            exports: Vec::new(),
+        }
+    }
+
+    /// Whether a newer version of `key` is on its way.
+    pub(super) fn has(&self, key: Key<'_>) -> bool {
+        self.running.iter().any(|catch_up| catch_up.key.get() == key)
+    }
+
+    /// Whether `key` has found no memory lately.
+    pub(super) fn is_resting(&self, key: Key<'_>, now: Instant) -> bool {
+        self.resting.iter().any(|(other, until)| other.get() == key && *until > now)
+    }
+
+    /// How many are under way or wait.
+    pub(super) fn len(&self) -> usize {
+        self.running.len() + self.waiting.len()
+    }
+
+    /// Merges another node's record, or starts a catch-up from `lead` if the record is a large
+    /// collection or has to wait for an intent's decision. Returns `None` if the version is too far
+    /// ahead of this node's clock; the sender may send the record again.
+    pub(super) fn merge<S: ReplicaStore, O: Effects>(
         &mut self,
+        key: Key<'_>,
+        record: &Record<'_>,
+        lead: CatchUpTarget,
+        shared: &mut Shared<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Option<Merged> {
+        shared.clock.observe(record.version, turn.now).ok()?;
+        let waits =
+            shared.intents.would_bury(lead.source, key, record.version, shared.timers, turn);
+        let merged = if waits { Merged::Behind } else { turn.store.merge(key, record, turn.now) };
+        if merged == Merged::Behind {
+            self.request(key, lead, shared.timers, turn.now);
+        }
+        Some(merged)
+    }
+
+    /// What it means for a write that its record was `merged` so.
+    #[inline]
+    pub(super) fn outcome_of_merge(
+        &mut self,
+        merged: Merged,
         from: Peer,
-        bytes: &[u8],
-        turn: &mut Turn<'_, S, O>,
+        key: Key<'_>,
+        record: &Record<'_>,
+        shared: &mut Shared<'_>,
+        now: Instant,
+    ) -> WriteOutcome {
+        match merged {
+            Merged::Stored if record.is_collection() => {
+                shared.replica.remember(key, record, shared.settings, now);
+                WriteOutcome::Applied
+            }
+            Merged::Stored | Merged::Same => WriteOutcome::Applied,
+            Merged::Behind => {
+                self.request(key, CatchUpTarget::urgent(from, record.version), shared.timers, now);
+                WriteOutcome::Behind
+            }
+            Merged::Older(version) => {
+                assert!(version >= record.version, "nothing older keeps a write out");
+                WriteOutcome::Superseded(version)
+            }
+            Merged::TooLarge => WriteOutcome::TooLarge,
+            Merged::NoMemory => WriteOutcome::NoMemory,
+        }
+    }
+
+    /// Has a newer version of a key fetched.
+    #[cold]
+    pub(super) fn request(
+        &mut self,
+        key: Key<'_>,
+        lead: CatchUpTarget,
+        timers: &mut Timers,
+        now: Instant,
     ) {
-        let message = match CollectionMessage::read(bytes) {
-            Ok(CollectionMessage::Want { ticket, piece, held, key }) => {
-                return self.send_wanted((from, ticket), piece, (key, held), bytes, turn);
-            }
-            Ok(message) => message,
-            Err(_) => return self.counters.malformed += 1,
-        };
-        let has_reply = |it: &CatchUp| {
-            it.lead.source == from
-                && match message {
-                    CollectionMessage::Piece { ticket, piece, .. } => {
-                        (ticket, piece) == (it.ticket, it.piece)
-                    }
-                    CollectionMessage::Records { ticket, .. } => ticket == it.ticket,
-                    CollectionMessage::Want { .. } => false,
-                }
-        };
-        let Some(at) = self.catch_ups.running.iter().position(has_reply) else { return };
-        let mut catch_up = self.catch_ups.running.swap_remove(at);
-        catch_up.heard_at = turn.now;
-        self.counters.caught_up_bytes += bytes.len() as u64;
-        let next = match message {
-            CollectionMessage::Piece { is_last, content, record, .. } => {
-                self.take_piece(&mut catch_up, (&record, content, is_last), turn)
-            }
-            CollectionMessage::Records { has_more, records, .. } => {
-                self.take_records(&mut catch_up, (records, has_more), turn)
-            }
-            CollectionMessage::Want { .. } => unreachable!("it is no answer"),
-        };
-        self.go_on(catch_up, next, bytes.len(), turn);
+        self.follow(key, lead, now);
+        timers.bring_forward(Timer::CatchUps, now);
     }
 
-    fn take_piece<S: ReplicaStore, O: Effects>(
+    /// Requests a catch-up to the version that a replica has returned, and returns that replica's
+    /// state.
+    pub(super) fn await_arrival(
         &mut self,
-        catch_up: &mut CatchUp,
-        (record, content, is_last): (&Record<'_>, &[u8], bool),
-        turn: &mut Turn<'_, S, O>,
-    ) -> Next {
-        let key = catch_up.key.get();
-        if self.clock.observe(record.version, turn.now).is_err() {
-            return Next::Rest;
+        key: Key<'_>,
+        lead: CatchUpTarget,
+        timers: &mut Timers,
+        now: Instant,
+    ) -> State<Version> {
+        self.request(key, lead, timers, now);
+        match self.has(key) {
+            true => State::Arriving(lead.version),
+            false if self.is_resting(key, now) => State::Failed,
+            false => State::Unasked,
         }
-        if turn.held_version(key) >= record.version && catch_up.stages != Some(Staging::Base) {
-            (catch_up.needs_whole, catch_up.stages) = (false, None);
-            return Next::StartOver;
-        }
-        let source = catch_up.lead.source;
-        if catch_up.stages.is_none()
-            && self.shared().would_bury_intent(source, (key, record.version), turn)
-        {
-            return Next::Postpone;
-        }
-        let Some(import) = turn.store.import(key, catch_up.import, content, turn.now) else {
-            return Next::Rest;
-        };
-        catch_up.import = Some(import);
-        if !is_last {
-            return Next::Piece;
-        }
-        catch_up.needs_whole = false;
-        self.counters.collections_copied += 1;
-        if catch_up.stages.is_some() {
-            self.keep_staged(catch_up, record, turn);
-            return Next::Done;
-        }
-        match turn.store.merge_imported(key, import, record, turn.now) {
-            Merged::Stored | Merged::Same => Next::StartOver,
-            // It is flushed here, which the source does not know yet.
-            Merged::Older(_) if record.version >= catch_up.lead.version => Next::Done,
-            Merged::Older(_) => Next::StartOver,
-            Merged::TooLarge | Merged::NoMemory | Merged::Behind => Next::Rest,
-        }
-    }
-
-    fn take_records<S: ReplicaStore, O: Effects>(
-        &mut self,
-        catch_up: &mut CatchUp,
-        (records, has_more): (&[u8], bool),
-        turn: &mut Turn<'_, S, O>,
-    ) -> Next {
-        let key = catch_up.key.get();
-        for record in CollectionMessage::records(records) {
-            if self.clock.observe(record.version, turn.now).is_err() {
-                return Next::Rest;
-            }
-            if catch_up.stages == Some(Staging::Base) {
-                self.keep_staged(catch_up, &record, turn);
-                return Next::Done;
-            }
-            if self.shared().would_bury_intent(catch_up.lead.source, (key, record.version), turn) {
-                return Next::Postpone;
-            }
-            match turn.store.merge(key, &record, turn.now) {
-                Merged::Stored => self.remember(key, &record, turn.now),
-                Merged::Same | Merged::Older(_) => {}
-                Merged::TooLarge | Merged::NoMemory => return Next::Rest,
-                Merged::Behind => {
-                    catch_up.needs_whole = true;
-                    return Next::StartOver;
-                }
-            }
-        }
-        // The source may have received more writes since it replied.
-        let lacks = catch_up.lead.version > catch_up.asked_for.max(turn.held_version(key));
-        if has_more || lacks { Next::StartOver } else { Next::Done }
-    }
-
-    /// Sends the next request or ends the catch-up, and notifies the waiters on its key.
-    fn go_on<S: ReplicaStore, O: Effects>(
-        &mut self,
-        mut catch_up: CatchUp,
-        next: Next,
-        bytes: usize,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        let (key, lead) = (catch_up.key.clone(), catch_up.lead);
-        if let Next::Piece = next {
-            catch_up.piece += 1;
-        } else {
-            catch_up.import.take().into_iter().for_each(|import| turn.store.abandon(import));
-            (catch_up.ticket, catch_up.piece) = (0, 0);
-        }
-        let is_over = matches!(next, Next::Done | Next::Rest);
-        // A staged copy is not stored yet, so it completes no hint and no range transfer.
-        let is_stored = is_over && catch_up.stages.is_none();
-        if !matches!(next, Next::Piece) {
-            self.wake_recovery(key.get());
-        }
-        if !is_over {
-            match next {
-                Next::Postpone => catch_up.due = turn.now.after(CHECK_EVERY),
-                _ => self.ask_source(&mut catch_up, turn),
-            }
-            self.catch_ups.running.push(catch_up);
-        } else if is_stored
-            && lead.hint != 0
-            && let Some(out) = turn.effects.buffer_for(lead.source)
-        {
-            Message::Merged { ticket: lead.hint }.write(out);
-        }
-        if let Next::Rest = next {
-            let resting = &mut self.catch_ups.resting;
-            if resting.front().is_some_and(|(_, until)| *until <= turn.now) {
-                resting.pop_front();
-            }
-            resting.truncate(4 * URGENT_MAX);
-            resting.push_back((key.clone(), turn.now.after(REST)));
-        }
-        let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
-        let arrival = Arrival { key: key.get(), bytes, ended: is_stored.then_some(lead) };
-        transfers.on_arrival(arrival, &mut shared, turn);
-        if lead.is_urgent && !matches!(next, Next::Piece) {
-            let waits = |operation: &Operation| {
-                matches!(operation.phase, Phase::Reading(_) | Phase::Fetching(_))
-                    && operation.task.keys().any(|other| other == key.get())
-            };
-            self.recheck(waits, turn);
-        }
-        self.timers.bring_forward(Timer::CatchUps, turn.now);
-    }
-
-    fn ask_source<S: ReplicaStore, O: Effects>(
-        &mut self,
-        catch_up: &mut CatchUp,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        if catch_up.ticket == 0 {
-            (catch_up.ticket, catch_up.asked_for) =
-                (self.clock.next(turn.now).0, catch_up.lead.version);
-        }
-        catch_up.due = turn.now.after(ASK_AGAIN_AFTER);
-        let (key, CatchUp { ticket, piece, .. }) = (catch_up.key.get(), &*catch_up);
-        let needs_whole = catch_up.needs_whole || catch_up.stages == Some(Staging::Base);
-        let held = if needs_whole { Version::NONE } else { turn.held_version(key) };
-        if let Some(out) = turn.effects.buffer_for(catch_up.lead.source) {
-            let (ticket, piece) = (*ticket, *piece);
-            match catch_up.stages {
-                None | Some(Staging::Base) => {
-                    CollectionMessage::Want { ticket, piece, held, key }.write(out)
-                }
-                Some(Staging::Result(version)) => {
-                    IntentMessage::Stage { ticket, piece, version, key }.write(out)
-                }
-            }
-        }
-    }
-
-    /// Begins catch-ups, asks again, and gives up those whose other side is silent.
-    pub(super) fn run_catch_ups<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
-        if !self.timers.is_due(Timer::CatchUps, turn.now) {
-            return;
-        }
-        let now = turn.now;
-        let is_lost = |it: &mut CatchUp| {
-            let patience = if it.piece == 0 { FIRST_PATIENCE } else { PATIENCE };
-            !self.topology.peers.is_present(it.lead.source.node)
-                || now.since(it.heard_at) > patience
-        };
-        let lost = self.catch_ups.running.extract_if(.., is_lost);
-        lost.filter_map(|it| it.import).for_each(|import| turn.store.abandon(import));
-        while self.catch_ups.running.len() < RUNNING_MAX
-            && let Some(key) = self.catch_ups.order.pop_front()
-        {
-            let lead = self.catch_ups.waiting.remove(key.get()).expect("it waits");
-            if turn.held_version(key.get()) < lead.version {
-                self.catch_ups.follow(key.get(), lead, now);
-            }
-        }
-        let mut running = std::mem::take(&mut self.catch_ups.running);
-        running.iter_mut().filter(|it| it.due <= now).for_each(|it| self.ask_source(it, turn));
-        let due = running.iter().map(|it| it.due).chain(self.end_idle_exports(turn));
-        let due = due.chain(self.expire_staged(turn)).min();
-        self.catch_ups.running = running;
-        self.timers.set(Timer::CatchUps, due);
     }
 
     /// Marks a replica as replied once its newer version has arrived. If that version is no longer
@@ -292,31 +253,36 @@ impl Coordinator {
             let State::Arriving(version) = replica.state else { continue };
             if turn.held_version(key) >= version {
                 replica.state = State::Replied(version);
-            } else if !self.catch_ups.has(key) {
+            } else if !self.has(key) {
                 replica.state = State::Unasked;
             }
         }
     }
 
-    /// Requests a catch-up to the version that a replica has returned, and returns that replica's
-    /// state.
-    pub(super) fn await_arrival(
-        &mut self,
-        key: Key<'_>,
-        lead: CatchUpTarget,
-        now: Instant,
-    ) -> State<Version> {
-        self.shared().catch_up(key, lead, now);
-        match self.catch_ups.has(key) {
-            true => State::Arriving(lead.version),
-            false if self.catch_ups.is_resting(key, now) => State::Failed,
-            false => State::Unasked,
+    /// Follows a lead from the next tick on, which the caller brings about.
+    fn follow(&mut self, key: Key<'_>, lead: CatchUpTarget, now: Instant) {
+        if let Some(running) = self.running.iter_mut().find(|it| it.key.get() == key) {
+            running.lead.is_urgent |= lead.is_urgent;
+            if running.lead.source == lead.source {
+                running.lead.version = running.lead.version.max(lead.version);
+                running.lead.hint = running.lead.hint.max(lead.hint);
+            }
+        } else if self.is_resting(key, now) {
+        } else if self.running.len() < if lead.is_urgent { URGENT_MAX } else { RUNNING_MAX } {
+            self.running.push(CatchUp {
+                key: key.into(),
+                lead,
+                asked_for: lead.version,
+                ticket: 0,
+                piece: 0,
+                import: None,
+                needs_whole: false,
+                stages: None,
+                due: now,
+                heard_at: now,
+            });
+        } else if self.order.len() < WAITING_MAX && self.waiting.insert(key, lead).is_none() {
+            self.order.push_back(key.into());
         }
-    }
-
-    /// Returns the number of large collections that this core is catching up on, and the bytes of
-    /// retained deltas.
-    pub fn catch_up_stats(&self) -> (usize, usize) {
-        (self.catch_ups.len(), self.history.bytes())
     }
 }

@@ -1,15 +1,18 @@
 //! Completion of operations: replies to the requester exactly once and lets the next queued request
 //! start.
 
-use super::super::message::ForwardOutcome;
-use super::super::store::ReplicaStore;
-use super::super::version::Version;
-use super::key_queue::QueueKey;
+use super::congested::silent_after;
 use super::operation::{Ending, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Congested, Phase};
-use super::{ClientRef, Coordinator, Effects, Turn};
+use super::replica::reply_not_ready;
+use super::serving::reply_forward;
+use super::shared::shared;
+use super::stale::read_stale;
+use super::{Coordinator, Effects, Turn};
+use crate::message::ForwardOutcome;
+use crate::store::ReplicaStore;
+use crate::version::Version;
 use ringlane_types::codec;
-use ringlane_types::key::Key;
 use ringlane_types::request::Response;
 
 impl Coordinator {
@@ -23,7 +26,7 @@ impl Coordinator {
         assert!(task.asked.until <= turn.now, "it is given up no earlier than promised");
         let needed = match phase {
             Phase::Forwarded(forwarded) => {
-                let long_ago = turn.now.since(forwarded.sent_at) >= self.silent_after();
+                let long_ago = turn.now.since(forwarded.sent_at) >= silent_after(&self.settings);
                 if long_ago && self.topology.peers.is_silent(forwarded.to, forwarded.sent_at) {
                     self.topology.peers.failed(forwarded.to.node, turn.now);
                 }
@@ -78,13 +81,15 @@ impl Coordinator {
                 let needed = self.needed(task.asked.kind, task.asked.consistency);
                 Ending::Short { needed, reached: 0 }
             }
-            Ending::Short { .. } if self.read_stale(task, turn) => Ending::Executed,
+            Ending::Short { .. } if read_stale(task, &self.tag_lock, &mut shared!(self), turn) => {
+                Ending::Executed
+            }
             ending => ending,
         };
         if let Phase::Writing(write) = phase {
-            self.record_missed_replicas(task, write, turn);
+            self.handoff.record_missed_replicas(task, write, &mut shared!(self), turn);
             if matches!(ending, Ending::Short { .. } | Ending::Uncertain) {
-                self.end_attempt(task, write);
+                self.replica.end_attempt(task, write);
             }
         }
         if task.replied {
@@ -114,14 +119,14 @@ impl Coordinator {
                     unreachable!("only another node fixes a version");
                 };
                 task.set_replied();
-                self.reply_forward(peer, asked, ForwardOutcome::Outdated, task.version, b"", turn);
+                reply_forward(peer, asked, ForwardOutcome::Outdated, task.version, b"", turn);
             }
             Ending::NotBegun => match task.asked.origin {
                 Origin::Client(_) => unreachable!("a client's request is not sent back"),
                 Origin::Node(peer, asked) => {
                     task.set_replied();
                     let outcome = ForwardOutcome::NotBegun;
-                    self.reply_forward(peer, asked, outcome, task.version, b"", turn);
+                    reply_forward(peer, asked, outcome, task.version, b"", turn);
                 }
                 Origin::Message(peer) => {
                     task.set_replied();
@@ -141,15 +146,15 @@ impl Coordinator {
         task.set_replied();
         match task.asked.origin {
             Origin::Client(requester) => match codec::reply_too_large(&task.response) {
-                Some(value_bytes) => self.put_off(requester, task, value_bytes, turn),
+                Some(value_bytes) => self.clients.put_off(requester, task, value_bytes, turn),
                 None => {
-                    self.record_executed(task, task.version);
-                    self.pass_on(requester, task.key.get(), &task.response, turn);
+                    self.clients.record_executed(task, task.version, &self.settings);
+                    self.clients.pass_on(requester, task.key.get(), &task.response, turn);
                 }
             },
             Origin::Node(peer, asked) => {
                 let Task { version, response, .. } = &*task;
-                self.reply_forward(peer, asked, ForwardOutcome::Replied, *version, response, turn);
+                reply_forward(peer, asked, ForwardOutcome::Replied, *version, response, turn);
             }
             Origin::Message(_) => unreachable!("a message is not performed but resumed"),
         }
@@ -167,63 +172,14 @@ impl Coordinator {
         task.set_replied();
         match task.asked.origin {
             Origin::Client(requester) => {
-                self.reply_to_client(requester, task.key.get(), response, turn)
+                self.clients.reply(requester, task.key.get(), response, turn)
             }
             Origin::Node(peer, asked) => {
-                self.reply_forward(peer, asked, outcome, task.version, b"", turn);
+                reply_forward(peer, asked, outcome, task.version, b"", turn);
             }
             // This node is restarting, and so are its links.
             Origin::Message(_) if outcome == ForwardOutcome::Unknown => {}
-            Origin::Message(peer) => self.reply_not_ready(peer, &task.request, turn),
-        }
-    }
-
-    /// Replies to a client, whose next request for the same key may then start.
-    fn reply_to_client<S: ReplicaStore, O: Effects>(
-        &mut self,
-        requester: ClientRef,
-        key: Key<'_>,
-        response: &Response<'_>,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        turn.effects.reply(requester, response);
-        self.leave_queue(requester, key);
-    }
-
-    /// Like `reply_to_client`, with a response encoded by the codec.
-    pub(super) fn pass_on<S: ReplicaStore, O: Effects>(
-        &mut self,
-        requester: ClientRef,
-        key: Key<'_>,
-        response: &[u8],
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        turn.effects.pass_on(requester, response);
-        self.leave_queue(requester, key);
-    }
-
-    /// Returns a read, unexecuted, to the core that owns the client's connection, because the value
-    /// exceeds the reply limit. The read is resubmitted when the connection has capacity for the
-    /// value.
-    pub(super) fn put_off<S: ReplicaStore, O: Effects>(
-        &mut self,
-        requester: ClientRef,
-        task: &Task,
-        value_bytes: u32,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        assert!(value_bytes > task.reply_limit().0, "it is put off for its length only");
-        let mut request = codec::decode_request(&task.request).expect("encoded by this core");
-        request.hash = self.hash(request.full_key());
-        let mut reported = vec![0; codec::encoded_request_bytes(&request)];
-        codec::encode_request(&request, &mut reported);
-        let response = Response::ReplyTooLarge { value_bytes, request: &reported };
-        self.reply_to_client(requester, task.key.get(), &response, turn);
-    }
-
-    pub(super) fn leave_queue(&mut self, requester: ClientRef, key: Key<'_>) {
-        if !self.key_queues.is_empty() {
-            self.key_queues.leave(QueueKey::of(requester, self.hash(key)), requester.sequence);
+            Origin::Message(peer) => reply_not_ready(peer, &task.request, turn),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Cluster-wide flushes (FLUSHALL, FLUSHDB, `flush_all`): applies a flush on one core and orders it
-//! with the writes of all other cores.
+//! Cluster-wide flushes (FLUSHALL, FLUSHDB, `flush_all`): orders a flush with the writes of all
+//! other cores.
 //!
 //! A flush removes every record up to one version, but each core has its own version clock. The
 //! client's core therefore runs two *barriers*, each a round trip to all cores of the other
@@ -15,13 +15,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::super::flushed::Flushed;
-use super::super::link::Peer;
-use super::super::message::NodeMessage;
-use super::super::quorum::Replication;
-use super::super::store::ReplicaStore;
-use super::super::version::Version;
-use super::{Coordinator, Effects, Timer, Turn};
+use super::shared::Shared;
+use super::topology::Topology;
+use super::{Effects, Timer, Timers};
+use crate::flushed::Flushed;
+use crate::link::Peer;
+use crate::message::NodeMessage;
+use crate::quorum::Replication;
+use crate::version::Version;
 use ringlane_types::time::Instant;
 
 /// How long a barrier waits for replies.
@@ -67,54 +68,59 @@ impl Barrier {
     }
 }
 
-impl Coordinator {
-    /// Starts a barrier that delivers `flushed` to the other members and observes their versions.
-    /// [`Coordinator::next_ended_barrier`] returns `command` after a later tick.
-    pub fn begin_barrier(&mut self, command: u32, flushed: Flushed, now: Instant) {
-        self.barriers.unsent.push((command, flushed));
-        self.timers.bring_forward(Timer::Barriers, now);
+impl Barriers {
+    /// Starts a barrier for `command`. Its requests are sent at the next tick.
+    pub(super) fn begin(
+        &mut self,
+        command: u32,
+        flushed: Flushed,
+        timers: &mut Timers,
+        now: Instant,
+    ) {
+        self.unsent.push((command, flushed));
+        timers.bring_forward(Timer::Barriers, now);
     }
 
-    /// The next command whose barrier has ended.
-    pub fn next_ended_barrier(&mut self) -> Option<u32> {
-        self.barriers.ended.pop_front()
-    }
-
-    /// Makes this core's later versions newer than `version`, which another core of this node issued.
-    pub fn pass_version(&mut self, version: Version) {
-        self.clock.pass(version);
+    pub(super) fn next_ended(&mut self) -> Option<u32> {
+        self.ended.pop_front()
     }
 
     /// Sends the requests of new barriers, and ends the barriers that are due.
-    pub(super) fn run_barriers(&mut self, now: Instant, effects: &mut impl Effects) {
-        if !self.timers.is_due(Timer::Barriers, now) {
+    pub(super) fn tick(
+        &mut self,
+        shared: &mut Shared<'_>,
+        now: Instant,
+        effects: &mut impl Effects,
+    ) {
+        if !shared.timers.is_due(Timer::Barriers, now) {
             return;
         }
-        for (command, flushed) in std::mem::take(&mut self.barriers.unsent) {
-            self.send_barrier(command, flushed, now, effects);
+        for (command, flushed) in std::mem::take(&mut self.unsent) {
+            self.send(command, flushed, shared.topology, now, effects);
         }
-        let replication = self.settings.replication;
-        let Barriers { by_ticket, ended, .. } = &mut self.barriers;
+        let replication = shared.settings.replication;
+        let Self { by_ticket, ended, .. } = self;
         by_ticket.retain(|_, barrier| {
             let has_ended = barrier.ends_at(replication) <= now;
             ended.extend(has_ended.then_some(barrier.command));
             !has_ended
         });
         let next = by_ticket.values().map(|barrier| barrier.ends_at(replication)).min();
-        self.timers.set(Timer::Barriers, next);
+        shared.timers.set(Timer::Barriers, next);
     }
 
-    fn send_barrier(
+    fn send(
         &mut self,
         command: u32,
         flushed: Flushed,
+        topology: &Topology,
         now: Instant,
         effects: &mut impl Effects,
     ) {
-        self.barriers.last_ticket += 1;
-        let (ticket, topology) = (self.barriers.last_ticket, &self.topology);
+        self.last_ticket += 1;
+        let ticket = self.last_ticket;
         let roster = topology.view().map(|view| view.roster());
-        let may_ask = roster.is_some_and(|roster| roster.link_version() >= BARRIER_LINK_VERSION);
+        let may_ask = topology.has_link_version(BARRIER_LINK_VERSION);
         // A node that has not joined yet does not know how many members there are.
         let mut unasked = if roster.is_none() { ringlane_ring::NODES_MAX } else { 0 };
         let mut awaited = Vec::new();
@@ -134,79 +140,23 @@ impl Coordinator {
         }
         let barrier =
             Barrier { command, version: flushed.newest(), sent_at: now, awaited, unasked };
-        self.barriers.by_ticket.insert(ticket, barrier);
-    }
-
-    /// Applies the flush of another node, and replies if it has a `ticket`.
-    pub(super) fn flush_requested<S: ReplicaStore, O: Effects>(
-        &mut self,
-        from: Peer,
-        ticket: Option<u64>,
-        flushed: &Flushed,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        if self.clock.observe(flushed.newest(), turn.now).is_err() {
-            return;
-        }
-        if *flushed != Flushed::NOTHING {
-            self.flush(flushed, turn);
-        }
-        if let Some(ticket) = ticket
-            && let Some(out) = turn.effects.buffer_for(from)
-        {
-            NodeMessage::FlushReply { ticket, newest: self.clock.newest() }.write(out);
-        }
+        self.by_ticket.insert(ticket, barrier);
     }
 
     /// Counts the reply of another node's core to a barrier.
-    pub(super) fn flush_replied(&mut self, from: Peer, ticket: u64, newest: Version, now: Instant) {
-        let Some(barrier) = self.barriers.by_ticket.get_mut(&ticket) else { return };
-        if self.clock.observe(newest, now).is_ok() {
+    pub(super) fn on_reply(
+        &mut self,
+        from: Peer,
+        ticket: u64,
+        newest: Version,
+        shared: &mut Shared<'_>,
+        now: Instant,
+    ) {
+        let Some(barrier) = self.by_ticket.get_mut(&ticket) else { return };
+        if shared.clock.observe(newest, now).is_ok() {
             barrier.awaited.retain(|peer| *peer != from);
-            self.timers.bring_forward(Timer::Barriers, barrier.ends_at(self.settings.replication));
-        }
-    }
-
-    /// Everything up to `flushed` is gone, by the word of this node or one that it believes.
-    pub fn flush<S: ReplicaStore, O: Effects>(
-        &mut self,
-        flushed: &Flushed,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        if { self.watermark.flushed }.add(flushed) {
-            self.resolve_tag_lock(turn);
-        }
-        self.clock.pass(flushed.newest());
-        for (databases, version) in flushed.iter() {
-            turn.store.flush(databases, version);
-        }
-        self.flushed = self.flushed.max(flushed.newest());
-        self.watermark.flushed.add(flushed);
-        self.forget_copies();
-    }
-
-    /// Invalidates all hot-key copies and leases, so that no read is served from earlier replies of
-    /// other nodes.
-    pub(super) fn forget_copies(&mut self) {
-        self.hot_keys.forget_all();
-        self.leases.end_all();
-        self.operations.keep_no_copies();
-    }
-
-    /// Notifies every linked core that all records up to `flushed` are gone. This core's later
-    /// requests arrive after the notice, so a client that knows of the flush never reads older
-    /// data.
-    pub fn announce_flush<S: ReplicaStore, O: Effects>(
-        &mut self,
-        flushed: Flushed,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        for (node, facts) in self.topology.linked() {
-            for core in 0..facts.core_count {
-                if let Some(out) = turn.effects.buffer_for(Peer { node, core }) {
-                    NodeMessage::Flush { flushed }.write(out);
-                }
-            }
+            let ends_at = barrier.ends_at(shared.settings.replication);
+            shared.timers.bring_forward(Timer::Barriers, ends_at);
         }
     }
 }

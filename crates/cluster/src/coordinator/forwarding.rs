@@ -16,13 +16,16 @@
 
 use std::time::Duration;
 
-use super::super::link::{Peer, PeerBuffer};
-use super::super::message::{Forward, ForwardOutcome, Message, OperationId};
-use super::super::store::ReplicaStore;
-use super::super::version::Version;
+use super::long_calls::holder_of;
 use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Forwarded, Phase};
-use super::{CHECK_EVERY, ClientRef, Coordinator, Effects, Members, Turn};
+use super::scheduler::hedging::may_be_hedged;
+use super::stale::looks_further;
+use super::{CHECK_EVERY, Coordinator, Effects, Members, Turn};
+use crate::link::{Peer, PeerBuffer};
+use crate::message::{Forward, ForwardOutcome, Message, OperationId};
+use crate::store::ReplicaStore;
+use crate::version::Version;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::request::{Delete, Operation as Command, Response};
@@ -33,7 +36,7 @@ use ringlane_types::time::Instant;
 const DELETE_PATIENCE: Duration = Duration::from_millis(250);
 
 /// Where a request was sent.
-pub(super) enum Recipient {
+enum Recipient {
     /// To this core.
     Sent(Peer),
     /// Not sent yet: the link with this core is full.
@@ -56,8 +59,9 @@ impl Coordinator {
             return Step::End(Ending::NotBegun);
         };
         assert!(!task.replied, "what nobody waits for is not forwarded");
-        let hot = self.count_hot(task, turn.now);
-        if hot && self.reply_by_copy(requester, task, turn) {
+        let hot = self.read_cache.count_hot(task, &self.settings, &self.topology, turn.now);
+        let Self { read_cache, settings, clients, .. } = self;
+        if hot && read_cache.reply_by_copy(requester, task, settings, clients, turn) {
             return Step::End(Ending::Replied);
         }
         let mut members = members;
@@ -70,15 +74,9 @@ impl Coordinator {
                 members = &spread;
             }
         }
-        match self.send_forward(task, members, None, turn) {
-            Recipient::Sent(to) => {
-                self.counters.forwarded += 1;
-                operation.phase = Phase::Forwarded(Forwarded::to(to, hot, turn.now));
-                Step::Wait
-            }
-            Recipient::Congested(to) => self.congest(operation, to),
-            Recipient::Nobody => Step::End(Ending::Short { needed: 1, reached: 0 }),
-        }
+        let recipient = self.send_forward(task, members, None, turn);
+        self.counters.forwarded += u64::from(matches!(recipient, Recipient::Sent(_)));
+        self.await_recipient(operation, recipient, hot, turn.now)
     }
 
     /// A write of a key with several replicas is about to be forwarded. A short set or delete gets its version.
@@ -99,7 +97,7 @@ impl Coordinator {
     /// Sends the request to the first of `members` that takes it, stalled ones last. If `first` has it
     /// already, to another one that is not stalled.
     #[inline]
-    pub(super) fn send_forward<S: ReplicaStore, O: Effects>(
+    fn send_forward<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &Task,
         members: &Members,
@@ -148,62 +146,6 @@ impl Coordinator {
         Recipient::Nobody
     }
 
-    /// Counts a request for a key of other nodes; drops the copy of one that is changed. Returns
-    /// whether the key is hot.
-    fn count_hot(&mut self, task: &Task, now: Instant) -> bool {
-        if task.asked.kind.may_change() {
-            task.keys().for_each(|key| self.hot_keys.forget(key));
-            return false;
-        }
-        !self.may_be_leased(task) && self.hot_keys.count(task.key.get(), now)
-    }
-
-    /// Serves a plain read of a hot key from a cached copy, if there is one.
-    fn reply_by_copy<S: ReplicaStore, O: Effects>(
-        &mut self,
-        requester: ClientRef,
-        task: &mut Task,
-        turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        if !self.may_be_copied(task) {
-            return false;
-        }
-        assert!(!self.settings.replication.is_strict(), "strict clusters never use copies");
-        let reply_limit = task.reply_limit();
-        let Some(copy) = self.hot_keys.copy(task.key.get(), turn.now) else { return false };
-        task.set_replied();
-        if reply_limit.is_limited()
-            && let Ok(Response::Hit(hit)) = codec::decode_response(copy)
-            && let value_bytes = hit.value.len() as u32
-            && value_bytes > reply_limit.0
-        {
-            self.put_off(requester, task, value_bytes, turn);
-            return true;
-        }
-        turn.effects.pass_on(requester, copy);
-        self.leave_queue(requester, task.key.get());
-        true
-    }
-
-    /// Caches the reply to a plain read of a hot key.
-    fn keep_copy(&mut self, task: &Task, read: &Forwarded, reply: &[u8], now: Instant) {
-        assert!(task.replied, "the requester comes first");
-        if read.hot
-            && self.may_be_copied(task)
-            && !self.hot_keys.may_be_outdated(task.key.get(), read.sent_at)
-        {
-            self.hot_keys.keep(task.key.get(), reply, now);
-        }
-    }
-
-    /// Whether a cached copy may serve the request: the request uses the configured consistency,
-    /// and that level guarantees no more than a copy can provide.
-    fn may_be_copied(&self, task: &Task) -> bool {
-        task.asked.kind == Kind::PlainGet
-            && task.asked.consistency.is_configured()
-            && !self.settings.replication.is_strict()
-    }
-
     /// Checks a forwarded request, whose node may be gone, or late.
     pub(super) fn check_forwarded<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -213,7 +155,7 @@ impl Coordinator {
         let Operation { task, phase: Phase::Forwarded(forwarded) } = operation else {
             unreachable!("the caller has seen its phase");
         };
-        if self.looks_further(forwarded, task, turn.now) {
+        if looks_further(forwarded, task, &mut self.topology, turn.now) {
             task.begin_round();
             return Step::Route;
         }
@@ -243,7 +185,11 @@ impl Coordinator {
                 };
             }
         }
-        if self.may_be_hedged(&operation.task) { self.hedge(operation, turn) } else { Step::Wait }
+        if may_be_hedged(&operation.task, &self.settings) {
+            self.hedge(operation, turn)
+        } else {
+            Step::Wait
+        }
     }
 
     /// Sends a delete to a second coordinator, if there is one. Returns whether the first is still waited for: not
@@ -302,9 +248,9 @@ impl Coordinator {
             && (task.asked.kind == Kind::Overwrite || now.since(sent_at) >= DELETE_PATIENCE)
             && is_stalled(to.node)
             && self.topology.members(task.asked.point).iter().any(is_ready)
-            && self.may_hedge(now);
+            && self.scheduler.may_hedge(&self.counters, now);
         if hedges {
-            self.count_hedge();
+            self.scheduler.count_hedge(&mut self.counters);
         }
         hedges
     }
@@ -333,7 +279,7 @@ impl Coordinator {
             let is_observed = this.clock.observe(version, turn.now).is_ok();
             if task.asked.kind.may_change() {
                 // A read concurrent with the write may have left a copy of the former value.
-                task.keys().for_each(|key| this.hot_keys.record_written(key, turn.now));
+                task.keys().for_each(|key| this.read_cache.record_written(key, turn.now));
             }
             if outcome == ForwardOutcome::NotBegun && task.asked.kind.may_change() {
                 // A blind write that a new view interrupted has left a record there. The next
@@ -354,7 +300,7 @@ impl Coordinator {
                     if value_bytes > task.reply_limit().0 =>
                 {
                     task.set_replied();
-                    this.put_off(requester, task, value_bytes, turn);
+                    this.clients.put_off(requester, task, value_bytes, turn);
                     Step::End(Ending::Replied)
                 }
                 // A correct peer never reports a value within the reply limit as too large.
@@ -364,15 +310,15 @@ impl Coordinator {
                 }
                 Ok(Response::Data(data)) if data.part().is_some() => {
                     task.set_replied();
-                    this.record_executed(task, version);
-                    this.pass_on(requester, task.key.get(), &held_by(from, data), turn);
+                    this.clients.record_executed(task, version, &this.settings);
+                    this.clients.pass_on(requester, task.key.get(), &held_by(from, data), turn);
                     Step::End(Ending::Replied)
                 }
                 Ok(_) => {
                     task.set_replied();
-                    this.record_executed(task, version);
-                    this.pass_on(requester, task.key.get(), bytes, turn);
-                    this.keep_copy(task, forwarded, bytes, turn.now);
+                    this.clients.record_executed(task, version, &this.settings);
+                    this.clients.pass_on(requester, task.key.get(), bytes, turn);
+                    this.read_cache.keep_copy(task, forwarded, bytes, &this.settings, turn.now);
                     Step::End(Ending::Replied)
                 }
             }
@@ -389,7 +335,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
         let is_short = matches!(outcome, ForwardOutcome::QuorumNotReached { .. });
-        if is_short && self.may_be_hedged(&operation.task) {
+        if is_short && may_be_hedged(&operation.task, &self.settings) {
             // A node that has just returned may have no links yet.
             self.forward_also(operation, from, turn);
         }
@@ -419,6 +365,72 @@ impl Coordinator {
                 operation.phase = Phase::Waiting;
                 Step::Wait
             }
+        }
+    }
+
+    /// Sends a read that `first` has not served to a second replica as well, but never to a third.
+    pub(super) fn forward_also<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        first: Peer,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let Operation { task, phase: Phase::Forwarded(forwarded) } = operation else {
+            unreachable!("the caller has seen its phase");
+        };
+        assert!(!task.asked.kind.may_change(), "a write is not sent twice");
+        let members = self.topology.members(task.asked.point);
+        if !forwarded.is_hedged
+            && members.len() > 1
+            && self.scheduler.may_hedge(&self.counters, turn.now)
+            && let Recipient::Sent(hedge) = self.send_forward(task, &members, Some(first), turn)
+        {
+            (forwarded.hedge, forwarded.is_hedged) = (Some(hedge), true);
+            self.scheduler.count_hedge(&mut self.counters);
+        }
+    }
+
+    /// Requests the next part of a reply from the node that holds the rest.
+    #[cold]
+    pub(super) fn read_on<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let task = &mut operation.task;
+        match (task.asked.origin, holder_of(task)) {
+            (Origin::Node(peer, _), _) if !turn.effects.takes_long_reply(peer) => {
+                self.congest(operation, peer)
+            }
+            (Origin::Client(_), Some(holder)) => {
+                let boot = self.topology.facts(holder).map(|facts| facts.boot);
+                let members = Members::from_iter(boot.map(|boot| (holder, boot)));
+                let recipient = self.send_forward(task, &members, None, turn);
+                self.await_recipient(operation, recipient, false, turn.now)
+            }
+            _ => {
+                self.replica.execute(task, Version::NONE, turn);
+                Step::End(Ending::Executed)
+            }
+        }
+    }
+
+    /// Makes an operation wait for the reply of its recipient, or for the link with it.
+    #[inline]
+    fn await_recipient(
+        &mut self,
+        operation: &mut Operation,
+        recipient: Recipient,
+        hot: bool,
+        now: Instant,
+    ) -> Step {
+        match recipient {
+            Recipient::Sent(to) => {
+                operation.phase = Phase::Forwarded(Forwarded::to(to, hot, now));
+                Step::Wait
+            }
+            Recipient::Congested(to) => self.congest(operation, to),
+            Recipient::Nobody => Step::End(Ending::Short { needed: 1, reached: 0 }),
         }
     }
 }

@@ -6,19 +6,34 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::operations::Operations;
+use super::topology::Topology;
+use super::transaction_keys::Decision;
 use super::undo::UndoRecord;
-use super::{CoordinatorSettings, Members};
+use super::{CoordinatorSettings, Members, Timers};
 use crate::identity::NodeKey;
 use crate::link::Peer;
 use crate::message::OperationId;
+use crate::quorum::Replication;
 use crate::record::Record;
+use crate::store::ReplicaStore;
 use crate::version::Version;
+use evidence::Evidence;
 use ringlane_ring::{Point, RingHash};
 use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::time::Instant;
 
+mod commit;
+mod evidence;
+mod inquiry;
 mod stored;
 
+pub(super) use commit::{Clearance, needs_staging};
+pub(super) use inquiry::Inquiry;
+pub(super) use stored::IntentParts;
+
+/// The first link version with intents.
+const INTENT_LINK_VERSION: u16 = 18;
 /// A tag with more bytes of intents takes no further transaction until they are decided. This
 /// bounds the size of an inquiry.
 const TAG_BYTES_MAX: usize = 256 << 10;
@@ -64,6 +79,13 @@ impl Intent {
             undo: Vec::new(),
             predecessors: self.predecessors.clone(),
             ..*self
+        }
+    }
+
+    /// Leaves a decision with its operation, unless that is running or has ended.
+    pub(super) fn record_decision(&self, decision: Decision, operations: &mut Operations) {
+        if let Some(operation) = self.operation.and_then(|id| operations.get_mut(id)) {
+            operation.decide(self.version, decision);
         }
     }
 
@@ -170,15 +192,66 @@ pub(super) struct Intents {
     tags: BTreeMap<Point, TagIntents>,
     woken: Vec<IntentWaiter>,
     bytes: usize,
+    evidence: Evidence,
+    /// The inquiries about tags that are in doubt.
+    inquiries: BTreeMap<Point, Inquiry>,
+    me: NodeKey,
     ring_hash: RingHash,
     pinned: Databases,
+    /// The quorums of the view in effect.
+    replication: Replication,
+    has_atomic_commit: bool,
 }
 
 impl Intents {
-    pub(super) fn new(
-        &CoordinatorSettings { ring_hash, pinned, .. }: &CoordinatorSettings,
-    ) -> Self {
-        Self { tags: BTreeMap::new(), woken: Vec::new(), bytes: 0, ring_hash, pinned }
+    pub(super) fn new(me: NodeKey, settings: &CoordinatorSettings) -> Self {
+        Self {
+            tags: BTreeMap::new(),
+            woken: Vec::new(),
+            bytes: 0,
+            evidence: Evidence::new(settings.hash_secret.clone()),
+            inquiries: BTreeMap::new(),
+            me,
+            ring_hash: settings.ring_hash,
+            pinned: settings.pinned,
+            replication: settings.replication,
+            has_atomic_commit: false,
+        }
+    }
+
+    /// Adopts the quorums of a new view. Replicas refuse writes of the old one, so every intent is
+    /// in doubt.
+    pub(super) fn on_view(
+        &mut self,
+        replication: Replication,
+        topology: &Topology,
+        timers: &mut Timers,
+    ) {
+        self.replication = replication;
+        self.has_atomic_commit = replication.is_strict()
+            && replication.commit_quorum() > 1
+            && topology.has_link_version(INTENT_LINK_VERSION);
+        self.restart_recoveries(timers);
+    }
+
+    /// Takes over the intents of a store that has just been loaded.
+    pub(super) fn restore(
+        &mut self,
+        parts: IntentParts,
+        timers: &mut Timers,
+        store: &mut impl ReplicaStore,
+    ) {
+        for intent in parts.load_all(store, self.pinned) {
+            let point = self.point_of(intent.first_key());
+            if !self.is_undecided(point, intent.version) {
+                self.insert(point, intent);
+            }
+        }
+        self.restart_recoveries(timers);
+    }
+
+    fn point_of(&self, key: Key<'_>) -> Point {
+        self.ring_hash.point_of(key.placed_as(self.pinned))
     }
 
     #[inline]
@@ -196,10 +269,6 @@ impl Intents {
         if self.is_empty() { None } else { self.tags.get(&point) }
     }
 
-    pub(super) fn tag_mut(&mut self, point: Point) -> Option<&mut TagIntents> {
-        self.tags.get_mut(&point)
-    }
-
     pub(super) fn tags(&self) -> impl Iterator<Item = (Point, &TagIntents)> {
         self.tags.iter().map(|(point, tag)| (*point, tag))
     }
@@ -210,7 +279,7 @@ impl Intents {
         if self.is_empty() {
             return None;
         }
-        self.tags.get(&self.ring_hash.point_of(key.placed_as(self.pinned)))
+        self.tags.get(&self.point_of(key))
     }
 
     /// `record` as another node may see it. A hidden record is reduced to its version, so the
@@ -223,7 +292,7 @@ impl Intents {
         }
     }
 
-    pub(super) fn insert(&mut self, point: Point, intent: Intent) {
+    fn insert(&mut self, point: Point, intent: Intent) {
         assert!(!intent.keys.is_empty(), "an intent writes a key");
         let tag = self.tags.entry(point).or_default();
         let at = tag.position(intent.version).expect_err("a transaction is applied once");
@@ -242,7 +311,7 @@ impl Intents {
     }
 
     /// Removes an intent. The last one of a tag wakes the waiters.
-    pub(super) fn remove(&mut self, point: Point, version: Version) -> Option<Intent> {
+    fn remove(&mut self, point: Point, version: Version) -> Option<Intent> {
         let tag = self.tags.get_mut(&point)?;
         let intent = tag.intents.remove(tag.position(version).ok()?)?;
         tag.bytes -= intent.bytes();
@@ -254,7 +323,7 @@ impl Intents {
         Some(intent)
     }
 
-    pub(super) fn wait(&mut self, point: Point, waiter: IntentWaiter) {
+    fn wait(&mut self, point: Point, waiter: IntentWaiter) {
         self.bytes += waiter.bytes();
         self.tags.get_mut(&point).expect("the tag has intents").waiters.push(waiter);
     }

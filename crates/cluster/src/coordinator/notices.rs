@@ -1,23 +1,25 @@
-//! Handles cluster events on a core: view changes, liveness changes of other nodes, and links that
-//! open or close.
+//! Handles cluster events on a core: view changes, liveness changes of other nodes, links that open
+//! or close, restarts and new settings.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::super::identity::{Boot, NodeKey};
-use super::super::link::LinkEvent;
-use super::super::manager_notice::ManagerNotice;
-use super::super::store::ReplicaStore;
-use super::super::timescale::LEAD_MILLIS_MAX;
-use super::super::version::TieBreaker;
-use super::super::view::View;
-use super::background_tasks::BackgroundTasks;
-use super::old_data::FreshnessWatermark;
+use super::intents::IntentParts;
 use super::operation::{Ending, Progress, Step};
 use super::phase::Phase;
+use super::shared::shared;
+use super::tombstones::release_tombstones;
 use super::topology::Meeting;
-use super::{Coordinator, Effects, Timer, Turn};
+use super::{Coordinator, CoordinatorSettings, Effects, Timer, Turn};
+use crate::identity::{Boot, NodeKey};
+use crate::link::{LinkEvent, Peer};
+use crate::manager_notice::ManagerNotice;
 use crate::recovery_metadata::RecoveryMetadata;
+use crate::roster::MemberData;
+use crate::store::ReplicaStore;
+use crate::timescale::LEAD_MILLIS_MAX;
+use crate::version::TieBreaker;
+use crate::view::View;
 use ringlane_types::time::Instant;
 
 impl Coordinator {
@@ -38,34 +40,31 @@ impl Coordinator {
             }
             ManagerNotice::Rebalanced(epoch) => {
                 if self.view().is_some_and(|view| view.epoch() == epoch) {
-                    let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
-                    transfers.begin_sweep(&mut shared);
+                    self.transfers.begin_sweep(&mut shared!(self));
                 }
             }
             ManagerNotice::Leaving { is_cluster_stopping } => {
-                self.begin_leaving(turn.now);
-                let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
-                transfers.on_cluster_stopping(is_cluster_stopping, &mut shared, turn);
+                self.transfers.begin_leaving(&mut self.timers, turn.now);
+                self.transfers.on_cluster_stopping(is_cluster_stopping, &mut shared!(self), turn);
             }
             ManagerNotice::Forgotten(forgotten) => {
-                let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
-                transfers.on_forgotten(forgotten, &mut shared, turn);
+                self.transfers.on_forgotten(forgotten, &mut shared!(self), turn);
             }
-            ManagerNotice::Replicated(replicated) => self.release_tombstones(replicated, turn),
+            ManagerNotice::Replicated(replicated) => {
+                release_tombstones(replicated, &self.settings, &mut self.anti_entropy, turn)
+            }
             ManagerNotice::Shortfall(shortfall) => {
                 self.topology.minority.update(shortfall, self.settings.replication, turn.now);
                 turn.store.hold_tombstones(self.topology.minority.since);
             }
             ManagerNotice::Redundant => {
                 self.resolve_tag_lock(turn);
-                self.drop_intents(turn);
-                turn.store.clear();
-                self.watermark = FreshnessWatermark::default();
-                let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
-                transfers.abandon(&mut shared, turn);
+                self.intents.drop_all(&mut self.operations, turn);
+                self.replica.clear(turn.store);
+                self.transfers.abandon(&mut shared!(self), turn);
             }
             ManagerNotice::FreshnessWatermark(recovery_metadata) => {
-                self.watermark.recovery_metadata = Some(recovery_metadata)
+                self.replica.set_recovery_metadata(recovery_metadata)
             }
             ManagerNotice::Flushed(flushed) => self.flush(&flushed, turn),
             ManagerNotice::Restarted { boot, kept } => self.restart(boot, kept.as_deref(), turn),
@@ -81,26 +80,28 @@ impl Coordinator {
     ) {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
         self.resolve_tag_lock(turn);
-        self.lose_track(None, turn.effects);
+        self.read_cache.lose_track(None, &mut self.operations, turn.effects);
         // Former holders of a range hear of no more deletions, and are copied from for as long as it takes. So is
         // the data that a member has brought.
         turn.store.hold_tombstones(self.topology.minority.since.or(Some(turn.now)));
-        self.expect_old_data(&view, turn);
-        let Self { topology, .. } = self;
+        // Without quorums, a key that is not found may be with a node that is away.
+        let may_return = view.roster().members().iter().any(|it| it.data != MemberData::Volatile);
+        if may_return && !self.settings.replication.is_strict() {
+            turn.store.bury_missing_keys();
+        }
+        let topology = &mut self.topology;
         let member = view.roster().member(topology.me);
         if let Some(member) = member.filter(|member| member.boot == topology.boot) {
             self.clock.set_tie_breaker(TieBreaker::of_slot(member.slot));
         }
         self.settings.replication = self.settings.replication.as_agreed(view.roster().quorums);
         self.replica_selector.on_view(&view);
-        self.leases.end_all();
-        self.grants.on_view();
-        self.promises.end_view();
+        self.read_cache.on_view();
+        self.replica.on_view();
         topology.set_view(view);
-        self.restart_recoveries();
-        let BackgroundTasks { transfers, anti_entropy, mut shared, .. } = self.background_tasks();
-        anti_entropy.stop(&mut shared);
-        transfers.on_view(&mut shared, turn);
+        self.intents.on_view(self.settings.replication, topology, &mut self.timers);
+        self.anti_entropy.stop(&mut shared!(self));
+        self.transfers.on_view(&mut shared!(self), turn);
         self.recheck(|operation| !matches!(operation.phase, Phase::Forwarded(_)), turn);
         self.begin_queued(turn);
     }
@@ -114,8 +115,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         self.topology.peers.liveness(node, boot, alive, turn.now);
-        let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
-        transfers.on_liveness(&mut shared, turn);
+        self.transfers.on_liveness(&mut shared!(self), turn);
         if alive {
             self.timers.bring_forward(Timer::Hints, turn.now);
         } else {
@@ -127,7 +127,7 @@ impl Coordinator {
     /// This node's time has stepped forward by `step`.
     pub fn clock_skipped(&mut self, step: Duration) {
         // The clocks of the lease holders may not have stepped.
-        self.grants.extend(step);
+        self.read_cache.extend_grants(step);
         if self.view().is_some() || step.as_millis() as i64 <= LEAD_MILLIS_MAX {
             return;
         }
@@ -146,13 +146,13 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let (LinkEvent::Up { peer, .. } | LinkEvent::Down { peer, .. }) = event;
-        self.lose_track(Some(peer.node), turn.effects);
+        self.read_cache.lose_track(Some(peer.node), &mut self.operations, turn.effects);
         match event {
             LinkEvent::Up { peer, facts } => {
                 if self.topology.meet(peer.node, facts) == Meeting::Restarted {
                     self.intents.drop_messages_of(peer.node);
-                    self.holding.forget(peer.node);
-                    self.no_space_left(|waited_for| waited_for.node == peer.node);
+                    self.tag_lock.forget(peer.node);
+                    self.scheduler.on_links_gone(|it| it.node == peer.node, &mut self.operations);
                     self.topology.peers.link(peer.node, false, turn.now);
                     self.node_went(peer.node, turn);
                     self.begin_queued(turn);
@@ -163,10 +163,10 @@ impl Coordinator {
             }
             LinkEvent::Down { peer, boot } => {
                 let Some(left) = self.topology.link_down(peer.node, boot) else { return };
-                self.no_space_left(|waited_for| waited_for == peer);
+                self.scheduler.on_links_gone(|it| it == peer, &mut self.operations);
                 if left == 0 {
                     self.intents.drop_messages_of(peer.node);
-                    self.holding.forget(peer.node);
+                    self.tag_lock.forget(peer.node);
                     self.topology.peers.link(peer.node, false, turn.now);
                 }
                 self.node_went(peer.node, turn);
@@ -183,10 +183,9 @@ impl Coordinator {
         kept: Option<&RecoveryMetadata>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if kept.is_some() {
-            self.resolve_tag_lock(turn);
-        } else {
-            self.abandon_hold(turn);
+        self.resolve_tag_lock(turn);
+        if kept.is_none() {
+            self.tag_lock.abandon(&mut self.operations);
             turn.store.clear();
         }
         for id in self.operations.ids(|_| true) {
@@ -206,5 +205,35 @@ impl Coordinator {
         if let Some(recovery_metadata) = kept {
             self.restore(recovery_metadata, turn);
         }
+    }
+
+    /// Takes from `settings` what can change: the rate of transfers, and what is done about hot
+    /// keys.
+    pub fn reconfigure(&mut self, settings: &CoordinatorSettings) {
+        assert!(settings.fill_bytes_per_second > 0, "a transfer ends");
+        self.settings.fill_bytes_per_second = settings.fill_bytes_per_second;
+        if std::mem::replace(&mut self.settings.hot_keys, settings.hot_keys) != settings.hot_keys {
+            self.read_cache.reconfigure(&self.settings);
+        }
+    }
+
+    /// Applies the recovery metadata of the data just loaded into the store. Must be called before
+    /// any notice.
+    pub fn restore<S: ReplicaStore, O: Effects>(
+        &mut self,
+        recovery_metadata: &RecoveryMetadata,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        assert!(self.view().is_none(), "data is loaded before the node is a member");
+        let (mut parts, now) = (IntentParts::default(), turn.now);
+        self.replica.restore(recovery_metadata, &mut self.clock, turn, |it| parts.add(it, now));
+        self.intents.restore(parts, &mut self.timers, turn.store);
+    }
+
+    /// Something arrived from a core of another node; `in_part` if it was a part of a long message,
+    /// or if that core has taken one.
+    #[inline]
+    pub fn heard(&mut self, from: Peer, in_part: bool, now: Instant) {
+        self.topology.peers.heard(from, in_part, now);
     }
 }

@@ -8,17 +8,16 @@
 //! A cluster that is not strict favours availability: it does not wait for unreachable former
 //! holders, and serves local records without a fetch, unless old data is being exchanged.
 
-use super::super::link::Peer;
-use super::super::message::Message;
-use super::super::store::ReplicaStore;
-use super::super::version::Version;
-use super::super::view::Source;
 use super::congested::Sent;
 use super::operation::{Operation, Origin, Step, Task};
 use super::phase::{Fetch, Phase};
 use super::replicas::{Replica, State};
 use super::{Coordinator, Effects, Turn};
-use ringlane_ring::Point;
+use crate::link::Peer;
+use crate::message::Message;
+use crate::store::ReplicaStore;
+use crate::version::Version;
+use crate::view::Source;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
@@ -41,8 +40,11 @@ impl Coordinator {
             _ => u64::MAX,
         };
         let (point, after) = (task.asked.point, task.fetched_epoch);
-        self.topology.pending_transfer(point, after).is_some()
-            && task.keys().any(|key| self.must_fetch_key(key, point, after..before, turn))
+        let Self { transfers, topology, .. } = self;
+        topology.pending_transfer(point, after).is_some()
+            && task
+                .keys()
+                .any(|key| transfers.must_fetch_key(key, point, after..before, topology, turn))
     }
 
     /// Begins to fetch those `keys` of a transaction that are not complete here. Returns whether there are any: then
@@ -54,37 +56,15 @@ impl Coordinator {
     ) -> bool {
         let mut keys = keys.peekable();
         let Some(point) = keys.peek().map(|key| self.point_of(*key)) else { return false };
-        let lacking: Vec<_> = keys
-            .filter(|key| self.must_fetch_key(*key, point, 0..u64::MAX, turn))
-            .take(FETCHED_AHEAD_MAX)
-            .collect();
+        let Self { transfers, topology, .. } = self;
+        let lacking =
+            keys.filter(|key| transfers.must_fetch_key(*key, point, 0..u64::MAX, topology, turn));
+        let lacking = Vec::from_iter(lacking.take(FETCHED_AHEAD_MAX));
         let here = Peer { node: self.topology.me, core: self.settings.core };
         for key in &lacking {
             self.hold_message(here, *key, b"", turn, Self::begin_fetch);
         }
         !lacking.is_empty()
-    }
-
-    /// Whether `key` has to be fetched first, for a transfer after the first of `epochs` and before
-    /// the second.
-    pub(super) fn must_fetch_key<S: ReplicaStore, O: Effects>(
-        &mut self,
-        key: Key<'_>,
-        point: Point,
-        epochs: std::ops::Range<u64>,
-        turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        let transfer = self.topology.pending_transfer(point, epochs.start);
-        if transfer.is_none_or(|transfer| transfer.epoch() >= epochs.end) {
-            return false;
-        }
-        if self.transfers.has_fetched(self.hash(key)) {
-            return false;
-        }
-        let mut transfers = self.topology.placement.iter().flat_map(|it| &it.transfers);
-        self.settings.replication.is_strict()
-            || turn.held(key).is_none()
-            || transfers.any(|transfer| transfer.is_exchange)
     }
 
     /// Asks the former holders of the oldest view that has not been handled.
@@ -178,7 +158,7 @@ impl Coordinator {
     /// Everything that the former holders had is here.
     fn end_fetch(&mut self, task: &Task) -> Step {
         if self.topology.pending_transfer(task.asked.point, 0).is_some() {
-            self.transfers.record_fetched(self.hash(task.key.get()));
+            self.transfers.record_fetched(task.key.get());
         }
         Step::Coordinate
     }

@@ -11,13 +11,14 @@
 //! that nothing is lent between turns, because a forgotten operation would leak its slot
 //! permanently.
 
-use super::super::identity::Boot;
-use super::super::message::OperationId;
-use super::operation::{Operation, Origin, Progress, RequestInfo};
+use super::CoordinatorSettings;
+use super::operation::{BYTES_KEPT, Operation, Origin, Progress, RequestInfo};
 use super::phase::Phase;
+use crate::identity::Boot;
+use crate::message::OperationId;
 
 /// Ended operations kept for the next ones, with up to four times
-/// [`BYTES_KEPT`](super::operation::BYTES_KEPT) each. More than this are rarely in progress.
+/// [`BYTES_KEPT`] each. More than this are rarely in progress.
 const SPARE_MAX: usize = 4096;
 
 /// All operations of one core.
@@ -88,6 +89,25 @@ impl Operations {
     /// Bytes of those that other nodes forwarded.
     pub(super) fn forwarded_bytes(&self) -> usize {
         self.forwarded_bytes
+    }
+
+    /// Whether the operations in progress hold too much memory to admit an operation of `origin`
+    /// that holds `bytes`. Short operations are bounded by the number of operations. Requests
+    /// forwarded by other nodes wait on those nodes while this core has no capacity; see
+    /// `Coordinator::forward_capacity`.
+    pub(super) fn holds_too_much(
+        &self,
+        origin: Origin,
+        bytes: usize,
+        settings: &CoordinatorSettings,
+    ) -> bool {
+        let forwarded = self.forwarded_bytes();
+        assert!(forwarded <= self.held_bytes(), "what others forwarded is held, too");
+        let held = match origin {
+            Origin::Node(..) => forwarded,
+            _ => self.held_bytes() - forwarded,
+        };
+        bytes > BYTES_KEPT && held >= settings.operation_bytes_max
     }
 
     /// Begins an operation, and lends it. `None` when the table is full.

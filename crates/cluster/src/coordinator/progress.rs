@@ -1,12 +1,18 @@
 //! Drives the state machine of operations: each event is applied to one operation and yields its
 //! next [`Step`].
 
-use super::super::identity::NodeKey;
-use super::super::message::OperationId;
-use super::super::store::ReplicaStore;
+use super::congested::check_replicas;
+use super::intents::Intent;
 use super::operation::{Ending, Operation, Progress, Step};
 use super::phase::{Congested, Phase};
-use super::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
+use super::scheduler::hedging::may_be_hedged;
+use super::shared::shared;
+use super::stale::is_impatient;
+use super::{Coordinator, Effects, Members, Timer, Turn};
+use crate::identity::NodeKey;
+use crate::link::Peer;
+use crate::message::OperationId;
+use crate::store::ReplicaStore;
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::time::Instant;
 
@@ -22,22 +28,19 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
         first: impl FnOnce(&mut Self, &mut Operation, &mut Turn<'_, S, O>) -> Step,
     ) {
-        let (id, may_be_hedged) = (operation.task.id, self.may_be_hedged(&operation.task));
-        match self.run(operation, turn, first) {
-            Progress::Ended => {}
-            Progress::Waits if may_be_hedged => self.hedge_later(id, turn.now),
-            Progress::Waits => self.check_later(id, turn.now),
+        let (id, hedges) = (operation.task.id, may_be_hedged(&operation.task, &self.settings));
+        if self.run(operation, turn, first) == Progress::Waits {
+            self.look_again(id, hedges, turn.now);
         }
     }
 
-    /// Has an operation checked after [`CHECK_EVERY`].
-    pub(super) fn check_later(&mut self, id: OperationId, now: Instant) {
-        let at = now.after(CHECK_EVERY);
-        if self.checks.is_empty() {
-            self.timers.set(Timer::Checks, Some(at));
+    /// Schedules the next look at a waiting operation: soon if it `hedges`, otherwise at its check.
+    #[inline]
+    pub(super) fn look_again(&mut self, id: OperationId, hedges: bool, now: Instant) {
+        match hedges {
+            true => self.scheduler.hedge_later(id, &mut self.timers, now),
+            false => self.scheduler.check_later(id, &mut self.timers, now),
         }
-        debug_assert!(self.checks.back().is_none_or(|(last, _)| *last <= at), "in order");
-        self.checks.push_back((at, id));
     }
 
     /// Runs `act` on the operation `id`, if it is still in progress.
@@ -48,7 +51,7 @@ impl Coordinator {
         act: impl FnOnce(&mut Self, &mut Operation, &mut Turn<'_, S, O>) -> Step,
     ) -> Progress {
         match self.operations.lend(id) {
-            Some(operation) if self.holding.is_active() || operation.task.is_parked => {
+            Some(operation) if self.tag_lock.is_active() || operation.task.is_parked => {
                 self.run_beside_hold(operation, turn, act)
             }
             Some(operation) => self.run(operation, turn, act),
@@ -95,7 +98,7 @@ impl Coordinator {
             let awaited = operation.awaited().filter(|_| progress == Progress::Waits);
             self.replica_selector.recount(&mut operation.task.counted, awaited);
         }
-        self.review_reservation(&operation);
+        self.tag_lock.review_reservation(&operation, &mut self.timers);
         self.operations.give_back(operation, progress);
         progress
     }
@@ -107,7 +110,7 @@ impl Coordinator {
         while self.intents.has_woken() {
             self.resume_woken(turn);
         }
-        while let Some(id) = self.key_queues.take_ready() {
+        while let Some(id) = self.clients.take_ready() {
             let operation = self.operations.lend(id).expect("it waits until it is its turn");
             assert!(matches!(operation.phase, Phase::Queued), "it has not been started");
             self.start(operation, turn, |this, operation, turn| {
@@ -127,17 +130,11 @@ impl Coordinator {
         if !self.timers.is_due(Timer::Checks, turn.now) {
             return;
         }
-        let mut left = self.checks.len();
-        while left > 0 && self.checks.front().is_some_and(|(at, _)| *at <= turn.now) {
-            left -= 1;
-            let (_, id) = self.checks.pop_front().expect("just looked at");
+        while let Some(id) = self.scheduler.next_check(&mut self.timers, turn.now) {
             if self.with(id, turn, Self::check) == Progress::Waits {
-                self.check_later(id, turn.now);
+                self.scheduler.check_later(id, &mut self.timers, turn.now);
             }
         }
-        let next = self.checks.front().map(|(at, _)| *at);
-        assert!(next.is_none_or(|at| at > turn.now), "all that was due has been checked");
-        self.timers.set(Timer::Checks, next);
         debug_assert!(self.operations.is_counted_right(), "all that is held is counted");
     }
 
@@ -158,7 +155,8 @@ impl Coordinator {
         node: NodeKey,
         turn: &mut Turn<'_, S, O>,
     ) {
-        self.doubt_all(|intent| intent.coordinator == node && intent.operation.is_none());
+        let is_orphan = |intent: &Intent| intent.coordinator == node && intent.operation.is_none();
+        self.intents.doubt_all(is_orphan, &mut self.timers);
         self.recheck(|operation| operation.waits_for(node), turn);
     }
 
@@ -184,24 +182,62 @@ impl Coordinator {
                 let may_wait = self.topology.peers.may_be_asked(with.node, turn.now);
                 if may_wait && *its_stamp == stamp { Step::Wait } else { Step::Route }
             }
-            Phase::Reading(read) if self.is_impatient(task, turn.now) => {
+            Phase::Reading(read) if is_impatient(task, &self.settings, turn.now) => {
                 let (needed, reached) = (read.needed(), read.replicas.replied() as u8);
                 Step::End(Ending::Short { needed, reached })
             }
             Phase::Fetching(fetch) if fetch.stamp == stamp => {
-                self.record_arrivals(task.key.get(), &mut fetch.holders, turn);
-                self.check_replicas(task, &mut fetch.holders, false, turn);
+                self.catch_ups.record_arrivals(task.key.get(), &mut fetch.holders, turn);
+                let shared = &mut shared!(self);
+                check_replicas(task, &mut fetch.holders, false, &mut self.handoff, shared, turn);
                 self.fetch(operation, turn)
             }
             Phase::Reading(read) if read.stamp == stamp => {
-                self.record_arrivals(task.key.get(), &mut read.replicas, turn);
-                self.check_replicas(task, &mut read.replicas, false, turn);
+                self.catch_ups.record_arrivals(task.key.get(), &mut read.replicas, turn);
+                let shared = &mut shared!(self);
+                check_replicas(task, &mut read.replicas, false, &mut self.handoff, shared, turn);
                 self.read(operation, REPLICAS_MAX, turn)
             }
             Phase::Fetching(_) | Phase::Reading(_) => Step::Route,
             Phase::Executing => unreachable!("only its slices act on it"),
             Phase::Writing(_) => self.check_write(operation, turn),
         }
+    }
+
+    /// Queues operation `id` for a retry when the link with `peer` has capacity.
+    pub(super) fn wait_for_capacity(&mut self, peer: Peer, id: OperationId) {
+        assert!(peer.node != self.topology.me, "there is always room for the own store");
+        self.counters.congested += 1;
+        self.scheduler.enqueue_congested(peer, id, &self.operations);
+    }
+
+    /// Makes the operation wait until the link with `peer` has capacity for its request or reply.
+    pub(super) fn congest(&mut self, operation: &mut Operation, peer: Peer) -> Step {
+        assert!(!operation.task.replied, "nobody waits for room to no end");
+        operation.phase = Phase::Congested(Congested { with: peer, stamp: self.topology.stamp() });
+        self.wait_for_capacity(peer, operation.task.id);
+        Step::Wait
+    }
+
+    /// Like [`Coordinator::with`] for a lent operation, during a hold or after one has kept it
+    /// waiting.
+    #[cold]
+    pub(super) fn run_beside_hold<S: ReplicaStore, O: Effects>(
+        &mut self,
+        mut operation: Box<Operation>,
+        turn: &mut Turn<'_, S, O>,
+        act: impl FnOnce(&mut Self, &mut Operation, &mut Turn<'_, S, O>) -> Step,
+    ) -> Progress {
+        if self.tag_lock.park_if_frozen(&mut operation) {
+            self.operations.give_back(operation, Progress::Waits);
+            return Progress::Waits;
+        }
+        // It has slept through a change of the view: no reply of the former one may count.
+        let stamp = operation.phase.stamp().filter(|_| operation.task.is_parked);
+        if stamp.is_some_and(|stamp| stamp != self.topology.stamp()) {
+            return self.run(operation, turn, Self::check);
+        }
+        self.run(operation, turn, act)
     }
 }
 

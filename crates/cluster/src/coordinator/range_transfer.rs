@@ -8,34 +8,40 @@
 //! holders; the remaining holders are not needed.
 
 use std::collections::{BTreeMap, HashSet};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::super::identity::{Boot, NodeKey};
-use super::super::link::Peer;
-use super::super::message::{Message, Messages, NodeMessage};
-use super::super::roster::RosterMember;
-use super::super::store::{Merged, ReplicaStore, Scanned};
-use super::super::view::{RangeTransfer, Source};
-use super::catch_up_queue::{ASK_AGAIN_AFTER, CatchUpTarget};
+use super::catch_up::{ASK_AGAIN_AFTER, CatchUpTarget, CatchUps};
 use super::shared::Shared;
 use super::topology::Topology;
 use super::{Effects, Timer, Turn};
-use ringlane_ring::NodeIndex;
-use ringlane_types::hash::KeyHash;
-use ringlane_types::key::KeyBuf;
+use crate::identity::{Boot, NodeKey};
+use crate::link::Peer;
+use crate::message::{Message, Messages, NodeMessage};
+use crate::roster::RosterMember;
+use crate::store::{Merged, ReplicaStore, Scanned};
+use crate::view::{RangeTransfer, Source};
+use leaving::Leaving;
+use newest::Divisions;
+use ringlane_ring::{NodeIndex, Point};
+use ringlane_types::hash::{HashSecret, KeyHash};
+use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::time::Instant;
 
 mod departures;
 mod large;
+mod leaving;
+mod newest;
+mod source;
 
 pub(super) use large::Arrival;
 
 /// Approximate bytes requested at a time. Clients wait while a holder collects them and a core
 /// stores them: about 20 us each, and as much again in the kernel.
-pub(super) const PULL_BYTES: u32 = 32 << 10;
+const PULL_BYTES: u32 = 32 << 10;
 /// The position of the pass in the epoch field of a pull, above every valid epoch.
-pub(super) const PASS_SHIFT: u32 = 49;
+const PASS_SHIFT: u32 = 49;
 /// How far arrivals may be ahead of the rate. An idle core sleeps longer than a part takes, and
 /// catches up this way.
 const AHEAD_MAX: Duration = Duration::from_millis(50);
@@ -55,6 +61,7 @@ const _: () = {
 /// What is being copied.
 #[derive(Debug)]
 pub(super) struct RangeTransfers {
+    secret: Rc<HashSecret>,
     pulls: Vec<Pull>,
     /// Keys, by their hash, that were copied from enough former holders while their range is still
     /// being copied.
@@ -74,6 +81,10 @@ pub(super) struct RangeTransfers {
     view_since: Instant,
     /// This node is stopping with most others, which will return with their data.
     is_cluster_stopping: bool,
+    /// Which records other nodes are sent first.
+    divisions: Divisions,
+    /// The progress of this core, once it is stopping.
+    leaving: Option<Box<Leaving>>,
 }
 
 /// The progress of copying from one holder.
@@ -146,10 +157,10 @@ impl TokenBucket {
 
 impl RangeTransfers {
     /// Nothing is copied.
-    pub(super) fn new(hasher: ahash::RandomState) -> Self {
+    pub(super) fn new(secret: Rc<HashSecret>) -> Self {
         Self {
             pulls: Vec::new(),
-            fetched: HashSet::with_hasher(hasher),
+            fetched: HashSet::with_hasher(secret.table_hasher()),
             bucket: TokenBucket::default(),
             settled: 0,
             rebalanced: 0,
@@ -158,6 +169,9 @@ impl RangeTransfers {
             unsettled: Vec::new(),
             view_since: Instant::default(),
             is_cluster_stopping: false,
+            divisions: Divisions::default(),
+            leaving: None,
+            secret,
         }
     }
 
@@ -178,18 +192,42 @@ impl RangeTransfers {
         since.is_some_and(|since| since <= now)
     }
 
-    /// Whether the key with this hash has been fetched from enough of its former holders.
-    pub(super) fn has_fetched(&self, key: KeyHash) -> bool {
-        self.fetched.contains(&key)
+    /// Whether `key` has to be fetched first, for a transfer after the first of `epochs` and before
+    /// the second.
+    pub(super) fn must_fetch_key<S: ReplicaStore, O: Effects>(
+        &self,
+        key: Key<'_>,
+        point: Point,
+        epochs: std::ops::Range<u64>,
+
+        topology: &Topology,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let transfer = topology.pending_transfer(point, epochs.start);
+        if transfer.is_none_or(|transfer| transfer.epoch() >= epochs.end) {
+            return false;
+        }
+        if self.has_fetched(key) {
+            return false;
+        }
+        let mut transfers = topology.placement.iter().flat_map(|it| &it.transfers);
+        topology.replication.is_strict()
+            || turn.held(key).is_none()
+            || transfers.any(|transfer| transfer.is_exchange)
     }
 
-    /// The key with this hash has been fetched from enough of its former holders.
-    pub(super) fn record_fetched(&mut self, key: KeyHash) {
+    /// Whether `key` has been fetched from enough of its former holders.
+    pub(super) fn has_fetched(&self, key: Key<'_>) -> bool {
+        self.fetched.contains(&KeyHash::of_key(key, &self.secret))
+    }
+
+    /// Records that `key` has been fetched from enough of its former holders.
+    pub(super) fn record_fetched(&mut self, key: Key<'_>) {
         // The latest are kept: a transaction waits until all its keys are among them.
         if self.fetched.len() == FETCHED_MAX {
             self.fetched.clear();
         }
-        self.fetched.insert(key);
+        self.fetched.insert(KeyHash::of_key(key, &self.secret));
         assert!(self.fetched.len() <= FETCHED_MAX);
     }
 
@@ -239,6 +277,7 @@ impl RangeTransfers {
     /// Does what is due.
     pub(super) fn tick<S: ReplicaStore, O: Effects>(
         &mut self,
+        catch_ups: &mut CatchUps,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
@@ -247,7 +286,7 @@ impl RangeTransfers {
             self.finish(shared, turn);
         }
         if shared.timers.is_due(Timer::Pulls, turn.now) {
-            self.await_again(shared, turn);
+            self.await_again(catch_ups, shared, turn);
             self.pull(shared, turn);
         }
         if shared.timers.is_due(Timer::Sweep, turn.now) {
@@ -427,6 +466,7 @@ impl RangeTransfers {
         &mut self,
         from: Peer,
         Part { epoch, cursor, next, expected_bytes, merges }: Part<'_>,
+        catch_ups: &mut CatchUps,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
@@ -446,7 +486,7 @@ impl RangeTransfers {
                 return;
             };
             let lead = CatchUpTarget::of(from, record.version);
-            if shared.merge(key, &record, lead, turn) == Some(Merged::Behind) {
+            if catch_ups.merge(key, &record, lead, shared, turn) == Some(Merged::Behind) {
                 awaited.push((key.into(), record.version));
             }
             shared.counters.filled_records += 1;

@@ -17,19 +17,24 @@
 
 use std::time::Duration;
 
-use super::super::breaker::BreakerState;
-use super::super::link::Peer;
-use super::super::message::{Message, OperationId, ReadOutcome};
-use super::super::store::{Merged, ReplicaStore};
-use super::super::version::Version;
-use super::catch_up_queue::CatchUpTarget;
+use super::ack_count::AckCount;
+use super::catch_up::CatchUpTarget;
 use super::congested::Sent;
-use super::operation::{Ending, Kind, Operation, Step, Task};
+use super::operation::{Ending, Kind, Operation, Step};
 use super::phase::{Phase, Read};
 use super::replicas::{Replica, Replicas, State};
+use super::shared::shared;
 use super::{Coordinator, Effects, Members, Turn};
+use crate::breaker::BreakerState;
+use crate::link::Peer;
+use crate::message::{Message, OperationId, ReadOutcome};
+use crate::store::{Merged, ReplicaStore};
+use crate::version::Version;
 use ringlane_ring::REPLICAS_MAX;
+use ringlane_types::codec;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::key::Key;
+use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 /// How long a miss waits for a replica that could have a copy, and sends nothing.
@@ -49,8 +54,8 @@ impl Coordinator {
         assert!(self.topology.is_among(members), "a replica reads for itself");
         let task = &mut operation.task;
         task.begin_round();
-        let promise = match self.is_guarded(task.asked.kind) {
-            true => self.promise_own(task, turn),
+        let promise = match self.settings.is_guarded(task.asked.kind) {
+            true => self.replica.promise_own(task, &mut self.clock, turn),
             false => Version::NONE,
         };
         if let Some(transaction) = &mut task.transaction {
@@ -84,22 +89,6 @@ impl Coordinator {
         };
         let (members, needed) = (read.replicas.members().collect(), read.needed);
         self.begin_read(operation, &members, needed, turn)
-    }
-
-    /// Gives the operation the version of its write, and promises that to itself.
-    fn promise_own<S: ReplicaStore, O: Effects>(
-        &mut self,
-        task: &mut Task,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Version {
-        let version = self.clock.next(turn.now);
-        assert!(version > task.version, "versions of one node only grow");
-        task.version = version;
-        for key in task.keys() {
-            let promised = self.promises.make(self.hash(key).to_bits(), version);
-            debug_assert!(promised.is_ok(), "it is newer than all that was heard of");
-        }
-        version
     }
 
     /// Asks as many replicas as are still needed, plus up to `more`, and ends the phase when enough
@@ -167,12 +156,12 @@ impl Coordinator {
         assert!(read.replicas.replied() >= promised as usize, "answered by a read quorum");
         let held = turn.held_version(task.key.get());
         let guarded = read.promise != Version::NONE;
-        assert!(guarded == self.is_guarded(task.asked.kind));
+        assert!(guarded == self.settings.is_guarded(task.asked.kind));
         assert!(!guarded || read.promise == task.version, "what was promised is written");
         let promised_since =
-            guarded && self.promise_against(task.key.get(), read.promise).is_some();
+            guarded && self.replica.promise_against(task.key.get(), read.promise).is_some();
         let transaction = task.transaction.as_deref();
-        if !self.intents.is_empty() && self.waits_for_intents(task, turn) {
+        if !self.intents.is_empty() && self.intents.delays(task, turn) {
             return Step::Wait;
         }
         if read.is_outdated(held) || promised_since {
@@ -205,13 +194,7 @@ impl Coordinator {
     /// Whether a replica that has not replied yet may have a copy of `key`. The read does not wait
     /// until its deadline for a silent replica: that replica may have no copy, and a miss is cheap
     /// for a cache.
-    pub(super) fn may_be_found(
-        &self,
-        key: Key<'_>,
-        read: &Read,
-        since: Instant,
-        now: Instant,
-    ) -> bool {
+    fn may_be_found(&self, key: Key<'_>, read: &Read, since: Instant, now: Instant) -> bool {
         let is_patient = now.since(since) < SEARCH_PATIENCE;
         let before = now.before(SEARCH_PATIENCE);
         let moves = |node| {
@@ -249,7 +232,7 @@ impl Coordinator {
             match &mut operation.phase {
                 _ if id != operation.task.round_id() => Step::Wait,
                 Phase::Reading(read) if read.replicas.has_asked(from.node) => {
-                    let state = this.take_over((from, key), read.known, outcome, turn);
+                    let state = this.take_over(from, key, read.known, outcome, turn);
                     read.replicas.on_reply(from.node, state);
                     // If it is to be asked again, that happens at the next check, when views may
                     // agree.
@@ -259,7 +242,7 @@ impl Coordinator {
                     }
                 }
                 Phase::Fetching(fetch) if fetch.holders.has_asked(from.node) => {
-                    let state = this.take_over((from, key), Version::NONE, outcome, turn);
+                    let state = this.take_over(from, key, Version::NONE, outcome, turn);
                     fetch.holders.on_reply(from.node, state);
                     match state {
                         State::Unasked => Step::Wait,
@@ -275,7 +258,8 @@ impl Coordinator {
     /// replica; `known` is the version that the request named.
     fn take_over<S: ReplicaStore, O: Effects>(
         &mut self,
-        (from, key): (Peer, Key<'_>),
+        from: Peer,
+        key: Key<'_>,
         known: Version,
         outcome: &ReadOutcome<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -283,16 +267,19 @@ impl Coordinator {
         match *outcome {
             ReadOutcome::Record(record) => {
                 let lead = CatchUpTarget::urgent(from, record.version);
-                let Some(merged) = self.shared().merge(key, &record, lead, turn) else {
+                let shared = &mut shared!(self);
+                let Some(merged) = self.catch_ups.merge(key, &record, lead, shared, turn) else {
                     return State::Failed;
                 };
-                self.record_sighting(key, record.version, from);
+                self.intents.record_sighting(key, record.version, from);
                 match merged {
                     Merged::Stored | Merged::Same | Merged::Older(_) => {
                         State::Replied(record.version)
                     }
                     Merged::TooLarge | Merged::NoMemory => State::Failed,
-                    Merged::Behind => self.await_arrival(key, lead, turn.now),
+                    Merged::Behind => {
+                        self.catch_ups.await_arrival(key, lead, &mut self.timers, turn.now)
+                    }
                 }
             }
             ReadOutcome::Same => State::Replied(known),
@@ -309,7 +296,7 @@ impl Coordinator {
 
     /// Read repair: sends the local record, which is the newest, to the replicas that returned an
     /// older record.
-    pub(super) fn repair<S: ReplicaStore, O: Effects>(
+    fn repair<S: ReplicaStore, O: Effects>(
         &mut self,
         key: Key<'_>,
         read: &Read,
@@ -322,14 +309,50 @@ impl Coordinator {
             if replica.node == self.topology.me || version == newest {
                 continue;
             }
-            if self.shared().send_record(replica.node, key, turn) {
+            if shared!(self).send_record(replica.node, key, turn) {
                 self.counters.read_repairs += 1;
             }
         }
     }
 
-    /// The promise to another node that forbids a write to `key` under `version`, if one does.
-    pub(super) fn promise_against(&self, key: Key<'_>, version: Version) -> Option<Version> {
-        self.promises.against(self.hash(key).to_bits(), version)
+    /// Continues an ack count whose replicas have returned nothing newer than `held`.
+    #[cold]
+    fn count_replicas<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        held: Version,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let Operation { task, phase: Phase::Reading(read) } = operation else {
+            unreachable!("the caller has seen its phase");
+        };
+        let Some(since) = read.searches_since else {
+            read.searches_since = Some(turn.now);
+            return self.read(operation, REPLICAS_MAX, turn);
+        };
+        let asked = AckCount::asked_by(task);
+        let has_met = !self.settings.replication.may_miss_writes(read.replicas.replied() as u8);
+        // What is remembered may be newer than all records: the request changed nothing, or its
+        // item is gone.
+        let floor = match (asked.floor, has_met) {
+            (Version::NONE, true) => Some(held),
+            (Version::NONE, false) => None,
+            (floor, true) => Some(floor.min(held)),
+            (floor, false) => Some(floor),
+        };
+        let holders = read.replicas.iter().filter(|replica| match replica.state {
+            _ if replica.node == self.topology.me => floor.is_some_and(|floor| held >= floor),
+            State::Replied(version) => floor.is_some_and(|floor| version >= floor),
+            _ => false,
+        });
+        let replicas = holders.count() as u8;
+        if replicas < asked.replicas && self.may_be_found(task.key.get(), read, since, turn.now) {
+            return Step::Wait;
+        }
+        self.repair(task.key.get(), read, held, turn);
+        let counted = AckCount { floor: floor.unwrap_or(Version::NONE), replicas }.to_bytes();
+        task.response.clear();
+        codec::append_response(&Response::Data(EncodedResp(&counted)), &mut task.response);
+        Step::End(Ending::Executed)
     }
 }

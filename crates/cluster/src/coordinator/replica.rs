@@ -1,22 +1,25 @@
-//! Replica side of replication: handles other nodes' reads and writes of this core's records.
+//! Replica side of replication: handles other nodes' reads and writes of this core's records, and
+//! passes their other messages to the parts that they concern.
 
-use super::super::link::Peer;
-use super::super::message::{Message, NodeMessage, OperationId, ReadOutcome, WriteOutcome};
-use super::super::record::Record;
-use super::super::store::{Merged, ReplicaStore};
-use super::super::version::Version;
-use super::background_tasks::BackgroundTasks;
-use super::catch_up_queue::CatchUpTarget;
-use super::commit::Clearance;
-use super::range_source::Wanted;
-use super::range_transfer::Part;
-use super::{Coordinator, Effects, Turn};
+use super::catch_up::CatchUpTarget;
+use super::congested::is_long_here;
+use super::handoff::is_outdated_hint;
+use super::intents::Clearance;
+use super::operation::{Kind, Operation, Origin, RequestInfo, Step};
+use super::phase::Phase;
+use super::range_transfer::{Arrival, Part};
+use super::recovery::send_report;
+use super::shared::shared;
+use super::{Coordinator, Effects, Timer, Turn};
+use crate::flushed::Flushed;
+use crate::link::Peer;
+use crate::message::{IntentMessage, Message, NodeMessage, OperationId, ReadOutcome, WriteOutcome};
+use crate::record::Record;
+use crate::store::{Merged, ReplicaStore};
+use crate::version::Version;
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::Key;
-use ringlane_types::time::Instant;
-
-/// The first link version with [`NodeMessage::PromiseFloor`].
-const FLOOR_LINK_VERSION: u16 = 18;
+use ringlane_types::request::Consistency;
 
 impl Coordinator {
     /// Handles a message about a key.
@@ -45,39 +48,17 @@ impl Coordinator {
                 ) => {}
             Message::Fetch { operation, epoch, key } => {
                 if self.view().is_none_or(|view| view.epoch() < epoch)
-                    || self.grants.delay_transfer(Some(key), turn.now)
+                    || self.read_cache.delay_transfer(Some(key), turn.now)
                 {
-                    let outcome = ReadOutcome::NotReady;
-                    if let Some(out) = turn.effects.buffer_for(from) {
-                        Message::ReadReply { operation, outcome }.write(out);
-                    }
+                    reply_read(from, operation, ReadOutcome::NotReady, turn);
                 } else if !self.waits_for_fetch(from, key, bytes, turn)
                     && !self.waits_for_capacity(from, key, bytes, turn)
                 {
                     self.act(from, bytes, message, turn);
                 }
             }
-            Message::Merge { ticket, key, record }
-                if ticket != 0 && self.is_outdated_hint(from, key, &record) =>
-            {
-                turn.effects
-                    .buffer_for(from)
-                    .into_iter()
-                    .for_each(|out| Message::Merged { ticket }.write(out));
-            }
-            Message::Merge { ticket, key, record } => {
-                let lead =
-                    CatchUpTarget { hint: ticket, ..CatchUpTarget::of(from, record.version) };
-                let merged = self.shared().merge(key, &record, lead, turn);
-                if matches!(merged, Some(Merged::Stored | Merged::Behind)) {
-                    self.record_sighting(key, record.version, from);
-                }
-                if ticket != 0
-                    && merged.is_some_and(|merged| merged != Merged::Behind)
-                    && let Some(out) = turn.effects.buffer_for(from)
-                {
-                    Message::Merged { ticket }.write(out);
-                }
+            Message::Merge { ticket, key, ref record } => {
+                self.take_merge(from, ticket, key, record, turn)
             }
             Message::Forward(ref forward) => self.forwarded_here(from, forward, turn),
             Message::WriteReply { operation, outcome } => {
@@ -86,7 +67,10 @@ impl Coordinator {
             Message::ReadReply { operation, ref outcome } => {
                 self.read_replied(from, operation, outcome, turn);
             }
-            Message::Merged { ticket } => self.merged(from, ticket, turn),
+            Message::Merged { ticket } => {
+                self.transfers.confirm_synced_record(from, ticket, &mut self.timers, turn.now);
+                self.handoff.on_merged(from, ticket, &self.topology, turn);
+            }
             Message::ForwardReply { operation, outcome, version, response } => {
                 self.forward_replied(from, operation, outcome, version, response, turn);
             }
@@ -100,48 +84,58 @@ impl Coordinator {
         message: &NodeMessage<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let is_leased = self.grants.delay_transfer(None, turn.now);
+        let is_leased = self.read_cache.delay_transfer(None, turn.now);
         if let NodeMessage::Pull { cursor: 0, .. } = message {
-            self.send_promise_floor(from, turn.effects);
+            self.replica.send_promise_floor(from, &self.topology, turn.effects);
         }
-        let BackgroundTasks { transfers, range_source, anti_entropy, mut shared } =
-            self.background_tasks();
-        let shared = &mut shared;
+        let shared = &mut shared!(self);
         match *message {
             // It asks again.
             NodeMessage::Pull { .. } if is_leased => {}
             NodeMessage::Pull { epoch, cursor, bytes_max } => {
-                range_source.on_pull(from, Wanted { epoch, cursor, bytes_max }, shared, turn);
+                self.transfers.on_pull(from, epoch, cursor, bytes_max, shared, turn);
             }
             NodeMessage::Pulled { epoch, cursor, next, expected_bytes, merges } => {
                 let part = Part { epoch, cursor, next, expected_bytes, merges };
-                transfers.on_part(from, part, shared, turn);
+                self.transfers.on_part(from, part, &mut self.catch_ups, shared, turn);
             }
-            NodeMessage::Leave(message) => self.leave_message(from, message, turn),
+            NodeMessage::Leave(message) => {
+                self.transfers.leave_message(from, message, shared, turn)
+            }
             NodeMessage::Compare { .. }
             | NodeMessage::Listing { .. }
             | NodeMessage::Compared { .. }
-            | NodeMessage::Want { .. } => anti_entropy.on_message(from, message, shared, turn),
+            | NodeMessage::Want { .. } => self.anti_entropy.on_message(from, message, shared, turn),
             NodeMessage::Flush { ref flushed } => self.flush_requested(from, None, flushed, turn),
             NodeMessage::FlushRequest { ticket, ref flushed } => {
                 self.flush_requested(from, Some(ticket), flushed, turn);
             }
             NodeMessage::FlushReply { ticket, newest } => {
-                self.flush_replied(from, ticket, newest, turn.now);
+                self.barriers.on_reply(from, ticket, newest, shared, turn.now);
             }
             NodeMessage::Publish { is_shard, channel, message } => {
                 let kind = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
                 turn.effects.publish(kind, channel, message);
             }
-            NodeMessage::Wait(ref note) => Self::take_wait_note(from, note.clone(), turn.effects),
-            NodeMessage::Memory(pressure) => self.full_replicas.on_notice(from, pressure, turn.now),
+            NodeMessage::Wait(ref note) => {
+                let mut note = note.clone();
+                if let Some(waiter) = note.sender_mut() {
+                    (waiter.node, waiter.core) = (Some(from.node), from.core);
+                }
+                turn.effects.record_wait(note);
+            }
+            NodeMessage::Memory(pressure) => {
+                self.replica.on_memory_notice(from, pressure, turn.now)
+            }
             NodeMessage::PromiseFloor(floor) => {
                 if self.clock.observe(floor, turn.now).is_ok() {
-                    self.promises.inherit(floor);
+                    self.replica.inherit_promises(floor);
                 }
             }
-            NodeMessage::Track => self.track(from, turn.now, turn.effects),
-            NodeMessage::Changed { key } => self.changed(key, turn.now, turn.effects),
+            NodeMessage::Track => self.read_cache.track(from, turn.now, turn.effects),
+            NodeMessage::Changed { key } => {
+                self.read_cache.on_changed(key, &mut self.operations, turn.now, turn.effects)
+            }
             _ => self.counters.malformed += 1,
         }
     }
@@ -186,17 +180,17 @@ impl Coordinator {
         }
         match *message {
             Message::Write { operation, guard, key, record, .. } => {
-                let outcome = self.take_write((from, key), guard, &record, turn);
+                let outcome = self.take_write(from, key, guard, &record, turn);
                 reply_write(from, operation, outcome, turn);
             }
             Message::Read { operation, known, promise, key, .. } => {
-                match self.promise(key, promise, turn) {
+                match self.replica.promise(key, promise, &mut self.clock, turn) {
                     Ok(()) => self.reply_with_record(from, operation, key, known, turn),
                     Err(outcome) => reply_read(from, operation, outcome, turn),
                 }
             }
             Message::Fetch { operation, key, .. } => {
-                self.send_promise_floor(from, turn.effects);
+                self.replica.send_promise_floor(from, &self.topology, turn.effects);
                 self.reply_with_record(from, operation, key, Version::NONE, turn);
             }
             _ => unreachable!("only these ask about a record"),
@@ -216,18 +210,18 @@ impl Coordinator {
             Message::Read { key, known, .. } => (key, known),
             Message::Fetch { key, .. } => (key, Version::NONE),
             Message::Write { key, guard: Some(base), .. }
-                if self.shared().would_bury_intent(from, (key, base), turn) =>
+                if self.intents.would_bury(from, key, base, &mut self.timers, turn) =>
             {
-                self.reply_not_ready(from, bytes, turn);
+                reply_not_ready(from, bytes, turn);
                 return true;
             }
             // The reply to a write discloses no record.
             Message::Write { .. } => return false,
             _ => unreachable!("only these ask about a record"),
         };
-        let clearance = self.clear_message(from, bytes, [asked], turn);
+        let clearance = self.intents.clear_message(from, bytes, [asked], &self.settings, turn);
         if clearance == Clearance::Refuse {
-            self.reply_not_ready(from, bytes, turn);
+            reply_not_ready(from, bytes, turn);
         }
         clearance != Clearance::Proceed
     }
@@ -269,7 +263,9 @@ impl Coordinator {
             Ok(Message::Fetch { epoch, .. }) => epoch,
             _ => u64::MAX,
         };
-        if !self.operations.is_full() && !self.must_fetch_key(key, point, 0..before, turn) {
+        if !self.operations.is_full()
+            && !self.transfers.must_fetch_key(key, point, 0..before, &self.topology, turn)
+        {
             return false;
         }
         if self.catch_ups.has(key) {
@@ -277,45 +273,14 @@ impl Coordinator {
             refuse(from, bytes, ReadOutcome::NotReady, WriteOutcome::Behind, turn);
             return true;
         }
-        self.hold_message(from, key, bytes, turn, |this, operation, turn| {
-            this.begin_fetch(operation, turn)
-        });
+        self.hold_message(from, key, bytes, turn, Self::begin_fetch);
         true
-    }
-
-    /// If another node asks for it, promises to accept no write older than its own.
-    pub(super) fn promise<S: ReplicaStore, O: Effects>(
-        &mut self,
-        key: Key<'_>,
-        version: Version,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Result<(), ReadOutcome<'static>> {
-        if version == Version::NONE {
-            return Ok(());
-        }
-        if self.clock.observe(version, turn.now).is_err() {
-            return Err(ReadOutcome::NotReady);
-        }
-        let hash = self.hash(key).to_bits();
-        self.promises.make(hash, version).map_err(ReadOutcome::Promised)?;
-        debug_assert!(self.promises.against(hash, version).is_none(), "whoever asked may write");
-        Ok(())
-    }
-
-    /// Hands the promises of earlier views to a new replica, ahead of the records that it copies.
-    fn send_promise_floor(&self, to: Peer, effects: &mut impl Effects) {
-        let floor = self.promises.bequest();
-        if floor != Version::NONE
-            && self.view().is_some_and(|it| it.roster().link_version() >= FLOOR_LINK_VERSION)
-            && let Some(out) = effects.buffer_for(to)
-        {
-            NodeMessage::PromiseFloor(floor).write(out);
-        }
     }
 
     fn take_write<S: ReplicaStore, O: Effects>(
         &mut self,
-        (from, key): (Peer, Key<'_>),
+        from: Peer,
+        key: Key<'_>,
         guard: Option<Version>,
         record: &Record<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -323,70 +288,12 @@ impl Coordinator {
         if self.clock.observe(record.version, turn.now).is_err() {
             return WriteOutcome::ClockAhead;
         }
-        if let Some(promised) = self.promise_against(key, record.version) {
-            return match guard {
-                Some(_) => WriteOutcome::Conflict(promised),
-                None => WriteOutcome::Superseded(promised),
-            };
+        if let Some(refusal) = self.replica.check_write(key, guard, record.version, turn) {
+            return refusal;
         }
-        if let Some(base) = guard {
-            let held = turn.held_version(key);
-            if held > base && held < record.version {
-                return WriteOutcome::Conflict(held);
-            }
-        }
-        self.store_write((from, key), record, turn)
-    }
-
-    /// Merges the record of a write that nothing forbids.
-    #[inline]
-    fn store_write<S: ReplicaStore, O: Effects>(
-        &mut self,
-        (from, key): (Peer, Key<'_>),
-        record: &Record<'_>,
-        turn: &mut Turn<'_, S, O>,
-    ) -> WriteOutcome {
         let merged = turn.store.merge(key, record, turn.now);
-        self.announce_memory(turn);
-        self.outcome_of_merge(merged, (from, key), record, turn.now)
-    }
-
-    /// Notifies the coordinators if this core has become full or has free memory again.
-    #[inline]
-    pub(super) fn announce_memory<S: ReplicaStore, O: Effects>(
-        &mut self,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        let (pressure, timers) = (turn.store.memory_pressure(), &mut self.timers);
-        self.full_replicas.announce(pressure, &self.topology, timers, turn.now, turn.effects);
-    }
-
-    /// What it means for a write that its record was `merged` so.
-    #[inline]
-    pub(super) fn outcome_of_merge(
-        &mut self,
-        merged: Merged,
-        (from, key): (Peer, Key<'_>),
-        record: &Record<'_>,
-        now: Instant,
-    ) -> WriteOutcome {
-        match merged {
-            Merged::Stored if record.is_collection() => {
-                self.remember(key, record, now);
-                WriteOutcome::Applied
-            }
-            Merged::Stored | Merged::Same => WriteOutcome::Applied,
-            Merged::Behind => {
-                self.shared().catch_up(key, CatchUpTarget::urgent(from, record.version), now);
-                WriteOutcome::Behind
-            }
-            Merged::Older(version) => {
-                assert!(version >= record.version, "nothing older keeps a write out");
-                WriteOutcome::Superseded(version)
-            }
-            Merged::TooLarge => WriteOutcome::TooLarge,
-            Merged::NoMemory => WriteOutcome::NoMemory,
-        }
+        self.replica.announce_memory(&self.topology, &mut self.timers, turn);
+        self.catch_ups.outcome_of_merge(merged, from, key, record, &mut shared!(self), turn.now)
     }
 
     /// Replies with this node's record of a key; `known` is the version known to the requester.
@@ -398,7 +305,7 @@ impl Coordinator {
         known: Version,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let outcome = match self.attempts.disclose(key, turn.store, turn.now) {
+        let outcome = match self.replica.attempts().disclose(key, turn.store, turn.now) {
             None if known == Version::NONE => ReadOutcome::Nothing,
             None => ReadOutcome::Older(Version::NONE),
             Some(record) if record.version == known => ReadOutcome::Same,
@@ -409,7 +316,7 @@ impl Coordinator {
             Message::ReadReply { operation: asked, outcome }.write(out);
         }
         if let ReadOutcome::Older(_) = outcome {
-            self.record_sighting(key, known, to);
+            self.intents.record_sighting(key, known, to);
         }
     }
 
@@ -420,20 +327,170 @@ impl Coordinator {
         message: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) {
-        let digest = self.view().map_or(0, |view| view.stamp());
+        let digest = self.topology.stamp();
         let (read, write) = (ReadOutcome::OtherView(digest), WriteOutcome::OtherView(digest));
         refuse(to, message, read, write, turn);
     }
 
-    /// Replies that this core cannot execute `message` yet.
-    pub(super) fn reply_not_ready<S: ReplicaStore, O: Effects>(
-        &self,
-        to: Peer,
-        message: &[u8],
+    /// Handles a message about intents.
+    #[cold]
+    pub(super) fn intent_message<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        bytes: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) {
-        refuse(to, message, ReadOutcome::NotReady, WriteOutcome::NotReady, turn);
+        match IntentMessage::read(bytes) {
+            Ok(IntentMessage::Commit { version, key }) => {
+                let point = self.point_of(key);
+                self.intents.commit(point, version, &self.topology, &mut self.operations, turn);
+                self.catch_ups.commit_staged(point, version, &self.topology, turn);
+            }
+            Ok(IntentMessage::Inquire { ticket, entries }) => {
+                send_report(from, ticket, entries, &self.transfers, &mut shared!(self), turn);
+            }
+            Ok(IntentMessage::Report { ticket, key, report }) => {
+                self.intents.on_report(from, ticket, key, report, &self.topology, &mut self.timers);
+            }
+            Ok(IntentMessage::Stage { ticket, piece, version, key }) => {
+                let shared = &mut shared!(self);
+                self.catch_ups.send_staged((from, ticket), piece, key, version, shared, turn);
+            }
+            Err(_) => self.counters.malformed += 1,
+        }
     }
+
+    /// Handles a message of a catch-up, and notifies the waiters on its key.
+    #[cold]
+    pub(super) fn collection_message<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        bytes: &[u8],
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let shared = &mut shared!(self);
+        let Some(received) = self.catch_ups.on_message(from, bytes, shared, turn) else { return };
+        let arrival =
+            Arrival { key: received.key.get(), bytes: bytes.len(), ended: received.ended };
+        self.transfers.on_arrival(arrival, shared, turn);
+        if received.resumes_requests {
+            let waits = |operation: &Operation| {
+                matches!(operation.phase, Phase::Reading(_) | Phase::Fetching(_))
+                    && operation.task.keys().any(|key| key == arrival.key)
+            };
+            self.recheck(waits, turn);
+        }
+        self.timers.bring_forward(Timer::CatchUps, turn.now);
+    }
+
+    /// Merges a repair or a hint. A hint has a `ticket`, and is acknowledged once its sender can
+    /// drop it.
+    fn take_merge<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        ticket: u64,
+        key: Key<'_>,
+        record: &Record<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let is_hint = ticket != 0;
+        if !(is_hint && is_outdated_hint(from, key, record, &self.topology)) {
+            let lead = CatchUpTarget { hint: ticket, ..CatchUpTarget::of(from, record.version) };
+            let shared = &mut shared!(self);
+            let Some(merged) = self.catch_ups.merge(key, record, lead, shared, turn) else {
+                return;
+            };
+            if matches!(merged, Merged::Stored | Merged::Behind) {
+                self.intents.record_sighting(key, record.version, from);
+            }
+            if merged == Merged::Behind {
+                // The catch-up acknowledges the hint when it ends.
+                return;
+            }
+        }
+        if is_hint && let Some(out) = turn.effects.buffer_for(from) {
+            Message::Merged { ticket }.write(out);
+        }
+    }
+
+    /// Applies the flush of another node, and replies if it has a `ticket`.
+    fn flush_requested<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        ticket: Option<u64>,
+        flushed: &Flushed,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if self.clock.observe(flushed.newest(), turn.now).is_err() {
+            return;
+        }
+        if *flushed != Flushed::NOTHING {
+            self.flush(flushed, turn);
+        }
+        if let Some(ticket) = ticket
+            && let Some(out) = turn.effects.buffer_for(from)
+        {
+            NodeMessage::FlushReply { ticket, newest: self.clock.newest() }.write(out);
+        }
+    }
+
+    /// Makes a message that requests the record of `key` wait until the link has capacity for the
+    /// reply. Returns true if the message waits or has been refused.
+    fn waits_for_capacity<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        key: Key<'_>,
+        bytes: &[u8],
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        if turn.effects.takes_long_reply(from) || !is_long_here(key, &self.settings, turn) {
+            return false;
+        }
+        let first = |this: &mut Self, operation: &mut Operation, _: &mut Turn<'_, S, O>| {
+            this.congest(operation, from)
+        };
+        self.hold_message(from, key, bytes, turn, first);
+        true
+    }
+
+    /// Starts an operation for a message about `key` that has to wait; `first` begins the wait. If
+    /// there is no free slot in the table, or no memory for the message's value, the sender is
+    /// asked to retry.
+    pub(super) fn hold_message<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        key: Key<'_>,
+        bytes: &[u8],
+        turn: &mut Turn<'_, S, O>,
+        first: impl FnOnce(&mut Self, &mut Operation, &mut Turn<'_, S, O>) -> Step,
+    ) {
+        let origin = Origin::Message(from);
+        if self.operations.holds_too_much(origin, key.len() + bytes.len(), &self.settings) {
+            return reply_not_ready(from, bytes, turn);
+        }
+        let asked = RequestInfo {
+            origin,
+            kind: Kind::Read,
+            consistency: Consistency::Configured,
+            point: self.point_of(key),
+            until: self.until(turn.now),
+        };
+        let Some(mut operation) = self.operations.begin(asked) else {
+            return reply_not_ready(from, bytes, turn);
+        };
+        operation.task.key.set(key);
+        operation.task.request.extend_from_slice(bytes);
+        self.start(operation, turn, first);
+    }
+}
+
+/// Replies that this core cannot execute `message` yet.
+pub(super) fn reply_not_ready<S: ReplicaStore, O: Effects>(
+    to: Peer,
+    message: &[u8],
+    turn: &mut Turn<'_, S, O>,
+) {
+    refuse(to, message, ReadOutcome::NotReady, WriteOutcome::NotReady, turn);
 }
 
 pub(super) fn reply_read<S: ReplicaStore, O: Effects>(

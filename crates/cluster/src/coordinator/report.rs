@@ -1,9 +1,12 @@
 //! Coordinator statistics for operators: range transfer progress, counters, hints and hot keys.
+//! The state that the core and the cluster manager poll is here too.
 
 use super::topology::Topology;
-use super::{Coordinator, CoordinatorCounters};
+use super::{Coordinator, CoordinatorCounters, Timer};
 use crate::hints::HintCounters;
 use crate::hot_keys::HotKey;
+use crate::manager_notice::Replicated;
+use crate::recovery_metadata::RecoveryMetadata;
 use ringlane_types::time::Instant;
 
 impl Coordinator {
@@ -23,17 +26,63 @@ impl Coordinator {
 
     /// Outcomes of hints since the start, how many there are, and their bytes.
     pub fn hints(&self) -> (HintCounters, usize, usize) {
-        let (count, bytes) = self.hints.size();
-        (self.hints.counters(), count, bytes)
+        let (count, bytes) = self.handoff.hints().size();
+        (self.handoff.hints().counters(), count, bytes)
     }
 
     /// When the oldest write was made that an absent replica still lacks; `None` if there is none.
     pub fn oldest_hint(&self) -> Option<Instant> {
-        self.hints.oldest()
+        self.handoff.hints().oldest()
+    }
+
+    /// Returns the number of large collections that this core is catching up on, and the bytes of
+    /// retained deltas.
+    pub fn catch_up_stats(&self) -> (usize, usize) {
+        (self.catch_ups.len(), self.replica.history().bytes())
+    }
+
+    /// Whether [`Coordinator::tick`] is due in the very next turn, for a transaction that takes
+    /// several.
+    #[inline]
+    pub fn has_slices(&self) -> bool {
+        self.timers.is_due(Timer::Slices, Instant::default())
+    }
+
+    /// Whether such a transaction has begun. If none has, the next one waits until the store admits
+    /// it.
+    pub fn holds_tag(&self) -> bool {
+        self.tag_lock.is_active()
+    }
+
+    /// Most bytes of a transaction's requests.
+    pub fn transaction_bytes_max(&self) -> usize {
+        self.settings.transaction_bytes_max
+    }
+
+    /// What is to be saved with the records of a store that lacks tombstones before `horizon`.
+    /// `None` if this node keeps no data, or has none.
+    pub fn recovery_metadata(&self, horizon: Instant) -> Option<RecoveryMetadata> {
+        self.replica.recovery_metadata(horizon, &self.clock)
+    }
+
+    /// The number of transactions whose outcome this core is trying to find out.
+    pub fn transactions_in_doubt(&self) -> usize {
+        self.intents.transactions_in_doubt()
+    }
+
+    /// The current epoch, if this node is stopping and no live node depends on this core.
+    pub fn released_epoch(&self) -> Option<u64> {
+        self.transfers.released_epoch(&self.topology)
+    }
+
+    /// The time in which all writes that this core coordinated have reached all their replicas, if
+    /// only by a hint.
+    pub fn replicated(&self, now: Instant) -> Replicated {
+        self.handoff.replicated(now)
     }
 
     /// The keys of other nodes that are hot here, hottest first.
     pub fn hot_keys(&self, now: Instant) -> Vec<HotKey> {
-        self.hot_keys.list(now)
+        self.read_cache.hot_keys(now)
     }
 }

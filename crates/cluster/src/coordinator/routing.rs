@@ -1,9 +1,10 @@
 //! Routes a request: decides whether this core executes it or forwards it to another node.
 
-use super::super::store::ReplicaStore;
 use super::operation::{Ending, Kind, Operation, Origin, Step, Versioning};
 use super::phase::Phase;
+use super::shared::shared;
 use super::{Coordinator, Effects, Members, Turn};
+use crate::store::ReplicaStore;
 
 impl Coordinator {
     /// Starts a client's request whose turn has come.
@@ -13,8 +14,13 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        if self.may_be_leased(&operation.task) && self.reply_by_lease(&mut operation.task, turn) {
-            return Step::End(Ending::Replied);
+        let task = &mut operation.task;
+        if self.read_cache.count_leasable(task, &self.settings, &self.topology, turn.now) {
+            let is_locked = self.tag_lock.holds(task.asked.point);
+            let shared = &mut shared!(self);
+            if self.read_cache.reply_by_lease(task, is_locked, &mut self.clients, shared, turn) {
+                return Step::End(Ending::Replied);
+            }
         }
         self.route(operation, turn)
     }
@@ -47,8 +53,8 @@ impl Coordinator {
             return self.forward(operation, &members, turn);
         }
         let task = &operation.task;
-        if self.holding.holds(task.asked.point) || self.holding.is_reserved_against(task) {
-            return self.park(operation);
+        if self.tag_lock.holds(task.asked.point) || self.tag_lock.is_reserved_against(task) {
+            return self.tag_lock.park(operation);
         }
         if self.must_fetch(&operation.task, turn) {
             if operation.task.transaction.is_none() {
@@ -86,7 +92,7 @@ impl Coordinator {
         }
         debug_assert!(
             self.topology.pending_transfer(task.asked.point, task.fetched_epoch).is_none()
-                || self.transfers.has_fetched(self.hash(task.key.get()))
+                || self.transfers.has_fetched(task.key.get())
                 || !self.settings.replication.is_strict(),
             "a key is whole before it is acted on"
         );
@@ -107,7 +113,8 @@ impl Coordinator {
         // A delete that is repeated has been to the first replica.
         let may_forward = matches!(task.asked.origin, Origin::Client(_))
             && !matches!(task.versioning, Versioning::Repeated(_));
-        if self.is_guarded(kind) && may_forward && self.topology.is_first_elsewhere(members) {
+        let is_guarded = self.settings.is_guarded(kind);
+        if is_guarded && may_forward && self.topology.is_first_elsewhere(members) {
             return self.forward(operation, members, turn);
         }
         let writes = replication.writes_for(consistency);
@@ -124,7 +131,7 @@ impl Coordinator {
         let several = replication.replicas() > 1;
         if several && (kind == Kind::Change || !replication.writes_meet()) {
             let mut needed = reads.max(replication.read_quorum());
-            if self.is_atomic(task) {
+            if self.intents.is_atomic(task) {
                 // A commit quorum must have the records that the transaction replaces.
                 needed = needed.max(replication.commit_quorum());
             }

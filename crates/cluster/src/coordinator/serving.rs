@@ -1,11 +1,12 @@
 //! Serves the requests that other nodes forward for this core to coordinate.
 
-use super::super::link::Peer;
-use super::super::message::{Forward, ForwardOutcome, Message, OperationId};
-use super::super::store::ReplicaStore;
-use super::super::version::Version;
+use super::congested::reply_must_wait;
 use super::operation::{Ending, Kind, Origin, RequestInfo, Step, Versioning};
 use super::{Coordinator, Effects, Turn};
+use crate::link::Peer;
+use crate::message::{Forward, ForwardOutcome, Message, OperationId};
+use crate::store::ReplicaStore;
+use crate::version::Version;
 use ringlane_types::call::KeyCommand;
 use ringlane_types::codec;
 use ringlane_types::request::{Body, Operation as Command, Request, Store};
@@ -22,23 +23,23 @@ impl Coordinator {
         let asked = forward.operation;
         let known = self.view().is_some_and(|view| view.stamp() == forward.stamp);
         if self.clock.observe(forward.after, turn.now).is_err() || !known {
-            return self.reply_not_begun(from, asked, turn);
+            return reply_not_begun(from, asked, turn);
         }
         let alone = self.is_sole_replica(forward.point);
         match &mut codec::decode_request(forward.request) {
             Ok(request) if !is_sendable(&request.operation) => {
-                self.reply_not_begun(from, asked, turn);
+                reply_not_begun(from, asked, turn);
             }
             Ok(request) if alone && replies_at_once(&request.operation) => {
                 // Another node hashes with another seed.
-                request.hash = self.hash(request.full_key());
-                if self.reply_must_wait(from, request, turn) {
+                request.hash = self.settings.hash(request.full_key());
+                if reply_must_wait(from, request, &self.settings, turn) {
                     return self.begin_forwarded(from, forward, request, true, turn);
                 }
                 self.reply_as_sole_replica(from, asked, request, turn);
             }
             Ok(request) => self.begin_forwarded(from, forward, request, false, turn),
-            Err(_) => self.reply_not_begun(from, asked, turn),
+            Err(_) => reply_not_begun(from, asked, turn),
         }
     }
 
@@ -60,7 +61,7 @@ impl Coordinator {
             until: self.until(turn.now),
         };
         let Some(mut operation) = self.operations.begin(asked) else {
-            return self.reply_not_begun(from, forward.operation, turn);
+            return reply_not_begun(from, forward.operation, turn);
         };
         if forward.is_fixed {
             operation.task.versioning = Versioning::Fixed(forward.after);
@@ -85,7 +86,8 @@ impl Coordinator {
         request: &Request<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        assert!(self.attempts.is_empty(), "without other replicas nothing awaits their consent");
+        let attempts = self.replica.attempts();
+        assert!(attempts.is_empty(), "without other replicas nothing awaits their consent");
         assert!(self.settings.replication.replicas() == 1, "others would have to hear of it");
         debug_assert!(self.operations.lent() == 0, "it is answered without an operation");
         self.counters.served += 1;
@@ -101,31 +103,29 @@ impl Coordinator {
             });
         }
     }
+}
 
-    /// Sends another node the outcome of the request that it forwarded, with the response if there
-    /// is one.
-    pub(super) fn reply_forward<S: ReplicaStore, O: Effects>(
-        &self,
-        peer: Peer,
-        asked: OperationId,
-        outcome: ForwardOutcome,
-        version: Version,
-        response: &[u8],
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        if let Some(out) = turn.effects.buffer_for(peer) {
-            Message::ForwardReply { operation: asked, outcome, version, response }.write(out);
-        }
+/// Sends another node the outcome of the request that it forwarded, with the response if there
+/// is one.
+pub(super) fn reply_forward<S: ReplicaStore, O: Effects>(
+    peer: Peer,
+    asked: OperationId,
+    outcome: ForwardOutcome,
+    version: Version,
+    response: &[u8],
+    turn: &mut Turn<'_, S, O>,
+) {
+    if let Some(out) = turn.effects.buffer_for(peer) {
+        Message::ForwardReply { operation: asked, outcome, version, response }.write(out);
     }
+}
 
-    pub(super) fn reply_not_begun<S: ReplicaStore, O: Effects>(
-        &self,
-        peer: Peer,
-        asked: OperationId,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        self.reply_forward(peer, asked, ForwardOutcome::NotBegun, Version::NONE, b"", turn);
-    }
+fn reply_not_begun<S: ReplicaStore, O: Effects>(
+    peer: Peer,
+    asked: OperationId,
+    turn: &mut Turn<'_, S, O>,
+) {
+    reply_forward(peer, asked, ForwardOutcome::NotBegun, Version::NONE, b"", turn);
 }
 
 /// Whether the only replica needs no operation for it.

@@ -3,17 +3,16 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::super::breaker::BreakerSettings;
-use super::super::flow::LONG_BYTES;
-use super::super::hints::HintSettings;
-use super::super::hot_keys::HotKeySettings;
-use super::super::quorum::Replication;
-use super::super::record::RetentionTimes;
-use super::Coordinator;
-use super::leases::{LeaseSettings, Leases};
+use super::operation::Kind;
+use crate::breaker::BreakerSettings;
+use crate::flow::LONG_BYTES;
+use crate::hints::HintSettings;
+use crate::hot_keys::HotKeySettings;
+use crate::quorum::Replication;
+use crate::record::RetentionTimes;
 use ringlane_ring::RingHash;
-use ringlane_types::hash::HashSecret;
-use ringlane_types::key::Databases;
+use ringlane_types::hash::{HashSecret, KeyHash};
+use ringlane_types::key::{Databases, Key};
 
 /// Settings of one core's coordinator.
 #[derive(Clone, Debug)]
@@ -92,19 +91,35 @@ impl CoordinatorSettings {
             pinned: Databases::NONE,
         }
     }
+
+    /// The hash of `key` as used by this node's shards.
+    #[inline]
+    pub(super) fn hash(&self, key: Key<'_>) -> KeyHash {
+        KeyHash::of_key(key, &self.hash_secret)
+    }
+
+    /// Whether requests of this kind are computed from the current record and must not be applied
+    /// over another one.
+    #[inline]
+    pub(super) fn is_guarded(&self, kind: Kind) -> bool {
+        kind == Kind::Change && self.replication.replicas() > 1
+    }
 }
 
-impl Coordinator {
-    /// Takes from `settings` what can change: the rate of transfers, and what is done about hot keys.
-    pub fn reconfigure(&mut self, settings: &CoordinatorSettings) {
-        assert!(settings.fill_bytes_per_second > 0, "a transfer ends");
-        self.settings.fill_bytes_per_second = settings.fill_bytes_per_second;
-        if std::mem::replace(&mut self.settings.hot_keys, settings.hot_keys) != settings.hot_keys {
-            let hasher = self.settings.hash_secret.table_hasher();
-            self.hot_keys.configure(settings.hot_keys);
-            // A holder may drop its leases at any time.
-            self.leases = Leases::new(settings.hot_keys.cache_bytes_max, hasher);
-        }
+/// Settings of read leases.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseSettings {
+    /// How long one lasts, and so how long a holder that has stopped delays writes. Zero: none is
+    /// asked for.
+    pub duration: Duration,
+    /// Reads of a hot key within half of that time that make it worth a lease.
+    pub reads_min: u32,
+}
+
+impl Default for LeaseSettings {
+    /// Short enough for a write to outwait a dead holder by its first check.
+    fn default() -> Self {
+        Self { duration: Duration::from_millis(40), reads_min: 4 }
     }
 }
 

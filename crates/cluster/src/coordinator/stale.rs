@@ -3,11 +3,15 @@
 
 use std::time::Duration;
 
-use super::super::store::ReplicaStore;
-use super::super::version::Version;
+use super::congested::reply_must_wait;
 use super::operation::{Kind, Origin, Task};
 use super::phase::Forwarded;
-use super::{CHECK_EVERY, Coordinator, Effects, Turn};
+use super::shared::Shared;
+use super::tag_lock::TagLock;
+use super::topology::Topology;
+use super::{CHECK_EVERY, CoordinatorSettings, Effects, Turn};
+use crate::store::ReplicaStore;
+use crate::version::Version;
 use ringlane_types::codec;
 use ringlane_types::request::{Consistency, Marks, Operation as Command, Response};
 use ringlane_types::time::Instant;
@@ -15,72 +19,69 @@ use ringlane_types::time::Instant;
 /// Such a read waits no longer than this for replicas that are silent, but not known to be dead yet.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-impl Coordinator {
-    /// Whether a read that accepts a stale value has waited long enough for its quorum.
-    pub(super) fn is_impatient(&self, task: &Task, now: Instant) -> bool {
-        let arrived = task.asked.until.before(self.settings.retention.operation);
-        accepts_stale(task) && now.since(arrived) >= PATIENCE
-    }
+/// Whether a read that accepts a stale value has waited long enough for its quorum.
+pub(super) fn is_impatient(task: &Task, settings: &CoordinatorSettings, now: Instant) -> bool {
+    let arrived = task.asked.until.before(settings.retention.operation);
+    accepts_stale(task) && now.since(arrived) >= PATIENCE
+}
 
-    /// Whether a read that accepts a stale value gives up on the nodes that it was forwarded to,
-    /// because a running node would have replied by now.
-    pub(super) fn looks_further(
-        &mut self,
-        forwarded: &Forwarded,
-        task: &Task,
-        now: Instant,
-    ) -> bool {
-        let gives_up =
-            accepts_stale(task) && now.since(forwarded.sent_at) >= PATIENCE + 2 * CHECK_EVERY;
-        for asked in
-            [Some(forwarded.to), forwarded.hedge].into_iter().flatten().filter(|_| gives_up)
-        {
-            self.topology.peers.record_if_silent(asked, forwarded.sent_at, now);
-        }
-        gives_up
+/// Whether a read that accepts a stale value gives up on the nodes that it was forwarded to,
+/// because a running node would have replied by now.
+pub(super) fn looks_further(
+    forwarded: &Forwarded,
+    task: &Task,
+    topology: &mut Topology,
+    now: Instant,
+) -> bool {
+    let gives_up =
+        accepts_stale(task) && now.since(forwarded.sent_at) >= PATIENCE + 2 * CHECK_EVERY;
+    for asked in [Some(forwarded.to), forwarded.hedge].into_iter().flatten().filter(|_| gives_up) {
+        topology.peers.record_if_silent(asked, forwarded.sent_at, now);
     }
+    gives_up
+}
 
-    /// Executes a read that reached no quorum on the local record, if this node is a replica and
-    /// the client accepts stale values. A hit is marked as unconfirmed.
-    pub(super) fn read_stale<S: ReplicaStore, O: Effects>(
-        &mut self,
-        task: &mut Task,
-        turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        if !accepts_stale(task)
-            || !self.topology.is_among(&self.topology.members(task.asked.point))
-            || self.holding.holds(task.asked.point)
-        {
-            return false;
-        }
-        let (key, tag) = (task.key.get(), self.intents.tag(task.asked.point));
-        if turn.store.is_busy(key) || tag.is_some_and(|it| it.hides(turn.held_version(key))) {
-            return false;
-        }
-        let mut request = codec::decode_request(&task.request).expect("checked at first");
-        if let Origin::Node(peer, _) = task.asked.origin
-            && self.reply_must_wait(peer, &request, turn)
-        {
-            return false;
-        }
-        if let Command::Get(get) = &mut request.operation {
-            // Winning the right to refresh an item is a write.
-            *get = get.without_lease();
-        }
-        assert!(!request.operation.may_change(), "nothing is written without a quorum");
-        request.hash = self.hash(request.full_key());
-        self.attempts.expose(request.full_key());
-        let mut found = Vec::new();
-        turn.store.execute(&request, Version::NONE, turn.now, &mut found);
-        let mut response = codec::decode_response(&found).expect("encoded by the store");
-        if let Response::Hit(hit) = &mut response {
-            hit.marks = hit.marks.with(Marks::UNCONFIRMED, true);
-        }
-        task.response.resize(found.len(), 0);
-        codec::encode_response(&response, &mut task.response);
-        self.counters.stale_reads += 1;
-        true
+/// Executes a read that reached no quorum on the local record, if this node is a replica and
+/// the client accepts stale values. A hit is marked as unconfirmed.
+pub(super) fn read_stale<S: ReplicaStore, O: Effects>(
+    task: &mut Task,
+    tag_lock: &TagLock,
+    shared: &mut Shared<'_>,
+    turn: &mut Turn<'_, S, O>,
+) -> bool {
+    if !accepts_stale(task)
+        || !shared.topology.is_among(&shared.topology.members(task.asked.point))
+        || tag_lock.holds(task.asked.point)
+    {
+        return false;
     }
+    let (key, tag) = (task.key.get(), shared.intents.tag(task.asked.point));
+    if turn.store.is_busy(key) || tag.is_some_and(|it| it.hides(turn.held_version(key))) {
+        return false;
+    }
+    let mut request = codec::decode_request(&task.request).expect("checked at first");
+    if let Origin::Node(peer, _) = task.asked.origin
+        && reply_must_wait(peer, &request, shared.settings, turn)
+    {
+        return false;
+    }
+    if let Command::Get(get) = &mut request.operation {
+        // Winning the right to refresh an item is a write.
+        *get = get.without_lease();
+    }
+    assert!(!request.operation.may_change(), "nothing is written without a quorum");
+    request.hash = shared.settings.hash(request.full_key());
+    shared.replica.attempts().expose(request.full_key());
+    let mut found = Vec::new();
+    turn.store.execute(&request, Version::NONE, turn.now, &mut found);
+    let mut response = codec::decode_response(&found).expect("encoded by the store");
+    if let Response::Hit(hit) = &mut response {
+        hit.marks = hit.marks.with(Marks::UNCONFIRMED, true);
+    }
+    task.response.resize(found.len(), 0);
+    codec::encode_response(&response, &mut task.response);
+    shared.counters.stale_reads += 1;
+    true
 }
 
 fn accepts_stale(task: &Task) -> bool {

@@ -17,17 +17,19 @@
 
 use std::collections::VecDeque;
 
-use super::super::identity::NodeKey;
-use super::super::link::Peer;
-use super::super::message::{
+use super::operation::{Operation, Step, Task};
+use super::operations::Operations;
+use super::phase::Phase;
+use super::topology::Topology;
+use super::transaction::{ReplicaWork, Run};
+use super::{CoordinatorCounters, CoordinatorSettings, Timer, Timers, Turn};
+use crate::identity::NodeKey;
+use crate::link::Peer;
+use crate::message::{
     CollectionMessage, Entry, IntentMessage, LeaseMessage, Message, NodeMessage, OperationId,
     TransactionMessage,
 };
-use super::super::store::ReplicaStore;
-use super::operation::{Operation, Progress, Step, Task};
-use super::phase::Phase;
-use super::transaction::{Pace, ReplicaWork, Run};
-use super::{Coordinator, Effects, Timer, Turn};
+use crate::store::ReplicaStore;
 use ringlane_ring::Point;
 use ringlane_types::time::Instant;
 
@@ -54,7 +56,7 @@ pub(super) struct TagLock {
 
 /// What a tag is held for.
 #[derive(Debug)]
-enum Job {
+pub(super) enum Job {
     /// The steps of an operation.
     Steps(OperationId, Box<Run>),
     /// The message of another coordinator.
@@ -90,7 +92,16 @@ impl TagLock {
         uses_store && self.holds(task.asked.point)
     }
 
-    fn park(&mut self, task: &mut Task) {
+    /// Parks an operation that would use held keys if it went on. Returns whether it would.
+    pub(super) fn park_if_frozen(&mut self, operation: &mut Operation) -> bool {
+        let is_frozen = self.freezes(operation);
+        if is_frozen {
+            self.enqueue(&mut operation.task);
+        }
+        is_frozen
+    }
+
+    fn enqueue(&mut self, task: &mut Task) {
         if !std::mem::replace(&mut task.is_parked, true) {
             self.parked.push_back(task.id);
         }
@@ -113,107 +124,103 @@ impl TagLock {
             _ => self.deferred_bytes,
         }
     }
-}
-
-impl Coordinator {
-    /// Whether [`Coordinator::tick`] is due in the very next turn, for a transaction that takes several.
-    #[inline]
-    pub fn has_slices(&self) -> bool {
-        self.timers.is_due(Timer::Slices, Instant::default())
-    }
-
-    /// Whether such a transaction has begun. If none has, the next one waits until the store admits it.
-    pub fn holds_tag(&self) -> bool {
-        self.holding.is_active()
-    }
 
     /// Holds and reserves the tag of `task`, whose `run` goes on in the next turn.
-    pub(super) fn hold_for_steps(&mut self, task: &Task, run: Run) {
-        if !self.holding.reserved.iter().any(|(_, id)| *id == task.id) {
-            self.holding.reserved.push((task.asked.point, task.id));
+    pub(super) fn hold_for_steps(
+        &mut self,
+        task: &Task,
+        run: Run,
+        timers: &mut Timers,
+        counters: &mut CoordinatorCounters,
+    ) {
+        if !self.reserved.iter().any(|(_, id)| *id == task.id) {
+            self.reserved.push((task.asked.point, task.id));
         }
-        self.hold(task.asked.point, Job::Steps(task.id, Box::new(run)));
+        self.hold(task.asked.point, Job::Steps(task.id, Box::new(run)), timers, counters);
     }
 
     /// Holds the tag of a message that goes on in the next turn.
-    pub(super) fn hold_as_replica(&mut self, work: Box<ReplicaWork>) {
-        self.hold(work.point, Job::Replica(work));
+    pub(super) fn hold_as_replica(
+        &mut self,
+        work: Box<ReplicaWork>,
+        timers: &mut Timers,
+        counters: &mut CoordinatorCounters,
+    ) {
+        self.hold(work.point, Job::Replica(work), timers, counters);
     }
 
-    fn hold(&mut self, point: Point, job: Job) {
-        assert!(self.holding.job.is_none(), "one at a time");
-        assert!(self.holding.point.is_none_or(|held| held == point), "a job keeps its tag");
-        self.counters.sliced += u64::from(!self.holding.is_active());
-        (self.holding.point, self.holding.job) = (Some(point), Some(job));
-        self.timers.set(Timer::Slices, Some(Instant::default()));
+    fn hold(
+        &mut self,
+        point: Point,
+        job: Job,
+        timers: &mut Timers,
+        counters: &mut CoordinatorCounters,
+    ) {
+        assert!(self.job.is_none(), "one at a time");
+        assert!(self.point.is_none_or(|held| held == point), "a job keeps its tag");
+        counters.sliced += u64::from(!self.is_active());
+        (self.point, self.job) = (Some(point), Some(job));
+        timers.set(Timer::Slices, Some(Instant::default()));
     }
 
     /// Whether a hold could begin now. If the store does not admit one, the parked operations retry
     /// in the next turn.
-    pub(super) fn may_hold<S: ReplicaStore, O>(&mut self, turn: &Turn<'_, S, O>) -> bool {
+    pub(super) fn may_hold<S: ReplicaStore, O>(
+        &mut self,
+        timers: &mut Timers,
+        turn: &Turn<'_, S, O>,
+    ) -> bool {
         let is_admitted = turn.store.admits_slices();
         if !is_admitted {
-            self.wake_parked();
+            self.wake_parked(timers);
         }
-        is_admitted && !self.holding.is_active()
+        is_admitted && !self.is_active()
     }
 
-    fn wake_parked(&mut self) {
-        self.holding.may_go_on = true;
-        self.timers.set(Timer::Slices, Some(Instant::default()));
+    fn wake_parked(&mut self, timers: &mut Timers) {
+        self.may_go_on = true;
+        timers.set(Timer::Slices, Some(Instant::default()));
     }
 
     /// Has an operation begin again when a hold or a reservation has ended.
     pub(super) fn park(&mut self, operation: &mut Operation) -> Step {
         operation.phase = Phase::Waiting;
-        self.holding.park(&mut operation.task);
+        self.enqueue(&mut operation.task);
         Step::Wait
     }
 
     /// Has an operation begin again in the next turn in which no tag is held.
-    pub(super) fn park_for_a_turn(&mut self, operation: &mut Operation) -> Step {
-        self.wake_parked();
-        self.park(operation)
-    }
-
-    /// Like [`Coordinator::with`] for a lent operation, during a hold or after one has kept it waiting.
-    #[cold]
-    pub(super) fn run_beside_hold<S: ReplicaStore, O: Effects>(
+    pub(super) fn park_for_a_turn(
         &mut self,
-        mut operation: Box<Operation>,
-        turn: &mut Turn<'_, S, O>,
-        act: impl FnOnce(&mut Self, &mut Operation, &mut Turn<'_, S, O>) -> Step,
-    ) -> Progress {
-        if self.holding.freezes(&operation) {
-            self.holding.park(&mut operation.task);
-            self.operations.give_back(operation, Progress::Waits);
-            return Progress::Waits;
-        }
-        // It has slept through a change of the view: no reply of the former one may count.
-        let stamp = operation.phase.stamp().filter(|_| operation.task.is_parked);
-        if stamp.is_some_and(|stamp| stamp != self.topology.stamp()) {
-            return self.run(operation, turn, Self::check);
-        }
-        self.run(operation, turn, act)
+        operation: &mut Operation,
+        timers: &mut Timers,
+    ) -> Step {
+        self.wake_parked(timers);
+        self.park(operation)
     }
 
     /// Ends the reservation of an operation that has nothing more to do here.
     #[inline]
-    pub(super) fn review_reservation(&mut self, operation: &Operation) {
+    pub(super) fn review_reservation(&mut self, operation: &Operation, timers: &mut Timers) {
         let Operation { task, phase } = operation;
-        if let Some(at) = self.holding.reserved.iter().position(|(_, id)| *id == task.id)
+        if let Some(at) = self.reserved.iter().position(|(_, id)| *id == task.id)
             && (task.replied || matches!(phase, Phase::Forwarded(_)))
         {
-            self.holding.reserved.swap_remove(at);
-            self.wake_parked();
+            self.reserved.swap_remove(at);
+            self.wake_parked(timers);
         }
     }
 
     /// Whether a message may have to do with the held tag. So may any of which nothing else is known.
     #[cold]
-    pub(super) fn concerns_hold(&self, bytes: &[u8]) -> bool {
-        let is_held = |key| self.holding.holds(self.point_of(key));
-        let is_frozen = |id| self.operations.get(id).is_some_and(|it| self.holding.freezes(it));
+    pub(super) fn concerns(
+        &self,
+        bytes: &[u8],
+        topology: &Topology,
+        operations: &Operations,
+    ) -> bool {
+        let is_held = |key| self.holds(topology.point_of(key));
+        let is_frozen = |id| operations.get(id).is_some_and(|it| self.freezes(it));
         if NodeMessage::is_one(bytes) {
             use NodeMessage::*;
             let message = NodeMessage::read(bytes);
@@ -251,79 +258,61 @@ impl Coordinator {
 
     /// Defers a message until no tag is held. Beyond the memory limit the message is dropped, as on
     /// a broken link.
-    pub(super) fn defer(&mut self, from: Peer, bytes: &[u8]) {
-        if self.holding.deferred_bytes < self.settings.operation_bytes_max {
-            self.holding.deferred_bytes += MESSAGE_BYTES + bytes.len();
-            self.holding.deferred.push_back((from, bytes.into()));
-            self.timers.set(Timer::Slices, Some(Instant::default()));
-        }
-    }
-
-    /// Does the next slice of the hold, or ends one that has had its last.
-    pub(super) fn continue_hold<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
-        if self.holding.job.is_some() {
-            self.run_job(Pace::Slice, turn);
-        } else if self.holding.point.take().is_some() {
-            self.holding.may_go_on = true;
-        }
-    }
-
-    /// Makes the store whole at once, before something that cannot wait: a flush, or another view. Steps are undone
-    /// and begin again later; what is already decided is completed.
-    pub(super) fn resolve_tag_lock<S: ReplicaStore, O: Effects>(
+    pub(super) fn defer(
         &mut self,
-        turn: &mut Turn<'_, S, O>,
+        from: Peer,
+        bytes: &[u8],
+        settings: &CoordinatorSettings,
+        timers: &mut Timers,
     ) {
-        self.run_job(Pace::Settle, turn);
-        assert!(self.holding.job.is_none(), "nothing is half done");
-    }
-
-    fn run_job<S: ReplicaStore, O: Effects>(&mut self, pace: Pace, turn: &mut Turn<'_, S, O>) {
-        match self.holding.job.take() {
-            None => {}
-            Some(Job::Replica(work)) => self.continue_as_replica(work, pace, turn),
-            Some(Job::Steps(id, run)) => {
-                let operation = self.operations.lend(id).expect("nothing else ends it");
-                self.run(operation, turn, |this, operation, turn| {
-                    this.continue_transaction(operation, *run, pace, turn)
-                });
-            }
+        if self.deferred_bytes < settings.operation_bytes_max {
+            self.deferred_bytes += MESSAGE_BYTES + bytes.len();
+            self.deferred.push_back((from, bytes.into()));
+            timers.set(Timer::Slices, Some(Instant::default()));
         }
     }
 
-    /// Lets go of everything, since all operations are about to end.
-    pub(super) fn abandon_hold<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
-        self.resolve_tag_lock(turn);
-        for id in std::mem::take(&mut self.holding).parked {
-            self.operations.get_mut(id).into_iter().for_each(|it| it.task.is_parked = false);
+    /// Whether the hold has further slices.
+    pub(super) fn has_job(&self) -> bool {
+        self.job.is_some()
+    }
+
+    /// Removes the job of the hold, for its next slice.
+    pub(super) fn take_job(&mut self) -> Option<Job> {
+        self.job.take()
+    }
+
+    /// Ends a hold whose job has had its last slice.
+    pub(super) fn release(&mut self) {
+        self.may_go_on |= self.point.take().is_some();
+    }
+
+    /// Drops the hold and all that waits for it.
+    pub(super) fn abandon(&mut self, operations: &mut Operations) {
+        for id in std::mem::take(self).parked {
+            operations.get_mut(id).into_iter().for_each(|it| it.task.is_parked = false);
         }
     }
 
-    /// Goes on with what has waited. Any of it may begin the next hold; the rest keeps its order.
-    pub(super) fn resume_held<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
-        if !self.has_slices() || self.holding.is_active() {
-            return;
-        }
-        for _ in 0..self.holding.deferred.len().min(RESUMED_MAX) {
-            if self.holding.is_active() || !turn.store.admits_slices() {
-                break;
-            }
-            let (from, bytes) = self.holding.deferred.pop_front().expect("they were counted");
-            self.holding.deferred_bytes -= MESSAGE_BYTES + bytes.len();
-            self.message(from, &bytes, turn);
-        }
-        if std::mem::take(&mut self.holding.may_go_on) {
-            for id in std::mem::take(&mut self.holding.parked) {
-                let Some(operation) = self.operations.get_mut(id) else { continue };
-                operation.task.is_parked = false;
-                // While parked, the operation may have missed the notice that a link has capacity.
-                operation.end_congestions();
-                self.with(id, turn, Self::check);
-            }
-            self.begin_queued(turn);
-        }
-        let TagLock { point, may_go_on, deferred, .. } = &self.holding;
-        let is_due = point.is_some() || *may_go_on || !deferred.is_empty();
-        self.timers.set(Timer::Slices, is_due.then_some(Instant::default()));
+    /// The number of deferred messages to handle in this turn.
+    pub(super) fn resumable(&self) -> usize {
+        self.deferred.len().min(RESUMED_MAX)
+    }
+
+    /// Removes the oldest deferred message.
+    pub(super) fn take_deferred(&mut self) -> Option<(Peer, Box<[u8]>)> {
+        let (from, bytes) = self.deferred.pop_front()?;
+        self.deferred_bytes -= MESSAGE_BYTES + bytes.len();
+        Some((from, bytes))
+    }
+
+    /// Removes the parked operations, if something that they wait for has ended.
+    pub(super) fn take_parked(&mut self) -> Option<VecDeque<OperationId>> {
+        std::mem::take(&mut self.may_go_on).then(|| std::mem::take(&mut self.parked))
+    }
+
+    /// Whether the next turn has work for the hold or its waiters.
+    pub(super) fn is_due(&self) -> bool {
+        self.point.is_some() || self.may_go_on || !self.deferred.is_empty()
     }
 }

@@ -12,7 +12,7 @@ use crate::quorum::Replication;
 use crate::record::{Content, Record, RetentionTimes};
 use crate::roster::{Roster, RosterChange, RosterMember};
 use ringlane_ring::{RingHash, RingParameters};
-use ringlane_types::hash::HashSecret;
+use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::request::{
     Arithmetic, Delete, Get, Operation as Command, Store as StoreRequest,
 };
@@ -262,7 +262,7 @@ fn waits_for_the_removed(replication: Replication) -> [bool; 2] {
         coordinator.liveness(dead, Boot(1), false, turn);
         coordinator.view_changed(view.clone(), turn);
         for node in others {
-            let BackgroundTasks { transfers, mut shared, .. } = coordinator.background_tasks();
+            let (transfers, mut shared) = (&mut coordinator.transfers, shared!(coordinator));
             transfers.on_copied(node, Boot(1), view.epoch(), &mut shared, turn);
         }
     });
@@ -305,7 +305,7 @@ fn former_holders_of_one_view_do_not_answer_for_those_of_another() {
     assert_eq!(epoch, roster.epoch - 2);
     let others = [bench.others[0], bench.others[1]];
     bench.with(|coordinator, turn| {
-        let BackgroundTasks { transfers, mut shared, .. } = coordinator.background_tasks();
+        let (transfers, mut shared) = (&mut coordinator.transfers, shared!(coordinator));
         for node in others {
             transfers.on_copied(node, Boot(1), epoch, &mut shared, turn);
         }
@@ -434,7 +434,7 @@ fn requests_of_one_connection_for_one_key_take_place_one_after_the_other() {
         said.replies.iter().map(|(requester, _)| requester.sequence).collect();
     assert_eq!(sequences, [2, 3]);
     assert_eq!(bench.coordinator.operations(), 0);
-    assert!(bench.coordinator.key_queues.is_empty());
+    assert!(!bench.coordinator.clients.has_queues());
 }
 
 #[test]
@@ -456,7 +456,7 @@ fn requests_that_wait_for_each_other_all_end_with_the_timeout_of_the_first() {
         said.replies.iter().map(|(requester, _)| requester.sequence).collect();
     assert_eq!(sequences, (0..13).collect::<Vec<_>>());
     assert_eq!(bench.coordinator.operations(), 0);
-    assert!(bench.coordinator.key_queues.is_empty());
+    assert!(!bench.coordinator.clients.has_queues());
 }
 
 #[test]

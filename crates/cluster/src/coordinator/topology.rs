@@ -4,15 +4,15 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use super::super::identity::{Boot, NodeKey};
-use super::super::link::{Peer, PeerFacts};
-use super::super::peers::Peers;
-use super::super::quorum::Replication;
-use super::super::roster::MemberData;
-use super::super::view::{Placement, RangeTransfer, View};
 use super::minority::Minority;
 use super::{HISTORY_MAX, Members};
-use ringlane_ring::Point;
+use crate::identity::{Boot, NodeKey};
+use crate::link::{Peer, PeerFacts};
+use crate::peers::Peers;
+use crate::quorum::Replication;
+use crate::roster::MemberData;
+use crate::view::{Placement, RangeTransfer, View};
+use ringlane_ring::{Point, RingHash};
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::time::Instant;
 
@@ -30,7 +30,8 @@ pub(super) struct Topology {
     pub me: NodeKey,
     pub boot: Boot,
     pub replication: Replication,
-    pub pinned: Databases,
+    pinned: Databases,
+    ring_hash: RingHash,
     pub placement: Option<Placement>,
     /// Whether this boot is on the roster in effect.
     pub is_member: bool,
@@ -66,6 +67,7 @@ impl Topology {
             boot,
             replication: settings.replication,
             pinned: settings.pinned,
+            ring_hash: settings.ring_hash,
             placement: None,
             is_member: false,
             minority: Minority::default(),
@@ -223,6 +225,23 @@ impl Topology {
     /// All nodes that have been linked.
     pub(super) fn linked(&self) -> impl Iterator<Item = (NodeKey, &PeerFacts)> {
         self.reach.iter().map(|(node, reach)| (*node, &reach.facts))
+    }
+
+    /// All cores of those nodes.
+    pub(super) fn linked_cores(&self) -> impl Iterator<Item = Peer> {
+        self.linked()
+            .flat_map(|(node, facts)| (0..facts.core_count).map(move |core| Peer { node, core }))
+    }
+
+    /// Whether a view is in effect whose members all speak at least this link version.
+    pub(super) fn has_link_version(&self, version: u16) -> bool {
+        self.view().is_some_and(|view| view.roster().link_version() >= version)
+    }
+
+    /// The position of `key` on the ring.
+    #[inline]
+    pub(super) fn point_of(&self, key: Key<'_>) -> Point {
+        self.ring_hash.point_of(self.placed_as(key))
     }
 
     /// The core of `node` that owns `key`.

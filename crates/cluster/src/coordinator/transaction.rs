@@ -9,18 +9,27 @@
 //!
 //! Hints, repairs and range transfers carry single keys, so they wait for the `commit`.
 
-use super::super::link::Peer;
-use super::super::message::{Entry, OperationId};
-use super::super::record::Record;
-use super::super::store::{Merged, ReplicaStore, SliceMark};
-use super::super::version::Version;
-use super::catch_up_queue::CatchUpTarget;
+use super::catch_up::CatchUpTarget;
+use super::intents::{Clearance, Intents};
+use super::local_replica::LocalReplica;
 use super::operation::{Operation, Step};
+use super::operations::Operations;
 use super::phase::Phase;
+use super::read_cache::ReadCache;
 use super::replicas::State;
-use super::transaction_keys::{KeyState, Transaction};
-use super::{Coordinator, Effects, Members, Turn};
+use super::shared::shared;
+use super::topology::Topology;
+use super::transaction_keys::Transaction;
+use super::{Coordinator, CoordinatorCounters, CoordinatorSettings, Effects, Members, Turn};
+use crate::link::Peer;
+use crate::message::{Entry, OperationId, ReadOutcome, TransactionMessage, WriteOutcome};
+use crate::record::Record;
+use crate::store::{Merged, ReplicaStore, SliceMark};
+use crate::version::{Version, VersionClock};
+use replica::{Participant, Pass, work_of};
 use ringlane_ring::REPLICAS_MAX;
+use stages::SliceEnd;
+use work::Budget;
 
 mod executing;
 mod replica;
@@ -34,18 +43,26 @@ pub(super) use work::Pace;
 /// A replica that still lacks a small record after this many repairs has no memory for it.
 const REPAIRS_MAX: u8 = 4;
 
-impl Coordinator {
-    /// Most bytes of a transaction's requests.
-    pub fn transaction_bytes_max(&self) -> usize {
-        self.settings.transaction_bytes_max
-    }
+/// The parts that the steps of a transaction read and change on its coordinator.
+struct StepRunner<'c> {
+    settings: &'c CoordinatorSettings,
+    topology: &'c Topology,
+    operations: &'c Operations,
+    clock: &'c mut VersionClock,
+    counters: &'c mut CoordinatorCounters,
+    replica: &'c mut LocalReplica,
+    intents: &'c mut Intents,
+    read_cache: &'c mut ReadCache,
+}
 
+impl Coordinator {
     /// A replica has promised, and sent records that are newer than those known here.
     fn records_arrived<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
         id: OperationId,
-        (entries, is_complete): (&[u8], bool),
+        entries: &[u8],
+        is_complete: bool,
         turn: &mut Turn<'_, S, O>,
     ) {
         self.topology.peers.succeeded(from.node, turn.now);
@@ -53,7 +70,7 @@ impl Coordinator {
             let Operation { task, phase: Phase::Reading(read) } = operation else {
                 return Step::Wait;
             };
-            let is_atomic = this.is_atomic(task);
+            let is_atomic = this.intents.is_atomic(task);
             let is_awaited = id == task.round_id() && read.replicas.has_asked(from.node);
             let Some(transaction) = task.transaction.as_mut().filter(|_| is_awaited) else {
                 return Step::Wait;
@@ -66,18 +83,18 @@ impl Coordinator {
                     let is_needed = |own: Record<'_>| {
                         let is_live = own.visible(turn.now).is_some();
                         own.version > known
-                            && !this.is_undecided(task.asked.point, own.version)
+                            && !this.intents.is_undecided(task.asked.point, own.version)
                             && (known != Version::NONE || own.is_large() || is_live && is_patient)
                     };
                     if is_atomic && turn.store.read(key, turn.now).is_some_and(is_needed) {
                         is_stale = true;
-                        this.shared().send_record(from.node, key, turn);
+                        shared!(this).send_record(from.node, key, turn);
                     }
                     return true;
                 };
-                this.record_sighting(key, record.version, from);
+                this.intents.record_sighting(key, record.version, from);
                 let lead = CatchUpTarget::urgent(from, record.version);
-                match this.shared().merge(key, &record, lead, turn) {
+                match this.catch_ups.merge(key, &record, lead, &mut shared!(this), turn) {
                     None | Some(Merged::TooLarge | Merged::NoMemory) => return false,
                     Some(Merged::Behind) => is_behind = true,
                     Some(_) => state.known = state.known.max(record.version),
@@ -120,13 +137,127 @@ impl Coordinator {
         members: &Members,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        if !self.may_hold(turn) {
-            return self.park(operation);
+        if !self.tag_lock.may_hold(&mut self.timers, turn) {
+            return self.tag_lock.park(operation);
         }
-        if !self.is_guarded(operation.task.asked.kind) {
+        if !self.settings.is_guarded(operation.task.asked.kind) {
             operation.task.version = self.clock.next(turn.now);
         }
         turn.store.record_slice(SliceMark::Begins);
         self.run_slice(operation, Run::new(members.clone(), turn.now), Pace::Slice, turn)
+    }
+
+    /// Does the next slice of the transaction that holds its tag.
+    pub(super) fn continue_transaction<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        mut run: Run,
+        pace: Pace,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        turn.store.record_slice(SliceMark::Begins);
+        run.resume(pace, operation.task.asked.until, self.settings.retention.operation, turn);
+        self.run_slice(operation, run, pace, turn)
+    }
+
+    /// Does a slice that has begun, and what follows if it was the last.
+    fn run_slice<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        mut run: Run,
+        pace: Pace,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let mut runner = StepRunner {
+            settings: &self.settings,
+            topology: &self.topology,
+            operations: &self.operations,
+            clock: &mut self.clock,
+            counters: &mut self.counters,
+            replica: &mut self.replica,
+            intents: &mut self.intents,
+            read_cache: &mut self.read_cache,
+        };
+        let task = &mut operation.task;
+        match runner.run_slice(task, &mut run, pace, turn) {
+            SliceEnd::Paused => {
+                operation.phase = Phase::Executing;
+                self.tag_lock.hold_for_steps(task, run, &mut self.timers, &mut self.counters);
+                Step::Wait
+            }
+            SliceEnd::Postponed => self.tag_lock.park_for_a_turn(operation, &mut self.timers),
+            SliceEnd::Unchanged(step) => step,
+            SliceEnd::Written => {
+                // Each key has a base of its own.
+                let base = self.settings.is_guarded(task.asked.kind).then_some(Version::NONE);
+                self.begin_write(operation, base, &run.members, turn)
+            }
+        }
+    }
+
+    fn participant(&mut self) -> Participant<'_> {
+        let Self { catch_ups, operations, .. } = self;
+        Participant { shared: shared!(self), catch_ups, operations }
+    }
+
+    /// Handles a message about the keys of a transaction, which was read from `bytes`.
+    #[cold]
+    pub(super) fn transaction_message<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        message: &TransactionMessage<'_>,
+        bytes: &[u8],
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if let TransactionMessage::Records { operation, is_complete, entries } = *message {
+            return self.records_arrived(from, operation, entries, is_complete, turn);
+        }
+        let (mut pass, stamp, entries) = Pass::begin(from, message);
+        let clearance = self.participant().clear_entries(&pass, bytes, entries, turn);
+        if clearance == Clearance::Queued {
+            return;
+        }
+        let mut work = 0;
+        let is_long = Entry::all(entries).any(|entry| {
+            work += work_of(&entry);
+            work > self.settings.slice_work
+        });
+        if is_long && !self.tag_lock.may_hold(&mut self.timers, turn) {
+            return self.tag_lock.defer(from, bytes, &self.settings, &mut self.timers);
+        }
+        let own = self.view().map(|view| view.stamp());
+        let refusal = if own != Some(stamp) {
+            let own = own.unwrap_or(0);
+            Some((ReadOutcome::OtherView(own), WriteOutcome::OtherView(own)))
+        } else if clearance == Clearance::Refuse
+            || self.fetch_ahead(Entry::all(entries).map(|entry| entry.key), turn)
+        {
+            Some((ReadOutcome::NotReady, WriteOutcome::NotReady))
+        } else {
+            let is_ahead = self.clock.observe(pass.version, turn.now).is_err();
+            is_ahead.then_some((ReadOutcome::NotReady, WriteOutcome::ClockAhead))
+        };
+        if let Some((read, write)) = refusal {
+            pass.refuse(read, write, turn);
+        } else if let Some(first) = Entry::all(entries).next().filter(|_| is_long) {
+            let work = ReplicaWork::new(self.point_of(first.key), entries, pass);
+            self.tag_lock.hold_as_replica(work, &mut self.timers, &mut self.counters);
+        } else {
+            let budget = &mut Budget::new(Pace::Settle, 0, turn);
+            let mut participant = self.participant();
+            while !participant.take_entry(&mut pass, entries, budget, turn) {}
+        }
+    }
+
+    /// Does the next slice of a message.
+    pub(super) fn continue_as_replica<S: ReplicaStore, O: Effects>(
+        &mut self,
+        mut work: Box<ReplicaWork>,
+        pace: Pace,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if !self.participant().run_slice(&mut work, pace, turn) {
+            self.tag_lock.hold_as_replica(work, &mut self.timers, &mut self.counters);
+        }
     }
 }

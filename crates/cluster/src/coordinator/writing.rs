@@ -13,23 +13,23 @@
 //! write, the write is undone and recomputed. A large collection cannot be restored to its state of
 //! a round trip ago, so in that case the outcome is unknown.
 
-use arrayvec::ArrayVec;
-
-use super::super::identity::{Boot, NodeKey};
-use super::super::link::{Peer, PeerBuffer};
-use super::super::message::{Message, OperationId, WriteOutcome};
-use super::super::record::{Record, RecordBuf};
-use super::super::store::ReplicaStore;
-use super::super::version::Version;
-use super::congested::Sent;
-use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
+use super::congested::{Sent, check_replicas, reply_must_wait};
+use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use super::phase::{Ack, Phase, Verdict, Write};
 use super::replicas::{Replica, Replicas, State};
+use super::shared::shared;
 use super::transaction_keys::{Decision, Transaction};
+use super::undo::UndoRecord;
 use super::{Coordinator, Effects, Members, Turn};
+use crate::identity::NodeKey;
+use crate::link::{Peer, PeerBuffer};
+use crate::message::{Message, OperationId, WriteOutcome};
+use crate::record::{Record, RecordBuf};
+use crate::store::{ReplicaStore, SliceMark};
+use crate::version::Version;
+use arrayvec::ArrayVec;
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::codec;
-use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
 /// What replicas are sent.
@@ -41,12 +41,6 @@ enum Payload<'p> {
 }
 
 impl Coordinator {
-    /// Whether requests of this kind are computed from the current record and must not be applied
-    /// over another one.
-    pub(super) fn is_guarded(&self, kind: Kind) -> bool {
-        kind == Kind::Change && self.settings.replication.replicas() > 1
-    }
-
     /// Executes the request on the local store, and replicates any change to the other `members`.
     pub(super) fn execute_write<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -54,7 +48,9 @@ impl Coordinator {
         members: &Members,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        if turn.store.has_backlogs() && self.waits_for_backlog(operation, turn) {
+        if turn.store.has_backlogs()
+            && self.scheduler.waits_for_backlog(operation, &mut self.timers, turn)
+        {
             return Step::Wait;
         }
         let task = &mut operation.task;
@@ -63,8 +59,9 @@ impl Coordinator {
         assert!(self.topology.is_among(members), "only a replica performs");
         assert!(!matches!(task.asked.origin, Origin::Message(_)), "a message is resumed");
         // A blind write that is repeated has been sent already.
-        if self.holding.is_reserved_against(task) && !matches!(operation.phase, Phase::Writing(_)) {
-            return self.park(operation);
+        if self.tag_lock.is_reserved_against(task) && !matches!(operation.phase, Phase::Writing(_))
+        {
+            return self.tag_lock.park(operation);
         }
         if task.transaction.is_some() {
             return self.execute_transaction(operation, members, turn);
@@ -78,28 +75,44 @@ impl Coordinator {
         if let Origin::Node(peer, _) = task.asked.origin
             && !kind.may_change()
             && let Ok(request) = &codec::decode_request(&task.request)
-            && self.reply_must_wait(peer, request, turn)
+            && reply_must_wait(peer, request, &self.settings, turn)
         {
             return self.congest(operation, peer);
         }
-        let guarded = self.is_guarded(kind);
+        self.execute_single(operation, members, turn)
+    }
+
+    /// Executes a request for one key that has nothing more to wait for.
+    #[inline]
+    fn execute_single<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        members: &Members,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let task = &mut operation.task;
+        let kind = task.asked.kind;
+        let guarded = self.settings.is_guarded(kind);
         if guarded {
             if let Some(ending) = Self::beyond_bound(task, turn) {
                 return Step::End(ending);
             }
-            let held = turn.held(task.key.get());
-            if self.holds_too_much(task.asked.origin, held.map_or(0, |held| held.value_bytes)) {
+            let bytes = turn.held(task.key.get()).map_or(0, |held| held.value_bytes);
+            if self.operations.holds_too_much(task.asked.origin, bytes, &self.settings) {
                 return Step::End(Ending::Busy);
             }
         }
-        self.attempts.expose(task.key.get());
+        self.replica.attempts().expose(task.key.get());
         if !kind.may_change() {
-            self.execute(task, Version::NONE, turn);
+            self.replica.execute(task, Version::NONE, turn);
             return Step::End(Ending::Executed);
         }
-        let base = guarded.then(|| self.keep_prior(task, turn));
-        let version = match if guarded { Ok(task.version) } else { self.blind_version(task, turn) }
-        {
+        let base = guarded.then(|| self.replica.keep_prior(task, turn));
+        let version = match guarded {
+            true => Ok(task.version),
+            false => self.replica.blind_version(task, &mut self.clock, turn),
+        };
+        let version = match version {
             Ok(version) => version,
             Err(ending) => return Step::End(ending),
         };
@@ -108,15 +121,16 @@ impl Coordinator {
             "a write is newer than all before"
         );
         assert!(version >= task.version, "a repeated write has a newer version");
-        if base.is_some_and(|base| self.is_undecided(task.asked.point, base)) {
+        if base.is_some_and(|base| self.intents.is_undecided(task.asked.point, base)) {
             if !self.chain_write(task, members, turn) {
                 return Step::Route;
             }
-        } else if !self.apply(task, base, version, turn) {
+        } else if !self.replica.apply(task, base, version, &self.settings, &self.topology, turn) {
             return Step::End(Ending::Executed);
         }
         task.version = version;
-        self.revoke_leases(task.id, task.key.get(), turn);
+        let Self { read_cache, clock, counters, .. } = self;
+        read_cache.revoke_leases(task.id, task.key.get(), clock, counters, turn);
         self.begin_write(operation, base, members, turn)
     }
 
@@ -131,7 +145,8 @@ impl Coordinator {
         let task = &mut operation.task;
         let version = task.version;
         task.begin_round();
-        assert!(version != Version::NONE && base.is_some() == self.is_guarded(task.asked.kind));
+        let is_guarded = self.settings.is_guarded(task.asked.kind);
+        assert!(version != Version::NONE && base.is_some() == is_guarded);
         let here = State::Replied(Ack::Applied);
         let state = |node| if node == self.topology.me { here } else { State::Unasked };
         operation.phase = Phase::Writing(Write {
@@ -144,39 +159,6 @@ impl Coordinator {
         });
         assert!(operation.reached() == 1, "it is applied here, and nowhere else yet");
         self.write(operation, turn)
-    }
-
-    /// The version of a blind write, or how it ends without one.
-    #[inline]
-    fn blind_version<S: ReplicaStore, O: Effects>(
-        &mut self,
-        task: &Task,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Result<Version, Ending> {
-        match (task.versioning, task.asked.origin) {
-            (Versioning::Fixed(version) | Versioning::Repeated(version), _)
-                if self.is_newest(version, task, turn) =>
-            {
-                Ok(version)
-            }
-            (Versioning::Repeated(_), _) => Err(Ending::Uncertain),
-            (Versioning::Fixed(_), Origin::Node(..)) => Err(Ending::Outdated),
-            _ => Ok(self.clock.next(turn.now)),
-        }
-    }
-
-    /// Whether a blind write can be made under a fixed version, and this operation has not tried it. If the record
-    /// has that version, it is this very write, made by another coordinator.
-    fn is_newest<S: ReplicaStore, O: Effects>(
-        &self,
-        version: Version,
-        task: &Task,
-        turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        let key = task.key.get();
-        version > task.version.max(self.flushed)
-            && version >= turn.held_version(key)
-            && self.promise_against(key, version).is_none()
     }
 
     /// Sends the write to replicas that have not got it, and ends the operation if possible.
@@ -193,34 +175,34 @@ impl Coordinator {
         };
         let mut unreached = ArrayVec::<NodeKey, REPLICAS_MAX>::new();
         let Turn { now, store, effects } = turn;
-        let record = self.attempts.replicate(task.key.get(), *store, *now);
+        let record = self.replica.attempts().replicate(task.key.get(), *store, *now);
         let held = record.map_or(Version::NONE, |record| record.version);
         let is_large = record.is_some_and(|record| record.is_large());
-        let delta = is_large.then(|| self.history.get(task.key.get(), write.version));
+        let delta = is_large.then(|| self.replica.history().get(task.key.get(), write.version));
         let delta = delta.flatten().map(|delta| RecordBuf::copied(&delta));
         let payload = match (&task.transaction, &delta) {
             (Some(transaction), _) => Some(Payload::Transaction(transaction)),
-            _ if !self.follows([held; 2], task, write) => None,
+            _ if !self.replica.follows([held; 2], task, write) => None,
             (None, Some(delta)) => Some(Payload::Record(delta.get())),
             // A later intent has replaced the record. The next check sends that, once it commits.
-            (None, None) if self.is_undecided(task.asked.point, held) => {
+            (None, None) if self.intents.is_undecided(task.asked.point, held) => {
                 return self.evaluate_acks(operation, turn);
             }
             (None, None) => record.map(Payload::Record),
         };
         for at in 0..write.replicas.len() {
-            let Replica { node, boot, state } = write.replicas.at(at);
-            if state != State::Unasked {
+            let replica = write.replicas.at(at);
+            if replica.state != State::Unasked {
                 continue;
             }
             let state = match &payload {
                 Some(payload) => {
-                    match self.send_write(task, write, (node, boot), payload, *now, *effects) {
+                    match self.send_write(task, write, replica, payload, *now, *effects) {
                         Sent::Yes => State::Asked(*now),
                         Sent::Later => State::Congested,
                         Sent::No if write.base.is_some() => State::Replied(Ack::Unreached),
                         Sent::No => {
-                            unreached.push(node);
+                            unreached.push(replica.node);
                             State::Failed
                         }
                     }
@@ -233,9 +215,38 @@ impl Coordinator {
             write.replicas.set(at, state);
         }
         for node in unreached {
-            self.hint_write(node, task, turn);
+            self.handoff.hint_write(node, task, &mut shared!(self), turn);
         }
         self.evaluate_acks(operation, turn)
+    }
+
+    /// The next step of a write whose intent is in doubt or has aborted; `None` for other writes.
+    #[inline]
+    fn apply_decision(&mut self, operation: &mut Operation) -> Option<Step> {
+        let Operation { task, phase: Phase::Writing(write) } = operation else { return None };
+        match task.decision() {
+            Decision::Unneeded => None,
+            Decision::Committed => {
+                // A replica that refused the intent accepts the committed transaction.
+                for replica in write.replicas.iter_mut().filter(|_| !task.replied) {
+                    if replica.state == State::Replied(Ack::Conflict) {
+                        replica.state = State::Unasked;
+                    }
+                }
+                None
+            }
+            Decision::Pending => {
+                let is_in_doubt = self.intents.tag(task.asked.point)?.is_in_doubt;
+                is_in_doubt.then(|| self.intents.await_recovery(task, write, &mut self.timers))
+            }
+            Decision::Unknown => Some(Step::End(Ending::Uncertain)),
+            Decision::Aborted => {
+                self.counters.write_retries += 1;
+                self.replica.end_attempt(task, write);
+                task.forget_intent();
+                Some(Step::Route)
+            }
+        }
     }
 
     /// Sends a replica the write.
@@ -243,7 +254,7 @@ impl Coordinator {
         &mut self,
         task: &Task,
         write: &Write,
-        (node, boot): (NodeKey, Boot),
+        Replica { node, boot, .. }: Replica<Ack>,
         payload: &Payload<'_>,
         now: Instant,
         effects: &mut impl Effects,
@@ -273,7 +284,7 @@ impl Coordinator {
         let record = match *payload {
             Payload::Record(record) => record,
             Payload::Transaction(transaction) => {
-                let is_undecided = |it: &Version| self.is_undecided(task.asked.point, *it);
+                let is_undecided = |it: &Version| self.intents.is_undecided(task.asked.point, *it);
                 transaction.write_message(task.round_id(), write, is_undecided).write(out);
                 return Sent::Yes;
             }
@@ -282,7 +293,7 @@ impl Coordinator {
         let own = record.version == write.version;
         let guard = write.base.filter(|_| own);
         if !own {
-            self.attempts.expose(key);
+            self.replica.attempts().expose(key);
         }
         Message::Write { operation: task.round_id(), stamp: write.stamp, guard, key, record }
             .write(out);
@@ -303,27 +314,27 @@ impl Coordinator {
             Decision::Pending
                 if write.applied() >= self.settings.replication.commit_quorum().into() =>
             {
-                self.commit_own(task, turn);
+                self.intents.commit_own(task, &self.topology, &mut self.operations, turn);
             }
             Decision::Aborted | Decision::Unknown => return self.write(operation, turn),
             _ => {}
         }
         if !task.replied && write.applied() >= write.needed as usize {
-            if task.written_keys().any(|key| self.grants.delay_write(key, turn.now)) {
+            if task.written_keys().any(|key| self.read_cache.delay_write(key, turn.now)) {
                 return Step::Wait;
             }
             // The promise to clients: an acknowledged write is on a write quorum, this node included.
             assert!(write.replicas.reply_of(self.topology.me) == Some(Ack::Applied));
             let promised = self.settings.replication.writes_for(task.asked.consistency);
             assert!(write.applied() >= promised as usize, "acknowledged by a write quorum");
-            self.end_attempt(task, write);
+            self.replica.end_attempt(task, write);
             self.reply(task, turn);
             task.release();
         }
         match write.verdict(task.replied) {
             Verdict::Wait => Step::Wait,
             Verdict::Done => {
-                self.hint_refusers(task, write, turn);
+                self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
                 Step::End(Ending::Replied)
             }
             Verdict::Retry => {
@@ -331,7 +342,7 @@ impl Coordinator {
                 Step::Execute
             }
             Verdict::Short if task.decision() == Decision::Pending => {
-                self.await_recovery(task, write)
+                self.intents.await_recovery(task, write, &mut self.timers)
             }
             // The next check sends it again, as committed.
             Verdict::Undo | Verdict::Short
@@ -345,75 +356,25 @@ impl Coordinator {
                 // unknown.
                 self.counters.write_retries += 1;
                 assert!(!task.replied && write.applied() == 1, "only this node has it");
-                if !self.end_attempt(task, write) {
+                if !self.replica.end_attempt(task, write) {
                     if task.decision() == Decision::Pending {
-                        return self.await_recovery(task, write);
+                        return self.intents.await_recovery(task, write, &mut self.timers);
                     }
-                    self.hint_refusers(task, write, turn);
+                    self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
                     return Step::End(Ending::Uncertain);
                 }
-                self.roll_back(task, write, turn);
-                self.close_intent(task.asked.point, write.version, turn);
+                roll_back(task, write, turn);
+                self.intents.close(task.asked.point, write.version, turn);
                 task.forget_intent();
                 operation.phase = Phase::Waiting;
                 Step::Wait
             }
             Verdict::Short => {
-                self.hint_refusers(task, write, turn);
+                self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
                 let (needed, reached) = (write.needed, write.applied() as u8);
                 Step::End(Ending::Short { needed, reached })
             }
         }
-    }
-
-    /// Replicas that refused or missed a guarded write still hold something older; they are sent it without
-    /// the condition.
-    fn hint_refusers<S: ReplicaStore, O: Effects>(
-        &mut self,
-        task: &Task,
-        write: &Write,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        for replica in write.replicas.iter() {
-            if matches!(replica.state, State::Replied(Ack::Conflict | Ack::Unreached)) {
-                self.hint_write(replica.node, task, turn);
-            }
-        }
-    }
-
-    /// Whether `version` includes the write: it is that write, or was computed here from it. `held` is here now.
-    fn follows(&self, [version, held]: [Version; 2], task: &Task, write: &Write) -> bool {
-        let computed = || {
-            self.attempts.follows(task.key.get(), version, write.version)
-                || self.history.leads(task.key.get(), [write.version, version, held])
-        };
-        // One key says nothing about the others of a transaction.
-        task.transaction.is_none()
-            && (version == write.version || write.base.is_some() && computed())
-    }
-
-    /// Records that the write is decided. Returns whether the write was an attempt that had not
-    /// been observed.
-    pub(super) fn end_attempt(&mut self, task: &Task, write: &Write) -> bool {
-        let is_seen = |key: &Key<'_>| !self.attempts.end(*key, write.version);
-        write.base.is_some() && task.written_keys().filter(is_seen).count() == 0
-    }
-
-    fn roll_back<S: ReplicaStore, O: Effects>(
-        &mut self,
-        task: &Task,
-        write: &Write,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        assert!(!write.sent_again && !task.replied, "nobody else may have it");
-        if let Some(transaction) = &task.transaction {
-            return transaction.roll_back(write.version, turn);
-        }
-        let prior = task.prior.get();
-        assert!(write.base == Some(prior.version), "what was there is restored");
-        let prior = (prior.version != Version::NONE).then_some(&prior);
-        turn.store.roll_back(task.key.get(), write.version, prior, turn.now);
-        debug_assert!(turn.held_version(task.key.get()) != write.version, "it is undone");
     }
 
     /// Handles a replica's reply to a write.
@@ -433,7 +394,8 @@ impl Coordinator {
                 return Step::Wait;
             }
             if task.transaction.is_some() {
-                this.intent_replied(from.node, task, outcome, turn);
+                let Self { intents, topology, operations, .. } = this;
+                intents.on_write_reply(from.node, task, outcome, topology, operations, turn);
             }
             let state = match outcome {
                 WriteOutcome::Applied => State::Replied(Ack::Applied),
@@ -443,7 +405,7 @@ impl Coordinator {
                     let held = turn.held_version(task.key.get());
                     State::Replied(match outcome {
                         WriteOutcome::Conflict(_) => Ack::Conflict,
-                        _ if this.follows([version, held], task, write) => Ack::Applied,
+                        _ if this.replica.follows([version, held], task, write) => Ack::Applied,
                         _ => Ack::Superseded,
                     })
                 }
@@ -480,7 +442,8 @@ impl Coordinator {
         if write.stamp != self.topology.stamp() {
             return self.write_under_new_view(operation, turn);
         }
-        if self.check_replicas(task, &mut write.replicas, true, turn) {
+        let shared = &mut shared!(self);
+        if check_replicas(task, &mut write.replicas, true, &mut self.handoff, shared, turn) {
             write.sent_again = true;
         }
         self.write(operation, turn)
@@ -498,7 +461,7 @@ impl Coordinator {
         let members = self.topology.members(task.asked.point);
         let here = self.topology.is_among(&members);
         if !here || self.must_fetch(task, turn) {
-            self.hint_refusers(task, write, turn);
+            self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
             // The new replicas must now decide whether it holds; only a blind write can be
             // restarted.
             return match (task.replied, write.base) {
@@ -528,12 +491,12 @@ impl Coordinator {
             unreachable!("the caller has seen its phase");
         };
         if task.decision() == Decision::Pending {
-            _ = self.await_recovery(task, write);
+            _ = self.intents.await_recovery(task, write, &mut self.timers);
         }
         for replica in write.replicas.iter_mut() {
             if !matches!(replica.state, State::Replied(Ack::Applied | Ack::Superseded)) {
                 replica.state = State::Failed;
-                self.hint_write(replica.node, task, turn);
+                self.handoff.hint_write(replica.node, task, &mut shared!(self), turn);
             }
         }
         let (needed, reached) = (write.needed, write.applied() as u8);
@@ -544,4 +507,54 @@ impl Coordinator {
         }
         Step::End(Ending::Short { needed, reached })
     }
+
+    /// Executes a single-key command on an undecided record, as an intent. False if it has changed
+    /// nothing: then no commit would confirm its reply, so it has to run again.
+    #[cold]
+    fn chain_write<S: ReplicaStore, O: Effects>(
+        &mut self,
+        task: &mut Task,
+        members: &Members,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        // A warm restart must find the record and its intent, or neither. A hold ensures that too.
+        let is_slice = !self.tag_lock.is_active();
+        if is_slice {
+            turn.store.record_slice(SliceMark::Begins);
+        }
+        let mut undo = UndoRecord::keep(task.key.get(), turn.store, turn.now);
+        let (base, version) = (Some(task.prior.version()), task.version);
+        let is_written =
+            self.replica.apply(task, base, version, &self.settings, &self.topology, turn);
+        if is_written {
+            let (key, prior) = (task.key.get(), std::mem::take(&mut task.prior));
+            let written = self.replica.attempts().replicate(key, turn.store, turn.now);
+            let record =
+                self.replica.history().get(key, task.version).or(written).expect("it was written");
+            let mut transaction = Transaction::of_write(key, prior, record, self.topology.stamp());
+            transaction.keys[0].undo = Some(undo);
+            self.intents.open_own(task, &mut transaction, members, &self.replica, turn);
+            assert!(transaction.decision == Decision::Pending, "only an intent builds on another");
+            task.transaction = Some(Box::new(transaction));
+        } else {
+            undo.release(turn.store);
+        }
+        if is_slice {
+            turn.store.record_slice(SliceMark::Ends);
+        }
+        task.needs_decided_keys |= !is_written;
+        is_written
+    }
+}
+
+fn roll_back<S: ReplicaStore, O: Effects>(task: &Task, write: &Write, turn: &mut Turn<'_, S, O>) {
+    assert!(!write.sent_again && !task.replied, "nobody else may have it");
+    if let Some(transaction) = &task.transaction {
+        return transaction.roll_back(write.version, turn);
+    }
+    let prior = task.prior.get();
+    assert!(write.base == Some(prior.version), "what was there is restored");
+    let prior = (prior.version != Version::NONE).then_some(&prior);
+    turn.store.roll_back(task.key.get(), write.version, prior, turn.now);
+    debug_assert!(turn.held_version(task.key.get()) != write.version, "it is undone");
 }

@@ -11,7 +11,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Intent, UndoRecord};
+use super::Intent;
+use crate::coordinator::undo::UndoRecord;
 use crate::identity::{Boot, NodeKey};
 use crate::message::{CollectionMessage, put_rows, read_record, read_rows};
 use crate::record::Record;
@@ -28,7 +29,39 @@ const FORMAT_WITH_UNDO: u8 = 2;
 const UNDO_BYTES_MAX: usize = 4 << 10;
 /// The value of one item, which stays below the smallest item size limit.
 const PART_BYTES: usize = 512;
-const SCAN_STEP: usize = 4096;
+
+/// The stored parts of intents that a scan has found, each with its version.
+#[derive(Debug, Default)]
+pub(crate) struct IntentParts(BTreeMap<KeyBuf, (Version, Vec<u8>)>);
+
+impl IntentParts {
+    /// Keeps a scanned record if it is a part of an intent.
+    pub(crate) fn add(&mut self, Scanned { key, record, .. }: Scanned<'_>, now: Instant) {
+        if let Some(live) = record.visible(now).filter(|_| is_intent(key.bytes)) {
+            self.0.insert(KeyBuf::from(key), (record.version, live.value.to_vec()));
+        }
+    }
+
+    /// Returns the complete intents, and removes the parts of incomplete ones from `store`.
+    pub(super) fn load_all(self, store: &mut impl ReplicaStore, pinned: Databases) -> Vec<Intent> {
+        let parts = Vec::from_iter(self.0);
+        let same_intent = |(key, (version, _)): &(KeyBuf, (Version, _)),
+                           other: &(KeyBuf, (_, _))| {
+            *version == other.1.0 && key.get().tag(pinned) == other.0.get().tag(pinned)
+        };
+        let mut intents = Vec::new();
+        for parts in parts.chunk_by(same_intent) {
+            let (first, (version, _)) = &parts[0];
+            let bytes: Vec<u8> = parts.iter().flat_map(|(_, (_, value))| value).copied().collect();
+            let intent = Intent::decode(*version, &bytes);
+            match intent.filter(|it| it.part_key(0, pinned).as_ref() == Some(first)) {
+                Some(intent) => intents.push(Intent { stored_parts: parts.len() as u32, ..intent }),
+                None => parts.iter().for_each(|(key, _)| store.forget(key.get(), *version)),
+            }
+        }
+        intents
+    }
+}
 
 impl Intent {
     /// Returns the key of a part, or `None` if the tag leaves no space for the rest of the key.
@@ -41,7 +74,7 @@ impl Intent {
     }
 
     /// Writes the intent to `store`.
-    pub(in crate::coordinator) fn persist(
+    pub(super) fn persist(
         &mut self,
         store: &mut impl ReplicaStore,
         pinned: Databases,
@@ -57,44 +90,10 @@ impl Intent {
     }
 
     /// Removes the intent from `store`.
-    pub(in crate::coordinator) fn erase(&self, store: &mut impl ReplicaStore, pinned: Databases) {
+    pub(super) fn erase(&self, store: &mut impl ReplicaStore, pinned: Databases) {
         for key in (0..self.stored_parts).filter_map(|part| self.part_key(part, pinned)) {
             store.forget(key.get(), self.version);
         }
-    }
-
-    /// Reads all intents of a store that has just been loaded, and removes incomplete ones.
-    /// Also returns the newest version of any record, since the scan visits them all.
-    pub(in crate::coordinator) fn load_all(
-        store: &mut impl ReplicaStore,
-        pinned: Databases,
-        now: Instant,
-    ) -> (Vec<Self>, Version) {
-        let (mut parts, mut cursor, mut newest) = (BTreeMap::new(), Some(0), Version::NONE);
-        while let Some(from) = cursor {
-            cursor = store.scan(from, SCAN_STEP, now, &mut |Scanned { key, record, .. }| {
-                newest = newest.max(record.version);
-                if let Some(live) = record.visible(now).filter(|_| is_intent(key.bytes)) {
-                    parts.insert(KeyBuf::from(key), (record.version, live.value.to_vec()));
-                }
-            });
-        }
-        let parts = Vec::from_iter(parts);
-        let same_intent = |(key, (version, _)): &(KeyBuf, (Version, _)),
-                           other: &(KeyBuf, (_, _))| {
-            *version == other.1.0 && key.get().tag(pinned) == other.0.get().tag(pinned)
-        };
-        let mut intents = Vec::new();
-        for parts in parts.chunk_by(same_intent) {
-            let (first, (version, _)) = &parts[0];
-            let bytes: Vec<u8> = parts.iter().flat_map(|(_, (_, value))| value).copied().collect();
-            let intent = Self::decode(*version, &bytes);
-            match intent.filter(|it| it.part_key(0, pinned).as_ref() == Some(first)) {
-                Some(intent) => intents.push(Self { stored_parts: parts.len() as u32, ..intent }),
-                None => parts.iter().for_each(|(key, _)| store.forget(key.get(), *version)),
-            }
-        }
-        (intents, newest)
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -179,6 +178,14 @@ mod tests {
         }
     }
 
+    fn load_all(store: &mut MapStore) -> Vec<Intent> {
+        let (mut parts, mut cursor) = (IntentParts::default(), Some(0));
+        while let Some(from) = cursor {
+            cursor = store.scan(from, 4096, NOW, &mut |scanned| parts.add(scanned, NOW));
+        }
+        parts.load_all(store, Databases::NONE)
+    }
+
     #[test]
     fn formats_are_stable() {
         let with_undo = [b"\x02", &FIXTURE[1..], UNDO_FIXTURE].concat();
@@ -198,7 +205,7 @@ mod tests {
             moved.keys[0].0 = Key::from(name).into();
             moved.persist(store, pinned, NOW);
             assert_eq!(moved.part_key(0, pinned).unwrap().get().tag(pinned), name);
-            assert_eq!(Intent::load_all(store, pinned, NOW).0[0].keys, moved.keys);
+            assert_eq!(load_all(store)[0].keys, moved.keys);
         }
     }
 
@@ -208,8 +215,7 @@ mod tests {
         let mut intents = [intent(7, 2), intent(8, 10_000), intent(9, 200)];
         intents.iter_mut().for_each(|intent| intent.persist(store, pinned, NOW));
         store.forget(intents[2].part_key(1, pinned).unwrap().get(), Version(9));
-        let (loaded, newest) = Intent::load_all(store, pinned, NOW);
-        assert_eq!(newest, Version(9));
+        let loaded = load_all(store);
         assert!(format!("{loaded:?}") == format!("{:?}", &intents[..2]));
         intents[..2].iter().for_each(|intent| intent.erase(store, pinned));
         assert_eq!(store.record_count(), 0);

@@ -3,25 +3,20 @@
 
 use std::sync::Arc;
 
-use super::{Effects, Peer, RangeTransfers, ReplicaStore, Shared, Topology, Turn};
+use super::RangeTransfers;
+use crate::coordinator::shared::Shared;
+use crate::coordinator::topology::Topology;
+use crate::coordinator::{Effects, Turn};
+use crate::link::Peer;
 use crate::message::ForgottenNode;
 use crate::roster::RosterMember;
+use crate::store::ReplicaStore;
 use crate::view::{Placement, Source};
 use ringlane_ring::NodeIndex;
 
 impl RangeTransfers {
-    /// The epoch up to which this core has finished its transfers.
-    pub(in crate::coordinator) fn settled(&self) -> u64 {
-        self.settled
-    }
-
-    /// The epoch up to which all live members are known to have finished theirs.
-    pub(in crate::coordinator) fn rebalanced(&self) -> u64 {
-        self.rebalanced
-    }
-
     /// Records whether most nodes are stopping. No source is given up meanwhile.
-    pub(in crate::coordinator) fn on_cluster_stopping<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_cluster_stopping<S: ReplicaStore, O: Effects>(
         &mut self,
         is_stopping: bool,
         shared: &mut Shared<'_>,
@@ -34,7 +29,7 @@ impl RangeTransfers {
 
     /// Drops the unfinished transfers of a node that has discarded its data outside the ring. Their
     /// sources may have exited, and the node copies all of its ranges when it rejoins.
-    pub(in crate::coordinator) fn abandon<S: ReplicaStore, O: Effects>(
+    pub(crate) fn abandon<S: ReplicaStore, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -48,7 +43,7 @@ impl RangeTransfers {
     }
 
     /// Stops waiting for a forgotten node.
-    pub(in crate::coordinator) fn on_forgotten<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_forgotten<S: ReplicaStore, O: Effects>(
         &mut self,
         forgotten: ForgottenNode,
         shared: &mut Shared<'_>,
@@ -65,7 +60,7 @@ impl RangeTransfers {
 
     /// Records the progress of a stopping core. Returns whether all transfers can finish without
     /// its node.
-    pub(in crate::coordinator) fn release<S: ReplicaStore, O: Effects>(
+    pub(super) fn release<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
         synced_since: Option<u64>,

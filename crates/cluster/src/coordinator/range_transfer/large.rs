@@ -1,8 +1,12 @@
 //! Large collections in a range transfer: a part carries only their keys and versions, and the next
 //! part is requested once they have been fetched.
 
-use super::super::catch_up_queue::CatchUpTarget;
-use super::{Effects, Peer, Pull, RangeTransfers, ReplicaStore, Shared, Turn};
+use super::{Pull, RangeTransfers};
+use crate::coordinator::catch_up::{CatchUpTarget, CatchUps};
+use crate::coordinator::shared::Shared;
+use crate::coordinator::{Effects, Turn};
+use crate::link::Peer;
+use crate::store::ReplicaStore;
 use crate::version::Version;
 use ringlane_types::key::{Key, KeyBuf};
 
@@ -11,7 +15,7 @@ pub(super) type Awaited = Vec<(KeyBuf, Version)>;
 
 /// A reply received during a catch-up.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::coordinator) struct Arrival<'k> {
+pub(crate) struct Arrival<'k> {
     pub key: Key<'k>,
     pub bytes: usize,
     /// What it has followed, if nothing more can be had of that.
@@ -26,7 +30,7 @@ impl Pull {
 
 impl RangeTransfers {
     /// Something has arrived of a large collection. If a pull waits for it, it counts for the rate.
-    pub(in crate::coordinator) fn on_arrival<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_arrival<S: ReplicaStore, O: Effects>(
         &mut self,
         Arrival { key, bytes, ended }: Arrival<'_>,
         shared: &mut Shared<'_>,
@@ -49,6 +53,7 @@ impl RangeTransfers {
     /// Looks after the collections that due pulls wait for: a catch-up may have been given up, or not begun.
     pub(super) fn await_again<S: ReplicaStore, O: Effects>(
         &mut self,
+        catch_ups: &mut CatchUps,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
@@ -56,11 +61,12 @@ impl RangeTransfers {
         for pull in self.pulls.iter_mut().filter(|it| it.due <= now && !it.awaited.is_empty()) {
             pull.due = now.after(super::ASK_AGAIN_AFTER);
             for (key, version) in &pull.awaited {
-                shared.catch_up(key.get(), CatchUpTarget::of(pull.source(), *version), now);
+                let lead = CatchUpTarget::of(pull.source(), *version);
+                catch_ups.request(key.get(), lead, shared.timers, now);
             }
         }
         let resting: Vec<KeyBuf> = (self.pulls.iter().flat_map(|pull| &pull.awaited))
-            .filter(|(key, _)| shared.catch_ups.is_resting(key.get(), now))
+            .filter(|(key, _)| catch_ups.is_resting(key.get(), now))
             .map(|(key, _)| key.clone())
             .collect();
         self.stop_awaiting(shared, turn, |_, key, version, turn| {

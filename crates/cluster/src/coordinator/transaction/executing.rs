@@ -2,7 +2,7 @@
 //! rollback.
 
 use super::work::{ARGUMENT_BYTES_PER_WORK, COPIED_BYTES_PER_WORK, REQUEST_WORK, Refusal, Work};
-use super::{Coordinator, Effects, ReplicaStore, Turn, Version};
+use super::{Effects, ReplicaStore, StepRunner, Turn, Version};
 use crate::coordinator::unconfirmed_writes::Held;
 use crate::coordinator::undo::UndoRecord;
 use crate::delta::Draft;
@@ -82,7 +82,7 @@ enum Replied {
     NotYet,
 }
 
-impl Coordinator {
+impl StepRunner<'_> {
     /// Finds what can be known before anything is done, so that little has to be undone.
     pub(super) fn check_steps<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -94,19 +94,19 @@ impl Coordinator {
         let (mut expected, mut bytes, mut found) = (ReplySizeEstimate::default(), 0, Vec::new());
         for TransactionStep { role, request } in TransactionStep::read_all(list).flatten() {
             let key = request.full_key();
-            self.attempts.expose(key);
+            self.replica.attempts().expose(key);
             if role == Role::Obsolete {
                 return Err(Refusal::Obsolete);
             } else if let Role::Condition(seen) = role {
                 let mut look = Request { operation: Command::Get(Get::INSPECT), ..request };
                 found.clear();
-                self.execute_request(&mut look, Version::NONE, &mut found, turn);
+                self.replica.execute_request(&mut look, Version::NONE, &mut found, turn);
                 let found = seen_in(&codec::decode_response(&found).expect("of the store"));
                 if !seen.holds(found, || turn.held_version(key).0) {
                     return Err(Refusal::Changed);
                 }
             } else {
-                let request = &Request { hash: self.hash(key), ..request };
+                let request = &Request { hash: self.settings.hash(key), ..request };
                 let asked = (request, codec::encoded_request_bytes(request));
                 let bytes_of =
                     |held: Held| if held.is_large { bytes_max } else { held.value_bytes };
@@ -229,7 +229,7 @@ impl Coordinator {
         let (key, ticket) = steps.later.take().expect("it has begun");
         let list = ticket.arguments();
         let operation = Command::Call(Call::new(KeyCommand::ContinueReply, Arguments(&list)));
-        let request = &Request { key: &key.bytes, hash: self.hash(key.get()), operation };
+        let request = &Request { key: &key.bytes, hash: self.settings.hash(key.get()), operation };
         response.clear();
         self.execute_in_transaction(&mut steps.is_trial, work, request, response, turn)?;
         if let Ok(Response::Miss) = codec::decode_response(response) {
@@ -257,19 +257,19 @@ impl Coordinator {
         };
         let state = &mut work.transaction.keys[at];
         if !std::mem::replace(&mut state.is_used, true) {
-            self.attempts.expose(key);
+            self.replica.attempts().expose(key);
         }
         let (start, bytes_before) = (responses.len(), state.undo_bytes());
         if request.operation.may_change() {
             let frees_first =
                 *work.transaction.frees_first.get_or_insert(!request.operation.may_grow());
             let tolerated = if frees_first { MemoryPressure::Full } else { MemoryPressure::Normal };
-            if self.lacks_replica_memory(request, tolerated, turn.now) {
+            if self.replica.lacks_replica_memory(request, tolerated, self.topology, turn.now) {
                 return Err(Refusal::NoMemory);
             }
             if state.prior.is_none() {
                 state.undo = work.needs_undo.then(|| UndoRecord::keep(key, turn.store, turn.now));
-                let held = self.attempts.disclose(key, turn.store, turn.now);
+                let held = self.replica.attempts().disclose(key, turn.store, turn.now);
                 let prior = RecordBuf::copied(&held.unwrap_or(Record::deleted(Version::NONE)));
                 if prior.get().is_large() {
                     turn.store.checkpoint(key, turn.now);
@@ -278,7 +278,7 @@ impl Coordinator {
             }
             let had_collection = turn.held(key).is_some_and(|held| held.is_collection);
             turn.store.allow_overdraft(frees_first);
-            self.execute_request(&mut { *request }, work.version, responses, turn);
+            self.replica.execute_request(&mut { *request }, work.version, responses, turn);
             turn.store.allow_overdraft(false);
             let draft = state.draft.get_or_insert_with(|| Draft::new(state.known));
             draft.add((&request.operation, &responses[start..]), had_collection, turn.store);
@@ -291,7 +291,7 @@ impl Coordinator {
             {
                 turn.store.raise_reply_limit(self.settings.reply_bytes_max);
             }
-            self.execute_request(&mut { *request }, Version::NONE, responses, turn);
+            self.replica.execute_request(&mut { *request }, Version::NONE, responses, turn);
             turn.store.raise_reply_limit(0);
         }
         let bytes = state.undo_bytes();
@@ -327,7 +327,7 @@ impl Coordinator {
         }
         let known = turn.held_version(key);
         let at = transaction.discover(rank, key, known);
-        *is_trial |= !self.topology.is_sole_replica(self.point_of(key));
+        *is_trial |= !self.topology.is_sole_replica(self.topology.point_of(key));
         // A write under this version must be newer than all that it replaces.
         let is_overtaken = known >= work.version;
         // A key with a backlog is waited for before the next run.

@@ -4,21 +4,32 @@
 //! A message that is too much work for one turn is processed in slices, while its tag is locked
 //! (`tag_lock`).
 
-use super::super::commit::Clearance;
-use super::super::replica::{reply_read, reply_write};
+use std::time::Duration;
+
 use super::work::{
     ARGUMENT_BYTES_PER_WORK, Budget, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK,
 };
-use super::{CatchUpTarget, Coordinator, Effects, Peer, ReplicaStore, Turn, Version};
+use crate::coordinator::catch_up::{CatchUpTarget, CatchUps};
+use crate::coordinator::intents::{Clearance, Intent, needs_staging};
+use crate::coordinator::operations::Operations;
+use crate::coordinator::replica::{reply_read, reply_write};
+use crate::coordinator::shared::Shared;
+use crate::coordinator::undo::UndoRecord;
+use crate::coordinator::{Effects, Timer, Turn};
 use crate::delta::SentDelta;
 use crate::identity::NodeKey;
+use crate::link::Peer;
 use crate::message::{
     CommitState, Entry, OperationId, ReadOutcome, TransactionMessage, WriteOutcome,
 };
 use crate::record::Record;
-use crate::store::{Merged, SliceMark};
+use crate::store::{Merged, ReplicaStore, SliceMark};
+use crate::version::Version;
 use ringlane_ring::Point;
-use ringlane_types::key::Key;
+use ringlane_types::key::{Key, KeyBuf};
+
+/// A replica that has not learnt the decision after this time starts recovery.
+const DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A message that is gone through in slices.
 #[derive(Debug)]
@@ -31,11 +42,11 @@ pub(in crate::coordinator) struct ReplicaWork {
 
 /// How far a replica has come with the entries of a message.
 #[derive(Debug)]
-struct Pass {
+pub(super) struct Pass {
     from: Peer,
     /// The remote operation that waits for the reply; `None` if its link is gone.
     operation: Option<OperationId>,
-    version: Version,
+    pub version: Version,
     /// Where the next entry begins.
     at: usize,
     stage: Stage,
@@ -52,45 +63,10 @@ enum Stage {
     Applying { outcome: WriteOutcome, repeated: usize },
 }
 
-impl ReplicaWork {
-    /// Bytes that it holds.
-    pub(in crate::coordinator) fn bytes(&self) -> usize {
-        match &self.pass.stage {
-            Stage::Promising { records, .. } => self.entries.len() + records.len(),
-            _ => self.entries.len(),
-        }
-    }
-
-    /// It is completed without a reply if that would go to `node`.
-    pub(in crate::coordinator) fn forget(&mut self, node: NodeKey) {
-        self.pass.operation.take_if(|_| self.pass.from.node == node);
-    }
-}
-
-/// What it counts as to go through an entry.
-fn work_of(entry: &Entry<'_>) -> usize {
-    match &entry.record {
-        None => LOOK_WORK,
-        Some(record) if SentDelta::of(record).is_some() => {
-            REQUEST_WORK + record.value_bytes() / ARGUMENT_BYTES_PER_WORK
-        }
-        Some(record) => REQUEST_WORK + record.value_bytes() / COPIED_BYTES_PER_WORK,
-    }
-}
-
-impl Coordinator {
-    /// Handles a message about the keys of a transaction, which was read from `bytes`.
-    #[cold]
-    pub(in crate::coordinator) fn transaction_message<S: ReplicaStore, O: Effects>(
-        &mut self,
-        from: Peer,
-        (message, bytes): (&TransactionMessage<'_>, &[u8]),
-        turn: &mut Turn<'_, S, O>,
-    ) {
+impl Pass {
+    /// The pass for a read or a write, with the view stamp and the entries of that message.
+    pub(super) fn begin<'m>(from: Peer, message: &TransactionMessage<'m>) -> (Self, u64, &'m [u8]) {
         let (operation, stamp, version, entries, stage) = match *message {
-            TransactionMessage::Records { operation, is_complete, entries } => {
-                return self.records_arrived(from, operation, (entries, is_complete), turn);
-            }
             TransactionMessage::Read { operation, stamp, promise, entries } => {
                 let stage = Stage::Promising { records: Vec::new(), is_complete: true };
                 (operation, stamp, promise, entries, stage)
@@ -106,95 +82,115 @@ impl Coordinator {
                 let stage = Stage::Judging { is_promised, state, is_behind: false };
                 (operation, stamp, version, entries, stage)
             }
+            TransactionMessage::Records { .. } => unreachable!("a reply goes to its operation"),
         };
-        let clearance = self.clear_entries(from, bytes, entries, &stage, turn);
-        if clearance == Clearance::Queued {
-            return;
+        (Self { from, operation: Some(operation), version, at: 0, stage }, stamp, entries)
+    }
+
+    /// Refuses the message with the outcome for its kind.
+    pub(super) fn refuse<S: ReplicaStore, O: Effects>(
+        &self,
+        read: ReadOutcome<'_>,
+        write: WriteOutcome,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let Some(operation) = self.operation else { return };
+        match self.stage {
+            Stage::Promising { .. } => reply_read(self.from, operation, read, turn),
+            _ => reply_write(self.from, operation, write, turn),
         }
-        let mut work = 0;
-        let is_long = Entry::all(entries).any(|entry| {
-            work += work_of(&entry);
-            work > self.settings.slice_work
-        });
-        if is_long && !self.may_hold(turn) {
-            return self.defer(from, bytes);
-        }
-        let own = self.view().map(|view| view.stamp());
-        let refusal = if own != Some(stamp) {
-            let own = own.unwrap_or(0);
-            Some((ReadOutcome::OtherView(own), WriteOutcome::OtherView(own)))
-        } else if clearance == Clearance::Refuse
-            || self.fetch_ahead(Entry::all(entries).map(|entry| entry.key), turn)
-        {
-            Some((ReadOutcome::NotReady, WriteOutcome::NotReady))
-        } else {
-            let is_ahead = self.clock.observe(version, turn.now).is_err();
-            is_ahead.then_some((ReadOutcome::NotReady, WriteOutcome::ClockAhead))
-        };
-        match (refusal, &stage) {
-            (Some((read, _)), Stage::Promising { .. }) => reply_read(from, operation, read, turn),
-            (Some((_, write)), _) => reply_write(from, operation, write, turn),
-            (None, _) => {
-                let mut pass = Pass { from, operation: Some(operation), version, at: 0, stage };
-                if let Some(first) = Entry::all(entries).next().filter(|_| is_long) {
-                    let (point, entries) = (self.point_of(first.key), entries.to_vec());
-                    self.hold_as_replica(Box::new(ReplicaWork { point, entries, pass }));
-                } else {
-                    let budget = &mut Budget::new(Pace::Settle, 0, turn);
-                    while !self.take_entry(&mut pass, entries, budget, turn) {}
-                }
-            }
+    }
+}
+
+impl ReplicaWork {
+    pub(super) fn new(point: Point, entries: &[u8], pass: Pass) -> Box<Self> {
+        Box::new(Self { point, entries: entries.to_vec(), pass })
+    }
+
+    /// Bytes that it holds.
+    pub(in crate::coordinator) fn bytes(&self) -> usize {
+        match &self.pass.stage {
+            Stage::Promising { records, .. } => self.entries.len() + records.len(),
+            _ => self.entries.len(),
         }
     }
 
+    /// It is completed without a reply if that would go to `node`.
+    pub(in crate::coordinator) fn forget(&mut self, node: NodeKey) {
+        self.pass.operation.take_if(|_| self.pass.from.node == node);
+    }
+}
+
+/// What it counts as to go through an entry.
+pub(super) fn work_of(entry: &Entry<'_>) -> usize {
+    match &entry.record {
+        None => LOOK_WORK,
+        Some(record) if SentDelta::of(record).is_some() => {
+            REQUEST_WORK + record.value_bytes() / ARGUMENT_BYTES_PER_WORK
+        }
+        Some(record) => REQUEST_WORK + record.value_bytes() / COPIED_BYTES_PER_WORK,
+    }
+}
+
+/// The parts that a replica reads and changes for another coordinator's transaction.
+pub(super) struct Participant<'c> {
+    pub shared: Shared<'c>,
+    pub catch_ups: &'c mut CatchUps,
+    pub operations: &'c mut Operations,
+}
+
+impl Participant<'_> {
     /// Whether this core's intents let it handle a message now.
-    fn clear_entries<S: ReplicaStore, O: Effects>(
+    pub(super) fn clear_entries<S: ReplicaStore, O: Effects>(
         &mut self,
-        from: Peer,
+        &Pass { from, ref stage, .. }: &Pass,
         bytes: &[u8],
         entries: &[u8],
-        stage: &Stage,
         turn: &mut Turn<'_, S, O>,
     ) -> Clearance {
-        if self.intents.is_empty() {
+        let Shared { settings, intents, timers, .. } = &mut self.shared;
+        if intents.is_empty() {
             return Clearance::Proceed;
         }
         let Stage::Judging { state, .. } = stage else {
             let keys = Entry::all(entries).map(|entry| (entry.key, entry.known));
-            return self.clear_message(from, bytes, keys, turn);
+            return intents.clear_message(from, bytes, keys, settings, turn);
         };
         let mut written = Entry::all(entries).filter(|entry| entry.record.is_some());
-        if written.any(|it| self.shared().would_bury_intent(from, (it.key, it.known), turn)) {
+        if written.any(|it| intents.would_bury(from, it.key, it.known, timers, turn)) {
             return Clearance::Refuse;
         }
-        let tag = Entry::all(entries).next().and_then(|first| self.intents.tag_of(first.key));
-        let opens = matches!(state, CommitState::Undecided(_)) && self.do_replicas_keep_intents();
-        let is_refused = opens && (self.are_intents_full() || tag.is_some_and(|it| it.is_in_doubt));
+        let tag = Entry::all(entries).next().and_then(|first| intents.tag_of(first.key));
+        let opens =
+            matches!(state, CommitState::Undecided(_)) && intents.do_replicas_keep_intents();
+        let is_refused =
+            opens && (intents.is_full(settings) || tag.is_some_and(|it| it.is_in_doubt));
         if is_refused { Clearance::Refuse } else { Clearance::Proceed }
     }
 
-    /// Does the next slice of a message.
-    pub(in crate::coordinator) fn continue_as_replica<S: ReplicaStore, O: Effects>(
+    /// Does the next slice of a message. Returns true if the message is complete.
+    pub(super) fn run_slice<S: ReplicaStore, O: Effects>(
         &mut self,
-        mut work: Box<ReplicaWork>,
+        work: &mut ReplicaWork,
         pace: Pace,
         turn: &mut Turn<'_, S, O>,
-    ) {
-        let budget = &mut Budget::new(pace, self.settings.slice_work, turn);
+    ) -> bool {
+        let budget = &mut Budget::new(pace, self.shared.settings.slice_work, turn);
         turn.store.record_slice(SliceMark::Begins);
         while !budget.is_spent(turn) {
             if self.take_entry(&mut work.pass, &work.entries, budget, turn) {
-                return turn.store.record_slice(SliceMark::Ends);
+                turn.store.record_slice(SliceMark::Ends);
+                return true;
             }
         }
         let is_whole = !matches!(work.pass.stage, Stage::Applying { .. });
         turn.store.record_slice(if is_whole { SliceMark::Ends } else { SliceMark::Pauses });
-        self.hold_as_replica(work);
+        false
     }
 
     /// Processes the next entry, or a part of it. Returns true if the reply to the message has been
     /// sent.
-    fn take_entry<S: ReplicaStore, O: Effects>(
+    pub(super) fn take_entry<S: ReplicaStore, O: Effects>(
         &mut self,
         pass: &mut Pass,
         entries: &[u8],
@@ -206,9 +202,10 @@ impl Coordinator {
         };
         let Pass { from, operation, version, .. } = *pass;
         budget.spend(LOOK_WORK);
+        let Shared { replica, clock, .. } = &mut self.shared;
         match &mut pass.stage {
             Stage::Promising { records, is_complete } => {
-                if let Err(outcome) = self.promise(entry.key, version, turn) {
+                if let Err(outcome) = replica.promise(entry.key, version, clock, turn) {
                     operation.into_iter().for_each(|id| reply_read(from, id, outcome, turn));
                     return true;
                 }
@@ -222,7 +219,7 @@ impl Coordinator {
                     matches!(*state, CommitState::Undecided(Some(oldest)) if entry.known >= oldest);
                 let is_promised = *is_promised && !is_chained;
                 if *state != CommitState::Committed
-                    && let Some(newer) = self.conflict_of(&entry, (version, is_promised), turn)
+                    && let Some(newer) = replica.conflict_of(&entry, version, is_promised, turn)
                 {
                     let outcome = WriteOutcome::Conflict(newer);
                     operation.into_iter().for_each(|id| reply_write(from, id, outcome, turn));
@@ -233,7 +230,7 @@ impl Coordinator {
             }
             Stage::Applying { outcome, repeated } => {
                 if let Some(record) = &entry.record {
-                    match self.apply_part((from, entry.key), record, repeated, budget, turn) {
+                    match self.apply_part(from, entry.key, record, repeated, budget, turn) {
                         None => return false,
                         Some(WriteOutcome::Applied | WriteOutcome::Superseded(_)) => {}
                         Some(failure) => *outcome = failure,
@@ -254,16 +251,17 @@ impl Coordinator {
         entries: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        let to = pass.from;
+        let (to, Shared { settings, topology, intents, .. }) = (pass.from, &mut self.shared);
         match (&pass.stage, pass.operation) {
             (&Stage::Judging { is_behind: false, state, .. }, _) => {
                 match state {
-                    CommitState::Undecided(_) if self.do_replicas_keep_intents() => {
+                    CommitState::Undecided(_) if intents.do_replicas_keep_intents() => {
                         self.open_replica_intent(to.node, pass.version, entries, turn);
                     }
                     CommitState::Committed => {
                         if let Some(first) = Entry::all(entries).next() {
-                            self.commit_intent(self.point_of(first.key), pass.version, turn);
+                            let point = topology.point_of(first.key);
+                            intents.commit(point, pass.version, topology, self.operations, turn);
                         }
                     }
                     _ => {}
@@ -276,7 +274,7 @@ impl Coordinator {
             (Stage::Judging { .. }, Some(id)) => reply_write(to, id, WriteOutcome::Behind, turn),
             (Stage::Applying { outcome, .. }, Some(id)) => reply_write(to, id, *outcome, turn),
             (&Stage::Promising { records: ref entries, is_complete }, Some(operation)) => {
-                if entries.len() > self.settings.long_bytes && !turn.effects.takes_long_reply(to) {
+                if entries.len() > settings.long_bytes && !turn.effects.takes_long_reply(to) {
                     reply_read(to, operation, ReadOutcome::NotReady, turn);
                 } else if let Some(out) = turn.effects.buffer_for(to) {
                     TransactionMessage::Records { operation, is_complete, entries }.write(out);
@@ -284,6 +282,47 @@ impl Coordinator {
             }
         }
         true
+    }
+
+    /// Opens the intent of another coordinator's transaction, which is about to be applied here.
+    fn open_replica_intent<S: ReplicaStore, O>(
+        &mut self,
+        coordinator: NodeKey,
+        version: Version,
+        entries: &[u8],
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let Shared { settings, topology, timers, replica, intents, .. } = &mut self.shared;
+        let written = Entry::all(entries).filter(|entry| entry.record.is_some());
+        let base_of = |it: Entry<'_>| (it.key.into(), it.known.max(turn.held_version(it.key)));
+        let keys: Vec<(KeyBuf, _)> = written.map(base_of).collect();
+        let Some(point) = Entry::all(entries).next().map(|it| topology.point_of(it.key)) else {
+            return;
+        };
+        let is_repeated = keys.iter().any(|(_, base)| *base == version);
+        if keys.is_empty() || is_repeated || intents.is_undecided(point, version) {
+            return;
+        }
+        let needs_staging = needs_staging(entries);
+        let timeout = if needs_staging { settings.retention.operation } else { DECISION_TIMEOUT };
+        let intent = Intent {
+            version,
+            coordinator,
+            operation: None,
+            witnesses: topology.members(point),
+            undo: keys
+                .iter()
+                .map(|(key, _)| UndoRecord::keep(key.get(), turn.store, turn.now))
+                .collect(),
+            keys,
+            predecessors: intents.undecided_among(point, Entry::all(entries).map(|it| it.known)),
+            needs_staging,
+            deadline: Some(turn.now.after(timeout)),
+            stored_parts: 0,
+            is_discarded: false,
+        };
+        timers.bring_forward(Timer::Recovery, turn.now.after(timeout));
+        intents.open(point, intent, replica, turn);
     }
 
     /// Adds a key's record to `records` if it is newer than the reader's, or only its version if it
@@ -295,40 +334,25 @@ impl Coordinator {
         records: &mut Vec<u8>,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        let record = self.attempts.disclose(key, turn.store, turn.now);
+        let record = self.shared.replica.attempts().disclose(key, turn.store, turn.now);
         let stored = record.map_or(Version::NONE, |record| record.version);
         if stored < known {
-            self.record_sighting(key, known, from);
+            self.shared.intents.record_sighting(key, known, from);
         }
-        if stored < known && self.has_atomic_commit() && !self.catch_ups.is_resting(key, turn.now) {
+        if stored < known
+            && self.shared.intents.has_atomic_commit()
+            && !self.catch_ups.is_resting(key, turn.now)
+        {
             Entry { key, known: stored, record: None }.write(records);
         }
         let Some(newer) = record.filter(|record| record.version > known) else { return true };
         let bytes = records.len() + key.len() + newer.value_bytes();
-        let fits = bytes <= self.settings.transaction_bytes_max
+        let fits = bytes <= self.shared.settings.transaction_bytes_max
             || Entry::all(records).all(|entry| entry.record.is_none());
         if fits {
             Entry { key, known, record }.write(records);
         }
         fits
-    }
-
-    /// The version by which a key forbids the transaction of `version`, if it does.
-    ///
-    /// A newer record does not: it is a blind write, which simply comes after the transaction. One that was computed
-    /// without the transaction has left a promise with some replica of every write quorum. But promises do not
-    /// outlast their view, so this holds only if the transaction `is_promised` in the present one.
-    fn conflict_of<S: ReplicaStore, O: Effects>(
-        &self,
-        &Entry { key, known, record }: &Entry<'_>,
-        (version, is_promised): (Version, bool),
-        turn: &mut Turn<'_, S, O>,
-    ) -> Option<Version> {
-        let held = turn.held_version(key);
-        if held > known && held < version || held > version && !is_promised {
-            return Some(held);
-        }
-        record.and_then(|_| self.promise_against(key, version))
     }
 
     /// Begins to catch up if an entry is a large collection that cannot be made of the one here. Returns whether it is.
@@ -344,12 +368,13 @@ impl Coordinator {
         let lacks = SentDelta::of(&record).map_or(record.is_large(), |it| !it.fits(held.as_ref()));
         let newest = held.map_or(Version::NONE, |held| held.version);
         let is_behind =
-            lacks && record.version > newest.max(self.watermark.flushed.upto(key.database));
+            lacks && record.version > newest.max(self.shared.replica.flushes().upto(key.database));
         if is_behind && record.is_large() && matches!(state, CommitState::Undecided(_)) {
-            return !self.stage(from, key, record.version, turn);
+            return !self.catch_ups.stage(from, key, record.version, self.shared.timers, turn);
         }
         if is_behind {
-            self.shared().catch_up(key, CatchUpTarget::urgent(from, record.version), turn.now);
+            let lead = CatchUpTarget::urgent(from, record.version);
+            self.catch_ups.request(key, lead, self.shared.timers, turn.now);
         }
         is_behind
     }
@@ -358,7 +383,8 @@ impl Coordinator {
     /// bytes. Returns `None` if more commands remain.
     fn apply_part<S: ReplicaStore, O: Effects>(
         &mut self,
-        (from, key): (Peer, Key<'_>),
+        from: Peer,
+        key: Key<'_>,
         record: &Record<'_>,
         repeated: &mut usize,
         budget: &mut Budget,
@@ -366,15 +392,15 @@ impl Coordinator {
     ) -> Option<WriteOutcome> {
         let (is_first, mut bytes) = (*repeated == 0, Vec::new());
         // A slice has several, since a short command may take long.
-        let part_bytes = self.settings.slice_work * ARGUMENT_BYTES_PER_WORK / 8;
+        let part_bytes = self.shared.settings.slice_work * ARGUMENT_BYTES_PER_WORK / 8;
         let (part, next) = SentDelta::part_of(record, *repeated, part_bytes, &mut bytes);
         budget.spend(work_of(&Entry { key, known: Version::NONE, record: Some(part) }));
         let merged = match is_first {
-            true => (self.merge_staged(key, record.version, turn))
+            true => (self.catch_ups.merge_staged(key, record.version, turn))
                 .unwrap_or_else(|| turn.store.merge(key, &part, turn.now)),
             false => turn.store.amend_further(key, &part, turn.now),
         };
-        self.announce_memory(turn);
+        self.shared.replica.announce_memory(self.shared.topology, self.shared.timers, turn);
         match (merged, next) {
             (Merged::Stored, Some(next)) => {
                 *repeated = next;
@@ -385,7 +411,10 @@ impl Coordinator {
                 turn.store.forget(key, record.version);
                 Some(WriteOutcome::NoMemory)
             }
-            _ => Some(self.outcome_of_merge(merged, (from, key), record, turn.now)),
+            _ => {
+                let shared = &mut self.shared;
+                Some(self.catch_ups.outcome_of_merge(merged, from, key, record, shared, turn.now))
+            }
         }
     }
 }

@@ -6,12 +6,16 @@
 //!     '------------'------------'-------> Removing -> Restoring -> refused, or restarted
 //! ```
 
+use std::time::Duration;
+
+use super::StepRunner;
 use super::executing::Steps;
 use super::work::{Budget, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK, Refusal, Work};
-use super::{Coordinator, Effects, Entry, KeyState, Members, ReplicaStore, Transaction, Turn};
-use crate::coordinator::operation::{Ending, Operation, Step, Task};
-use crate::coordinator::phase::Phase;
-use crate::store::SliceMark;
+use crate::coordinator::operation::{Ending, Step, Task};
+use crate::coordinator::transaction_keys::{KeyState, Transaction};
+use crate::coordinator::{Effects, Members, Turn};
+use crate::message::Entry;
+use crate::store::{ReplicaStore, SliceMark};
 use crate::version::Version;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
@@ -52,7 +56,7 @@ pub(in crate::coordinator) struct Run {
     stage: Stage,
     /// The key that is next in this stage.
     at: usize,
-    members: Members,
+    pub members: Members,
     began: Instant,
     is_overtaken: bool,
     /// Bytes of the values that its keys have.
@@ -78,6 +82,24 @@ impl Run {
         (self.stage, self.at) = (stage, 0);
     }
 
+    /// Prepares a further slice. The run is undone if the store must be whole at once, or if too
+    /// little of the operation's `timeout` is left `until` it ends.
+    pub(super) fn resume<S: ReplicaStore, O>(
+        &mut self,
+        pace: Pace,
+        until: Instant,
+        timeout: Duration,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if pace == Pace::Settle {
+            self.refuse(Refusal::Overtaken, turn);
+        } else if turn.now.after(timeout / SPARED_PART) >= until
+            && turn.now.since(self.began) >= timeout / GRACE_PART
+        {
+            self.refuse(Refusal::TooSlow, turn);
+        }
+    }
+
     /// Begins to undo it, unless its outcome is decided.
     fn refuse<S: ReplicaStore, O>(&mut self, refusal: Refusal, turn: &mut Turn<'_, S, O>) {
         match self.stage {
@@ -93,51 +115,41 @@ impl Run {
     }
 }
 
-impl Coordinator {
-    /// Does the next slice of the transaction that holds its tag.
-    pub(in crate::coordinator) fn continue_transaction<S: ReplicaStore, O: Effects>(
-        &mut self,
-        operation: &mut Operation,
-        mut run: Run,
-        pace: Pace,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Step {
-        let task = &mut operation.task;
-        turn.store.record_slice(SliceMark::Begins);
-        let timeout = self.settings.retention.operation;
-        if pace == Pace::Settle {
-            run.refuse(Refusal::Overtaken, turn);
-        } else if turn.now.after(timeout / SPARED_PART) >= task.asked.until
-            && turn.now.since(run.began) >= timeout / GRACE_PART
-        {
-            run.refuse(Refusal::TooSlow, turn);
-        }
-        self.run_slice(operation, run, pace, turn)
-    }
+/// How a slice has ended.
+pub(super) enum SliceEnd {
+    /// Further slices follow.
+    Paused,
+    /// The run was undone, and the next one begins in a later turn.
+    Postponed,
+    /// The run has changed nothing.
+    Unchanged(Step),
+    /// The run has changed keys, which the other replicas need.
+    Written,
+}
 
-    /// Does a slice that has begun, and what follows if it was the last.
+impl StepRunner<'_> {
+    /// Does a slice that has begun. The last slice leaves the response in `task`.
     pub(super) fn run_slice<S: ReplicaStore, O: Effects>(
         &mut self,
-        operation: &mut Operation,
-        mut run: Run,
+        task: &mut Task,
+        run: &mut Run,
         pace: Pace,
         turn: &mut Turn<'_, S, O>,
-    ) -> Step {
-        let task = &mut operation.task;
+    ) -> SliceEnd {
         let mut transaction = task.transaction.take().expect("only these have steps");
         transaction.run_bytes = 0;
         let budget = Budget::new(pace, self.settings.slice_work, turn);
         let needs_undo = (transaction.keys.len() > 1
             || self.intents.tag(task.asked.point).is_some())
-            && self.can_be_intent(task);
+            && self.intents.can_be_intent(task);
         let mut work =
             Work { transaction: &mut transaction, version: task.version, budget, needs_undo };
         let mut outcome = None;
         while outcome.is_none() && !work.budget.is_spent(turn) {
-            outcome = self.advance(&mut run, &mut work, task, turn);
+            outcome = self.advance(run, &mut work, task, turn);
         }
         if let Some(Ok(())) = outcome {
-            self.open_own_intent(task, &mut transaction, &run.members, turn);
+            self.intents.open_own(task, &mut transaction, &run.members, self.replica, turn);
         }
         turn.store.record_slice(if outcome.is_some() {
             SliceMark::Ends
@@ -147,25 +159,24 @@ impl Coordinator {
         let transaction = task.transaction.insert(transaction);
         let Some(outcome) = outcome else {
             transaction.run_bytes = turn.store.undo_bytes() + run.steps.bytes();
-            operation.phase = Phase::Executing;
-            self.hold_for_steps(task, run);
-            return Step::Wait;
+            return SliceEnd::Paused;
         };
         let is_written = outcome.is_ok() && transaction.keys(true).next().is_some();
         let data = match outcome {
             // No commit would confirm a reply that was computed from undecided records.
             Ok(())
-                if !is_written && !self.predecessors(task.asked.point, transaction).is_empty() =>
+                if !is_written
+                    && !self.intents.predecessors(task.asked.point, transaction).is_empty() =>
             {
                 task.needs_decided_keys = true;
-                return Step::Route;
+                return SliceEnd::Unchanged(Step::Route);
             }
             Ok(()) => Some(TransactionOutcome::Executed(&run.steps.replies).to_data()),
             Err(Refusal::Overtaken) if transaction.failed_runs > PROMPT_RERUNS_MAX => {
-                return self.park_for_a_turn(operation);
+                return SliceEnd::Postponed;
             }
-            Err(Refusal::Overtaken) => return Step::Route,
-            Err(Refusal::Busy) => return Step::End(Ending::Busy),
+            Err(Refusal::Overtaken) => return SliceEnd::Unchanged(Step::Route),
+            Err(Refusal::Busy) => return SliceEnd::Unchanged(Step::End(Ending::Busy)),
             Err(Refusal::Changed) => Some(TransactionOutcome::Changed.to_data()),
             Err(Refusal::NeedsCapacity(it)) => {
                 Some(TransactionOutcome::NeedsCapacity(it as u32).to_data())
@@ -181,12 +192,11 @@ impl Coordinator {
             data.as_ref().map_or(Response::OutOfMemory, |data| Response::Data(EncodedResp(data)));
         task.response.clear();
         codec::append_response(&reply, &mut task.response);
-        if !is_written {
-            return Step::End(Ending::Executed);
+        if is_written {
+            SliceEnd::Written
+        } else {
+            SliceEnd::Unchanged(Step::End(Ending::Executed))
         }
-        // Each key has a base of its own.
-        let base = self.is_guarded(task.asked.kind).then_some(Version::NONE);
-        self.begin_write(operation, base, &run.members, turn)
     }
 
     /// Does a little. Returns the outcome once the store is whole.
@@ -201,18 +211,18 @@ impl Coordinator {
         run.at += usize::from(at.is_some());
         let mut done = Ok(());
         match (run.stage, at) {
-            (Stage::Preparing, Some(at)) => self.prepare_key(run, (work, at), task, turn),
+            (Stage::Preparing, Some(at)) => self.prepare_key(run, work, at, task, turn),
             (Stage::Preparing, None) => {
                 work.transaction.frees_first = None;
                 done = self.end_preparation(run, task, turn);
             }
             (Stage::Executing, _) => done = self.execute_stage(run, work, task, turn),
-            (Stage::Collecting, Some(at)) => done = self.collect_key((work, at), task, turn),
+            (Stage::Collecting, Some(at)) => done = self.collect_key(work, at, task, turn),
             (Stage::Collecting, None) => {
                 turn.store.end_checkpoints(false, turn.now);
                 run.enter(Stage::Committing);
             }
-            (Stage::Committing, Some(at)) => self.commit_key((work, at), task, turn),
+            (Stage::Committing, Some(at)) => self.commit_key(work, at, task, turn),
             (Stage::Committing, None) => return Some(Ok(())),
             (Stage::Removing(_), Some(at)) => {
                 let state = &mut work.transaction.keys[at];
@@ -240,7 +250,8 @@ impl Coordinator {
     fn prepare_key<S: ReplicaStore, O: Effects>(
         &self,
         run: &mut Run,
-        (work, at): (&mut Work<'_>, usize),
+        work: &mut Work<'_>,
+        at: usize,
         task: &Task,
         turn: &mut Turn<'_, S, O>,
     ) {
@@ -249,9 +260,9 @@ impl Coordinator {
         let KeyState { key, known, is_used, .. } = &mut work.transaction.keys[at];
         let held = turn.held(key.get());
         let version = held.map_or(Version::NONE, |held| held.version);
-        run.is_overtaken |= self.is_guarded(task.asked.kind)
+        run.is_overtaken |= self.settings.is_guarded(task.asked.kind)
             && (!(*known..work.version).contains(&version)
-                || self.promise_against(key.get(), work.version).is_some());
+                || self.replica.promise_against(key.get(), work.version).is_some());
         run.value_bytes += held.map_or(0, |held| held.value_bytes);
         (*known, *is_used) = (version, false);
     }
@@ -265,7 +276,9 @@ impl Coordinator {
         if run.is_overtaken {
             return Err(Refusal::Overtaken);
         }
-        if self.holds_too_much(task.asked.origin, run.value_bytes) || self.are_intents_full() {
+        if self.operations.holds_too_much(task.asked.origin, run.value_bytes, self.settings)
+            || self.intents.is_full(self.settings)
+        {
             let could_fit = run.value_bytes <= self.run_bytes_max();
             return Err(if could_fit { Refusal::Busy } else { Refusal::TooLarge });
         }
@@ -296,7 +309,8 @@ impl Coordinator {
     /// Adds a key to what replicas are sent, if that stays within one message.
     fn collect_key<S: ReplicaStore, O: Effects>(
         &mut self,
-        (work, at): (&mut Work<'_>, usize),
+        work: &mut Work<'_>,
+        at: usize,
         task: &Task,
         turn: &mut Turn<'_, S, O>,
     ) -> Result<(), Refusal> {
@@ -306,12 +320,12 @@ impl Coordinator {
         let mut record = None;
         if *is_written {
             // It may have been evicted since.
-            let written = self.attempts.replicate(key, turn.store, turn.now);
+            let written = self.replica.attempts().replicate(key, turn.store, turn.now);
             let written =
                 written.filter(|it| it.version == work.version).ok_or(Refusal::NoMemory)?;
             record = draft.as_ref().map(|draft| draft.in_place_of(written));
         }
-        if self.is_guarded(task.asked.kind) {
+        if self.settings.is_guarded(task.asked.kind) {
             Entry { key, known, record }.write(entries);
         }
         work.budget.spend(LOOK_WORK + (entries.len() - before) / COPIED_BYTES_PER_WORK);
@@ -321,7 +335,8 @@ impl Coordinator {
     /// Does for a key what follows from a write that is about to be sent.
     fn commit_key<S: ReplicaStore, O: Effects>(
         &mut self,
-        (work, at): (&mut Work<'_>, usize),
+        work: &mut Work<'_>,
+        at: usize,
         task: &Task,
         turn: &mut Turn<'_, S, O>,
     ) {
@@ -329,18 +344,18 @@ impl Coordinator {
         let Some(draft) = draft.as_ref().filter(|_| *is_written) else { return };
         let key = key.get();
         work.budget.spend(2 * LOOK_WORK + draft.bytes() / COPIED_BYTES_PER_WORK);
-        self.revoke_leases(task.id, key, turn);
-        if !self.is_guarded(task.asked.kind) {
+        self.read_cache.revoke_leases(task.id, key, self.clock, self.counters, turn);
+        if !self.settings.is_guarded(task.asked.kind) {
             return;
         }
-        let written = self.attempts.replicate(key, turn.store, turn.now);
+        let written = self.replica.attempts().replicate(key, turn.store, turn.now);
         if let Some(written) = written.filter(|it| it.version == work.version) {
-            self.remember(key, &draft.in_place_of(written), turn.now);
+            self.replica.remember(key, &draft.in_place_of(written), self.settings, turn.now);
         }
-        self.attempts.begin(key, *known, work.version);
+        self.replica.attempts().begin(key, *known, work.version);
         if prior.as_ref().is_some_and(|prior| prior.get().is_large()) {
             // Its checkpoint has ended.
-            self.attempts.expose(key);
+            self.replica.attempts().expose(key);
         }
     }
 }

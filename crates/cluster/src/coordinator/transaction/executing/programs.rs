@@ -2,7 +2,7 @@
 //! transaction. Replicas receive the effects of a program's requests.
 
 use super::{
-    Coordinator, Effects, Refusal, ReplicaStore, Replied, Steps, Turn, Work, refusal_for_loss,
+    Effects, Refusal, ReplicaStore, Replied, StepRunner, Steps, Turn, Work, refusal_for_loss,
 };
 use ringlane_programs::{Executor, Finish, Keyspace, ProgramRequest};
 use ringlane_types::codec;
@@ -28,8 +28,8 @@ pub(super) struct StepProgram {
 }
 
 /// The keys of one hash tag in the coordinator's store, while a transaction holds that tag.
-struct TagKeys<'k, 'w, 't, S, O> {
-    coordinator: &'k mut Coordinator,
+struct TagKeys<'k, 'r, 'w, 't, S, O> {
+    runner: &'k mut StepRunner<'r>,
     steps: &'k mut Steps,
     work: &'k mut Work<'w>,
     turn: &'k mut Turn<'t, S, O>,
@@ -42,7 +42,7 @@ enum Halt {
     Refused(Refusal),
 }
 
-impl<S: ReplicaStore, O: Effects> Keyspace for TagKeys<'_, '_, '_, S, O> {
+impl<S: ReplicaStore, O: Effects> Keyspace for TagKeys<'_, '_, '_, '_, S, O> {
     type Stop = Halt;
 
     fn context(&self) -> ProgramContext {
@@ -50,7 +50,7 @@ impl<S: ReplicaStore, O: Effects> Keyspace for TagKeys<'_, '_, '_, S, O> {
     }
 
     fn hash(&self, key: Key<'_>) -> KeyHash {
-        self.coordinator.hash(key)
+        self.runner.settings.hash(key)
     }
 
     fn admit_step(&mut self, _home: Option<u32>) -> Result<(), Halt> {
@@ -62,11 +62,11 @@ impl<S: ReplicaStore, O: Effects> Keyspace for TagKeys<'_, '_, '_, S, O> {
     }
 
     fn execute(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Halt> {
-        let Self { coordinator, steps, work, turn, .. } = self;
+        let Self { runner, steps, work, turn, .. } = self;
         if steps.later.is_none() {
             let recorded = turn.store.changes_recorded();
             turn.store.count_reads(asked.counts_reads);
-            let begun = coordinator.begin_request(steps, work, &asked.request, response, turn);
+            let begun = runner.begin_request(steps, work, &asked.request, response, turn);
             turn.store.count_reads(true);
             begun.map_err(Halt::Refused)?;
             turn.store.notify_changes(recorded, asked.event);
@@ -75,13 +75,13 @@ impl<S: ReplicaStore, O: Effects> Keyspace for TagKeys<'_, '_, '_, S, O> {
             if work.budget.is_spent(turn) {
                 return Err(Halt::SliceIsOver);
             }
-            coordinator.continue_request(steps, work, response, turn).map_err(Halt::Refused)?;
+            runner.continue_request(steps, work, response, turn).map_err(Halt::Refused)?;
         }
         Ok(())
     }
 }
 
-impl Coordinator {
+impl StepRunner<'_> {
     /// Starts or continues the program that `step` stands for, until the program has appended its
     /// reply or the slice is over.
     pub(super) fn run_program<S: ReplicaStore, O: Effects>(
@@ -108,7 +108,7 @@ impl Coordinator {
             hash_seed: 0,
             core_count: 1,
         };
-        let keys = &mut TagKeys { coordinator: self, steps, work, turn, context };
+        let keys = &mut TagKeys { runner: self, steps, work, turn, context };
         let refusal = match running.executor.run(&mut *running.program, keys) {
             Ok(Finish::Replied) => {
                 codec::append_response(&running.executor.reply(), reply);

@@ -1,14 +1,15 @@
 //! Sends a large collection to a replica that is catching up: as deltas from the history, or else
 //! as a full copy in pieces.
 
-use super::super::link::Peer;
-use super::super::message::CollectionMessage;
-use super::super::record::{Record, RecordBuf};
-use super::super::store::ReplicaStore;
-use super::super::version::Version;
-use super::catch_up_queue::PATIENCE;
-use super::commit::Clearance;
-use super::{Coordinator, Effects, Timer, Turn};
+use super::{CatchUps, PATIENCE};
+use crate::coordinator::intents::Clearance;
+use crate::coordinator::shared::Shared;
+use crate::coordinator::{Effects, Timer, Turn};
+use crate::link::Peer;
+use crate::message::CollectionMessage;
+use crate::record::RecordBuf;
+use crate::store::ReplicaStore;
+use crate::version::Version;
 use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::time::Instant;
 
@@ -16,16 +17,13 @@ use ringlane_types::time::Instant;
 const EXPORTS_MAX: usize = 8;
 /// Maximum number of deltas per reply, so that replaying them takes only part of a turn.
 const DELTAS_MAX: usize = 256;
-/// The history has this part of the memory for operations, and all of it while a collection is sent: its receiver
-/// will need all that happens meanwhile.
-const HISTORY_PART: usize = 8;
 
 /// The requesting peer and its ticket.
 type Requester = (Peer, u64);
 
 /// A collection that is being sent.
 #[derive(Debug)]
-struct Export {
+pub(super) struct Export {
     requester: Requester,
     key: KeyBuf,
     /// The store's number for it.
@@ -37,36 +35,23 @@ struct Export {
     asked_at: Instant,
 }
 
-/// The exports of one core.
-#[derive(Debug, Default)]
-pub(super) struct Exports {
-    running: Vec<Export>,
-    /// The time until which a receiver may request the deltas written during an export.
-    needs_history_until: Instant,
-}
-
-impl Coordinator {
-    /// Adds `record`, which was just stored, to the history if it is a delta.
-    pub(super) fn remember(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) {
-        let part = if self.exports.needs_history_until > now { 1 } else { HISTORY_PART };
-        self.history.add(key, record, self.settings.operation_bytes_max / part);
-    }
-
+impl CatchUps {
     /// Sends a further piece of an export. False if the request is the first of its ticket.
-    fn continue_export<S: ReplicaStore, O: Effects>(
+    pub(super) fn continue_export<S: ReplicaStore, O: Effects>(
         &mut self,
         requester: Requester,
         piece: u32,
         key: Key<'_>,
+        shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let is_replaced = |it: &mut Export| {
             it.requester.0 == requester.0 && it.requester.1 < requester.1 && it.key.get() == key
         };
-        let replaced = self.exports.running.extract_if(.., is_replaced);
+        let replaced = self.exports.extract_if(.., is_replaced);
         replaced.for_each(|export| turn.store.abandon(export.number));
-        match self.exports.running.iter().position(|it| it.requester == requester) {
-            Some(at) => self.send_piece(at, piece, turn),
+        match self.exports.iter().position(|it| it.requester == requester) {
+            Some(at) => self.send_piece(at, piece, shared, turn),
             None if piece > 0 => send_records(requester, true, b"", turn),
             None => return false,
         }
@@ -74,50 +59,52 @@ impl Coordinator {
     }
 
     /// Sends a piece of exactly `version` of a large collection, for a replica to stage.
-    pub(super) fn send_staged<S: ReplicaStore, O: Effects>(
+    pub(crate) fn send_staged<S: ReplicaStore, O: Effects>(
         &mut self,
         requester: Requester,
         piece: u32,
         key: Key<'_>,
         version: Version,
+        shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if self.continue_export(requester, piece, key, turn) {
+        if self.continue_export(requester, piece, key, shared, turn) {
             return;
         }
-        let record = self.attempts.replicate(key, turn.store, turn.now);
+        let record = shared.replica.attempts().replicate(key, turn.store, turn.now);
         match record.filter(|record| record.version == version && record.is_large()) {
-            Some(record) => self.begin_export(requester, key, RecordBuf::copied(&record), turn),
+            Some(record) => {
+                self.begin_export(requester, key, RecordBuf::copied(&record), shared, turn)
+            }
             None => send_records(requester, false, b"", turn),
         }
     }
 
-    /// Replies to the `message` of a core that holds version `held` of `key`, or all before `piece`
-    /// of a copy.
+    /// Replies to the `message` of a core that holds version `held` of `key`.
     pub(super) fn send_wanted<S: ReplicaStore, O: Effects>(
         &mut self,
         requester: Requester,
-        piece: u32,
-        (key, held): (Key<'_>, Version),
+        key: Key<'_>,
+        held: Version,
         message: &[u8],
+        shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if self.continue_export(requester, piece, key, turn) {
-            return;
-        }
         // The deltas that precede an intent are sent at once: the intent may need them to commit.
-        let (point, stored) = (self.point_of(key), turn.held_version(key));
+        let (point, stored) = (shared.topology.point_of(key), turn.held_version(key));
         let has_decided_part = held != Version::NONE
             && turn.held(key).is_some_and(|it| it.is_large)
-            && self.is_undecided(point, stored)
-            && (self.history.between(key, held, stored).and_then(|mut all| all.next()))
-                .is_some_and(|first| !self.is_undecided(point, first.version));
+            && shared.intents.is_undecided(point, stored)
+            && (shared.replica.history().between(key, held, stored).and_then(|mut all| all.next()))
+                .is_some_and(|first| !shared.intents.is_undecided(point, first.version));
+        let (from, settings) = (requester.0, shared.settings);
         if !has_decided_part
-            && self.clear_message(requester.0, message, [(key, held)], turn) != Clearance::Proceed
+            && shared.intents.clear_message(from, message, [(key, held)], settings, turn)
+                != Clearance::Proceed
         {
             return;
         }
-        let record = self.attempts.disclose(key, turn.store, turn.now);
+        let record = shared.replica.attempts().disclose(key, turn.store, turn.now);
         let (mut records, mut has_more) = (Vec::new(), false);
         match record.filter(|record| record.version > held) {
             None => {}
@@ -128,18 +115,16 @@ impl Coordinator {
                 let record = RecordBuf::copied(&record);
                 // A requester that holds nothing, or cannot apply deltas, gets a copy instead of
                 // the collection's whole history.
-                let is_amendable = held != Version::NONE;
-                let Some(deltas) =
-                    self.history.between(key, held, record.version()).filter(|_| is_amendable)
-                else {
-                    return self.begin_export(requester, key, record, turn);
+                let deltas = shared.replica.history().between(key, held, record.version());
+                let Some(deltas) = deltas.filter(|_| held != Version::NONE) else {
+                    return self.begin_export(requester, key, record, shared, turn);
                 };
                 for (count, delta) in deltas.enumerate() {
                     // As a short message it is not overtaken by the writes that follow it.
                     let bytes = records.len() + delta.value_bytes();
                     has_more = count == DELTAS_MAX
-                        || self.is_undecided(point, delta.version)
-                        || count > 0 && bytes > self.settings.long_bytes * 7 / 8;
+                        || shared.intents.is_undecided(point, delta.version)
+                        || count > 0 && bytes > shared.settings.long_bytes * 7 / 8;
                     if has_more {
                         break;
                     }
@@ -147,8 +132,8 @@ impl Coordinator {
                 }
             }
         }
-        if has_more && self.exports.needs_history_until > turn.now {
-            self.exports.needs_history_until = turn.now.after(PATIENCE);
+        if has_more && shared.replica.needs_history(turn.now) {
+            shared.replica.keep_history(turn.now.after(PATIENCE));
         }
         send_records(requester, has_more, &records, turn);
     }
@@ -158,16 +143,17 @@ impl Coordinator {
         requester: Requester,
         key: Key<'_>,
         record: RecordBuf,
+        shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let running = &mut self.exports.running;
+        let running = &mut self.exports;
         if running.len() < EXPORTS_MAX
             && let Some(number) = turn.store.begin_export(key, turn.now)
         {
             let (key, content, asked_at) = (key.into(), Vec::new(), turn.now);
             running.push(Export { requester, key, number, record, pieces: 0, content, asked_at });
-            self.timers.bring_forward(Timer::CatchUps, turn.now.after(PATIENCE));
-            self.send_piece(self.exports.running.len() - 1, 0, turn);
+            shared.timers.bring_forward(Timer::CatchUps, turn.now.after(PATIENCE));
+            self.send_piece(self.exports.len() - 1, 0, shared, turn);
         }
     }
 
@@ -176,16 +162,17 @@ impl Coordinator {
         &mut self,
         at: usize,
         piece: u32,
+        shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let export = &mut self.exports.running[at];
+        let export = &mut self.exports[at];
         let ((to, ticket), mut is_last) = (export.requester, false);
         if piece == export.pieces {
             export.content.clear();
-            let bytes = 2 * self.settings.long_bytes;
+            let bytes = 2 * shared.settings.long_bytes;
             let Some(has_more) = turn.store.export(export.number, bytes, &mut export.content)
             else {
-                self.exports.running.swap_remove(at);
+                self.exports.swap_remove(at);
                 return send_records((to, ticket), true, b"", turn);
             };
             (export.pieces, is_last) = (piece + 1, !has_more);
@@ -193,13 +180,13 @@ impl Coordinator {
             return;
         }
         export.asked_at = turn.now;
-        self.exports.needs_history_until = turn.now.after(PATIENCE);
+        shared.replica.keep_history(turn.now.after(PATIENCE));
         if let Some(out) = turn.effects.buffer_for(to) {
             let (content, record) = (&export.content[..], export.record.get());
             CollectionMessage::Piece { ticket, piece, is_last, content, record }.write(out);
         }
         if is_last {
-            self.exports.running.swap_remove(at);
+            self.exports.swap_remove(at);
         }
     }
 
@@ -208,7 +195,7 @@ impl Coordinator {
         &mut self,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Instant> {
-        let (running, now) = (&mut self.exports.running, turn.now);
+        let (running, now) = (&mut self.exports, turn.now);
         let idle = running.extract_if(.., |export| export.asked_at.after(PATIENCE) <= now);
         idle.for_each(|export| turn.store.abandon(export.number));
         running.iter().map(|export| export.asked_at.after(PATIENCE)).min()

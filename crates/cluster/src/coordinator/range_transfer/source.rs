@@ -1,13 +1,12 @@
 //! Source side of a range transfer: serves this core's records to a node that has gained their ring
 //! range.
 
-use super::super::link::Peer;
-use super::super::message::{Message, NodeMessage};
-use super::super::store::{ReplicaStore, Scanned};
-use super::newest::Divisions;
-use super::range_transfer::{PASS_SHIFT, PULL_BYTES};
-use super::shared::Shared;
-use super::{Effects, Turn};
+use super::{PASS_SHIFT, PULL_BYTES, RangeTransfers};
+use crate::coordinator::shared::Shared;
+use crate::coordinator::{Effects, Turn};
+use crate::link::Peer;
+use crate::message::{Message, NodeMessage};
+use crate::store::{ReplicaStore, Scanned};
 use ringlane_types::key::{Key, is_intent};
 use ringlane_types::time::Instant;
 
@@ -21,32 +20,19 @@ const SAMPLE: usize = 256;
 
 const _: () = assert!(SCAN_RECORDS_MAX.is_multiple_of(LOOK_STEP) && SAMPLE <= SCAN_RECORDS_MAX);
 
-/// What this core hands out.
-#[derive(Debug, Default)]
-pub(super) struct RangeSource {
-    /// What is sent first.
-    divisions: Divisions,
-}
-
-/// What another node asks for: [`NodeMessage::Pull`].
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Wanted {
-    pub epoch: u64,
-    pub cursor: u64,
-    pub bytes_max: u32,
-}
-
-impl RangeSource {
-    /// Another node copies from this core what it gained with the roster of `epoch`.
-    pub(super) fn on_pull<S: ReplicaStore, O: Effects>(
+impl RangeTransfers {
+    /// Another node copies from this core what it gained with the roster of the epoch in `tag`.
+    pub(crate) fn on_pull<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
-        Wanted { epoch: tag, cursor, bytes_max }: Wanted,
+        tag: u64,
+        cursor: u64,
+        bytes_max: u32,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
         let epoch = tag & ((1 << PASS_SHIFT) - 1);
-        shared.attempts.expose_all();
+        shared.replica.attempts().expose_all();
         let Some(placement) = &shared.topology.placement else { return };
         let incomplete = placement.transfers.iter().any(|transfer| transfer.epoch() < epoch);
         let Some(facts) = shared.topology.facts(from.node) else { return };

@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::HISTORY_MAX;
+use crate::coordinator::HISTORY_MAX;
 use ringlane_types::time::Instant;
 
 /// Set in the cursors of the second scan. The store's own cursors are below.

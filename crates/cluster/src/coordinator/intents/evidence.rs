@@ -6,11 +6,13 @@
 //! remembers the versions that it has seen in messages other than the write that created them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 
 use crate::identity::NodeKey;
-use crate::message::Sighting;
+use crate::message::{Entry, Sighting};
 use crate::version::Version;
-use ringlane_types::hash::KeyHash;
+use ringlane_types::hash::{HashSecret, KeyHash};
+use ringlane_types::key::Key;
 
 /// The oldest sighting is dropped beyond this number.
 const SIGHTINGS_MAX: usize = 16 << 10;
@@ -18,24 +20,35 @@ const SIGHTINGS_MAX: usize = 16 << 10;
 const REPORTED_MAX: usize = 1024;
 
 /// The latest sightings of one core, each with the hash of its key.
-#[derive(Debug, Default)]
-pub(super) struct Evidence(VecDeque<(u64, Sighting)>);
+#[derive(Debug)]
+pub(super) struct Evidence {
+    secret: Rc<HashSecret>,
+    sightings: VecDeque<(u64, Sighting)>,
+}
 
 impl Evidence {
-    /// Notes that `holder` has `version` of a key; without a holder, that the version has committed.
-    pub(super) fn record(&mut self, key: KeyHash, version: Version, holder: Option<NodeKey>) {
-        if self.0.len() == SIGHTINGS_MAX {
-            self.0.pop_front();
-        }
-        self.0.push_back((key.to_bits(), Sighting { version, holder }));
+    pub(super) fn new(secret: Rc<HashSecret>) -> Self {
+        Self { secret, sightings: VecDeque::new() }
     }
 
-    /// The sightings of these keys, each up to its version.
-    pub(super) fn about(&self, keys: impl Iterator<Item = (KeyHash, Version)>) -> Vec<Sighting> {
-        let keys = BTreeMap::from_iter(keys.map(|(hash, newest)| (hash.to_bits(), newest)));
+    fn hash(&self, key: Key<'_>) -> u64 {
+        KeyHash::of_key(key, &self.secret).to_bits()
+    }
+
+    /// Notes that `holder` has `version` of a key; without a holder, that the version has committed.
+    pub(super) fn record(&mut self, key: Key<'_>, version: Version, holder: Option<NodeKey>) {
+        if self.sightings.len() == SIGHTINGS_MAX {
+            self.sightings.pop_front();
+        }
+        self.sightings.push_back((self.hash(key), Sighting { version, holder }));
+    }
+
+    /// The sightings of the keys of an inquiry, each up to its version.
+    pub(super) fn about(&self, entries: &[u8]) -> Vec<Sighting> {
+        let keys = BTreeMap::from_iter(Entry::all(entries).map(|it| (self.hash(it.key), it.known)));
         let is_wanted = |(hash, sighting): &&(u64, Sighting)| {
             keys.get(hash).is_some_and(|newest| sighting.version <= *newest)
         };
-        self.0.iter().rev().filter(is_wanted).map(|it| it.1).take(REPORTED_MAX).collect()
+        self.sightings.iter().rev().filter(is_wanted).map(|it| it.1).take(REPORTED_MAX).collect()
     }
 }

@@ -12,10 +12,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::identity::NodeKey;
-use super::super::link::Peer;
-use super::super::message::NodeMessage;
-use super::{Coordinator, Effects};
+use super::ReadCache;
+use crate::coordinator::Effects;
+use crate::coordinator::operations::Operations;
+use crate::coordinator::topology::Topology;
+use crate::identity::NodeKey;
+use crate::link::Peer;
+use crate::message::NodeMessage;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
@@ -34,35 +37,38 @@ pub(super) struct Trackers {
     ask_at: Instant,
 }
 
-impl Coordinator {
-    /// Whether [`Coordinator::notify_change`] has any node to notify.
+impl ReadCache {
     #[inline]
-    pub fn has_trackers(&self) -> bool {
+    pub(crate) fn has_trackers(&self) -> bool {
         !self.trackers.others.is_empty()
     }
 
-    /// Subscribes to changes on the other nodes, if a renewal is due. Must be called often while
-    /// clients cache values.
-    pub fn ask_for_changes(&mut self, now: Instant, effects: &mut impl Effects) {
-        let copies = usize::from(self.settings.replication.replicas());
-        let has_all = self.view().is_some_and(|view| view.roster().members().len() <= copies);
-        if now < self.trackers.ask_at || has_all && self.topology.is_member {
+    /// Subscribes to changes on the other nodes, if a renewal is due.
+    pub(crate) fn ask_for_changes(
+        &mut self,
+
+        topology: &Topology,
+        now: Instant,
+        effects: &mut impl Effects,
+    ) {
+        let copies = usize::from(topology.replication.replicas());
+        let has_all = topology.view().is_some_and(|view| view.roster().members().len() <= copies);
+        if now < self.trackers.ask_at || has_all && topology.is_member {
             return;
         }
         self.trackers.ask_at = now.after(ASK_EVERY);
-        for (node, facts) in self.topology.linked() {
-            for core in 0..facts.core_count {
-                if let Some(out) = effects.request_buffer(Peer { node, core }, 0).open() {
-                    NodeMessage::Track.write(out);
-                }
+        for peer in topology.linked_cores() {
+            if let Some(out) = effects.request_buffer(peer, 0).open() {
+                NodeMessage::Track.write(out);
             }
         }
     }
 
-    /// A record has changed here, or without a `key` any may have.
-    pub fn notify_change(
+    /// Reports a change of `key`, or without one of any key, to the subscribed nodes.
+    pub(crate) fn notify_change(
         &mut self,
         key: Option<Key<'_>>,
+        topology: &Topology,
         now: Instant,
         effects: &mut impl Effects,
     ) {
@@ -70,8 +76,7 @@ impl Coordinator {
         if !self.has_trackers() {
             return;
         }
-        let members = key.map(|key| self.topology.members(self.point_of(key))).unwrap_or_default();
-        let topology = &self.topology;
+        let members = key.map(|key| topology.members(topology.point_of(key))).unwrap_or_default();
         // A node that misses a change is dropped, and gets a full invalidation when it subscribes
         // again.
         self.trackers.others.retain(|&node, until| {
@@ -86,7 +91,7 @@ impl Coordinator {
     }
 
     /// Another node wants to hear of changes.
-    pub(super) fn track(&mut self, from: Peer, now: Instant, effects: &mut impl Effects) {
+    pub(crate) fn track(&mut self, from: Peer, now: Instant, effects: &mut impl Effects) {
         let was_reported =
             self.trackers.others.insert(from.node, now.after(REPORTED_FOR)).is_some();
         if !was_reported && let Some(out) = effects.buffer_for(from) {
@@ -96,9 +101,10 @@ impl Coordinator {
 
     /// Handles a change reported by another node. Local copies are dropped first, or a client would
     /// read them again.
-    pub(super) fn changed(
+    pub(crate) fn on_changed(
         &mut self,
         key: Option<Key<'_>>,
+        operations: &mut Operations,
         now: Instant,
         effects: &mut impl Effects,
     ) {
@@ -106,16 +112,21 @@ impl Coordinator {
             self.leases.end(key, now);
             self.hot_keys.record_written(key, now);
         } else {
-            self.forget_copies();
+            self.forget_copies(operations);
         }
         effects.invalidate(key);
     }
 
     /// Changes may have gone unheard: a link with `node` has come or gone, or keys have other replicas now.
-    pub(super) fn lose_track(&mut self, node: Option<NodeKey>, effects: &mut impl Effects) {
+    pub(crate) fn lose_track(
+        &mut self,
+        node: Option<NodeKey>,
+        operations: &mut Operations,
+        effects: &mut impl Effects,
+    ) {
         self.trackers.others.retain(|other, _| Some(*other) != node);
         self.trackers.ask_at = Instant::default();
-        self.forget_copies();
+        self.forget_copies(operations);
         effects.invalidate(None);
     }
 }

@@ -11,11 +11,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::shared::Shared;
-use super::super::topology::Topology;
-use super::super::unconfirmed_writes::UnconfirmedWrites;
-use super::super::{Effects, Timer, Turn};
 use super::RETRY_AFTER;
+use crate::coordinator::shared::Shared;
+use crate::coordinator::topology::Topology;
+use crate::coordinator::unconfirmed_writes::UnconfirmedWrites;
+use crate::coordinator::{Effects, Timer, Turn};
 use crate::identity::NodeKey;
 use crate::link::Peer;
 use crate::message::{LeaveMessage, Message, NodeMessage};
@@ -111,7 +111,7 @@ impl FinalSync {
                 continue;
             }
             let key = pending.content.get();
-            let Some(record) = shared.attempts.disclose(key, turn.store, now) else {
+            let Some(record) = shared.replica.attempts().disclose(key, turn.store, now) else {
                 evicted.push(ticket);
                 continue;
             };

@@ -7,12 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Effects;
-use super::timer::{Timer, Timers};
-use super::topology::Topology;
+use crate::coordinator::topology::Topology;
+use crate::coordinator::{Effects, Timer, Timers};
 use crate::link::Peer;
 use crate::message::NodeMessage;
-use ringlane_ring::Point;
 use ringlane_types::MemoryPressure;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
@@ -64,31 +62,29 @@ impl FullReplicas {
         self.peers.is_empty()
     }
 
-    /// The highest pressure among the other replicas of `key`, which is at `point`.
+    /// The highest pressure among the other replicas of `key`.
     #[cold]
     pub(super) fn pressure_on(
         &self,
         key: Key<'_>,
-        point: Point,
+
         topology: &Topology,
         now: Instant,
     ) -> MemoryPressure {
         let notice_of = |(node, _)| self.peers.get(&topology.peer(node, key)?);
-        let notices = topology.members(point).into_iter().filter_map(notice_of);
+        let notices = topology.members(topology.point_of(key)).into_iter().filter_map(notice_of);
         notices.filter(|(_, until)| *until > now).map(|it| it.0).max().unwrap_or_default()
     }
 }
 
 #[cold]
 fn broadcast(pressure: MemoryPressure, topology: &Topology, effects: &mut impl Effects) {
-    if topology.view().is_none_or(|view| view.roster().link_version() < LINK_VERSION) {
+    if !topology.has_link_version(LINK_VERSION) {
         return;
     }
-    for (node, facts) in topology.linked() {
-        for core in 0..facts.core_count {
-            if let Some(out) = effects.request_buffer(Peer { node, core }, 0).open() {
-                NodeMessage::Memory(pressure).write(out);
-            }
+    for peer in topology.linked_cores() {
+        if let Some(out) = effects.request_buffer(peer, 0).open() {
+            NodeMessage::Memory(pressure).write(out);
         }
     }
 }

@@ -1,27 +1,33 @@
 //! Executes single requests on the coordinator's local store.
 
-use super::operation::Task;
-use super::{Coordinator, Effects, Turn};
+use super::LocalReplica;
+use crate::coordinator::operation::{Ending, Origin, Task, Versioning};
+use crate::coordinator::phase::Write;
+use crate::coordinator::topology::Topology;
+use crate::coordinator::{CoordinatorSettings, Effects, Turn};
 use crate::delta::Draft;
 use crate::record::Record;
 use crate::store::ReplicaStore;
-use crate::version::Version;
+use crate::version::{Version, VersionClock};
+use ringlane_types::key::Key;
 use ringlane_types::request::{Operation as Command, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::{MemoryPressure, codec};
 
-impl Coordinator {
+impl LocalReplica {
     /// Executes a write under `version`, on the record `base` if it is guarded. False if it has
     /// changed nothing.
     #[inline]
-    pub(super) fn apply<S: ReplicaStore, O: Effects>(
+    pub(crate) fn apply<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &mut Task,
         base: Option<Version>,
         version: Version,
+        settings: &CoordinatorSettings,
+        topology: &Topology,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        if !self.full_replicas.is_empty() && self.refuse_for_memory(task, turn.now) {
+        if !self.full_replicas.is_empty() && self.refuse_for_memory(task, topology, turn.now) {
             return false;
         }
         self.execute(task, version, turn);
@@ -34,7 +40,7 @@ impl Coordinator {
                 self.attempts.expose(task.key.get());
             }
             if written.is_large {
-                self.remember_own(task, turn);
+                self.remember_own(task, settings, turn);
             }
         }
         true
@@ -42,9 +48,9 @@ impl Coordinator {
 
     /// Makes `OOM` the reply to a write that could grow a key of a full replica.
     #[cold]
-    fn refuse_for_memory(&self, task: &mut Task, now: Instant) -> bool {
+    fn refuse_for_memory(&self, task: &mut Task, topology: &Topology, now: Instant) -> bool {
         let request = codec::decode_request(&task.request).expect("checked at first");
-        let is_refused = self.lacks_replica_memory(&request, MemoryPressure::Normal, now);
+        let is_refused = self.lacks_replica_memory(&request, MemoryPressure::Normal, topology, now);
         if is_refused {
             task.response.clear();
             codec::append_response(&Response::OutOfMemory, &mut task.response);
@@ -54,23 +60,23 @@ impl Coordinator {
 
     /// Whether `request` could grow a key whose replicas have more than the `tolerated` pressure.
     #[inline]
-    pub(super) fn lacks_replica_memory(
+    pub(crate) fn lacks_replica_memory(
         &self,
         request: &Request<'_>,
         tolerated: MemoryPressure,
+        topology: &Topology,
         now: Instant,
     ) -> bool {
-        let key = request.full_key();
         !self.full_replicas.is_empty()
             && request.operation.may_grow()
-            && self.full_replicas.pressure_on(key, self.point_of(key), &self.topology, now)
-                > tolerated
+            && self.full_replicas.pressure_on(request.full_key(), topology, now) > tolerated
     }
 
     /// Records the delta of the request that has just resulted in a large collection.
     fn remember_own<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &Task,
+        settings: &CoordinatorSettings,
         turn: &mut Turn<'_, S, O>,
     ) {
         let request = codec::decode_request(&task.request).expect("checked at first");
@@ -78,12 +84,12 @@ impl Coordinator {
         let mut draft = Draft::new(prior.version);
         draft.add((&request.operation, &task.response), prior.is_collection(), turn.store);
         if let Some(written) = self.attempts.replicate(key, turn.store, turn.now) {
-            self.remember(key, &draft.in_place_of(written), turn.now);
+            self.remember(key, &draft.in_place_of(written), settings, turn.now);
         }
     }
 
     /// Keeps the record that a guarded write is about to replace; returns its version.
-    pub(super) fn keep_prior<S: ReplicaStore, O: Effects>(
+    pub(crate) fn keep_prior<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
@@ -96,7 +102,7 @@ impl Coordinator {
     }
 
     /// Executes the task's request on the local store.
-    pub(super) fn execute<S: ReplicaStore, O: Effects>(
+    pub(crate) fn execute<S: ReplicaStore, O: Effects>(
         &self,
         task: &mut Task,
         version: Version,
@@ -111,7 +117,7 @@ impl Coordinator {
 
     /// Executes one request on the local store, and appends its response.
     #[inline]
-    pub(super) fn execute_request<S: ReplicaStore, O: Effects>(
+    pub(crate) fn execute_request<S: ReplicaStore, O: Effects>(
         &self,
         request: &mut Request<'_>,
         version: Version,
@@ -126,6 +132,64 @@ impl Coordinator {
             let gone = Record::deleted(version);
             turn.store.merge(request.full_key(), &gone, turn.now);
         }
+    }
+
+    /// The version of a blind write, or how it ends without one.
+    #[inline]
+    pub(crate) fn blind_version<S: ReplicaStore, O: Effects>(
+        &self,
+        task: &Task,
+        clock: &mut VersionClock,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Result<Version, Ending> {
+        match (task.versioning, task.asked.origin) {
+            (Versioning::Fixed(version) | Versioning::Repeated(version), _)
+                if self.is_newest(version, task, turn) =>
+            {
+                Ok(version)
+            }
+            (Versioning::Repeated(_), _) => Err(Ending::Uncertain),
+            (Versioning::Fixed(_), Origin::Node(..)) => Err(Ending::Outdated),
+            _ => Ok(clock.next(turn.now)),
+        }
+    }
+
+    /// Whether a blind write can be made under a fixed version, and this operation has not tried
+    /// it. If the record has that version, it is this very write, made by another coordinator.
+    fn is_newest<S: ReplicaStore, O: Effects>(
+        &self,
+        version: Version,
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let key = task.key.get();
+        version > task.version.max(self.flushed)
+            && version >= turn.held_version(key)
+            && self.promise_against(key, version).is_none()
+    }
+
+    /// Whether `version` includes the write: it is that write, or was computed here from it. `held`
+    /// is here now.
+    pub(crate) fn follows(
+        &self,
+        [version, held]: [Version; 2],
+        task: &Task,
+        write: &Write,
+    ) -> bool {
+        let computed = || {
+            self.attempts.follows(task.key.get(), version, write.version)
+                || self.history.leads(task.key.get(), [write.version, version, held])
+        };
+        // One key says nothing about the others of a transaction.
+        task.transaction.is_none()
+            && (version == write.version || write.base.is_some() && computed())
+    }
+
+    /// Records that the write is decided. Returns whether the write was an attempt that had not
+    /// been observed.
+    pub(crate) fn end_attempt(&mut self, task: &Task, write: &Write) -> bool {
+        let is_seen = |key: &Key<'_>| !self.attempts.end(*key, write.version);
+        write.base.is_some() && task.written_keys().filter(is_seen).count() == 0
     }
 }
 

@@ -17,21 +17,22 @@
 //! Rejected alternative: grants from a read quorum only. Every replica would have to delay its
 //! acknowledgements, and a restarted replica would forget to.
 
-use std::time::Duration;
-
-use arrayvec::ArrayVec;
-
-use super::super::identity::NodeKey;
-use super::super::key_map::KeyMap;
-use super::super::link::Peer;
-use super::super::message::LeaseMessage;
-use super::super::record::{Record, RecordBuf};
-use super::super::store::ReplicaStore;
-use super::super::version::Version;
 use super::grants::{LEASED_BYTES_MAX, fits_a_lease};
-use super::operation::{Kind, Origin, Task};
-use super::{Coordinator, Effects, Turn};
+use super::{ReadCache, may_be_leased};
+use crate::coordinator::clients::Clients;
+use crate::coordinator::operation::{Kind, Origin, Task};
+use crate::coordinator::shared::Shared;
+use crate::coordinator::topology::Topology;
+use crate::coordinator::{CoordinatorSettings, Effects, Turn};
 use crate::hot_keys::COUNTED_MAX;
+use crate::identity::NodeKey;
+use crate::key_map::KeyMap;
+use crate::link::Peer;
+use crate::message::LeaseMessage;
+use crate::record::{Record, RecordBuf};
+use crate::store::ReplicaStore;
+use crate::version::Version;
+use arrayvec::ArrayVec;
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::codec;
 use ringlane_types::key::Key;
@@ -105,33 +106,33 @@ impl Leases {
     }
 }
 
-impl Coordinator {
-    /// Whether a lease may serve this request. If so, the lease code also counts the request for
-    /// hot-key detection.
+impl ReadCache {
+    /// Counts a read that a lease may serve. Returns whether its key is hot.
     #[inline]
-    pub(super) fn may_be_leased(&self, task: &Task) -> bool {
-        self.settings.replication.is_strict()
-            && matches!(task.asked.kind, Kind::PlainGet | Kind::LeaseRead)
-            && task.asked.consistency.is_configured()
-            && !self.settings.leases.duration.is_zero()
-            // The clock of a joining node may run much slower than those of the members.
-            && self.topology.is_member
+    pub(crate) fn count_leasable(
+        &mut self,
+        task: &Task,
+        settings: &CoordinatorSettings,
+        topology: &Topology,
+        now: Instant,
+    ) -> bool {
+        may_be_leased(task, settings, topology) && self.hot_keys.count(task.key.get(), now)
     }
 
-    /// Serves a client's read from a lease, if there is one. Requests a lease if that is
-    /// worthwhile.
-    pub(super) fn reply_by_lease<S: ReplicaStore, O: Effects>(
+    /// Serves a client's read of a hot key from a lease, if there is one. Requests a lease if that
+    /// is worthwhile, unless a transaction has locked the key's tag.
+    pub(crate) fn reply_by_lease<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &mut Task,
+        is_locked: bool,
+        clients: &mut Clients,
+        shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let Origin::Client(requester) = task.asked.origin else {
             unreachable!("only clients queue")
         };
-        let (key, now, settings) = (task.key.get(), turn.now, self.settings.leases);
-        if !self.hot_keys.count(key, now) {
-            return false;
-        }
+        let (key, now, settings) = (task.key.get(), turn.now, shared.settings.leases);
         let idle_since = now.before(2 * settings.duration);
         let Some(lease) = self.leases.of(key, idle_since) else { return false };
         lease.reads = lease.reads.saturating_add(1);
@@ -141,7 +142,9 @@ impl Coordinator {
             let is_worth_it = lease.reads >= settings.reads_min && lease.since >= idle_since;
             (lease.reads, lease.since, lease.request) = (0, now, None);
             if is_worth_it {
-                self.ask_for_lease(task, turn);
+                if !is_locked {
+                    self.ask_for_lease(task, shared, turn);
+                }
                 // This read goes to the replicas, so that they do not evict the key as unused.
                 return false;
             }
@@ -157,8 +160,8 @@ impl Coordinator {
             return false;
         }
         turn.effects.reply(requester, &response);
-        self.counters.leased_reads += 1;
-        self.leave_queue(requester, key);
+        shared.counters.leased_reads += 1;
+        clients.leave_queue(requester, key);
         task.set_replied();
         true
     }
@@ -166,32 +169,34 @@ impl Coordinator {
     fn ask_for_lease<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &Task,
+        shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
         let (key, point) = (task.key.get(), task.asked.point);
-        let members = self.topology.members(point);
-        let is_replica = self.topology.is_among(&members);
-        let others = members.iter().filter(|(node, _)| *node != self.topology.me);
-        if self.topology.present(&members) < self.settings.replication.replicas().into()
+        let members = shared.topology.members(point);
+        let is_replica = shared.topology.is_among(&members);
+        let others = members.iter().filter(|(node, _)| *node != shared.topology.me);
+        if shared.topology.present(&members) < shared.settings.replication.replicas().into()
             || others.clone().count() + usize::from(is_replica) < members.len()
-            || self.topology.pending_transfer(point, 0).is_some()
-            || self.holding.holds(point)
-            || self.intents.tag(point).is_some()
+            || shared.topology.pending_transfer(point, 0).is_some()
+            || shared.intents.tag(point).is_some()
         {
             return;
         }
         let mut newest = RecordBuf::default();
-        if is_replica && let Some(own) = self.attempts.disclose(key, turn.store, turn.now) {
+        if is_replica
+            && let Some(own) = shared.replica.attempts().disclose(key, turn.store, turn.now)
+        {
             if !fits_a_lease(key, &own) {
                 return;
             }
             newest.set(&own);
         }
         let lease = self.leases.by_key.get_mut(key).expect("it is being read");
-        let (ticket, stamp) = (self.clock.next(turn.now).0, self.topology.stamp());
-        let (duration, known) = (self.settings.leases.duration, lease.record.version());
+        let (ticket, stamp) = (shared.clock.next(turn.now).0, shared.topology.stamp());
+        let (duration, known) = (shared.settings.leases.duration, lease.record.version());
         for (node, _) in others.clone() {
-            let to = self.topology.peer(*node, key).expect("it is present");
+            let to = shared.topology.peer(*node, key).expect("it is present");
             let Some(out) = turn.effects.request_buffer(to, 0).open() else { return };
             LeaseMessage::Lease { ticket, stamp, duration, known, key }.write(out);
         }
@@ -203,8 +208,10 @@ impl Coordinator {
     pub(super) fn lease_granted(
         &mut self,
         from: Peer,
-        (ticket, key): (u64, Key<'_>),
+        ticket: u64,
+        key: Key<'_>,
         record: Option<&Record<'_>>,
+        shared: &mut Shared<'_>,
         now: Instant,
     ) {
         let Some(lease) = self.leases.by_key.get_mut(key) else { return };
@@ -212,7 +219,7 @@ impl Coordinator {
         match record {
             None => request.is_confirmed = true,
             Some(record) if !fits_a_lease(key, record) => return,
-            Some(record) if self.clock.observe(record.version, now).is_err() => return,
+            Some(record) if shared.clock.observe(record.version, now).is_err() => return,
             Some(record) => drop(request.newest.merge(record)),
         }
         request.missing.retain(|node| *node != from.node);
@@ -220,25 +227,9 @@ impl Coordinator {
             if !request.is_confirmed || request.newest.version() > lease.record.version() {
                 lease.record = request.newest;
             }
-            lease.until = lease.since.after(self.settings.leases.duration);
-            self.counters.leases += 1;
+            lease.until = lease.since.after(shared.settings.leases.duration);
+            shared.counters.leases += 1;
         }
-    }
-}
-
-/// Settings of read leases.
-#[derive(Clone, Copy, Debug)]
-pub struct LeaseSettings {
-    /// How long one lasts, and so how long a holder that has stopped delays writes. Zero: none is asked for.
-    pub duration: Duration,
-    /// Reads of a hot key within half of that time that make it worth a lease.
-    pub reads_min: u32,
-}
-
-impl Default for LeaseSettings {
-    /// Short enough for a write to outwait a dead holder by its first check.
-    fn default() -> Self {
-        Self { duration: Duration::from_millis(40), reads_min: 4 }
     }
 }
 

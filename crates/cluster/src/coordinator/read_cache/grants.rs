@@ -7,17 +7,17 @@
 
 use std::time::Duration;
 
-use super::super::flow::LONG_BYTES;
-use super::super::key_map::KeyMap;
-use super::super::link::Peer;
-use super::super::message::{LeaseMessage, OperationId};
-use super::super::record::Record;
-use super::super::store::ReplicaStore;
-use super::super::timescale::stretched;
-use super::super::version::Version;
-use super::operation::Step;
-use super::phase::Phase;
-use super::{Coordinator, Effects, Turn};
+use super::ReadCache;
+use crate::coordinator::shared::Shared;
+use crate::coordinator::{CoordinatorCounters, Effects, Turn};
+use crate::flow::LONG_BYTES;
+use crate::key_map::KeyMap;
+use crate::link::Peer;
+use crate::message::{LeaseMessage, OperationId};
+use crate::record::Record;
+use crate::store::ReplicaStore;
+use crate::timescale::stretched;
+use crate::version::{Version, VersionClock};
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
@@ -62,36 +62,12 @@ impl Grants {
         Self { by_key: KeyMap::new(hasher), until: never, former_until: never }
     }
 
-    /// Makes every grant last `span` longer.
-    pub(super) fn extend(&mut self, span: Duration) {
-        (self.until, self.former_until) = (self.until.after(span), self.former_until.after(span));
-        for (_, until) in self.by_key.values_mut().flat_map(|grant| &mut grant.holders) {
-            *until = until.after(span);
-        }
-    }
-
     #[inline]
     fn live(&mut self, key: Key<'_>, now: Instant) -> Option<&mut Grant> {
         if now >= self.until {
             return None;
         }
         self.by_key.get_mut(key).filter(|grant| grant.is_live(now))
-    }
-
-    /// Whether a write of `key` must wait for holders whose leases are being revoked.
-    #[inline]
-    pub(super) fn delay_write(&mut self, key: Key<'_>, now: Instant) -> bool {
-        self.live(key, now).is_some_and(|grant| grant.revocation.is_some())
-    }
-
-    /// A new view is in effect.
-    pub(super) fn on_view(&mut self) {
-        self.former_until = self.until;
-    }
-
-    /// Whether `key`, or without one any key, must not be handed to a new replica yet.
-    pub(super) fn delay_transfer(&mut self, key: Option<Key<'_>>, now: Instant) -> bool {
-        now < self.former_until && key.is_none_or(|key| self.live(key, now).is_some())
     }
 
     /// Records a lease, unless the key is being written or there are too many.
@@ -124,25 +100,45 @@ pub(super) fn fits_a_lease(key: Key<'_>, record: &Record<'_>) -> bool {
     key.len() + record.value_bytes() <= LEASED_BYTES_MAX && !record.is_collection()
 }
 
-impl Coordinator {
-    /// Handles a message about a lease.
-    pub(super) fn lease_message<S: ReplicaStore, O: Effects>(
+impl ReadCache {
+    /// Makes every grant last `span` longer.
+    pub(crate) fn extend_grants(&mut self, span: Duration) {
+        let Grants { by_key, until, former_until } = &mut self.grants;
+        let holders = by_key.values_mut().flat_map(|grant| &mut grant.holders);
+        for until in holders.map(|(_, until)| until).chain([until, former_until]) {
+            *until = until.after(span);
+        }
+    }
+
+    /// Whether a write of `key` must wait for holders whose leases are being revoked.
+    #[inline]
+    pub(crate) fn delay_write(&mut self, key: Key<'_>, now: Instant) -> bool {
+        self.grants.live(key, now).is_some_and(|grant| grant.revocation.is_some())
+    }
+
+    /// Ends this core's leases, because a new view is in effect. Its grants run out by themselves.
+    pub(crate) fn on_view(&mut self) {
+        self.leases.end_all();
+        self.grants.former_until = self.grants.until;
+    }
+
+    /// Whether `key`, or without one any key, must not be handed to a new replica yet.
+    pub(crate) fn delay_transfer(&mut self, key: Option<Key<'_>>, now: Instant) -> bool {
+        now < self.grants.former_until && key.is_none_or(|key| self.grants.live(key, now).is_some())
+    }
+
+    /// Handles a message about a lease. Returns the writes that no longer wait for a holder.
+    pub(crate) fn on_lease_message<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
         message: &LeaseMessage<'_>,
+        shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
-    ) {
+    ) -> Vec<OperationId> {
         match *message {
-            LeaseMessage::Lease { ticket, stamp, duration, known, key } => {
-                if stamp == self.topology.stamp()
-                    && duration <= LEASE_MAX
-                    && self.topology.pending_transfer(self.point_of(key), 0).is_none()
-                {
-                    self.grant(from, (ticket, key), duration, known, turn);
-                }
-            }
+            LeaseMessage::Lease { .. } => self.grant(from, message, shared, turn),
             LeaseMessage::Granted { ticket, key, record } => {
-                self.lease_granted(from, (ticket, key), record.as_ref(), turn.now);
+                self.lease_granted(from, ticket, key, record.as_ref(), shared, turn.now);
             }
             LeaseMessage::Revoke { ticket, key } => {
                 self.leases.end(key, turn.now);
@@ -150,22 +146,31 @@ impl Coordinator {
                     LeaseMessage::Released { ticket, key }.write(out);
                 }
             }
-            LeaseMessage::Released { ticket, key } => self.released(from, ticket, key, turn),
+            LeaseMessage::Released { ticket, key } => {
+                return self.released(from, ticket, key, turn.now);
+            }
         }
+        Vec::new()
     }
 
     fn grant<S: ReplicaStore, O: Effects>(
         &mut self,
         holder: Peer,
-        (ticket, key): (u64, Key<'_>),
-        duration: Duration,
-        known: Version,
+        request: &LeaseMessage<'_>,
+        shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
+        let LeaseMessage::Lease { ticket, stamp, duration, known, key } = *request else { return };
+        if stamp != shared.topology.stamp()
+            || duration > LEASE_MAX
+            || shared.topology.pending_transfer(shared.topology.point_of(key), 0).is_some()
+        {
+            return;
+        }
         let until = turn.effects.present_time(turn.now).after(stretched(duration) + MARGIN);
-        let record = self.attempts.disclose(key, turn.store, turn.now);
+        let record = shared.replica.attempts().disclose(key, turn.store, turn.now);
         let record = record.unwrap_or(Record::deleted(Version::NONE));
-        if fits_a_lease(key, &self.intents.redact(key, record))
+        if fits_a_lease(key, &shared.intents.redact(key, record))
             && let Some(out) = turn.effects.request_buffer(holder, record.value_bytes()).open()
             && self.grants.add(key, holder, until, turn.now)
         {
@@ -176,10 +181,12 @@ impl Coordinator {
 
     /// The operation `id` has changed `key` here: all copies of it have to go.
     #[inline]
-    pub(super) fn revoke_leases<S: ReplicaStore, O: Effects>(
+    pub(crate) fn revoke_leases<S: ReplicaStore, O: Effects>(
         &mut self,
         id: OperationId,
         key: Key<'_>,
+        clock: &mut VersionClock,
+        counters: &mut CoordinatorCounters,
         turn: &mut Turn<'_, S, O>,
     ) {
         self.leases.end(key, turn.now);
@@ -188,9 +195,9 @@ impl Coordinator {
         if grant.revocation.is_some() {
             return;
         }
-        let ticket = self.clock.next(turn.now).0;
+        let ticket = clock.next(turn.now).0;
         grant.revocation = Some(ticket);
-        self.counters.leases_revoked += 1;
+        counters.leases_revoked += 1;
         for (holder, _) in &grant.holders {
             if let Some(out) = turn.effects.buffer_for(*holder) {
                 LeaseMessage::Revoke { ticket, key }.write(out);
@@ -199,24 +206,21 @@ impl Coordinator {
     }
 
     /// A holder has dropped its copy. Writes that wait in vain for this go on at their next check.
-    fn released<S: ReplicaStore, O: Effects>(
+    fn released(
         &mut self,
         holder: Peer,
         ticket: u64,
         key: Key<'_>,
-        turn: &mut Turn<'_, S, O>,
-    ) {
+        now: Instant,
+    ) -> Vec<OperationId> {
         let grant = self.grants.by_key.get_mut(key);
-        let Some(grant) = grant.filter(|grant| grant.revocation == Some(ticket)) else { return };
+        let Some(grant) = grant.filter(|grant| grant.revocation == Some(ticket)) else {
+            return Vec::new();
+        };
         grant.holders.retain(|(known, _)| *known != holder);
-        if grant.is_live(turn.now) {
-            return;
+        if grant.is_live(now) {
+            return Vec::new();
         }
-        for id in self.grants.by_key.remove(key).expect("it is there").writes {
-            self.with(id, turn, |this, operation, turn| match operation.phase {
-                Phase::Writing(_) => this.evaluate_acks(operation, turn),
-                _ => Step::Wait,
-            });
-        }
+        self.grants.by_key.remove(key).expect("it is there").writes
     }
 }

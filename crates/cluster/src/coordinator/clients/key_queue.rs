@@ -11,7 +11,7 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 
-use super::ClientRef;
+use crate::coordinator::ClientRef;
 use crate::message::OperationId;
 use ringlane_types::hash::KeyHash;
 

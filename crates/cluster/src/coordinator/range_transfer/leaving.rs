@@ -15,18 +15,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::background_tasks::BackgroundTasks;
-use super::shared::Shared;
-use super::topology::Topology;
-use super::{Coordinator, Effects, Timer, Turn};
+use super::RangeTransfers;
+use crate::coordinator::shared::Shared;
+use crate::coordinator::topology::Topology;
+use crate::coordinator::{Effects, Timer, Timers, Turn};
 use crate::link::Peer;
 use crate::message::{LeaveMessage, NodeMessage};
 use crate::store::ReplicaStore;
 use ringlane_types::time::Instant;
+use sync::FinalSync;
 
 mod sync;
-
-use sync::FinalSync;
 
 /// A request without a satisfying reply is repeated after this time.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
@@ -50,95 +49,104 @@ struct Reply {
     is_released: bool,
 }
 
-impl Coordinator {
+impl RangeTransfers {
     /// The current epoch, if this node is stopping and no live node depends on this core.
-    pub fn released_epoch(&self) -> Option<u64> {
-        let (leaving, view) = (self.leaving.as_ref()?, self.view()?);
+    pub(crate) fn released_epoch(&self, topology: &Topology) -> Option<u64> {
+        let (leaving, view) = (self.leaving.as_ref()?, topology.view()?);
         // A member may have returned since the last step.
-        let is_released =
-            leaving.is_released && leaving.is_released_by(&live_cores(&self.topology));
+        let is_released = leaving.is_released && leaving.is_released_by(&live_cores(topology));
         (is_released && leaving.stamp == view.stamp()).then(|| view.epoch())
     }
 
     /// Starts the steps, unless they are in progress.
-    pub(super) fn begin_leaving(&mut self, now: Instant) {
+    pub(crate) fn begin_leaving(&mut self, timers: &mut Timers, now: Instant) {
         self.leaving.get_or_insert_default();
-        self.timers.bring_forward(Timer::Leaving, now);
+        timers.bring_forward(Timer::Leaving, now);
     }
 
-    /// Takes the next step if it is due.
-    pub(super) fn continue_leaving<S: ReplicaStore, O: Effects>(
+    /// Takes the next step if it is due, unless this core still `has_grants` of a former view.
+    pub(crate) fn continue_leaving<S: ReplicaStore, O: Effects>(
         &mut self,
+        has_grants: bool,
+        shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if !self.timers.is_due(Timer::Leaving, turn.now) {
+        if !shared.timers.is_due(Timer::Leaving, turn.now) {
             return;
         }
-        self.timers.set(Timer::Leaving, Some(turn.now.after(RETRY_AFTER)));
+        shared.timers.set(Timer::Leaving, Some(turn.now.after(RETRY_AFTER)));
         // New replicas do not know the leases that this core has granted.
-        if self.topology.is_member || self.grants.delay_transfer(None, turn.now) {
+        if shared.topology.is_member || has_grants {
             return;
         }
         let mut leaving = self.leaving.take().expect("only a stopping core sets the timer");
-        leaving.advance(&mut self.background_tasks().shared, turn);
+        leaving.advance(shared, turn);
         self.leaving = Some(leaving);
     }
 
     /// Handles the acknowledgement of a merge, which may belong to the sync.
-    pub(super) fn confirm_synced_record(&mut self, from: Peer, ticket: u64, now: Instant) {
+    pub(crate) fn confirm_synced_record(
+        &mut self,
+        from: Peer,
+        ticket: u64,
+        timers: &mut Timers,
+        now: Instant,
+    ) {
         let sync = self.leaving.as_mut().and_then(|leaving| leaving.sync.as_mut());
         if sync.is_some_and(|sync| sync.confirm(from, ticket)) {
-            self.timers.bring_forward(Timer::Leaving, now);
+            timers.bring_forward(Timer::Leaving, now);
         }
     }
 
     /// Handles a request of a stopping core, or a reply to this one.
     #[cold]
-    pub(super) fn leave_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn leave_message<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
         message: LeaveMessage<'_>,
+        shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
         match message {
             LeaveMessage::Offer { stamp, .. } | LeaveMessage::Release { stamp, .. }
-                if stamp != self.topology.stamp() => {}
+                if stamp != shared.topology.stamp() => {}
             LeaveMessage::Offer { ticket, entries, .. } => {
                 // Restored data that is older than the tombstones could undo deletions.
                 let horizon = turn.store.tombstone_horizon();
-                let is_outdated = self.topology.views().any(|view| {
-                    view.epoch() > self.transfers.rebalanced()
-                        && self.topology.has_outlived(view.epoch(), from.node, horizon)
+                let is_outdated = shared.topology.views().any(|view| {
+                    view.epoch() > self.rebalanced
+                        && shared.topology.has_outlived(view.epoch(), from.node, horizon)
                 });
-                match sync::needed_entries(entries, &mut self.attempts, turn) {
+                match sync::needed_entries(entries, shared.replica.attempts(), turn) {
                     Ok(_) if is_outdated => {}
                     Ok(needed) => {
                         let reply = LeaveMessage::OfferReply { ticket, needed: &needed };
                         send(from, reply, turn.effects);
                     }
-                    Err(_) => self.counters.malformed += 1,
+                    Err(_) => shared.counters.malformed += 1,
                 }
             }
             LeaveMessage::Release { stamp, synced_since } => {
-                let BackgroundTasks { transfers, mut shared, .. } = self.background_tasks();
-                let is_released = transfers.release(from, synced_since, &mut shared, turn);
-                let (settled, is_synced) = (transfers.settled(), synced_since.is_some());
+                let is_released = self.release(from, synced_since, shared, turn);
+                let (settled, is_synced) = (self.settled, synced_since.is_some());
                 let reply = LeaveMessage::ReleaseReply { stamp, settled, is_synced, is_released };
                 send(from, reply, turn.effects);
             }
             LeaveMessage::OfferReply { ticket, needed } => {
                 if let Some(sync) = self.leaving.as_mut().and_then(|it| it.sync.as_mut()) {
                     sync.on_reply(from, ticket, needed);
-                    self.timers.bring_forward(Timer::Leaving, turn.now);
+                    shared.timers.bring_forward(Timer::Leaving, turn.now);
                 }
             }
             LeaveMessage::ReleaseReply { stamp, settled, is_synced, is_released } => {
                 if let Some(leaving) = self.leaving.as_mut().filter(|it| it.stamp == stamp) {
                     leaving.replies.insert(from, Reply { settled, is_synced, is_released });
-                    self.timers.bring_forward(Timer::Leaving, turn.now);
+                    shared.timers.bring_forward(Timer::Leaving, turn.now);
                 }
             }
-            LeaveMessage::Stopping(_) | LeaveMessage::Forgotten(_) => self.counters.malformed += 1,
+            LeaveMessage::Stopping(_) | LeaveMessage::Forgotten(_) => {
+                shared.counters.malformed += 1
+            }
         }
     }
 }

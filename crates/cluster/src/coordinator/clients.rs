@@ -1,0 +1,136 @@
+//! Replies to this node's clients, and keeps each connection's requests for one key in order.
+
+use std::rc::Rc;
+
+use super::ack_count::LatestWrites;
+use super::operation::Task;
+use super::{ClientRef, CoordinatorSettings, Effects, Turn};
+use crate::message::OperationId;
+use crate::store::ReplicaStore;
+use crate::version::Version;
+use key_queue::{KeyQueues, QueueKey};
+use ringlane_types::codec;
+use ringlane_types::hash::{HashSecret, KeyHash};
+use ringlane_types::key::Key;
+use ringlane_types::request::Response;
+
+mod key_queue;
+
+/// The state that one core keeps about the requests of this node's clients.
+#[derive(Debug)]
+pub(super) struct Clients {
+    secret: Rc<HashSecret>,
+    key_queues: KeyQueues,
+    latest_writes: LatestWrites,
+}
+
+impl Clients {
+    pub(super) fn new(secret: Rc<HashSecret>) -> Self {
+        let key_queues = KeyQueues::new(secret.table_hasher());
+        Self { secret, key_queues, latest_writes: LatestWrites::default() }
+    }
+
+    fn hash(&self, key: Key<'_>) -> KeyHash {
+        KeyHash::of_key(key, &self.secret)
+    }
+
+    /// Whether any request has a queue.
+    #[inline]
+    pub(super) fn has_queues(&self) -> bool {
+        !self.key_queues.is_empty()
+    }
+
+    /// Whether the operation `id` may start at once; otherwise [`Clients::take_ready`] returns it
+    /// later. An operation joins an existing queue, and starts one if it `may_be_overtaken`.
+    #[inline]
+    pub(super) fn admit(
+        &mut self,
+        requester: ClientRef,
+        key: Key<'_>,
+        id: OperationId,
+        may_be_overtaken: bool,
+    ) -> bool {
+        if !may_be_overtaken && !self.has_queues() {
+            return true;
+        }
+        let queue = QueueKey::of(requester, self.hash(key));
+        !may_be_overtaken && !self.key_queues.has(queue)
+            || self.key_queues.enter(queue, requester.sequence, id)
+    }
+
+    /// The next operation whose turn has come.
+    #[inline]
+    pub(super) fn take_ready(&mut self) -> Option<OperationId> {
+        self.key_queues.take_ready()
+    }
+
+    /// The version of the latest write of `key`; [`Version::NONE`] if it is not remembered.
+    pub(super) fn latest_write(&self, key: Key<'_>) -> Version {
+        self.latest_writes.version(self.hash(key).to_bits())
+    }
+
+    /// Replies to a client, whose next request for the same key may then start.
+    pub(super) fn reply<S: ReplicaStore, O: Effects>(
+        &mut self,
+        requester: ClientRef,
+        key: Key<'_>,
+        response: &Response<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        turn.effects.reply(requester, response);
+        self.leave_queue(requester, key);
+    }
+
+    /// Like `reply`, with a response encoded by the codec.
+    pub(super) fn pass_on<S: ReplicaStore, O: Effects>(
+        &mut self,
+        requester: ClientRef,
+        key: Key<'_>,
+        response: &[u8],
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        turn.effects.pass_on(requester, response);
+        self.leave_queue(requester, key);
+    }
+
+    /// Returns a read, unexecuted, to the core that owns the client's connection, because the value
+    /// exceeds the reply limit. The read is resubmitted when the connection has capacity for the
+    /// value.
+    pub(super) fn put_off<S: ReplicaStore, O: Effects>(
+        &mut self,
+        requester: ClientRef,
+        task: &Task,
+        value_bytes: u32,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        assert!(value_bytes > task.reply_limit().0, "it is put off for its length only");
+        let mut request = codec::decode_request(&task.request).expect("encoded by this core");
+        request.hash = self.hash(request.full_key());
+        let mut reported = vec![0; codec::encoded_request_bytes(&request)];
+        codec::encode_request(&request, &mut reported);
+        let response = Response::ReplyTooLarge { value_bytes, request: &reported };
+        self.reply(requester, task.key.get(), &response, turn);
+    }
+
+    /// Lets the connection's next request for `key` start.
+    pub(super) fn leave_queue(&mut self, requester: ClientRef, key: Key<'_>) {
+        if self.has_queues() {
+            self.key_queues.leave(QueueKey::of(requester, self.hash(key)), requester.sequence);
+        }
+    }
+
+    /// Records that a client's request has been executed under `version`.
+    #[inline]
+    pub(super) fn record_executed(
+        &mut self,
+        task: &Task,
+        version: Version,
+        settings: &CoordinatorSettings,
+    ) {
+        if task.asked.kind.may_change() && !settings.replication.writes_meet() {
+            for key in task.keys() {
+                self.latest_writes.record(self.hash(key).to_bits(), version);
+            }
+        }
+    }
+}

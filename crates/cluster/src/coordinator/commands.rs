@@ -1,0 +1,149 @@
+//! Entry points for the commands that involve other nodes without being a request for one key:
+//! WAIT, BLPOP, PUBLISH, FLUSHALL and CLIENT TRACKING.
+
+use super::ack_count::AckCount;
+use super::{ClientRef, Coordinator, Effects, Turn};
+use crate::flushed::Flushed;
+use crate::link::{Peer, PeerBuffer};
+use crate::message::NodeMessage;
+use crate::store::ReplicaStore;
+use crate::version::Version;
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::channel::ChannelKind;
+use ringlane_types::key::Key;
+use ringlane_types::request::{Consistency, Operation as Command, Request};
+use ringlane_types::time::Instant;
+
+impl Coordinator {
+    /// Counts the replicas that hold the latest acknowledged write of `key`. The response is
+    /// delivered through `turn.effects` and decoded by [`AckCount::replied_by`].
+    pub fn take_ack_count<S: ReplicaStore, O: Effects>(
+        &mut self,
+        requester: ClientRef,
+        key: Key<'_>,
+        mut ack_count: AckCount,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let hash = self.settings.hash(key);
+        if ack_count.floor == Version::NONE {
+            ack_count.floor = self.clients.latest_write(key);
+        }
+        let arguments = ack_count.to_bytes();
+        let operation = Command::Call(Call::new(KeyCommand::AckCount, Arguments(&arguments)));
+        let request = Request { key: key.bytes, hash, operation };
+        self.request(requester, Consistency::One, self.point_of(key), &request, turn);
+    }
+
+    /// The core on which a client that blocks on `key` is registered: that of the first reachable
+    /// replica, which coordinates the key's writes. `None` if that is this node or there is none.
+    pub fn lister_of(&self, key: Key<'_>) -> Option<Peer> {
+        let topology = &self.topology;
+        let members = topology.members(self.point_of(key));
+        let (node, _) = members.iter().find(|(node, boot)| {
+            (*node, *boot) == (topology.me, topology.boot) || topology.is_present(*node, *boot)
+        })?;
+        topology.peer(*node, key)
+    }
+
+    /// Whether a message of so many `bytes` would be missed by a node that is present, as too much
+    /// is queued for it.
+    pub fn would_drop(&self, channel: &[u8], bytes: usize, effects: &mut impl Effects) -> bool {
+        self.topology.linked().any(|(node, facts)| {
+            let to = Peer { node, core: facts.core_of(channel) };
+            self.topology.is_present(node, facts.boot)
+                && matches!(effects.request_buffer(to, channel.len() + bytes), PeerBuffer::Full)
+        })
+    }
+
+    /// Sends a message once to each other node, for that node's subscribers. The channel name
+    /// selects the receiving core, so the messages of a channel stay in order, except that shorter
+    /// messages overtake a message long enough to be sent in pieces
+    /// ([`LONG_BYTES`](crate::flow::LONG_BYTES)). A node whose link queue is full misses the
+    /// message.
+    pub fn publish<S: ReplicaStore, O: Effects>(
+        &mut self,
+        (kind, channel, message): (ChannelKind, &[u8], &[u8]),
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        for (node, facts) in self.topology.linked() {
+            let to = Peer { node, core: facts.core_of(channel) };
+            match turn.effects.request_buffer(to, channel.len() + message.len()) {
+                PeerBuffer::Open(out) => {
+                    let is_shard = kind == ChannelKind::Shard;
+                    NodeMessage::Publish { is_shard, channel, message }.write(out);
+                    self.counters.messages_published += 1;
+                }
+                PeerBuffer::Full => self.counters.messages_dropped += 1,
+                PeerBuffer::Unlinked => {}
+            }
+        }
+    }
+
+    /// Makes this core's later versions newer than `version`, which another core of this node
+    /// issued.
+    pub fn pass_version(&mut self, version: Version) {
+        self.clock.pass(version);
+    }
+
+    /// Everything up to `flushed` is gone, by the word of this node or one that it believes.
+    pub fn flush<S: ReplicaStore, O: Effects>(
+        &mut self,
+        flushed: &Flushed,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if self.replica.flushes().add(flushed) {
+            self.resolve_tag_lock(turn);
+        }
+        self.clock.pass(flushed.newest());
+        self.replica.flush(flushed, turn.store);
+        self.read_cache.forget_copies(&mut self.operations);
+    }
+
+    /// Notifies every linked core that all records up to `flushed` are gone. This core's later
+    /// requests arrive after the notice, so a client that knows of the flush never reads older
+    /// data.
+    pub fn announce_flush<S: ReplicaStore, O: Effects>(
+        &mut self,
+        flushed: Flushed,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        for peer in self.topology.linked_cores() {
+            if let Some(out) = turn.effects.buffer_for(peer) {
+                NodeMessage::Flush { flushed }.write(out);
+            }
+        }
+    }
+
+    /// Starts a barrier that delivers `flushed` to the other members and observes their versions.
+    /// [`Coordinator::next_ended_barrier`] returns `command` after a later tick.
+    pub fn begin_barrier(&mut self, command: u32, flushed: Flushed, now: Instant) {
+        self.barriers.begin(command, flushed, &mut self.timers, now);
+    }
+
+    /// The next command whose barrier has ended.
+    pub fn next_ended_barrier(&mut self) -> Option<u32> {
+        self.barriers.next_ended()
+    }
+
+    /// Whether [`Coordinator::notify_change`] has any node to notify.
+    #[inline]
+    pub fn has_trackers(&self) -> bool {
+        self.read_cache.has_trackers()
+    }
+
+    /// Subscribes to changes on the other nodes, if a renewal is due. Must be called often while
+    /// clients cache values.
+    pub fn ask_for_changes(&mut self, now: Instant, effects: &mut impl Effects) {
+        self.read_cache.ask_for_changes(&self.topology, now, effects);
+    }
+
+    /// A record has changed here, or without a `key` any may have.
+    pub fn notify_change(
+        &mut self,
+        key: Option<Key<'_>>,
+        now: Instant,
+        effects: &mut impl Effects,
+    ) {
+        self.read_cache.notify_change(key, &self.topology, now, effects);
+    }
+}
