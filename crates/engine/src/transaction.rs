@@ -42,6 +42,7 @@ use crate::router::Router;
 use crate::storage::Storage;
 use crate::{Engine, ScriptHost, Traffic};
 use ringlane_cluster::coordinator::{ClientRef, Coordinator};
+use ringlane_programs::Executor;
 use ringlane_pubsub::PubSub;
 use ringlane_shard::{Continuation, UndoLog};
 use ringlane_types::DatabaseMap;
@@ -69,6 +70,7 @@ mod persistence;
 mod plan;
 mod program;
 mod rollback;
+mod step;
 mod warm_restart;
 
 pub use attempt::WaitAttempt;
@@ -115,6 +117,8 @@ pub struct Transaction {
     takes_parts: bool,
     /// The journal has a part of its changes.
     is_open: bool,
+    /// Runs the requests of the parts. Each program has an executor of its own.
+    executor: Executor,
     /// The state of the current request, if it has partly executed.
     unfinished: Option<Continuation>,
     /// It has no requests, but does this to all keys.
@@ -293,6 +297,7 @@ impl Transaction {
             wait: None,
             takes_parts: false,
             is_open: false,
+            executor: Executor::default(),
             unfinished: None,
             on_all_keys: None,
             plan: None,

@@ -5,6 +5,7 @@
 //! move to another core, in slices, or at a key's replicas. When the keyspace stops a request, the
 //! executor keeps that request and offers it again on the next run.
 
+use crate::commands::{CommandQueue, Commands};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
@@ -98,7 +99,7 @@ impl Executor {
         program: &mut (impl Program + ?Sized),
         keyspace: &mut K,
     ) -> Result<Finish, K::Stop> {
-        let counts_reads = program.is_script();
+        let counts_reads = program.counts_reads();
         if let Some((event, completes_change)) = self.pending {
             let request = codec::decode_request(&self.request).expect(ENCODED);
             let request = ProgramRequest { request, event, counts_reads, completes_change };
@@ -145,6 +146,29 @@ impl Executor {
                     self.pass_response(program);
                 }
             }
+        }
+    }
+
+    /// Runs the requests of `queue` until the queue ends, a request meets a limit, or `keyspace`
+    /// stops them. The queue receives the responses, so only an abort has a [reply](Self::reply).
+    ///
+    /// # Errors
+    /// The keyspace's reason for stopping. The next run continues from there.
+    pub fn run_queue<K: Keyspace>(
+        &mut self,
+        queue: &mut impl CommandQueue,
+        keyspace: &mut K,
+    ) -> Result<Finish, K::Stop> {
+        let mut commands = Commands { queue, failure: None };
+        let outcome = self.run(&mut commands, keyspace);
+        match commands.failure {
+            Some(reason) => {
+                self.response = reason;
+                Ok(Finish::Aborted)
+            }
+            // The budget may have ended with the last request.
+            None if outcome.is_err() && commands.queue.front().is_none() => Ok(Finish::Replied),
+            None => outcome,
         }
     }
 

@@ -15,6 +15,7 @@ use ringlane_types::call::KeyCommand;
 use ringlane_types::key::Database;
 use ringlane_types::program::{Program, ProgramCall, ProgramKind, ProgramNeeds};
 
+mod commands;
 mod copying;
 mod executor;
 mod geo_store;
@@ -35,6 +36,7 @@ mod stream_read;
 mod strings;
 mod target;
 
+pub use commands::CommandQueue;
 use copying::Copying;
 pub use executor::{Executor, Finish, Keyspace, ProgramRequest};
 use requester::{Step, Work};

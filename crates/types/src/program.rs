@@ -32,7 +32,7 @@ pub trait Program: Debug + Send {
     fn replied(&mut self, response: &Response<'_>);
 
     /// Whether its requests are commands that a client wrote, whose reads count as hits and misses.
-    fn is_script(&self) -> bool {
+    fn counts_reads(&self) -> bool {
         false
     }
 

@@ -1,16 +1,71 @@
 //! Executes a transaction's requests on one core, as many as the turn's budget allows.
 
+use std::mem;
+
 use super::Participant;
-use super::messages::encoded;
-use super::{OWN, Part, Pause, Phase, Transaction, Verdict, decoded};
-use crate::quantum;
+use super::keyspace::{Access, CoreKeys, Halt};
+use super::rollback::UNDO_FULL;
+use super::{OWN, Part, Pause, Phase, Transaction, Verdict};
+use ringlane_programs::{CommandQueue, Finish};
 use ringlane_shard::Continuation;
-use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
-use ringlane_types::limit_errors::abort_reason;
-use ringlane_types::request::{NEEDS_SLICES, ReplyLimit, Response};
+use ringlane_types::program::ProgramContext;
+use ringlane_types::request::{ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
-use ringlane_types::transaction::absence;
+use ringlane_types::{DatabaseMap, codec};
+
+/// The requests of the part that is due, before number `end`.
+#[derive(Debug)]
+struct PartQueue<'t> {
+    transaction: &'t mut Transaction,
+    end: usize,
+    item_bytes_max: usize,
+}
+
+impl PartQueue<'_> {
+    /// Skips the requests that only check or lock a key.
+    fn skip_to_command(&mut self) {
+        let Transaction { parts, due, position, number, .. } = &mut *self.transaction;
+        let Part { watched, requests, planned, .. } = &parts[*due];
+        while *number < self.end
+            && (*number < watched.len() || planned.claims.binary_search(number).is_ok())
+        {
+            *position = requests.at(*position).expect("a check or claim is a request").1;
+            *number += 1;
+        }
+    }
+}
+
+impl CommandQueue for PartQueue<'_> {
+    fn front(&self) -> Option<Request<'_>> {
+        let Transaction { parts, due, position, number, capacity, reply_capacity, .. } =
+            &*self.transaction;
+        let (message, _) = parts[*due].requests.at(*position).filter(|_| *number < self.end)?;
+        let limit = ReplyLimit::of(if self.can_roll_back() { *reply_capacity } else { *capacity });
+        Some(codec::decode_request(message).expect(OWN).with_reply_limit(limit))
+    }
+
+    fn pop(&mut self, response: &Response<'_>) {
+        let transaction = &mut *self.transaction;
+        let Part { requests, replies, .. } = &mut transaction.parts[transaction.due];
+        let before = replies.bytes();
+        match response {
+            Response::ReplyTooLarge { value_bytes, .. } if transaction.is_continuation => {
+                transaction.verdict = Verdict::NeedsCapacity(*value_bytes as usize);
+            }
+            response => replies.push_reply(response),
+        }
+        let reply_bytes = replies.bytes() - before;
+        transaction.position = requests.at(transaction.position).expect("a request was due").1;
+        transaction.number += 1;
+        transaction.count_reply(reply_bytes, self.item_bytes_max);
+        self.skip_to_command();
+    }
+
+    fn can_roll_back(&self) -> bool {
+        self.transaction.can_roll_back()
+    }
+}
 
 impl Participant<'_> {
     /// Executes and unlocks the part that is due. Returns the next core.
@@ -81,77 +136,43 @@ impl Participant<'_> {
         now: Instant,
         budget: &mut u32,
     ) -> Result<(), Pause> {
-        while transaction.number < end
-            && !transaction.has_failed()
-            && let Part { watched, requests, planned, .. } = &transaction.parts[transaction.due]
-            && let Some((_, next)) = requests.at(transaction.position)
-        {
-            transaction.pause_if_long(budget)?;
-            let number = transaction.number;
-            if number >= watched.len() && planned.claims.binary_search(&number).is_err() {
-                *budget = budget.saturating_sub(self.execute_due(transaction, now)?);
-            }
-            (transaction.position, transaction.number) = (next, number + 1);
+        if transaction.has_failed() {
+            return Ok(());
         }
-        Ok(())
-    }
-
-    /// Executes the request that is due, or a slice of it. Returns its cost in requests.
-    fn execute_due(&mut self, transaction: &mut Transaction, now: Instant) -> Result<u32, Pause> {
-        let (is_short, is_watch) = (transaction.is_short(), transaction.is_watch);
-        let can_roll_back = transaction.can_roll_back();
-        let capacity =
-            if can_roll_back { transaction.reply_capacity } else { transaction.capacity };
-        let Part { requests, replies, undo, .. } = &mut transaction.parts[transaction.due];
-        let (message, _) = requests.at(transaction.position).expect("it is due");
-        let request =
-            decoded(message, self.router.databases()).with_reply_limit(ReplyLimit::of(capacity));
-        let (work, before, mut limit_error) = (self.storage.shard.work(), replies.bytes(), None);
-        let mut reply = |response: &Response<'_>| match response {
-            Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. } => {}
-            Response::ReplyTooLarge { value_bytes, .. } if transaction.is_continuation => {
-                transaction.verdict = Verdict::NeedsCapacity(*value_bytes as usize);
-            }
-            response => match abort_reason(&request.operation, response) {
-                Some(reason) if can_roll_back => limit_error = Some(encoded(&reason)),
-                _ => replies.push_reply(response),
+        let (due, is_short) = (transaction.due, transaction.is_short());
+        let mut executor = mem::take(&mut transaction.executor);
+        let mut undo = mem::take(&mut transaction.parts[due].undo);
+        let mut continuation = transaction.unfinished.take();
+        let access = match transaction.is_watch {
+            true => Access::Watch { can_pause: !is_short },
+            false => Access::Part {
+                undo: transaction.can_roll_back().then_some(&mut undo),
+                continuation: &mut continuation,
+                // A short transaction has no locks, so it cannot pause.
+                can_pause: !is_short,
+                begin: match (is_short, transaction.takes_parts) {
+                    (true, _) => Continuation::default,
+                    (false, true) => Continuation::in_parts,
+                    (false, false) => Continuation::sliced,
+                },
             },
         };
-        if request.operation.is_on_collection() {
-            // A short transaction has no locks, so it cannot pause.
-            let new = match (is_short, transaction.takes_parts) {
-                (true, _) => Continuation::default,
-                (false, true) => Continuation::in_parts,
-                (false, false) => Continuation::sliced,
-            };
-            self.storage.shard.lend_call(transaction.unfinished.take().unwrap_or_else(new));
+        // The requests got the default TTL and their databases when they were planned.
+        let context =
+            ProgramContext { default_ttl: None, ..self.router.program_context(now, 0, 0) };
+        let (client, databases) = (transaction.client, &DatabaseMap::default());
+        let queue = &mut PartQueue { transaction, end, item_bytes_max: context.reply_bytes_max };
+        queue.skip_to_command();
+        let keys = &mut CoreKeys { participant: self, client, context, databases, access, budget };
+        let outcome = executor.run_queue(queue, keys);
+        match outcome {
+            Ok(Finish::Aborted) => transaction.abort(&executor.reply()),
+            Err(Halt::UndoFull) => transaction.abort(&Response::Data(EncodedResp(UNDO_FULL))),
+            Ok(Finish::Replied) | Err(Halt::Turn) => {}
+            other => unreachable!("{other:?} ends only a program with working memory or a home"),
         }
-        if is_watch {
-            match self.storage.shard.execute(&request, now) {
-                Response::Miss => {
-                    let removals = self.storage.shard.watch_absence(request.hash, now);
-                    reply(&Response::Data(EncodedResp(&absence(removals))));
-                }
-                response => reply(&response),
-            }
-        } else if can_roll_back {
-            self.storage.execute_undoably(undo, &request, now, reply);
-        } else {
-            self.storage.execute_standalone(&request, now, reply);
-        }
-        transaction.unfinished = self.storage.shard.take_unfinished_call();
-        if transaction.unfinished.is_some() {
-            return Err(Pause::Turn);
-        }
-        let reply_bytes = replies.bytes() - before;
-        let spent = 1 + quantum::of_input(message.len() + reply_bytes);
-        if let Some(error) = limit_error {
-            transaction.abort(&codec::decode_response(&error).expect(OWN));
-        } else if can_roll_back && request.operation.may_change() {
-            self.check_undo_limit(transaction);
-        }
-        transaction.count_reply(reply_bytes, self.router.item_bytes_max());
-        self.traffic.count(transaction.client.core == self.router.core(), 1);
-        Ok(spent + quantum::WORK_WEIGHT * self.storage.shard.work().wrapping_sub(work))
+        (transaction.parts[due].undo, transaction.unfinished) = (undo, continuation);
+        transaction.executor = executor;
+        if outcome == Err(Halt::Turn) { Err(Pause::Turn) } else { Ok(()) }
     }
 }

@@ -1,10 +1,11 @@
 //! The [`Keyspace`] of a standalone node: executes a program's requests on this core's shard.
 //!
-//! A program either holds the locks of its keys, or runs inline: alone on its core, and only until
+//! The commands of MULTI, multi-key commands and scripts all execute here. A program either holds the locks of its keys, or runs inline: alone on its core, and only until
 //! its budget is spent. An inline program that stops takes the lock and continues with the same
 //! executor.
 
 use super::Participant;
+use super::step::{Step, StepContext};
 use super::{Part, place_of};
 use crate::quantum;
 use ringlane_cluster::coordinator::ClientRef;
@@ -15,7 +16,8 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
 use ringlane_types::limit_errors::UNDECLARED_KEY;
 use ringlane_types::program::{EventOverride, ProgramContext};
-use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
+use ringlane_types::request::{Operation, Request, Response};
+use ringlane_types::transaction::absence;
 use ringlane_types::{DatabaseMap, codec};
 
 /// The cost of one argument of a request, in requests: each may be looked up or stored.
@@ -38,6 +40,38 @@ pub(super) enum Access<'k> {
     Inline(&'k mut UndoLog),
     /// The program's transaction has locked keys on the cores of `parts`.
     Locked { parts: &'k mut [Part], continuation: &'k mut Option<Continuation> },
+    /// The requests are the transaction's own part for this core, whose keys are locked or free.
+    Part {
+        undo: Option<&'k mut UndoLog>,
+        continuation: &'k mut Option<Continuation>,
+        /// Starts a command on a collection.
+        begin: fn() -> Continuation,
+        can_pause: bool,
+    },
+    /// The same for WATCH, whose requests only inspect keys.
+    Watch { can_pause: bool },
+}
+
+impl Access<'_> {
+    fn can_pause(&self) -> bool {
+        !matches!(self, Self::Part { can_pause: false, .. } | Self::Watch { can_pause: false })
+    }
+
+    /// Whether a full undo log aborts the transaction.
+    fn limits_undo(&self) -> bool {
+        matches!(self, Self::Locked { .. } | Self::Part { undo: Some(_), .. })
+    }
+
+    /// The cost of a request in requests, apart from its bytes and the shard's work.
+    fn cost_of(&self, operation: &Operation<'_>) -> u32 {
+        match (self, operation) {
+            (Self::Part { .. } | Self::Watch { .. }, _) => 1,
+            (Self::Locked { .. }, Operation::Call(call)) if operation.is_on_collection() => {
+                2 + ARGUMENT_REQUESTS * call.arguments.count() as u32
+            }
+            _ => 2,
+        }
+    }
 }
 
 /// This core's keys, as one program sees them during one turn.
@@ -57,6 +91,9 @@ impl CoreKeys<'_, '_> {
     /// # Errors
     /// The key is locked on another core.
     fn holds(&self, request: &Request<'_>, hash: KeyHash) -> Result<bool, Halt> {
+        if matches!(self.access, Access::Part { .. } | Access::Watch { .. }) {
+            return Ok(true);
+        }
         let owner = self.participant.router.owner(request);
         let is_here = owner == self.participant.router.core();
         match &self.access {
@@ -65,8 +102,47 @@ impl CoreKeys<'_, '_> {
             Access::Locked { parts, .. } if parts.iter().any(|part| part.core == owner) => {
                 Err(Halt::Core(owner))
             }
-            Access::Locked { .. } => Ok(false),
+            _ => Ok(false),
         }
+    }
+
+    /// Appends the state of a watched key to `response`.
+    fn inspect(&mut self, request: &Request<'_>, response: &mut Vec<u8>) -> Step {
+        let (shard, now) = (&mut self.participant.storage.shard, self.context.now);
+        match shard.execute(request, now) {
+            Response::Miss => {
+                let state = absence(shard.watch_absence(request.hash, now));
+                codec::append_response(&Response::Data(EncodedResp(&state)), response)
+            }
+            found => codec::append_response(&found, response),
+        };
+        Step::Done { work: 0 }
+    }
+
+    /// Executes a request for a key that the program holds, or a slice of that request.
+    fn execute_held(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Step {
+        let (undo, slices) = match &mut self.access {
+            Access::Watch { .. } => return self.inspect(&asked.request, response),
+            Access::Inline(undo) => (Some(&mut **undo), None),
+            Access::Locked { parts, continuation } => {
+                let here = place_of(parts, self.participant.router.core());
+                parts[here].undo.overdraft = parts.iter().find_map(|part| part.undo.overdraft);
+                (Some(&mut parts[here].undo), Some((continuation, Continuation::sliced as _)))
+            }
+            Access::Part { undo, continuation, begin, .. } => {
+                (undo.as_deref_mut(), Some((continuation, *begin)))
+            }
+        };
+        let mut slices = slices.filter(|_| asked.request.operation.is_on_collection());
+        let continuation =
+            slices.as_mut().map(|(saved, begin)| saved.take().unwrap_or_else(*begin));
+        let context =
+            StepContext { client: self.client, undo, continuation, now: self.context.now };
+        let mut step = self.participant.storage.execute_step(asked, context, response);
+        if let (Step::Yield(rest), Some((saved, _))) = (&mut step, slices) {
+            **saved = rest.take();
+        }
+        step
     }
 }
 
@@ -84,7 +160,7 @@ impl Keyspace for CoreKeys<'_, '_> {
     fn admit_step(&mut self, home: Option<u32>) -> Result<(), Halt> {
         match home {
             Some(core) if core != self.participant.router.core() => Err(Halt::Core(core)),
-            _ if *self.budget == 0 => Err(Halt::Turn),
+            _ if *self.budget == 0 && self.access.can_pause() => Err(Halt::Turn),
             _ => Ok(()),
         }
     }
@@ -101,52 +177,22 @@ impl Keyspace for CoreKeys<'_, '_> {
             return Ok(());
         }
         self.admit_step(None)?;
-        let (core, request) = (&mut *self.participant, Request { hash, ..asked.request });
-        let (recorded, work) = (core.storage.shard.changes_recorded(), core.storage.shard.work());
-        let changes = asked.completes_change.then(|| core.storage.shard.change_count());
-        let mut spent = 2;
-        let undo = match &mut self.access {
-            Access::Inline(undo) => undo,
-            Access::Locked { parts, continuation } => {
-                if let Operation::Call(call) = request.operation
-                    && request.operation.is_on_collection()
-                {
-                    spent += ARGUMENT_REQUESTS * call.arguments.count() as u32;
-                    core.storage
-                        .shard
-                        .lend_call(continuation.take().unwrap_or_else(Continuation::sliced));
-                }
-                let here = place_of(parts, core.router.core());
-                parts[here].undo.overdraft = parts.iter().find_map(|part| part.undo.overdraft);
-                &mut parts[here].undo
-            }
-        };
-        core.storage.shard.count_reads(asked.counts_reads);
-        core.storage.execute_undoably(undo, &request, self.context.now, |it| match it {
-            Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. } => {}
-            _ => _ = codec::append_response(it, response),
-        });
-        core.storage.shard.count_reads(true);
-        changes.into_iter().for_each(|count| core.storage.shard.set_change_count(count));
-        core.storage.shard.set_change_origin(recorded, self.client.number());
-        core.storage.shard.notify_changes(recorded, asked.event);
-        if let Access::Locked { continuation, .. } = &mut self.access {
-            **continuation = core.storage.shard.take_unfinished_call();
-        }
-        if asked.event != EventOverride::AsUsual || response.is_empty() {
+        let request = Request { hash, ..asked.request };
+        let step = self.execute_held(&ProgramRequest { request, ..*asked }, response);
+        let core = &mut *self.participant;
+        let is_program = matches!(self.access, Access::Inline(_) | Access::Locked { .. });
+        if is_program && (asked.event != EventOverride::AsUsual || response.is_empty()) {
             core.transactions.locks.record_piece(&request, self.client);
         }
-        if response.is_empty() {
-            return Err(Halt::Turn);
-        }
+        let Step::Done { work } = step else { return Err(Halt::Turn) };
         core.traffic.count(self.client.core == core.router.core(), 1);
-        spent += quantum::of_input(codec::encoded_request_bytes(&request) + response.len());
-        spent += quantum::WORK_WEIGHT * core.storage.shard.work().wrapping_sub(work);
-        let is_locked = matches!(self.access, Access::Locked { .. });
-        if is_locked && request.operation.may_change() && core.storage.shard.is_undo_full() {
+        let may_fill = self.access.limits_undo() && request.operation.may_change();
+        if may_fill && core.storage.shard.is_undo_full() {
             return Err(Halt::UndoFull);
         }
-        self.spend(spent);
+        let bytes = codec::encoded_request_bytes(&request) + response.len();
+        let cost = self.access.cost_of(&request.operation);
+        self.spend(cost + quantum::of_input(bytes) + quantum::WORK_WEIGHT * work);
         Ok(())
     }
 }

@@ -293,9 +293,7 @@ impl Participant<'_> {
         let due = place_of(&transaction.parts, self.router.core());
         transaction.due = due;
         (transaction.position, transaction.number) = transaction.parts[due].planned.cursor;
-        let recorded = self.storage.shard.changes_recorded();
         let outcome = self.execute_until(transaction, end, now, budget);
-        self.storage.shard.set_change_origin(recorded, transaction.client.number());
         transaction.parts[due].planned.cursor = (transaction.position, transaction.number);
         outcome
     }

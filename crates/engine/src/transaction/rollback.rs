@@ -8,10 +8,10 @@ use super::Participant;
 use super::messages::encoded;
 use super::{Pause, Transaction, Verdict};
 use crate::storage::Storage;
-use ringlane_shard::{Overdraft, UndoLog};
+use ringlane_shard::UndoLog;
 use ringlane_types::data::EncodedResp;
-use ringlane_types::limit_errors::{LONG_REPLY, allows_long_reply};
-use ringlane_types::request::{Operation, Request, Response};
+use ringlane_types::limit_errors::LONG_REPLY;
+use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 pub(super) const LONG_REPLIES: &[u8] =
@@ -50,31 +50,6 @@ impl Transaction {
 }
 
 impl Storage {
-    /// Executes a request of a transaction so that it can be rolled back.
-    pub(super) fn execute_undoably(
-        &mut self,
-        undo: &mut UndoLog,
-        request: &Request<'_>,
-        now: Instant,
-        reply: impl FnOnce(&Response<'_>),
-    ) {
-        if request.operation.may_change() {
-            self.shard.save_for_undo(undo, request, now);
-            self.shard.allow_overdraft(*undo.overdraft.get_or_insert_with(|| {
-                if request.operation.may_grow() { Overdraft::None } else { Overdraft::Transaction }
-            }));
-        }
-        if let Operation::Call(call) = &request.operation
-            && call.reply_limit.is_limited()
-            && allows_long_reply(call.function)
-        {
-            self.shard.raise_reply_limit(call.reply_limit.0 as usize);
-        }
-        self.execute_standalone(request, now, reply);
-        self.shard.raise_reply_limit(0);
-        self.shard.allow_overdraft(Overdraft::None);
-    }
-
     /// Commits or rolls back a few writes at once.
     pub(super) fn commit_or_roll_back_now(
         &mut self,
@@ -91,13 +66,6 @@ impl Storage {
 }
 
 impl Participant<'_> {
-    /// Aborts a transaction whose last write has filled the undo log.
-    pub(super) fn check_undo_limit(&self, transaction: &mut Transaction) {
-        if self.storage.shard.is_undo_full() && transaction.verdict == Verdict::Executed {
-            transaction.abort(&Response::Data(EncodedResp(UNDO_FULL)));
-        }
-    }
-
     /// Commits or rolls back the part that is due.
     pub(super) fn commit_or_roll_back_part(
         &mut self,

@@ -7,11 +7,10 @@ use crate::coordinator::unconfirmed_writes::Held;
 use crate::coordinator::undo::UndoRecord;
 use crate::delta::Draft;
 use crate::record::{Record, RecordBuf};
-use ringlane_types::call::{Arguments, Call, KeyCommand};
-use ringlane_types::data::{EncodedResp, NextPart};
-use ringlane_types::key::{Key, KeyBuf};
-use ringlane_types::limit_errors::{LONG_REPLY, LONG_VALUE, abort_reason, allows_long_reply};
-use ringlane_types::program::ProgramCall;
+use ringlane_programs::Executor;
+use ringlane_types::data::EncodedResp;
+use ringlane_types::key::Key;
+use ringlane_types::limit_errors::{LONG_REPLY, LONG_VALUE, allows_long_reply};
 use ringlane_types::request::{Get, Operation as Command, ReplyLimit, Request, Response};
 use ringlane_types::transaction::{ReplySizeEstimate, Role, TransactionStep, absence, seen_in};
 use ringlane_types::{MemoryPressure, codec};
@@ -30,8 +29,9 @@ pub(super) struct Steps {
     pub replies: Vec<u8>,
     /// The current step, if it is a program that has started.
     program: Option<programs::StepProgram>,
-    /// The key and the ticket of a long search or removal that has no response yet.
-    later: Option<(KeyBuf, NextPart)>,
+    /// Runs the single-key commands.
+    executor: Executor,
+    later: programs::LongRequest,
     pub has_begun: bool,
     /// They have used a key of which other nodes may have a newer record.
     pub is_trial: bool,
@@ -72,14 +72,6 @@ impl Steps {
             _ => Ok(()),
         }
     }
-}
-
-/// What has become of a step in this slice.
-enum Replied {
-    /// The step's reply has been appended.
-    Yes,
-    /// It is a program or a long command that goes on.
-    NotYet,
 }
 
 impl StepRunner<'_> {
@@ -130,7 +122,6 @@ impl StepRunner<'_> {
         turn: &mut Turn<'_, S, O>,
     ) -> Result<bool, Refusal> {
         steps.has_begun = true;
-        let mut reply = Vec::new();
         while let Some((step, next)) = TransactionStep::at(list, steps.at) {
             if matches!(step.role, Role::Condition(_)) {
                 steps.at = next;
@@ -139,19 +130,14 @@ impl StepRunner<'_> {
             if work.budget.is_spent(turn) {
                 return Ok(false);
             }
-            reply.clear();
-            match self.execute_step(steps, work, step, &mut reply, turn)? {
-                Replied::Yes => {}
-                Replied::NotYet => return Ok(false),
-            }
-            steps.replies.extend_from_slice(&(reply.len() as u32).to_le_bytes());
-            steps.replies.extend_from_slice(&reply);
-            let response = codec::decode_response(&reply).expect("of the store");
-            // A script may return any error, so `run_program` decides for it.
-            let is_script = matches!(step.request.operation, Command::Call(it) if it.function == KeyCommand::Script);
-            match abort_reason(&step.request.operation, &response) {
-                Some(reason) if !is_script => return Err(steps.abort(&reason)),
-                _ => steps.at = next,
+            let request = &step.request.with_reply_limit(ReplyLimit::FULL);
+            if programs::is_command(&step) {
+                self.run_commands(steps, work, list, turn)?;
+            } else if step.role == Role::Watch {
+                self.inspect(steps, work, request, turn)?;
+                steps.at = next;
+            } else if self.run_program(steps, work, request, turn)? {
+                steps.at = next;
             }
             steps.may_exceed_estimate |= steps.replies.len() > self.settings.transaction_bytes_max;
             if steps.replies.len() > self.settings.reply_bytes_max {
@@ -161,82 +147,25 @@ impl StepRunner<'_> {
         Ok(true)
     }
 
-    /// Begins or continues a step.
-    fn execute_step<S: ReplicaStore, O: Effects>(
-        &mut self,
-        steps: &mut Steps,
-        work: &mut Work<'_>,
-        step: TransactionStep<'_>,
-        reply: &mut Vec<u8>,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Result<Replied, Refusal> {
-        let request = &step.request.with_reply_limit(ReplyLimit::FULL);
-        match (step.role, request.operation) {
-            (Role::Watch, Command::Get(_)) => {
-                self.execute_in_transaction(&mut steps.is_trial, work, request, reply, turn)?;
-                if let Ok(Response::Miss) = codec::decode_response(reply) {
-                    // Each removal leaves a tombstone with a higher version.
-                    let data = absence(turn.held_version(request.full_key()).0);
-                    reply.clear();
-                    codec::append_response(&Response::Data(EncodedResp(&data)), reply);
-                }
-                Ok(Replied::Yes)
-            }
-            (_, Command::Call(Call { function: KeyCommand::Script, .. })) => {
-                self.run_program(steps, work, request, reply, turn)
-            }
-            (_, operation) if ProgramCall::of_step(&operation).is_some() => {
-                self.run_program(steps, work, request, reply, turn)
-            }
-            _ => {
-                let mut has_reply = steps.later.is_none()
-                    && self.begin_request(steps, work, request, reply, turn)?;
-                while !has_reply && !work.budget.is_spent(turn) {
-                    has_reply = self.continue_request(steps, work, reply, turn)?;
-                }
-                Ok(if has_reply { Replied::Yes } else { Replied::NotYet })
-            }
-        }
-    }
-
-    /// Executes a request and writes its response to the empty `response`. Returns false for a long
-    /// search or removal, which the store has only started.
-    fn begin_request<S: ReplicaStore, O: Effects>(
+    /// Records the state of a key for WATCH.
+    fn inspect<S: ReplicaStore, O: Effects>(
         &mut self,
         steps: &mut Steps,
         work: &mut Work<'_>,
         request: &Request<'_>,
-        response: &mut Vec<u8>,
         turn: &mut Turn<'_, S, O>,
-    ) -> Result<bool, Refusal> {
-        let is_on_collection = request.operation.is_on_collection();
-        let reply_limit = if is_on_collection { ReplyLimit::IN_SLICES } else { ReplyLimit::FULL };
-        let request = &request.with_reply_limit(reply_limit);
-        self.execute_in_transaction(&mut steps.is_trial, work, request, response, turn)?;
-        let ticket = is_on_collection.then(|| ticket_in(response)).flatten();
-        steps.later = ticket.map(|ticket| (request.full_key().into(), ticket));
-        Ok(ticket.is_none())
-    }
-
-    /// Has the store do a slice of that. True if `response` is now its response.
-    fn continue_request<S: ReplicaStore, O: Effects>(
-        &mut self,
-        steps: &mut Steps,
-        work: &mut Work<'_>,
-        response: &mut Vec<u8>,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Result<bool, Refusal> {
-        let (key, ticket) = steps.later.take().expect("it has begun");
-        let list = ticket.arguments();
-        let operation = Command::Call(Call::new(KeyCommand::ContinueReply, Arguments(&list)));
-        let request = &Request { key: &key.bytes, hash: self.settings.hash(key.get()), operation };
-        response.clear();
-        self.execute_in_transaction(&mut steps.is_trial, work, request, response, turn)?;
-        if let Ok(Response::Miss) = codec::decode_response(response) {
-            return Err(refusal_for_loss(key.get(), work, turn));
+    ) -> Result<(), Refusal> {
+        let mut found = Vec::new();
+        self.execute_in_transaction(&mut steps.is_trial, work, request, &mut found, turn)?;
+        match codec::decode_response(&found).expect("of the store") {
+            Response::Miss => {
+                // Each removal leaves a tombstone with a higher version.
+                let state = absence(turn.held_version(request.full_key()).0);
+                push_reply(&mut steps.replies, &Response::Data(EncodedResp(&state)));
+            }
+            found => push_reply(&mut steps.replies, &found),
         }
-        steps.later = ticket_in(response).map(|ticket| (key, ticket));
-        Ok(steps.later.is_none())
+        Ok(())
     }
 
     /// Executes one request of a transaction and appends its response. Keeps the replaced record,
@@ -351,10 +280,10 @@ fn refusal_for_loss<S: ReplicaStore, O>(
     if has_expired { Refusal::Overtaken } else { Refusal::NoMemory }
 }
 
-/// Returns the ticket that an encoded response carries instead of a result.
-fn ticket_in(response: &[u8]) -> Option<NextPart> {
-    let Ok(Response::Data(data)) = codec::decode_response(response) else { return None };
-    data.part()?.1
+/// Appends a response to an encoded list of replies.
+fn push_reply(replies: &mut Vec<u8>, response: &Response<'_>) {
+    replies.extend_from_slice(&(codec::encoded_response_bytes(response) as u32).to_le_bytes());
+    codec::append_response(response, replies);
 }
 
 /// What a request counts as, besides what the store counts.

@@ -151,7 +151,7 @@ impl Program for InlineScript<'_> {
         self.runner.replied(self.host, response);
     }
 
-    fn is_script(&self) -> bool {
+    fn counts_reads(&self) -> bool {
         true
     }
 
@@ -204,7 +204,7 @@ impl Program for ScriptProgram {
         self.lent.replied(response);
     }
 
-    fn is_script(&self) -> bool {
+    fn counts_reads(&self) -> bool {
         true
     }
 

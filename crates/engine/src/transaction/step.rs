@@ -1,0 +1,84 @@
+//! Executes one request of a transaction or script on the shard, with its undo record, keyspace
+//! event and continuation.
+
+use crate::storage::Storage;
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_programs::ProgramRequest;
+use ringlane_shard::{Continuation, Overdraft, UndoLog};
+use ringlane_types::codec;
+use ringlane_types::limit_errors::allows_long_reply;
+use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
+use ringlane_types::time::Instant;
+
+/// The circumstances in which a request executes.
+pub(super) struct StepContext<'c> {
+    /// The client to which changes are attributed.
+    pub(super) client: ClientRef,
+    /// Saves what a write replaces, if the transaction can roll back.
+    pub(super) undo: Option<&'c mut UndoLog>,
+    /// The state of a command on a collection. Without it, a long command does not begin.
+    pub(super) continuation: Option<Continuation>,
+    pub(super) now: Instant,
+}
+
+/// How far a request has come.
+pub(super) enum Step {
+    /// The response has been appended. The shard has moved or evicted `work` items for it.
+    Done { work: u32 },
+    /// The command is long. It continues from this state, or has not begun.
+    Yield(Option<Continuation>),
+}
+
+impl Storage {
+    /// Executes a request or its next slice, and appends the response to the empty `response`.
+    pub(super) fn execute_step(
+        &mut self,
+        asked: &ProgramRequest<'_>,
+        StepContext { client, undo, continuation, now }: StepContext<'_>,
+        response: &mut Vec<u8>,
+    ) -> Step {
+        let (recorded, work) = (self.shard.changes_recorded(), self.shard.work());
+        let changes = asked.completes_change.then(|| self.shard.change_count());
+        if let Some(continuation) = continuation {
+            self.shard.lend_call(continuation);
+        }
+        if let Some(undo) = undo {
+            self.prepare_undo(undo, &asked.request, now);
+        }
+        self.shard.count_reads(asked.counts_reads);
+        self.execute_standalone(&asked.request, now, |it| match it {
+            Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. } => {}
+            _ => _ = codec::append_response(it, response),
+        });
+        self.shard.count_reads(true);
+        self.shard.raise_reply_limit(0);
+        self.shard.allow_overdraft(Overdraft::None);
+        if let Some(count) = changes {
+            self.shard.set_change_count(count);
+        }
+        self.shard.set_change_origin(recorded, client.number());
+        self.shard.notify_changes(recorded, asked.event);
+        match self.shard.take_unfinished_call() {
+            None if !response.is_empty() => {
+                Step::Done { work: self.shard.work().wrapping_sub(work) }
+            }
+            rest => Step::Yield(rest),
+        }
+    }
+
+    /// Saves what a write replaces, and raises the limits that a rollback makes safe to exceed.
+    fn prepare_undo(&mut self, undo: &mut UndoLog, request: &Request<'_>, now: Instant) {
+        if request.operation.may_change() {
+            self.shard.save_for_undo(undo, request, now);
+            self.shard.allow_overdraft(*undo.overdraft.get_or_insert_with(|| {
+                if request.operation.may_grow() { Overdraft::None } else { Overdraft::Transaction }
+            }));
+        }
+        if let Operation::Call(call) = &request.operation
+            && call.reply_limit.is_limited()
+            && allows_long_reply(call.function)
+        {
+            self.shard.raise_reply_limit(call.reply_limit.0 as usize);
+        }
+    }
+}
