@@ -1,8 +1,9 @@
 //! Increments and decrements decimal values: memcached's `incr`, `decr` and `ma`.
 
-use super::Shard;
-use super::item::{self, BINARY_KEY, FETCHED, Head, STALE, WON};
-use super::store::{Content, Put};
+use crate::Shard;
+use crate::item::{self, BINARY_KEY, FETCHED, Head, STALE, WON};
+use crate::items::linking::{Content, Put};
+use crate::keyspace::keyspace;
 use ringlane_types::ValueType;
 use ringlane_types::request::{Arithmetic, Number, Request, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
@@ -14,8 +15,8 @@ impl Shard {
         arithmetic: &Arithmetic,
         now: Instant,
     ) -> Response<'_> {
-        self.begin_change();
-        if !self.make_index_space(request.hash, now) {
+        self.items.begin_change();
+        if !self.allocator.make_index_space(request.hash, now, &mut keyspace!(self)) {
             return Response::OutOfMemory;
         }
         let Ok((entry, head)) = self.find_settled(request, now) else {
@@ -24,10 +25,10 @@ impl Shard {
                 None => self.miss_number(arithmetic),
             };
         };
-        if self.type_of(&head) != ValueType::String {
+        if self.items.type_of(&head) != ValueType::String {
             return Response::WrongType;
         }
-        let Value::Whole(text) = self.value_of(&head) else { return Response::NonNumeric };
+        let Value::Whole(text) = self.items.value_of(&head) else { return Response::NonNumeric };
         if text.is_empty() {
             return Response::NonNumeric;
         }
@@ -40,11 +41,11 @@ impl Shard {
         let number = self.computed(&head, number, arithmetic);
         let mut buffer = itoa::Buffer::new();
         let digits = buffer.format(number).as_bytes();
-        let deadline_before = self.deadline_of(&head);
-        let version = self.cas_or_next(arithmetic.cas);
+        let deadline_before = self.items.deadline_of(&head);
+        let version = self.versions.cas_or_next(arithmetic.cas);
 
         let mut at = head;
-        if digits.len() == text_bytes && !self.is_pinned(head.item) {
+        if digits.len() == text_bytes && !self.items.is_pinned(head.item) {
             self.overwrite_number(&head, digits, version, now);
         } else {
             // A longer number is a new item. A shorter one is not padded with blanks, as memcached may do:
@@ -53,7 +54,7 @@ impl Shard {
             let kept = if grows { BINARY_KEY } else { BINARY_KEY | FETCHED | STALE | WON };
             let put = Put {
                 database: request.database(),
-                flags: head.flags(self.slab.memory()),
+                flags: head.flags(self.items.memory()),
                 deadline: deadline_before,
                 marks: head.marks & kept,
                 version,
@@ -67,18 +68,18 @@ impl Shard {
         let gone = arithmetic.touch.filter(|touch| touch.is_past(now));
         let mut deadline = gone.unwrap_or(deadline_before);
         if let (Some(touch), None) = (arithmetic.touch, gone) {
-            at = Head::read(self.slab.memory(), at.item);
-            at = self.set_deadline(request.hash, &at, touch, now);
-            deadline = self.deadline_of(&at);
+            at = Head::read(self.items.memory(), at.item);
+            at = self.allocator.set_deadline(request.hash, &at, touch, now, &mut keyspace!(self));
+            deadline = self.items.deadline_of(&at);
         }
-        at = Head::read(self.slab.memory(), at.item);
+        at = Head::read(self.items.memory(), at.item);
         if gone.is_some() {
             self.send_to_limbo(request.hash, &at, now);
         }
-        self.end_change();
+        self.items.end_change();
         Response::Number(Number {
             value: number,
-            key: at.key(self.slab.memory()),
+            key: at.key(self.items.memory()),
             cas: version,
             deadline,
             deadline_before,
@@ -98,14 +99,14 @@ impl Shard {
     /// Computes the new number, and counts that.
     #[inline]
     fn computed(&mut self, head: &Head, number: u64, arithmetic: &Arithmetic) -> u64 {
-        let class = self.slab.class_of(head.item) as usize;
+        let class = self.items.slab().class_of(head.item);
         if arithmetic.decrement {
             self.counters.decr_hits += 1;
-            self.class_counters[class].decr_hits += 1;
+            self.items.class_mut(class).decr_hits += 1;
             number.saturating_sub(arithmetic.delta)
         } else {
             self.counters.incr_hits += 1;
-            self.class_counters[class].incr_hits += 1;
+            self.items.class_mut(class).incr_hits += 1;
             number.wrapping_add(arithmetic.delta)
         }
     }
@@ -113,9 +114,9 @@ impl Shard {
     /// Writes `digits` in the place of a value of the same length.
     #[inline]
     fn overwrite_number(&mut self, head: &Head, digits: &[u8], version: u64, now: Instant) {
-        let start = head.value_offset(self.slab.memory());
-        let accessed = self.access_time_used(head, now);
-        let memory = self.slab.memory_mut();
+        let start = head.value_offset(self.items.memory());
+        let accessed = self.allocator.access_time_used(head, now, &self.items);
+        let memory = self.items.memory_mut();
         memory[start..start + digits.len()].copy_from_slice(digits);
         item::set_version(memory, head.item, version);
         item::set_accessed(memory, head.item, accessed);
@@ -133,14 +134,18 @@ impl Shard {
         let gone = deadline.is_past(now);
         let mut buffer = itoa::Buffer::new();
         let digits = buffer.format(value).as_bytes();
-        if !self.fits(request.key.len(), digits.len() as u64) {
+        if !self.items.fits(request.key.len(), digits.len() as u64) {
             return Response::NotCreated;
         }
-        let version = self.first_cas(arithmetic.cas);
+        let version = self.versions.first_cas(arithmetic.cas);
         let put = Put {
             database: request.database(),
             flags: 0,
-            deadline: if gone { Deadline::NEVER } else { self.rounded_deadline(deadline, version) },
+            deadline: if gone {
+                Deadline::NEVER
+            } else {
+                self.versions.rounded_deadline(deadline, version)
+            },
             marks: if arithmetic.binary_key { BINARY_KEY } else { 0 },
             version,
             content: Content::Bytes(digits),
@@ -148,16 +153,16 @@ impl Shard {
         let Some(head) = self.put_over(request, None, &put, true, now) else {
             return Response::OutOfMemory;
         };
-        let head = Head::read(self.slab.memory(), head.item);
-        let mut stored = self.deadline_of(&head);
+        let head = Head::read(self.items.memory(), head.item);
+        let mut stored = self.items.deadline_of(&head);
         if gone {
             self.send_to_limbo(request.hash, &head, now);
             stored = deadline;
         }
-        self.end_change();
+        self.items.end_change();
         Response::Number(Number {
             value,
-            key: head.key(self.slab.memory()),
+            key: head.key(self.items.memory()),
             cas: version,
             deadline: stored,
             deadline_before: Deadline::NEVER,

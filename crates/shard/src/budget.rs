@@ -6,6 +6,7 @@ use crate::Eviction;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::{Get, Store};
+use ringlane_types::time::Deadline;
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -1,17 +1,19 @@
 //! Appends or prepends bytes to a stored string: memcached's `append` and `prepend`.
 
-use super::item::{self, BINARY_KEY, EXTENDED, Head, SHORT_VALUE_MAX};
-use super::store::{Content, Put};
-use super::value::gather;
-use super::{Shape, Shard};
+use std::borrow::Cow;
+
+use crate::Shard;
+use crate::item::{self, BINARY_KEY, EXTENDED, Head, SHORT_VALUE_MAX, Shape};
+use crate::items::linking::{Content, Put};
+use crate::items::value::gather;
+use crate::keyspace::keyspace;
 use ringlane_types::request::{ItemRef, Request, Response, Staged, Store, StoreMode};
 use ringlane_types::time::Instant;
-use std::borrow::Cow;
 
 impl Shard {
     /// Joins a value to the one of `old`, which is live. `Err` without memory; then the old item is
     /// unchanged.
-    pub(super) fn concat(
+    pub(crate) fn concat(
         &mut self,
         request: &Request<'_>,
         store: &Store<'_>,
@@ -19,77 +21,76 @@ impl Shard {
         content: Content<'_>,
         now: Instant,
     ) -> Result<Response<'static>, ()> {
-        let memory = self.slab.memory();
+        let memory = self.items.memory();
         let flags = old.flags(memory);
         let old_bytes = old.value_bytes(memory);
         let value_bytes = old_bytes + content.len();
-        if !self.fits(request.key.len(), value_bytes as u64) {
-            self.drop_content(content);
+        if !self.items.fits(request.key.len(), value_bytes as u64) {
+            self.items.drop_content(content, &mut self.observers);
             return Ok(Response::NotStored);
         }
-        let version = self.cas_or_next(store.cas);
+        let version = self.versions.cas_or_next(store.cas);
         let marks = if store.binary_key { BINARY_KEY } else { 0 };
         let front = store.mode == StoreMode::Prepend;
         let reply = Response::Stored { cas: version, value_bytes: value_bytes as u32 };
-        let joined = (value_bytes, version, marks);
-        if self.join_in_place(old, content, front, joined, now) {
+        if self.join_in_place(old, content, front, (value_bytes, version, marks), now) {
             return Ok(reply);
         }
-        let deadline = self.deadline_of(old);
+        let deadline = self.items.deadline_of(old);
         let database = request.database();
         let put = Put { database, flags, deadline, marks, version, content: Content::Bytes(b"") };
+        let (key_bytes, extended) = (request.key.len(), old.marks & EXTENDED);
         let shape =
-            self.shape(request.key.len(), old.marks & EXTENDED, value_bytes, flags, deadline);
+            self.allocator.shape(key_bytes, extended, value_bytes, flags, deadline, &self.items);
         if let Content::Staged(staged) = content
-            && self.staged_shape(&staged).0.chained
+            && self.items.staged_shape(&staged).0.chained
             && shape.chained
             && let Some(item) = self.join_to_short(request, old, staged, (&shape, &put, front), now)
         {
-            self.link(request, item, &shape, deadline);
-            self.count_set(item);
+            self.items.link(request, item, &shape, deadline, &mut self.counters);
+            self.items.count_set(item);
             return Ok(reply);
         }
         let (old_at, new_at) = if front { (content.len(), 0) } else { (0, old_bytes) };
 
-        self.guard(old);
-        let capacity = self.allocate_item(&shape, now);
-        self.unguard(old);
+        self.items.guard(old);
+        let capacity = self.allocator.allocate_item(&shape, now, &mut keyspace!(self));
+        self.items.unguard(old);
         let item = if let Some((item, chain)) = capacity {
             self.write_item(item, &shape, (request.key, request.hash), &put, chain, now);
-            self.inherit_frequency(item, old, now);
-            let from = self.value_list(old);
-            self.copy_value(&from, item, old_at);
-            let entry = self.find_again(request.hash, old.item);
-            self.remove_found(request, entry, old);
+            self.allocator.inherit_frequency(item, old, now, &mut self.items);
+            let from = self.items.value_list(old);
+            self.items.copy_value(&from, item, old_at);
+            let entry = self.items.find_again(request.hash, old.item);
+            self.items.remove_found(request.hash, entry, old, &mut self.observers);
+            self.fill(item, new_at, content);
             item
-        } else if self.evicts_any_key {
+        } else if self.allocator.evicts_any_key() {
             // Not all parts fit into memory at once: copy them outside.
-            let kept = self.value_of(old).to_vec();
-            let entry = self.find_again(request.hash, old.item);
-            self.remove_found(request, entry, old);
+            let kept = self.items.value_of(old).to_vec();
+            let entry = self.items.find_again(request.hash, old.item);
+            self.items.remove_found(request.hash, entry, old, &mut self.observers);
             let part = match content {
                 Content::Bytes(bytes) => Cow::Borrowed(bytes),
                 Content::Staged(staged) => {
-                    let part = gather(self.slab.memory(), &self.staged_list(&staged));
-                    self.discard(staged);
+                    let part = gather(self.items.memory(), &self.items.staged_list(&staged));
+                    self.items.discard(staged, &mut self.observers);
                     Cow::Owned(part)
                 }
             };
-            let (item, chain) = self.allocate_item(&shape, now).ok_or(())?;
+            let (item, chain) =
+                self.allocator.allocate_item(&shape, now, &mut keyspace!(self)).ok_or(())?;
             self.write_item(item, &shape, (request.key, request.hash), &put, chain, now);
-            self.inherit_frequency(item, old, now);
-            self.write_value(item, old_at, &kept);
-            self.write_value(item, new_at, &part);
-            self.link(request, item, &shape, deadline);
-            self.count_set(item);
-            return Ok(reply);
+            self.allocator.inherit_frequency(item, old, now, &mut self.items);
+            self.items.write_value(item, old_at, &kept);
+            self.items.write_value(item, new_at, &part);
+            item
         } else {
-            self.drop_content(content);
+            self.items.drop_content(content, &mut self.observers);
             return Err(());
         };
-        self.fill(item, new_at, content);
-        self.link(request, item, &shape, deadline);
-        self.count_set(item);
+        self.items.link(request, item, &shape, deadline, &mut self.counters);
+        self.items.count_set(item);
         Ok(reply)
     }
 
@@ -103,28 +104,29 @@ impl Shard {
         (shape, put, front): (&Shape, &Put<'_>, bool),
         now: Instant,
     ) -> Option<ItemRef> {
-        self.guard(old);
-        let class = self.slab.class_for(shape.chunk_bytes());
-        let item = self.allocate_chunk(class, now);
+        self.items.guard(old);
+        let class = self.items.slab().class_for(shape.chunk_bytes());
+        let item = self.allocator.allocate_chunk(class, now, &mut keyspace!(self));
         let chain = item.and_then(|item| {
-            self.slab.hold(item);
-            let chain = self.chain_of_both(old, staged, (front, item), now);
-            self.slab.unhold(item);
+            self.items.slab_mut().hold(item);
+            let chain =
+                self.allocator.chain_of_both(old, staged, (front, item), now, &mut keyspace!(self));
+            self.items.slab_mut().unhold(item);
             chain
         });
-        self.unguard(old);
+        self.items.unguard(old);
         let (item, chain) = match (item, chain) {
             (Some(item), Some(chain)) => (item, chain),
             (Some(item), None) => {
-                self.slab.free(item);
+                self.items.slab_mut().free(item);
                 return None;
             }
             (None, _) => return None,
         };
         self.write_item(item, shape, (request.key, request.hash), put, chain, now);
-        self.inherit_frequency(item, old, now);
-        let entry = self.find_again(request.hash, old.item);
-        self.remove_found(request, entry, old);
+        self.allocator.inherit_frequency(item, old, now, &mut self.items);
+        let entry = self.items.find_again(request.hash, old.item);
+        self.items.remove_found(request.hash, entry, old, &mut self.observers);
         Some(item)
     }
 
@@ -138,58 +140,58 @@ impl Shard {
         (value_bytes, version, marks): (usize, u64, u8),
         now: Instant,
     ) -> bool {
-        let shape = old.shape(self.slab.memory());
+        let shape = old.shape(self.items.memory());
         let joined = Shape { value_bytes, ..shape };
         if shape.chained {
-            if !self.concat_chained(old, content, front, now) {
+            if !self.allocator.concat_chained(old, content, front, now, &mut keyspace!(self)) {
                 return false;
             }
-            self.account_out(old);
-            item::set_value_bytes(self.slab.memory_mut(), old.item, value_bytes);
+            self.items.account_out(old);
+            item::set_value_bytes(self.items.memory_mut(), old.item, value_bytes);
         } else {
             if !self.fits_in_chunk(old, &shape, &joined) {
                 return false;
             }
-            self.account_out(old);
-            let value_at = old.value_offset(self.slab.memory());
-            let memory = self.slab.memory_mut();
+            self.items.account_out(old);
+            let value_at = old.value_offset(self.items.memory());
+            let memory = self.items.memory_mut();
             if front {
                 let end = value_at + shape.value_bytes;
                 memory.copy_within(value_at..end, value_at + content.len());
-                self.count_copied(shape.value_bytes);
+                self.items.count_copied(shape.value_bytes);
             }
-            item::set_value_bytes(self.slab.memory_mut(), old.item, value_bytes);
+            item::set_value_bytes(self.items.memory_mut(), old.item, value_bytes);
             self.fill(old.item, if front { 0 } else { shape.value_bytes }, content);
         }
-        let accessed = self.access_time_used(old, now);
-        let memory = self.slab.memory_mut();
+        let accessed = self.allocator.access_time_used(old, now, &self.items);
+        let memory = self.items.memory_mut();
         item::set_version(memory, old.item, version);
         item::set_accessed(memory, old.item, accessed);
         let extensions = old.marks & item::EXTENSIONS;
         item::set_marks(memory, old.item, extensions | marks);
-        self.account_in(old.item, joined.item_bytes());
+        self.items.account_in(old.item, joined.item_bytes());
         self.counters.total_items += 1;
-        self.count_set(old.item);
+        self.items.count_set(old.item);
         true
     }
 
     /// Whether the concatenated value fits in the item's chunk, and the item is not being read.
     fn fits_in_chunk(&self, old: &Head, shape: &Shape, joined: &Shape) -> bool {
         let with_ttl = joined.with_ttl();
-        with_ttl.chunk_bytes() <= self.slab.chunk_bytes_max()
-            && joined.chunk_bytes() <= self.slab.chunk_bytes_of(old.item)
+        with_ttl.chunk_bytes() <= self.items.slab().chunk_bytes_max()
+            && joined.chunk_bytes() <= self.items.slab().chunk_bytes_of(old.item)
             && (shape.value_bytes > SHORT_VALUE_MAX) == (joined.value_bytes > SHORT_VALUE_MAX)
-            && !self.is_pinned(old.item)
+            && !self.items.is_pinned(old.item)
     }
 
     /// Writes `content` to position `at` of an item's value; a staged one is freed.
-    fn fill(&mut self, item: ItemRef, at: usize, content: Content<'_>) {
+    pub(crate) fn fill(&mut self, item: ItemRef, at: usize, content: Content<'_>) {
         match content {
-            Content::Bytes(bytes) => self.write_value(item, at, bytes),
+            Content::Bytes(bytes) => self.items.write_value(item, at, bytes),
             Content::Staged(staged) => {
-                let from = self.staged_list(&staged);
-                self.copy_value(&from, item, at);
-                self.discard(staged);
+                let from = self.items.staged_list(&staged);
+                self.items.copy_value(&from, item, at);
+                self.items.discard(staged, &mut self.observers);
             }
         }
     }

@@ -22,10 +22,7 @@
 //! version; items of databases that the flush does not cover are checked needlessly and move to the
 //! current epoch.
 
-use super::Shard;
-use super::item::{self, Head, Kind};
-use super::removal::RemovalReason;
-use super::slab::CLASS_INDEX;
+use crate::item::Head;
 use ringlane_types::key::{Database, Databases};
 
 const EPOCHS: usize = 16;
@@ -185,127 +182,51 @@ impl Flush {
         self.items.iter().map(past).sum()
     }
 
-    /// An epoch without items.
-    fn unused(&self) -> Option<u8> {
-        (0..EPOCHS as u8).find(|&epoch| self.items.iter().all(|items| items[epoch as usize] == 0))
-    }
-}
-
-impl Shard {
-    /// Makes everything that is stored in `databases` a miss.
-    pub fn flush(&mut self, databases: Databases) {
-        self.run_deferred_free();
-        self.count_changes(self.flush.live(databases));
-        self.record_flush(databases, None);
-        self.start_flush(databases, true);
-    }
-
-    /// Starts a new epoch. Items of past ones in `databases` are dead, or with `condemns` false those
-    /// with a flushed version.
-    pub(super) fn start_flush(&mut self, databases: Databases, condemns: bool) {
-        self.begin_rearrangement();
-        let flush = &mut self.flush;
-        if flush.live(databases) == 0 && !(condemns && flush.is_versioned) {
-            if flush.floor > 0 {
-                flush.floor = flush.above_flushed();
+    /// Flushes `databases`. Returns false if that needs an unused epoch and none is left.
+    pub(super) fn start(&mut self, databases: Databases, condemns: bool) -> bool {
+        if self.live(databases) == 0 && !(condemns && self.is_versioned) {
+            if self.floor > 0 {
+                self.floor = self.above_flushed();
             }
-            return;
+        } else if let Some(epoch) = self.unused() {
+            self.begin_epoch(epoch, databases, condemns);
+        } else if condemns {
+            return false;
+        } else {
+            self.floor = self.above_flushed();
+            self.restart_sweep();
         }
-        let epoch = match flush.unused() {
-            Some(epoch) => epoch,
-            // That many flushes occurred within one sweep.
-            None if !condemns => {
-                flush.floor = flush.above_flushed();
-                (flush.sweeps, flush.page, flush.chunk) = (true, 0, 0);
-                return;
-            }
-            None if flush.live(databases.others()) == 0 => return self.clear(),
-            None => self.finish_sweep(),
-        };
-        self.begin_epoch(epoch, databases, condemns);
-    }
-
-    /// Reclaims or moves all items of past epochs. Returns an epoch without items.
-    #[cold]
-    fn finish_sweep(&mut self) -> u8 {
-        loop {
-            (self.flush.sweeps, self.flush.page, self.flush.chunk) = (true, 0, 0);
-            self.reclaim_flushed(&mut { u32::MAX });
-            if let Some(epoch) = self.flush.unused() {
-                return epoch;
-            }
-        }
+        true
     }
 
     /// Makes all epochs except the unused `epoch` past ones.
-    fn begin_epoch(&mut self, epoch: u8, databases: Databases, condemns: bool) {
-        self.begin_rearrangement();
-        let flush = &mut self.flush;
-        flush.floor = 0;
-        let past = if condemns { &mut flush.condemned } else { &mut flush.suspect };
+    pub(super) fn begin_epoch(&mut self, epoch: u8, databases: Databases, condemns: bool) {
+        let past = if condemns { &mut self.condemned } else { &mut self.suspect };
         databases.iter().for_each(|database| past[database.index()] = u16::MAX);
-        for gone in flush.condemned.iter_mut().chain(&mut flush.suspect) {
+        for gone in self.condemned.iter_mut().chain(&mut self.suspect) {
             *gone &= !(1 << epoch);
         }
-        flush.epoch = epoch;
-        flush.sweeps = true;
-        flush.page = 0;
-        flush.chunk = 0;
+        (self.epoch, self.floor) = (epoch, 0);
+        self.restart_sweep();
     }
 
-    /// Continues the sweep. Each chunk examined costs one of `budget`. True if work remains.
-    pub(super) fn reclaim_flushed(&mut self, budget: &mut u32) -> bool {
-        while self.flush.sweeps {
-            if self.flush.floor > 0
-                && let Some(epoch) = self.flush.unused()
-            {
-                // The one that the last flush would have started.
-                self.begin_epoch(epoch, Databases::ALL, false);
-            }
-            if self.flush.chunk == 0 && self.flush.past() == 0 {
-                self.flush.sweeps = false;
-                break;
-            }
-            if *budget == 0 {
-                return true;
-            }
-            *budget -= 1;
-            let page = self.flush.page;
-            if page >= self.slab.page_count() {
-                // Items that moved meanwhile may have been missed.
-                self.flush.page = 0;
-                return false;
-            }
-            if self.slab.page_class(page) >= CLASS_INDEX
-                || self.flush.chunk >= self.slab.page(page).fresh
-            {
-                self.flush.page += 1;
-                self.flush.chunk = 0;
-                continue;
-            }
-            let chunk = self.slab.chunk(page, self.flush.chunk);
-            self.flush.chunk += 1;
-            if item::kind(self.slab.memory(), chunk) != Kind::Item || self.pins.is_dead(chunk) {
-                continue;
-            }
-            // Pinned items too: nothing else would ever find them.
-            let head = Head::read(self.slab.memory(), chunk);
-            if self.flush.is_flushed(&head, self.slab.memory()) {
-                self.changing(|shard| shard.remove(&head, RemovalReason::Flushed));
-            } else {
-                self.migrate_epoch(&head);
-            }
-        }
-        false
+    pub(super) fn restart_sweep(&mut self) {
+        (self.sweeps, self.page, self.chunk) = (true, 0, 0);
     }
 
-    /// Moves an item that survived a flush to the current epoch.
-    pub(super) fn migrate_epoch(&mut self, head: &Head) {
-        let (from, to) = (head.epoch(), self.flush.epoch);
-        if from != to {
-            item::set_epoch(self.slab.memory_mut(), head.item, to);
-            let database = head.database(self.slab.memory());
-            self.flush.count_moved(database, from, to);
-        }
+    /// The next page and chunk of the sweep.
+    pub(super) fn sweep_cursor(&mut self) -> (&mut u32, &mut u32) {
+        (&mut self.page, &mut self.chunk)
+    }
+
+    /// Ends the sweep at the start of a page if past epochs are empty. Returns whether it has ended.
+    pub(super) fn end_sweep_if_done(&mut self) -> bool {
+        self.sweeps &= self.chunk != 0 || self.past() != 0;
+        !self.sweeps
+    }
+
+    /// An epoch without items.
+    pub(super) fn unused(&self) -> Option<u8> {
+        (0..EPOCHS as u8).find(|&epoch| self.items.iter().all(|items| items[epoch as usize] == 0))
     }
 }

@@ -4,9 +4,12 @@
 //! The computation is in `ringlane_functions`; this module applies the results to the items. Only
 //! commands that cannot be computed from a copy of the value have their own match arm here.
 
-use super::item::{self, BINARY_KEY, FETCHED, HAS_TTL, Head, STALE, WON};
-use super::store::{Content, Put};
-use super::{Absent, Entry, Shard};
+use crate::continuation::SCRATCH_BYTES_KEPT;
+use crate::index::Entry;
+use crate::item::{self, BINARY_KEY, FETCHED, HAS_TTL, Head, STALE, WON};
+use crate::items::linking::{Content, Put};
+use crate::keyspace::keyspace;
+use crate::{Absent, Shard};
 use ringlane_functions::{CallContext, Change, Item, new_value, range_reply_bytes, run};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Call, KeyCommand};
@@ -16,9 +19,6 @@ use ringlane_types::key_event::KeyEvent;
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 
-/// Capacity that the reply and value buffers may retain between calls.
-pub(super) const SCRATCH_BYTES_KEPT: usize = 64 << 10;
-
 /// Bytes read, and bytes of a new value, that count like an item that is moved. The memory of a new value
 /// is touched for the first time, twice.
 const READ_BYTES_PER_WORK: usize = 1 << 10;
@@ -27,7 +27,7 @@ const NEW_BYTES_PER_WORK: usize = 512;
 impl Shard {
     /// Runs a function.
     #[inline]
-    pub(super) fn call(
+    pub(crate) fn call(
         &mut self,
         request: &Request<'_>,
         call: &Call<'_>,
@@ -53,8 +53,8 @@ impl Shard {
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
-        if self.is_persistent() {
-            self.begin_change();
+        if self.items.is_persistent() {
+            self.items.begin_change();
         }
         let function = const { KeyCommand::from_code(CODE).expect("the code of a function") };
         self.call_string(request, &Call { function, ..*call }, now)
@@ -62,16 +62,16 @@ impl Shard {
 
     #[inline(never)]
     fn call_any(&mut self, request: &Request<'_>, call: &Call<'_>, now: Instant) -> Response<'_> {
-        if self.is_persistent() && call.function.access() != Access::Read {
-            self.begin_change();
+        if self.items.is_persistent() && call.function.access() != Access::Read {
+            self.items.begin_change();
         }
         if call.function.value_type() != ValueType::String {
-            if self.has_tombstones() {
+            if self.versions.has_tombstones() {
                 return self.call_on_record(request, call, now);
             }
             return self.call_collection(request, call, now);
         }
-        if call.function == KeyCommand::Dump && self.is_busy(request.key, request.hash) {
+        if call.function == KeyCommand::Dump && self.items.is_busy(request.key, request.hash) {
             return self.call_on_record(request, call, now);
         }
         if call.function == KeyCommand::CopyOut {
@@ -86,7 +86,7 @@ impl Shard {
             KeyCommand::ContinueReply => return self.read_on(request.hash, call, now),
             KeyCommand::ElementBytesMax => return self.reply_element_bytes_max(now),
             // A string needs no slices.
-            KeyCommand::Dump => drop(self.take_unfinished_call()),
+            KeyCommand::Dump => drop(self.collections.take_unfinished_call()),
             _ => {}
         }
         self.call_string(request, call, now)
@@ -102,7 +102,10 @@ impl Shard {
     ) -> Response<'_> {
         let reads = call.function.access() == Access::Read;
         // Allocate first, since that may evict the item.
-        if !reads && may_create(call.function) && !self.make_index_space(request.hash, now) {
+        if !reads
+            && may_create(call.function)
+            && !self.allocator.make_index_space(request.hash, now, &mut keyspace!(self))
+        {
             return Response::OutOfMemory;
         }
         let found = match self.find(request, now) {
@@ -110,12 +113,12 @@ impl Shard {
             found => found.ok(),
         };
         if let Some((_, head)) = &found
-            && self.type_of(head) != ValueType::String
+            && self.items.type_of(head) != ValueType::String
             && !takes_any_type(call)
         {
             return self.refuse_type(&{ *call });
         }
-        let value_bytes = found.map_or(0, |(_, head)| head.value_bytes(self.slab.memory()));
+        let value_bytes = found.map_or(0, |(_, head)| head.value_bytes(self.items.memory()));
         if call.function.returns_value() && value_bytes > call.reply_limit.0 as usize {
             let (_, head) = found.expect("it has a value");
             return self.reply_too_large(&head);
@@ -135,26 +138,26 @@ impl Shard {
             #[inline(always)]
             |(_, head)| self.shown_to_function(&head, now),
         );
-        let value_bytes_max = self.item_bytes_max as usize;
+        let value_bytes_max = self.items.item_bytes_max() as usize;
         let context = CallContext { now, value_bytes_max, default_ttl: self.default_ttl };
         let change = run(call, item.as_ref(), &context, &mut scratch);
         let read_bytes = scratch.read_bytes + scratch.reply.len();
         let new = new_value(call, &scratch);
         let work = read_bytes / READ_BYTES_PER_WORK + new.len() / NEW_BYTES_PER_WORK;
-        self.work = self.work.wrapping_add(work as u32);
+        self.items.add_work(work as u32);
         // Asking for the type of a value, or how often it was used, is no use of it.
         if let Some((_, head)) = &found
             && call.function != KeyCommand::Object
             && !matches!(change, Change::Replace { .. } | Change::Remove)
         {
-            self.use_item(head, now);
+            self.allocator.use_item(head, now, &mut self.items);
         }
         let fits = self.apply(request, found, change, new, now);
         self.scratch = scratch;
         self.scratch.value.shrink_to(SCRATCH_BYTES_KEPT);
         self.scratch.reply.shrink_to(SCRATCH_BYTES_KEPT);
-        self.drain_inline(now);
-        self.end_change();
+        self.allocator.drain_inline(now, &mut keyspace!(self));
+        self.items.end_change();
         if !fits {
             return Response::OutOfMemory;
         }
@@ -168,11 +171,11 @@ impl Shard {
     #[inline(always)]
     fn shown_to_function(&self, head: &Head, now: Instant) -> Item<'_> {
         Item {
-            value_type: self.type_of(head),
-            value: self.value_of(head),
-            flags: head.flags(self.slab.memory()),
-            deadline: self.deadline_of(head),
-            frequency: self.policy.frequency(head.accessed, now),
+            value_type: self.items.type_of(head),
+            value: self.items.value_of(head),
+            flags: head.flags(self.items.memory()),
+            deadline: self.items.deadline_of(head),
+            frequency: self.allocator.frequency_of(head, now),
         }
     }
 
@@ -191,50 +194,61 @@ impl Shard {
             (Change::Remove, found) => {
                 let has_expired = KeyEvent::of(&request.operation) == KeyEvent::Expire;
                 self.counters.reclaimed += u64::from(has_expired);
-                self.count_changes(1);
-                self.remove_or_bury(request, found, now);
+                self.versions.count_changes(1);
+                keyspace!(self).remove_or_bury(request, found, now);
             }
             (Change::Expire(deadline), Some((_, head))) => {
-                let version = self.take_cas();
-                let deadline = self.rounded_deadline(deadline, version);
-                let head = self.set_deadline(request.hash, &head, deadline, now);
-                item::set_version(self.slab.memory_mut(), head.item, version);
+                let version = self.versions.take_cas();
+                let deadline = self.versions.rounded_deadline(deadline, version);
+                let head = self.allocator.set_deadline(
+                    request.hash,
+                    &head,
+                    deadline,
+                    now,
+                    &mut keyspace!(self),
+                );
+                item::set_version(self.items.memory_mut(), head.item, version);
                 return head.has(HAS_TTL) || deadline.is_never();
             }
             (Change::Overwrite { at }, Some((_, head)))
-                if !self.is_pinned(head.item)
-                    || self.save_range(request.hash, head.item, at..at + new.len()) =>
+                if !self.items.is_pinned(head.item)
+                    || self.undo.save_range(
+                        request.hash,
+                        head.item,
+                        at..at + new.len(),
+                        &self.items,
+                    ) =>
             {
-                let version = self.take_cas();
-                self.write_value(head.item, at, new);
-                item::set_version(self.slab.memory_mut(), head.item, version);
+                let version = self.versions.take_cas();
+                self.items.write_value(head.item, at, new);
+                item::set_version(self.items.memory_mut(), head.item, version);
             }
             (Change::Overwrite { at }, found) => {
                 // It is being sent: the new value gets memory of its own.
                 let (_, head) = found.expect("a part of it is overwritten");
-                let mut value = self.value_of(&head).to_vec();
+                let mut value = self.items.value_of(&head).to_vec();
                 value[at..at + new.len()].copy_from_slice(new);
                 // Copied twice, and touched for the first time.
                 let work = 2 * value.len() / NEW_BYTES_PER_WORK;
-                self.work = self.work.wrapping_add(work as u32);
+                self.items.add_work(work as u32);
                 let put = Put {
                     database: request.database(),
-                    flags: head.flags(self.slab.memory()),
-                    deadline: self.deadline_of(&head),
+                    flags: head.flags(self.items.memory()),
+                    deadline: self.items.deadline_of(&head),
                     marks: head.marks & (BINARY_KEY | STALE | WON) | FETCHED,
-                    version: self.take_cas(),
+                    version: self.versions.take_cas(),
                     content: Content::Bytes(&value),
                 };
                 return self.put_over(request, found, &put, false, now).is_some();
             }
             (Change::Replace { deadline, .. }, found) if deadline.is_past(now) => {
                 // Stored and expired at once.
-                self.count_changes(found.is_some().into());
-                self.remove_or_bury(request, found, now);
+                self.versions.count_changes(found.is_some().into());
+                keyspace!(self).remove_or_bury(request, found, now);
             }
             (Change::Replace { flags, deadline }, found) => {
-                let version = self.take_cas();
-                let deadline = self.rounded_deadline(deadline, version);
+                let version = self.versions.take_cas();
+                let deadline = self.versions.rounded_deadline(deadline, version);
                 let content = Content::Bytes(new);
                 let database = request.database();
                 let put = Put { database, flags, deadline, marks: 0, version, content };
@@ -254,13 +268,13 @@ impl Shard {
     ) -> Response<'_> {
         let Some((_, head)) = found else {
             self.counters.delete_misses += 1;
-            self.bury_missing(request, now);
+            keyspace!(self).bury_missing(request, now);
             return Response::Miss;
         };
         self.counters.delete_hits += 1;
-        self.class_counters[self.slab.class_of(head.item) as usize].delete_hits += 1;
+        self.items.class_mut(self.items.slab().class_of(head.item)).delete_hits += 1;
         self.send_to_limbo(request.hash, &head, now);
-        Response::Hit(self.hit(&head, now))
+        Response::Hit(self.items.hit(&head, now))
     }
 
     /// Returns the response to a string command whose key holds another type.

@@ -4,24 +4,27 @@
 //! apply. If a part does not fit, the whole item is removed, and its later parts find no item to be
 //! added to.
 
-use super::Shard;
-use super::counters::Counters;
-use super::item::{self, BINARY_KEY, EXTENSIONS, Head};
-use super::store::{Content, Put};
+use std::time::Duration;
+
+use crate::Shard;
+use crate::allocator::compaction::Overdraft;
+use crate::counters::Counters;
+use crate::item::{self, BINARY_KEY, EXTENSIONS, Head};
+use crate::items::linking::{Content, Put};
+use crate::keyspace::{keyspace, naming};
+use crate::loading_filter::LoadingFilter;
 use ringlane_snapshot::{SavedItem, SavedRecord, SavedRecords, saved_elements};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::command::Access;
 use ringlane_types::data::DataWriter;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Databases;
-use ringlane_types::request::{Get, Operation, Request, Response, Store, StoreMode};
+use ringlane_types::request::{Operation, Request, Response, Store, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
 /// Longest idle time that an item is given: half of what its access time can hold.
 const IDLE_SECONDS_MAX: u32 = 180 * 86_400;
-/// CAS tokens reserved per millisecond of wall-clock time: after loading, new tokens start at or
-/// above the time multiplied by this number.
-const VERSIONS_PER_MILLISECOND: u64 = 1 << 20;
 
 /// Records whose places in the index are fetched together.
 const PREFETCHED: usize = 16;
@@ -38,23 +41,96 @@ pub enum LoadOutcome {
 }
 
 impl Shard {
+    /// Hides what [`Shard::load_records`] loads from now on. The shard must be empty.
+    pub fn hide_loaded(&mut self, now: Instant) {
+        self.loading_filter =
+            Some(Box::new(LoadingFilter::new(self.items.hash_secret().table_hasher())));
+        self.has_work = true;
+        self.versions.raise_versions(0, now, &self.counters);
+    }
+
+    /// Whether clients have written so many keys that they should be held off until the loading has ended.
+    pub fn hides_too_many(&self) -> bool {
+        self.loading_filter.as_ref().is_some_and(|filter| filter.is_full())
+    }
+
+    /// Shows what was loaded.
+    pub fn reveal_loaded(&mut self) {
+        if self.loading_filter.take().is_some() {
+            // Clients may have cached that a key is missing.
+            self.observers.record_unknown_changes();
+        }
+    }
+
+    /// Prepares for a request. True if it only reads, and must not find the item that is there.
+    pub(super) fn conceals(&mut self, request: &Request<'_>) -> bool {
+        let Some(loading_filter) = &mut self.loading_filter else { return false };
+        if request.operation.access() == Access::Read {
+            return !loading_filter.is_written(request.hash)
+                && self.items.find_any(request.key, request.hash).is_some();
+        }
+        if loading_filter.record_write(request.hash) {
+            self.changing(|shard| keyspace!(shard).drop_record(request.key, request.hash));
+        }
+        false
+    }
+
+    /// Returns the read's response for a missing key, by executing it on the empty key, which never
+    /// has an item.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn miss_concealed(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
+        self.execute(&Request { key: &[], ..*request }, now)
+    }
+
+    /// Loads a record if it is a tombstone or a token, or has expired. False if it is a value or a part of one.
+    fn load_beside_values(
+        &mut self,
+        (key, hash): (&[u8], KeyHash),
+        saved: &SavedItem,
+        now: Instant,
+    ) -> bool {
+        let held = self.items.find_any(key, hash).map(|(_, head)| head.version);
+
+        if saved.is_first && saved.deadline.is_past(now) && saved.version != 0 {
+            let idle = Duration::from_secs(saved.idle_seconds.into());
+            let is_buried =
+                saved.deadline == Deadline::PAST || self.versions.buries_expired(key.len(), idle);
+            if is_buried {
+                keyspace!(self).put_tombstone(key, hash, saved.version, now);
+            }
+            return is_buried;
+        }
+        if let Some(version) = held.filter(|held| !saved.is_first && *held != saved.version) {
+            if !self.set_token((key, hash), version, Some(saved.version), now) {
+                keyspace!(self).remove_record(key, hash);
+            }
+            return true;
+        }
+        self.versions.set_next_version(saved.version);
+        false
+    }
+
     /// Loads a batch of valid records, except records that clients have made obsolete, and passes
     /// each outcome to `visit`. The change feed reports none of the records, and only evictions are
     /// counted.
     pub fn load_records(&mut self, batch: &[u8], now: Instant, mut visit: impl FnMut(LoadOutcome)) {
-        self.run_deferred_free();
-        self.resolve_changes();
-        let (changes, counters) = (self.change_count(), self.counters.clone());
-        let (feed, loading_filter) = (self.feed.take(), self.loading_filter.take());
-        let overdraft = self.allow_overdraft(crate::Overdraft::Restore);
+        self.items.run_deferred_free(&mut self.observers);
+        self.observers.resolve_changes(&self.items, &self.versions);
+        let (changes, counters) =
+            (self.versions.change_count(&self.counters), self.counters.clone());
+        let (feed, loading_filter) = (self.observers.suspend_feed(), self.loading_filter.take());
+        let overdraft = self.allocator.allow_overdraft(Overdraft::Restore);
         let mut records = SavedRecords::new(batch).map(|it| it.expect("its reader has written it"));
         let mut group = Vec::with_capacity(PREFETCHED);
         loop {
-            group.extend(records.by_ref().take(PREFETCHED).map(|it| (self.hash_key(it.key), it)));
+            group.extend(
+                records.by_ref().take(PREFETCHED).map(|it| (self.items.hash_key(it.key), it)),
+            );
             if group.is_empty() {
                 break;
             }
-            group.iter().for_each(|(hash, _)| self.prefetch_bucket(*hash));
+            group.iter().for_each(|(hash, _)| self.items.prefetch_bucket(*hash));
             for (hash, record) in group.drain(..) {
                 if loading_filter.as_ref().is_none_or(|loading_filter| !loading_filter.bars(hash)) {
                     visit(self.load_hashed(&record, hash, now));
@@ -62,15 +138,16 @@ impl Shard {
             }
         }
         self.maintain(now, 1024);
-        self.allow_overdraft(overdraft);
-        (self.feed, self.loading_filter, self.has_work) = (feed, loading_filter, true);
+        self.allocator.allow_overdraft(overdraft);
+        self.observers.resume_feed(feed);
+        (self.loading_filter, self.has_work) = (loading_filter, true);
         self.counters = Counters { evictions: self.counters.evictions, ..counters };
-        self.set_change_count(changes);
+        self.versions.set_change_count(changes, &self.counters);
     }
 
     /// Loads a record. Those of one key come in the order of their file.
     pub fn load_record(&mut self, record: &SavedRecord<'_>, now: Instant) -> LoadOutcome {
-        self.load_hashed(record, self.hash_key(record.key), now)
+        self.load_hashed(record, self.items.hash_key(record.key), now)
     }
 
     fn load_hashed(
@@ -80,22 +157,22 @@ impl Shard {
         now: Instant,
     ) -> LoadOutcome {
         let key = record.key.bytes;
-        self.begin_change();
-        let request = Request { key, hash, operation: Operation::Get(Get::default()) };
+        self.items.begin_change();
+        let request = naming((key, hash));
         let Some(saved) = &record.item else {
-            self.remove_record(key, hash);
+            keyspace!(self).remove_record(key, hash);
             return LoadOutcome::Done;
         };
-        if self.has_tombstones() && self.load_beside_values((key, hash), saved, now) {
+        if self.versions.has_tombstones() && self.load_beside_values((key, hash), saved, now) {
             let has_expired = saved.deadline.is_past(now) && saved.deadline != Deadline::PAST;
             return if has_expired { LoadOutcome::Expired } else { LoadOutcome::Done };
         }
-        if !self.index.has_capacity() {
-            self.widen_index(hash);
+        if !self.items.index().has_capacity() {
+            self.allocator.widen_index(hash, &mut self.items);
         }
         let saved = &SavedItem { deadline: self.reprieve(record.key, saved, now), ..*saved };
         if saved.is_first {
-            self.remove_record(key, hash);
+            keyspace!(self).remove_record(key, hash);
         } else if self.find_settled(&request, now).is_err() {
             return LoadOutcome::Done;
         }
@@ -106,39 +183,31 @@ impl Shard {
         } else {
             return LoadOutcome::Done;
         };
-        self.remove_record(key, hash);
+        keyspace!(self).remove_record(key, hash);
         outcome
     }
 
     /// Drops all that was loaded. What clients have written meanwhile goes with it, as if it were evicted.
     pub fn forget_loaded(&mut self) {
-        self.run_deferred_free();
+        self.items.run_deferred_free(&mut self.observers);
         self.clear();
-        self.journal_flush(Databases::ALL, None);
-        self.record_unknown_changes();
-        self.forget_records();
+        self.observers.journal_flush(Databases::ALL, None, &mut self.items, &self.versions);
+        self.observers.record_unknown_changes();
+        self.versions.forget_records(&mut self.items);
         self.reset_counters();
-        self.set_change_count(0);
+        self.versions.set_change_count(0, &self.counters);
     }
 
     /// Ends the loading of a snapshot whose CAS tokens are below `next_version`. Returns how many items were evicted
     /// meanwhile.
     pub fn end_loading(&mut self, next_version: u64, now: Instant) -> u64 {
-        self.raise_versions(next_version, now);
+        self.versions.raise_versions(next_version, now, &self.counters);
         let evicted = self.counters.evictions;
         if self.loading_filter.is_none() {
             self.reset_counters();
-            self.set_change_count(0);
+            self.versions.set_change_count(0, &self.counters);
         }
         evicted
-    }
-
-    /// Clients may hold tokens that were given after the snapshot, so new ones follow from the time.
-    pub(super) fn raise_versions(&mut self, next_version: u64, now: Instant) {
-        let changes = self.change_count();
-        let least = next_version.max(now.as_millis() * VERSIONS_PER_MILLISECOND);
-        self.next_cas += least.saturating_sub(self.next_cas).next_multiple_of(self.cas_step.max(1));
-        self.set_change_count(changes);
     }
 
     /// Stores or appends the content of a record, and restores the item's metadata. Returns `None`
@@ -162,18 +231,25 @@ impl Shard {
                 let (function, arguments) = adding_call(value_type, content);
                 let call = Operation::Call(Call::new(function, Arguments(&arguments)));
                 let head = self.add_part(request, call, now)?;
-                let head = self.set_deadline(request.hash, &head, saved.deadline, now);
+                let head = self.allocator.set_deadline(
+                    request.hash,
+                    &head,
+                    saved.deadline,
+                    now,
+                    &mut keyspace!(self),
+                );
                 // It takes memory to give an item a deadline.
-                (self.deadline_of(&head) <= saved.deadline).then_some(head)?
+                (self.items.deadline_of(&head) <= saved.deadline).then_some(head)?
             }
         };
         let typed = if saved.value_type == ValueType::String { 0 } else { BINARY_KEY };
         let marks = head.marks & EXTENSIONS | saved.marks & !EXTENSIONS | typed;
         let used = item::stamp(now).wrapping_sub(saved.idle_seconds.min(IDLE_SECONDS_MAX) * 125);
-        let accessed = used & !self.frequency_mask | head.accessed & self.frequency_mask;
-        item::set_used(self.slab.memory_mut(), head.item, accessed, marks);
-        item::set_version(self.slab.memory_mut(), head.item, saved.version);
-        self.drain_inline(now);
+        let accessed =
+            used & !self.items.frequency_mask() | head.accessed & self.items.frequency_mask();
+        item::set_used(self.items.memory_mut(), head.item, accessed, marks);
+        item::set_version(self.items.memory_mut(), head.item, saved.version);
+        self.allocator.drain_inline(now, &mut keyspace!(self));
         Some(())
     }
 
@@ -184,8 +260,8 @@ impl Shard {
         value: &[u8],
         now: Instant,
     ) -> Option<Head> {
-        if !self.fits(request.key.len(), value.len() as u64)
-            || !self.make_index_space(request.hash, now)
+        if !self.items.fits(request.key.len(), value.len() as u64)
+            || !self.allocator.make_index_space(request.hash, now, &mut keyspace!(self))
         {
             return None;
         }
@@ -206,8 +282,8 @@ impl Shard {
             Response::Data(data) => data.0.starts_with(b":"),
             _ => false,
         };
-        self.begin_change();
-        self.find_any(request.key, request.hash).filter(|_| is_added).map(|(_, head)| head)
+        self.items.begin_change();
+        self.items.find_any(request.key, request.hash).filter(|_| is_added).map(|(_, head)| head)
     }
 }
 

@@ -11,14 +11,10 @@
 
 use std::collections::HashSet;
 
-use super::Shard;
-use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Databases;
-use ringlane_types::request::{Request, Response};
-use ringlane_types::time::Instant;
 
-/// The number of written keys at which [`Shard::hides_too_many`] becomes true. The table has spare
+/// The number of written keys at which `Shard::hides_too_many` becomes true. The table has spare
 /// capacity for the requests that are in flight by then.
 const WRITTEN_MAX: usize = 800_000;
 
@@ -29,6 +25,25 @@ pub(super) struct LoadingFilter {
 }
 
 impl LoadingFilter {
+    pub(super) fn new(hasher: ahash::RandomState) -> Self {
+        // Sized once: growing would hold a turn for milliseconds.
+        let written = HashSet::with_capacity_and_hasher(WRITTEN_MAX + WRITTEN_MAX / 8, hasher);
+        Self { written, flushed: Databases::NONE }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.written.len() >= WRITTEN_MAX
+    }
+
+    pub(super) fn is_written(&self, hash: KeyHash) -> bool {
+        self.written.contains(&hash)
+    }
+
+    /// Records a client's write. Returns true for the first write to the key.
+    pub(super) fn record_write(&mut self, hash: KeyHash) -> bool {
+        self.written.insert(hash)
+    }
+
     /// Whether a client has made the saved records of this key obsolete.
     pub(super) fn bars(&self, hash: KeyHash) -> bool {
         self.flushed.contains(hash.database()) || self.written.contains(&hash)
@@ -36,53 +51,5 @@ impl LoadingFilter {
 
     pub(super) fn record_flush(&mut self, databases: Databases) {
         self.flushed = databases.iter().fold(self.flushed, Databases::with);
-    }
-}
-
-impl Shard {
-    /// Hides what [`Shard::load_records`] loads from now on. The shard must be empty.
-    pub fn hide_loaded(&mut self, now: Instant) {
-        // Sized once: growing would hold a turn for milliseconds.
-        let hasher = self.hash_secret.table_hasher();
-        let written = HashSet::with_capacity_and_hasher(WRITTEN_MAX + WRITTEN_MAX / 8, hasher);
-        self.loading_filter = Some(Box::new(LoadingFilter { written, flushed: Databases::NONE }));
-        self.has_work = true;
-        self.raise_versions(0, now);
-    }
-
-    /// Whether clients have written so many keys that they should be held off until the loading has ended.
-    pub fn hides_too_many(&self) -> bool {
-        self.loading_filter
-            .as_ref()
-            .is_some_and(|loading_filter| loading_filter.written.len() >= WRITTEN_MAX)
-    }
-
-    /// Shows what was loaded.
-    pub fn reveal_loaded(&mut self) {
-        if self.loading_filter.take().is_some() {
-            // Clients may have cached that a key is missing.
-            self.record_unknown_changes();
-        }
-    }
-
-    /// Prepares for a request. True if it only reads, and must not find the item that is there.
-    pub(super) fn conceals(&mut self, request: &Request<'_>) -> bool {
-        let Some(loading_filter) = &mut self.loading_filter else { return false };
-        if request.operation.access() == Access::Read {
-            return !loading_filter.written.contains(&request.hash)
-                && self.find_any(request.key, request.hash).is_some();
-        }
-        if loading_filter.written.insert(request.hash) {
-            self.changing(|shard| shard.drop_record(request.key, request.hash));
-        }
-        false
-    }
-
-    /// Returns the read's response for a missing key, by executing it on the empty key, which never
-    /// has an item.
-    #[cold]
-    #[inline(never)]
-    pub(super) fn miss_concealed(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
-        self.execute(&Request { key: &[], ..*request }, now)
     }
 }

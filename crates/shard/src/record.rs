@@ -5,55 +5,17 @@
 //! versions: each change has its own version, higher than that of the item that it changes. Clients
 //! see the version as the CAS token, unless they have chosen a token themselves (`tokens`).
 
-use super::index::bucket_among;
-use super::item::{BINARY_KEY, Head, STALE, WON};
-use super::removal::RemovalReason;
-use super::store::{Content, Put};
-use super::tombstone::Tombstone;
-use super::{Shard, deadline, item};
-use crate::prefetch::prefetch;
-use ringlane_types::ValueType;
-use ringlane_types::hash::KeyHash;
-use ringlane_types::key::{Database, Databases, Key};
-use ringlane_types::request::{Get, Operation, Request, Response, Value};
-use ringlane_types::time::{Deadline, Instant};
 use std::borrow::Cow;
 
-/// Marks that belong to the record. Whether an item was read here is not one of them.
-const RECORD_MARKS: u8 = STALE | WON | BINARY_KEY;
-/// A scan follows the splits of buckets until there are this many times as many.
-const SPLITS_FOLLOWED: u32 = 4;
-/// Maximum buckets that a scan visits per requested record.
-const BUCKETS_PER_RECORD: usize = 4;
-
-/// The record of a key.
-#[derive(Clone, Copy, Debug)]
-pub struct StoredRecord<'s> {
-    /// Its position in the order of writes to the key.
-    pub version: u64,
-    /// The value; `None` for a deletion, and from the deadline on.
-    pub item: Option<LiveRecord<'s>>,
-    /// When it was last used, which is recorded only occasionally. For a deletion, when it arrived
-    /// here, or was written if that was later.
-    pub used: Instant,
-    /// The kind of the value.
-    pub value_type: ValueType,
-}
-
-/// The value of a record with its metadata.
-#[derive(Clone, Copy, Debug)]
-pub struct LiveRecord<'s> {
-    /// When it expires.
-    pub deadline: Deadline,
-    /// Client flags.
-    pub flags: u32,
-    /// Stale and won marks, in the shard's encoding; others are ignored.
-    pub marks: u8,
-    /// The CAS token that a client has chosen, which clients see instead of the version.
-    pub token: Option<u64>,
-    /// The value.
-    pub value: Value<'s>,
-}
+use crate::Shard;
+use crate::items::linking::{Content, Put};
+use crate::keyspace::{keyspace, naming};
+use crate::versions::records::{LiveRecord, RECORD_MARKS};
+use crate::versions::tokens::{Owner, asked_for, compare_versions, item_of};
+use crate::versions::tombstone::TombstonePolicy;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::request::{Body, Operation, Request, Response, Value};
+use ringlane_types::time::Instant;
 
 /// Why a record was not stored. Then nothing is stored under the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,12 +26,19 @@ pub enum PutRecordError {
     OutOfMemory,
 }
 
-/// A request that only names a key.
-pub(super) fn naming((key, hash): (&[u8], KeyHash)) -> Request<'_> {
-    Request { key, hash, operation: Operation::Get(Get::default()) }
-}
-
 impl Shard {
+    /// Makes the shard retain tombstones, and use the version passed with every change: see
+    /// [`Shard::execute_as`]. For shards whose items have replicas.
+    ///
+    /// # Panics
+    /// If the shard already has items.
+    pub fn enable_tombstones(&mut self, policy: TombstonePolicy) {
+        self.items.flush_by_versions();
+        self.versions.retain_tombstones(policy);
+        self.collections.execute_long_calls();
+        self.versions.set_change_count(0, &self.counters);
+    }
+
     /// Executes a client's operation. If it changes the record, that gets `version`, which is newer
     /// than the record's and than every flush. For shards with records.
     #[inline]
@@ -79,47 +48,12 @@ impl Shard {
         version: u64,
         now: Instant,
     ) -> Response<'_> {
-        debug_assert!(self.has_tombstones());
-        self.next_cas = version;
-        if self.tokens.concern(&request.operation) {
+        debug_assert!(self.versions.has_tombstones());
+        self.versions.set_next_version(version);
+        if self.versions.concerns_tokens(&request.operation) {
             return self.execute_with_tokens(request, version, now);
         }
         self.execute(request, now)
-    }
-
-    /// A deadline rounded so that all replicas of a record of `version` store the same, if there
-    /// are any.
-    #[inline]
-    pub(super) fn rounded_deadline(&self, deadline: Deadline, version: u64) -> Deadline {
-        match &self.tombstones {
-            Some(tombstones) => deadline::rounded(deadline, (tombstones.policy.written)(version)),
-            None => deadline,
-        }
-    }
-
-    /// The hash of `key` under this process's secret.
-    #[inline]
-    pub fn hash_key<'k>(&self, key: impl Into<Key<'k>>) -> KeyHash {
-        KeyHash::of_key(key.into(), &self.hash_secret)
-    }
-
-    /// The version stored under a key, even if flushed or due to be dropped.
-    pub fn record_version(&self, key: &[u8], hash: KeyHash) -> Option<u64> {
-        let version = self.find_any(key, hash).map(|(_, head)| head.version);
-        version.or_else(|| Some(self.tombstones.as_ref()?.table.get(hash)?.version))
-    }
-
-    /// Items, dead or alive, and tombstones.
-    pub fn record_count(&self) -> u64 {
-        self.index.len() + self.tombstone_count()
-    }
-
-    /// The record of a key. Does not count as a use.
-    pub fn record(&self, key: &[u8], hash: KeyHash, now: Instant) -> Option<StoredRecord<'_>> {
-        match self.find_any(key, hash) {
-            Some((_, head)) => self.stored_record(&head, now),
-            None => self.deletion(hash, self.tombstones.as_ref()?.table.get(hash)?, now),
-        }
     }
 
     /// Stores a record under a key unconditionally: the value, or a deletion for `None` and for a
@@ -143,20 +77,20 @@ impl Shard {
         item: Option<&LiveRecord<'_>>,
         now: Instant,
     ) -> Result<(), PutRecordError> {
-        self.run_deferred_free();
-        self.record_replica(key, hash, now);
+        self.items.run_deferred_free(&mut self.observers);
+        self.observers.record_replica(key, hash, now, &mut self.items, &self.versions);
         let Some(item) = item.filter(|item| !item.deadline.is_past(now)) else {
-            self.put_tombstone(key, hash, version, now);
+            keyspace!(self).put_tombstone(key, hash, version, now);
             return Ok(());
         };
-        if !self.fits(key.len(), item.value.len() as u64) {
-            self.drop_record(key, hash);
+        if !self.items.fits(key.len(), item.value.len() as u64) {
+            keyspace!(self).drop_record(key, hash);
             return Err(PutRecordError::TooLarge);
         }
         if !self.set_token((key, hash), version, item.token, now)
-            || !self.make_index_space(hash, now)
+            || !self.allocator.make_index_space(hash, now, &mut keyspace!(self))
         {
-            self.drop_record(key, hash);
+            keyspace!(self).drop_record(key, hash);
             return Err(PutRecordError::OutOfMemory);
         }
         let value = match item.value {
@@ -166,230 +100,104 @@ impl Shard {
         let put = Put {
             database: hash.database(),
             flags: item.flags,
-            deadline: self.rounded_deadline(item.deadline, version),
+            deadline: self.versions.rounded_deadline(item.deadline, version),
             marks: item.marks & RECORD_MARKS,
             version,
             content: Content::Bytes(&value),
         };
-        let request = Request { key, hash, operation: Operation::Get(Get::default()) };
+        let request = naming((key, hash));
         let placed = self.put_over(&request, None, &put, true, now);
-        self.drain_inline(now);
+        self.allocator.drain_inline(now, &mut keyspace!(self));
         if placed.is_none() {
-            self.drop_record(key, hash);
+            keyspace!(self).drop_record(key, hash);
             return Err(PutRecordError::OutOfMemory);
         }
         Ok(())
     }
 
-    /// Removes whatever is stored under a key, without a tombstone.
-    pub fn remove_record(&mut self, key: &[u8], hash: KeyHash) {
-        self.record_dropped(key, hash);
-        self.changing(|shard| shard.drop_record(key, hash));
-    }
-
-    pub(super) fn drop_record(&mut self, key: &[u8], hash: KeyHash) {
-        if let Some((entry, head)) = self.find_any(key, hash) {
-            self.index.remove(self.slab.memory_mut(), hash, entry);
-            self.release(&head, RemovalReason::Removed);
-        } else if let Some(tombstones) = &mut self.tombstones {
-            if let Some(restart_metadata) = &mut self.slab.restart_metadata
-                && tombstones.table.get(hash).is_some()
-            {
-                restart_metadata
-                    .record_tombstone(Key { database: hash.database(), bytes: key }, None);
-            }
-            tombstones.table.remove(hash);
-        }
-    }
-
-    /// Removes every record up to `version`, at once for readers, and gradually from memory.
-    pub fn flush_records(&mut self, databases: Databases, version: u64) {
-        let databases = self.flush.raise(databases, version);
-        if databases != Databases::NONE {
-            self.run_deferred_free();
-            self.record_flush(databases, Some(version));
-            self.start_flush(databases, false);
-        }
-    }
-
-    /// Whether any record can be stored without evicting another: free pages remain beyond those
-    /// reserved for the next class and the index.
-    pub fn has_free_pages(&self) -> bool {
-        self.slab.pages_free() > self.reserve_pages
-    }
-
-    /// Nothing in `database` up to this version is stored.
-    pub fn flushed_records(&self, database: Database) -> u64 {
-        self.flush.upto(database)
-    }
-
-    /// Drops every record and every flush, as after a restart.
-    pub fn clear_records(&mut self) {
-        self.run_deferred_free();
-        self.abandon_moves();
-        self.record_flush(Databases::ALL, None);
-        self.start_flush(Databases::ALL, true);
-        self.flush.forget_versions();
-        if let Some(tombstones) = &mut self.tombstones {
-            tombstones.table.clear();
-            self.slab
-                .restart_metadata
-                .iter_mut()
-                .for_each(|restart_metadata| restart_metadata.clear_records());
-        }
-    }
-
-    /// Visits about `count` records from `cursor` on, 0 for the beginning, and returns the cursor
-    /// to continue from; `None` at the end. Examines a bounded number of items.
-    ///
-    /// Walks the index in the order of its buckets at the beginning: an item that moves in memory
-    /// stays in its bucket, and one whose bucket is split meanwhile is found in the resulting
-    /// buckets; of a bucket that was merged, the part that it had is visited. So each record that stays is visited once; only if the index grows to more than
-    /// four times its size within one scan, some are visited again.
-    pub fn scan_records(
-        &self,
-        cursor: u64,
-        count: usize,
+    /// [`Shard::execute_as`] for a request that may have to do with tokens.
+    #[inline(never)]
+    fn execute_with_tokens(
+        &mut self,
+        request: &Request<'_>,
+        version: u64,
         now: Instant,
-        mut visit: impl FnMut(Key<'_>, StoredRecord<'_>),
-    ) -> Option<u64> {
-        let memory = self.slab.memory();
-        self.scan_buckets(cursor, count, |place| {
-            let mut shown = 0;
-            self.visit_place(place, |head| {
-                if let Some(kept) = self.stored_record(&head, now) {
-                    visit(head.full_key(memory), kept);
-                    shown += 1;
-                }
-            });
-            let Some(tombstones) = &self.tombstones else { return shown };
-            tombstones.table.visit_bucket(place, |bytes, hash, tombstone| {
-                if let Some(kept) = self.deletion(hash, tombstone, now) {
-                    visit(Key { database: hash.database(), bytes }, kept);
-                    shown += 1;
-                }
-            });
-            shown
-        })
-    }
-
-    /// Visits buckets from `cursor` on, whose items are being loaded, until the visits have returned `count`
-    /// together or have long found nothing. Returns where to go on. A bucket is named with the number of
-    /// buckets among which it is one, for [`Shard::visit_place`].
-    pub(super) fn scan_buckets(
-        &self,
-        cursor: u64,
-        count: usize,
-        mut visit: impl FnMut((u32, u32)) -> usize,
-    ) -> Option<u64> {
-        let buckets = self.index.bucket_count();
-        let mut walk = Walk::from_cursor(cursor, buckets, self.index.buckets_most());
-        let is_merged = walk.buckets > buckets;
-        let memory = self.slab.memory();
-        let mut shown = 0;
-        for _ in 0..count.max(1) * BUCKETS_PER_RECORD {
-            if shown >= count || walk.bucket >= walk.buckets {
-                break;
-            }
-            for bucket in walk.where_now(buckets) {
-                self.index.visit_bucket(memory, bucket, |item| {
-                    prefetch(memory, item::offset(item));
-                });
-                shown +=
-                    visit(if is_merged { (walk.bucket, walk.buckets) } else { (bucket, buckets) });
-            }
-            walk.bucket += 1;
-        }
-        (walk.bucket < walk.buckets).then(|| walk.to_cursor())
-    }
-
-    /// Visits the items of `bucket` in an index of `buckets`, which are as many as it has now, or more.
-    #[inline]
-    pub(super) fn visit_place(&self, (bucket, buckets): (u32, u32), mut visit: impl FnMut(Head)) {
-        let (memory, now) = (self.slab.memory(), self.index.bucket_count());
-        self.index.visit_bucket(memory, bucket_among(now, bucket), |item| {
-            let head = Head::read(memory, item);
-            if buckets == now || bucket_among(buckets, self.hash_of(&head).bucket_bits()) == bucket
-            {
-                visit(head);
-            }
-        });
-    }
-
-    /// The cursor of [`Shard::scan_records`] after this share of the walk, in 2^32ths.
-    pub fn scan_position(&self, share: u32) -> u64 {
-        let buckets = self.index.bucket_count();
-        let bucket = ((u64::from(buckets) * u64::from(share)) >> 32) as u32;
-        Walk { buckets, bucket }.to_cursor()
-    }
-
-    /// A tombstone as a record; `None` if it is flushed or may be dropped.
-    pub(super) fn deletion(
-        &self,
-        hash: KeyHash,
-        Tombstone { version, until }: Tombstone,
-        now: Instant,
-    ) -> Option<StoredRecord<'_>> {
-        let tombstones = self.tombstones.as_ref()?;
-        let (used, now) = (until.before(tombstones.policy.lifetime), tombstones.time(now));
-        let record = StoredRecord { version, item: None, used, value_type: ValueType::String };
-        (until > now && version > self.flush.upto(hash.database())).then_some(record)
-    }
-
-    /// An item as a record; `None` if it is flushed or may be dropped.
-    fn stored_record(&self, head: &Head, now: Instant) -> Option<StoredRecord<'_>> {
-        if self.flush.is_flushed(head, self.slab.memory()) {
-            return None;
-        }
-        let (version, deadline) = (head.version, self.deadline_of(head));
-        let value_type = self.type_of(head);
-        let used = self.last_used(head, now);
-        if deadline.is_past(now) {
-            // The tombstone that the wheel will turn it into.
-            self.tombstones.as_ref()?.remains(version, used, now)?;
-            return Some(StoredRecord { version, item: None, used, value_type });
-        }
-        let item = LiveRecord {
-            deadline,
-            flags: head.flags(self.slab.memory()),
-            marks: head.marks & RECORD_MARKS,
-            token: self.tokens.get(|| self.hash_of(head), version),
-            value: self.value_of(head),
+    ) -> Response<'_> {
+        let mut request = *request;
+        let record = self.versions.record(request.key, request.hash, now, &self.items);
+        let live = record.and_then(|record| Some((record.version, record.item?.token)));
+        let former = live.and_then(|(version, token)| Some((version, token?)));
+        let next = match (&request.operation, live) {
+            // To touch an item, or to win it, leaves its token as it is.
+            (Operation::Get(_), Some((_, token))) => token,
+            (operation, _) => asked_for(operation),
         };
-        Some(StoredRecord { version, item: Some(item), used, value_type })
+        if request.operation.may_change()
+            && !self.set_token((request.key, request.hash), version, next, now)
+        {
+            if let Operation::Store(store) = request.operation
+                && let Body::Staged(staged) = store.value
+            {
+                self.items.discard(staged, &mut self.observers);
+            }
+            self.counters.store_no_memory += 1;
+            return Response::OutOfMemory;
+        }
+        if let Some((version, token)) = former {
+            compare_versions(&mut request.operation, token, version);
+        }
+        let mut response = self.execute(&request, now);
+        let cas = match &mut response {
+            Response::Hit(hit) => &mut hit.cas,
+            Response::Stored { cas, .. } => cas,
+            Response::Number(number) => &mut number.cas,
+            _ => return response,
+        };
+        let mut tokens = [next.map(|token| (version, token)), former].into_iter().flatten();
+        *cas = tokens.find(|(version, _)| *version == *cas).map_or(*cas, |(_, token)| token);
+        response
     }
-}
 
-/// The position of a scan: the next bucket, and the number of buckets at its start. As a number, 31
-/// bits each.
-#[derive(Clone, Copy, Debug)]
-struct Walk {
-    buckets: u32,
-    bucket: u32,
-}
-
-impl Walk {
-    fn from_cursor(cursor: u64, buckets_now: u32, buckets_most: u32) -> Self {
-        let began = (cursor >> 31) as u32;
-        // Buckets may have been split so often that following them is too much work. From here on
-        // walk the current ones: the remaining items are in none before this. There were never
-        // more than the index knows, whatever an untrusted cursor claims.
-        let followed = buckets_now / SPLITS_FOLLOWED < began && began <= buckets_most;
-        let buckets = if followed { began } else { buckets_now };
-        Self { buckets, bucket: cursor as u32 & (u32::MAX >> 1) }
+    /// Sets or clears the token of the item with `version`, before the item is stored. Returns
+    /// false if there is no space for the token.
+    pub(super) fn set_token(
+        &mut self,
+        (key, hash): (&[u8], KeyHash),
+        version: u64,
+        token: Option<u64>,
+        now: Instant,
+    ) -> bool {
+        let owner = (hash.to_bits(), version);
+        let Some(token) = token else {
+            self.versions.clear_token(owner, &mut self.items);
+            return true;
+        };
+        if !self.versions.make_way_for_token(key, hash, &mut self.items)
+            && !self.evict_for_token(hash, now)
+        {
+            return false;
+        }
+        self.versions.insert_token(owner, token, &mut self.items);
+        true
     }
 
-    fn to_cursor(self) -> u64 {
-        (self.buckets as u64) << 31 | self.bucket as u64
-    }
-
-    /// The current buckets of the items in the initial bucket.
-    fn where_now(self, buckets_now: u32) -> impl Iterator<Item = u32> {
-        let round = 1 << self.buckets.ilog2();
-        let merged = (self.bucket >= buckets_now).then(|| bucket_among(buckets_now, self.bucket));
-        (self.bucket..buckets_now)
-            .step_by(round)
-            .filter(move |&bucket| bucket_among(self.buckets, bucket) == self.bucket)
-            .chain(merged)
+    /// Gives up a token and its item, of another key than that of `hash` if there is any.
+    /// Returns false if the policy spares all candidates.
+    fn evict_for_token(&mut self, hash: KeyHash, now: Instant) -> bool {
+        const CANDIDATES: usize = 32;
+        let owners = self.versions.token_owners();
+        let others = owners.filter(|owner| owner.0 != hash.to_bits()).take(CANDIDATES);
+        let may_go = |owner: &Owner| {
+            item_of(*owner, &self.items)
+                .is_none_or(|head| self.allocator.may_evict(&head, &self.items))
+        };
+        let Some(owner) = { others }.find(may_go) else { return self.allocator.evicts_any_key() };
+        if let Some(head) = item_of(owner, &self.items) {
+            self.items.run_deferred_free(&mut self.observers);
+            self.observers.resolve_changes(&self.items, &self.versions);
+            self.changing(|shard| shard.allocator.evict(&head, now, &mut keyspace!(shard)));
+        }
+        self.versions.forget_token(owner, &mut self.items);
+        true
     }
 }

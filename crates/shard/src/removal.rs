@@ -1,72 +1,103 @@
-//! Removes an item from the index, the TTL wheel and the accounting, and finally frees its memory.
+//! Removes items and frees their memory, and notifies the observers that must know about either.
+//!
+//! These methods join `items` and `observers`, and use only the interfaces of the two.
 
-use super::Shard;
-use super::item::{self, HAS_TTL, Head, NO_CHAIN};
+use crate::index::Entry;
+use crate::item::{Head, NO_CHAIN};
+use crate::items::Items;
+use crate::items::linking::{Content, RemovalReason};
+use crate::observers::Observers;
+use crate::region::PinToken;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::request::{ItemRef, Staged};
 
-/// Why an item is removed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RemovalReason {
-    /// Deleted, replaced or moved: counted by the caller.
-    Removed,
-    /// Evicted to free space.
-    Evicted,
-    /// Its deadline passed.
-    Expired,
-    /// Stored before a flush.
-    Flushed,
-}
-
-impl Shard {
-    /// Removes an item that is in the index, and counts the reason.
-    pub(super) fn remove(&mut self, head: &Head, reason: RemovalReason) {
-        let hash = self.hash_of(head);
-        let memory = self.slab.memory();
-        let entry = self.index.entry_of(memory, hash, head.item).expect("a live item is indexed");
-        self.index.remove(self.slab.memory_mut(), hash, entry);
-        if reason == RemovalReason::Evicted {
-            self.policy.evicted(hash, self.index.len(), self.slab.limit_bytes());
+impl Items {
+    /// Frees the item that the last response may have referred to.
+    pub(super) fn run_deferred_free(&mut self, observers: &mut Observers) {
+        if let Some((item, chain)) = self.take_deferred_free() {
+            self.free_item(item, chain, observers);
         }
-        self.release(head, reason);
+    }
+
+    /// Removes an item that is in the index.
+    pub(crate) fn remove(&mut self, head: &Head, reason: RemovalReason, observers: &mut Observers) {
+        self.unindex(head);
+        self.release(head, reason, observers);
     }
 
     /// Completes an item's removal from the index: wheel, accounting, memory.
-    pub(super) fn release(&mut self, head: &Head, reason: RemovalReason) {
-        self.detach(head, reason);
-        let chain = head.chain(self.slab.memory()).unwrap_or(NO_CHAIN);
-        if self.is_pinned(head.item) {
-            self.pins.mark_dead(head.item);
-        } else {
-            self.free_item(head.item, chain);
+    pub(crate) fn release(
+        &mut self,
+        head: &Head,
+        reason: RemovalReason,
+        observers: &mut Observers,
+    ) {
+        self.withdraw(head, reason, observers);
+        let chain = head.chain(self.memory()).unwrap_or(NO_CHAIN);
+        if !self.leave_to_pin(head.item) {
+            self.free_item(head.item, chain, observers);
         }
     }
 
-    /// Removes an item that has left the index from the wheel and the accounting; its memory stays.
-    pub(super) fn detach(&mut self, head: &Head, reason: RemovalReason) {
-        debug_assert!(self.may_change());
-        if head.has(HAS_TTL) && item::previous(self.slab.memory(), head.item) != 0 {
-            self.wheel.unlink(self.slab.memory_mut(), head.item);
+    /// Like [`Items::release`], but the item's memory stays.
+    #[inline]
+    pub(super) fn withdraw(
+        &mut self,
+        head: &Head,
+        reason: RemovalReason,
+        observers: &mut Observers,
+    ) {
+        self.detach(head);
+        if observers.watches_removals() {
+            observers.record_removal(head, reason, self);
         }
-        self.account_out(head);
-        if self.is_watched {
-            self.record_removal(head, reason);
+    }
+
+    pub(crate) fn discard(&mut self, staged: Staged, observers: &mut Observers) {
+        let (_, chain) = self.unstage(&staged);
+        self.free_item(staged.item, chain, observers);
+    }
+
+    pub(super) fn release_pin(&mut self, token: PinToken, observers: &mut Observers) {
+        let item = self.redeem(token);
+        self.unpin(item, observers);
+    }
+
+    pub(crate) fn unpin(&mut self, item: ItemRef, observers: &mut Observers) {
+        if let Some(chain) = self.end_pin(item) {
+            self.free_item(item, chain, observers);
         }
-        let unfetched = u64::from(!head.has(item::FETCHED));
-        match reason {
-            RemovalReason::Removed | RemovalReason::Flushed => {}
-            RemovalReason::Evicted => {
-                if self.evicted.is_some() {
-                    self.record_evicted(head);
-                }
-                self.counters.evictions += 1;
-                self.counters.evicted_unfetched += unfetched;
-            }
-            RemovalReason::Expired => {
-                self.counters.reclaimed += 1;
-                self.counters.expired_unfetched += unfetched;
-                let class = &mut self.class_counters[self.slab.class_of(head.item) as usize];
-                class.reclaimed += 1;
-                class.expired_unfetched += unfetched;
-            }
+    }
+
+    /// Frees the chunks of an item that is in neither the index nor the wheel.
+    pub(super) fn free_item(&mut self, item: ItemRef, chain: u32, observers: &mut Observers) {
+        if chain == NO_CHAIN {
+            self.slab_mut().free(item);
+            return;
         }
+        self.backlogs_mut().forget(chain);
+        if !observers.keep_for_readings(item, chain, self) {
+            observers.end_exports_of(chain);
+            self.free_chained(item, chain);
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn drop_content(&mut self, content: Content<'_>, observers: &mut Observers) {
+        if let Content::Staged(staged) = content {
+            self.discard(staged, observers);
+        }
+    }
+
+    /// Removes an item that was just found.
+    pub(super) fn remove_found(
+        &mut self,
+        hash: KeyHash,
+        entry: Entry,
+        head: &Head,
+        observers: &mut Observers,
+    ) {
+        self.remove_entry(hash, entry);
+        self.release(head, RemovalReason::Removed, observers);
     }
 }

@@ -12,13 +12,17 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::item::{self, Head, STALE, WON};
-use super::{LiveRecord, LoadOutcome, Shard};
+use crate::Shard;
+use crate::allocator::compaction::Overdraft;
+use crate::item::{self, Head, STALE, WON};
+use crate::keyspace::{keyspace, naming};
+use crate::loading::LoadOutcome;
+use crate::versions::records::LiveRecord;
 use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
 use ringlane_snapshot::{SavedItem, SavedRecord};
 use ringlane_types::ValueType;
 use ringlane_types::key::{Databases, Key, KeyBuf};
-use ringlane_types::request::{Get, Operation, Request, Response, Value};
+use ringlane_types::request::{Operation, Request, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
 
 /// A deadline that is nearer might pass before the replay ends.
@@ -36,18 +40,19 @@ impl Shard {
     /// Applies a batch of replayed changes, and returns the number of changes that did not fit. The
     /// change feed reports none of them.
     pub fn replay_changes(&mut self, batch: &[u8], now: Instant) -> u64 {
-        self.resolve_changes();
-        let (feed, mut left_out) = (self.feed.take(), 0);
-        let overdraft = self.allow_overdraft(crate::Overdraft::Restore);
+        self.observers.resolve_changes(&self.items, &self.versions);
+        let (feed, mut left_out) = (self.observers.suspend_feed(), 0);
+        let overdraft = self.allocator.allow_overdraft(Overdraft::Restore);
         for change in JournalRecords::new(batch) {
-            self.run_deferred_free();
-            self.begin_change();
+            self.items.run_deferred_free(&mut self.observers);
+            self.items.begin_change();
             let outcome = self.replay(&change.expect("the replay has written it"), now);
             left_out += u64::from(outcome == LoadOutcome::NoSpace);
         }
         self.maintain(now, 1024);
-        self.allow_overdraft(overdraft);
-        (self.feed, self.has_work) = (feed, true);
+        self.allocator.allow_overdraft(overdraft);
+        self.observers.resume_feed(feed);
+        self.has_work = true;
         left_out
     }
 
@@ -59,19 +64,25 @@ impl Shard {
             JournalRecord::Key(key, KeyState::Amended(delta)) => {
                 return self.amend(key, &delta, now);
             }
-            JournalRecord::Key(key, KeyState::Gone(Some(version))) if self.has_tombstones() => {
-                self.put_tombstone(key.bytes, self.hash_key(key), version, now);
+            JournalRecord::Key(key, KeyState::Gone(Some(version)))
+                if self.versions.has_tombstones() =>
+            {
+                let hash = self.items.hash_key(key);
+                keyspace!(self).put_tombstone(key.bytes, hash, version, now);
             }
             JournalRecord::Key(key, KeyState::Gone(_)) => {
                 self.overdue.iter_mut().for_each(|overdue| forget(overdue, key));
-                self.remove_record(key.bytes, self.hash_key(key));
+                let hash = self.items.hash_key(key);
+                keyspace!(self).remove_record(key.bytes, hash);
             }
-            JournalRecord::Flush(databases, version) => match (self.has_tombstones(), version) {
-                (true, Some(version)) => self.flush_records(databases, version),
-                (true, None) => self.clear_records(),
-                (false, _) => self.flush(databases),
-            },
-            JournalRecord::Clear if self.has_tombstones() => self.clear_records(),
+            JournalRecord::Flush(databases, version) => {
+                match (self.versions.has_tombstones(), version) {
+                    (true, Some(version)) => self.flush_records(databases, version),
+                    (true, None) => self.clear_records(),
+                    (false, _) => self.flush(databases),
+                }
+            }
+            JournalRecord::Clear if self.versions.has_tombstones() => self.clear_records(),
             JournalRecord::Clear => self.flush(Databases::ALL),
             JournalRecord::Turn { .. } | JournalRecord::Layout(_) | JournalRecord::Mark(_) => {}
         }
@@ -80,13 +91,13 @@ impl Shard {
 
     /// Gives overdue collections their deadlines, or removes them.
     pub fn end_replay(&mut self, now: Instant) {
-        self.collections.replication.replayed = HashMap::new();
+        *self.collections.replayed_versions() = HashMap::new();
         for (key, (version, deadline)) in *self.overdue.take().unwrap_or_default() {
             let request = self.look_up(key.get());
             if let Some(head) = self.collection_of(&request, now).filter(|it| it.version == version)
                 && (deadline.is_past(now) || !self.give_deadline(&request, &head, deadline, now))
             {
-                self.remove_record(request.key, request.hash);
+                keyspace!(self).remove_record(request.key, request.hash);
             }
         }
     }
@@ -122,9 +133,10 @@ impl Shard {
         content: &[u8],
         now: Instant,
     ) -> LoadOutcome {
-        if self.has_tombstones() && value_type == ValueType::String {
+        if self.versions.has_tombstones() && value_type == ValueType::String {
             let live = LiveRecord { deadline, flags, marks, token, value: Value::Whole(content) };
-            let stored = self.put_record(key.bytes, self.hash_key(key), version, Some(&live), now);
+            let stored =
+                self.put_record(key.bytes, self.items.hash_key(key), version, Some(&live), now);
             return if stored.is_ok() { LoadOutcome::Done } else { LoadOutcome::NoSpace };
         }
         self.record_replayed(key, version);
@@ -144,10 +156,10 @@ impl Shard {
 
     /// In a shard with records: a collection is about to get `version` from the journal, and not from the snapshot.
     fn record_replayed(&mut self, key: Key<'_>, version: u64) {
-        if self.has_tombstones() {
-            self.next_cas = version;
-            let hash = self.hash_key(key);
-            self.collections.replication.replayed.insert(hash, version);
+        if self.versions.has_tombstones() {
+            self.versions.set_next_version(version);
+            let hash = self.items.hash_key(key);
+            self.collections.replayed_versions().insert(hash, version);
         }
     }
 
@@ -155,12 +167,12 @@ impl Shard {
         let request = self.look_up(key);
         // A further step of a transaction of a cluster. A snapshot with their version has all of them.
         let is_further = delta.call.is_some() && delta.before == Some(delta.after);
-        let replayed = self.collections.replication.replayed.get(&request.hash);
-        if is_further && self.has_tombstones() && replayed != Some(&delta.after) {
+        let replayed = self.collections.replayed_versions().get(&request.hash);
+        if is_further && self.versions.has_tombstones() && replayed != Some(&delta.after) {
             return LoadOutcome::Done;
         }
         match delta.before.map(|before| (before, self.collection_of(&request, now))) {
-            None => self.remove_record(request.key, request.hash),
+            None => keyspace!(self).remove_record(request.key, request.hash),
             Some((before, Some(head))) if head.version == before => {}
             // It has missed a change.
             Some((before, Some(head))) if head.version < before => return self.leave_out(&request),
@@ -170,10 +182,10 @@ impl Shard {
         if let Some(call) = delta.call {
             let request = Request { operation: Operation::Call(call), ..request };
             // A pop in a transaction may have had a long reply.
-            self.raise_reply_limit(u32::MAX as usize);
+            self.collections.raise_reply_limit(u32::MAX as usize);
             let is_done =
                 matches!(self.execute(&request, now), Response::Data(it) if !it.is_error());
-            self.raise_reply_limit(0);
+            self.collections.raise_reply_limit(0);
             // It may fail where limits are lower than they were.
             if !is_done {
                 return self.leave_out(&request);
@@ -181,13 +193,14 @@ impl Shard {
         }
         let Some(head) = self.collection_of(&request, now) else {
             // A command of a backlog is recorded before it is known whether it leaves any elements.
-            let is_emptied = self.record_version(request.key, request.hash) == Some(delta.after);
+            let is_emptied = self.versions.record_version(request.key, request.hash, &self.items)
+                == Some(delta.after);
             return if is_emptied { LoadOutcome::Done } else { LoadOutcome::NoSpace };
         };
-        item::set_version(self.slab.memory_mut(), head.item, delta.after);
+        item::set_version(self.items.memory_mut(), head.item, delta.after);
         let marks = head.marks & !(STALE | WON) | delta.marks & (STALE | WON);
-        item::set_used(self.slab.memory_mut(), head.item, head.accessed, marks);
-        let head = Head::read(self.slab.memory(), head.item);
+        item::set_used(self.items.memory_mut(), head.item, head.accessed, marks);
+        let head = Head::read(self.items.memory(), head.item);
         let deadline = self.deadline_meanwhile(key, delta.after, delta.deadline, now);
         if self.give_deadline(&request, &head, deadline, now) {
             LoadOutcome::Done
@@ -204,29 +217,27 @@ impl Shard {
         deadline: Deadline,
         now: Instant,
     ) -> bool {
-        if self.deadline_of(head) == deadline {
+        if self.items.deadline_of(head) == deadline {
             return true;
         }
-        let head = self.changing(|shard| shard.set_deadline(request.hash, head, deadline, now));
-        self.deadline_of(&head) <= deadline
+        let head = self.changing(|shard| {
+            shard.allocator.set_deadline(request.hash, head, deadline, now, &mut keyspace!(shard))
+        });
+        self.items.deadline_of(&head) <= deadline
     }
 
     fn leave_out(&mut self, request: &Request<'_>) -> LoadOutcome {
-        self.remove_record(request.key, request.hash);
+        keyspace!(self).remove_record(request.key, request.hash);
         LoadOutcome::NoSpace
     }
 
     fn look_up<'k>(&self, key: Key<'k>) -> Request<'k> {
-        Request {
-            key: key.bytes,
-            hash: self.hash_key(key),
-            operation: Operation::Get(Get::default()),
-        }
+        naming((key.bytes, self.items.hash_key(key)))
     }
 
     pub(super) fn collection_of(&mut self, request: &Request<'_>, now: Instant) -> Option<Head> {
         let (_, head) = self.find_settled(request, now).ok()?;
-        (self.type_of(&head) != ValueType::String).then_some(head)
+        (self.items.type_of(&head) != ValueType::String).then_some(head)
     }
 }
 

@@ -88,11 +88,13 @@ pub(super) struct RestartMetadata {
     pub(super) is_changing: bool,
     /// Something is under way that consists of several changes.
     pub(super) is_held: bool,
-    /// The index has other pages, or the state of flushes or the policy is another.
+    /// The index has other pages, or the state of flushes is another.
     pub(super) is_rearranged: bool,
     /// The background check of the memory that was taken over has finished, and this has not been
     /// reported yet.
     pub(super) is_verified: bool,
+    /// Client-chosen CAS tokens that have found no slot, and are only on the heap.
+    pub(super) unkept_tokens: usize,
 }
 
 impl RestartMetadata {
@@ -106,7 +108,14 @@ impl RestartMetadata {
 
     /// The one in these bytes.
     pub(super) fn new(bytes: Region) -> Self {
-        Self { bytes, is_changing: false, is_held: false, is_rearranged: true, is_verified: false }
+        Self {
+            bytes,
+            is_changing: false,
+            is_held: false,
+            is_rearranged: true,
+            is_verified: false,
+            unkept_tokens: 0,
+        }
     }
 
     /// Makes it that of an empty shard, within a change.

@@ -1,7 +1,9 @@
 //! Statistics of a shard: gauges, statistics per slab class, and a scan over all items.
 
-use super::Shard;
-use super::eviction::ChunkState;
+use crate::Shard;
+use crate::eviction::ChunkState;
+use crate::index::BUCKET_BYTES;
+use crate::items::accounting::class_number;
 use ringlane_types::counters;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Hit;
@@ -106,44 +108,6 @@ counters! {
     }
 }
 
-/// The number by which clients know a class: memcached's start at 1.
-#[inline]
-pub(super) const fn class_number(class: u8) -> u8 {
-    class + 1
-}
-
-/// Counters per class.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ClassCounters {
-    pub(super) get_hits: u64,
-    pub(super) items: u64,
-    pub(super) item_bytes: u64,
-    pub(super) touch_hits: u64,
-    pub(super) cmd_set: u64,
-    pub(super) delete_hits: u64,
-    pub(super) incr_hits: u64,
-    pub(super) decr_hits: u64,
-    pub(super) cas_hits: u64,
-    pub(super) cas_badval: u64,
-    pub(super) evicted: u64,
-    pub(super) evicted_nonzero: u64,
-    pub(super) evicted_seconds: u64,
-    pub(super) evicted_unfetched: u64,
-    pub(super) outofmemory: u64,
-    pub(super) reclaimed: u64,
-    pub(super) expired_unfetched: u64,
-    /// Evictions since the class was last compared with others.
-    pub(super) evictions_to_balance: u32,
-}
-
-impl ClassCounters {
-    /// Resets event counters; gauges stay.
-    pub(super) fn reset(&mut self) {
-        let Self { items, item_bytes, .. } = *self;
-        *self = Self { items, item_bytes, ..Self::default() };
-    }
-}
-
 /// The position of a walk over all items. `ScanCursor::default()` is the beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScanCursor(u64);
@@ -151,57 +115,58 @@ pub struct ScanCursor(u64);
 impl Shard {
     /// The shard's gauges.
     pub fn gauges(&self) -> Gauges {
-        let page_bytes = self.slab.page_bytes() as u64;
-        let index_pages = self.index.page_count() as u64;
-        let buckets = self.index.bucket_count() as u64;
+        let page_bytes = self.items.slab().page_bytes() as u64;
+        let index_pages = self.items.index().page_count() as u64;
+        let buckets = self.items.index().bucket_count() as u64;
         Gauges {
-            items: self.flush.live(Databases::ALL),
-            item_bytes: self.class_counters.iter().map(|class| class.item_bytes).sum(),
-            memory_bytes_max: self.slab.pages_max() as u64 * page_bytes,
-            slab_bytes: (self.slab.pages_in_use() as u64 - index_pages) * page_bytes,
+            items: self.items.flush().live(Databases::ALL),
+            item_bytes: self.items.item_bytes(),
+            memory_bytes_max: self.items.slab().pages_max() as u64 * page_bytes,
+            slab_bytes: (self.items.slab().pages_in_use() as u64 - index_pages) * page_bytes,
             chunk_bytes: self
-                .slab
+                .items
+                .slab()
                 .classes
                 .iter()
                 .map(|class| class.used * class.chunk_bytes as u64)
                 .sum(),
             index_bytes: index_pages * page_bytes,
-            bucket_bytes: (buckets + self.index.overflow_used())
-                * super::index::BUCKET_BYTES as u64,
+            bucket_bytes: (buckets + self.items.index().overflow_used()) * BUCKET_BYTES as u64,
             buckets,
-            overflow_buckets: self.index.overflow_used(),
-            pages_max: self.slab.pages_max() as u64,
-            pages_used: self.slab.pages_in_use() as u64,
-            pages_free: self.slab.pages_free() as u64,
-            touched_bytes: self.slab.touched_bytes() as u64,
-            staged_bytes: self.staged_bytes,
-            ttl_items: self.wheel.len(),
-            flushed_items: self.flush.dead(),
-            tombstones: self.tombstone_count(),
+            overflow_buckets: self.items.index().overflow_used(),
+            pages_max: self.items.slab().pages_max() as u64,
+            pages_used: self.items.slab().pages_in_use() as u64,
+            pages_free: self.items.slab().pages_free() as u64,
+            touched_bytes: self.items.slab().touched_bytes() as u64,
+            staged_bytes: self.items.staged_bytes(),
+            ttl_items: self.items.wheel().len(),
+            flushed_items: self.items.flush().dead(),
+            tombstones: self.versions.tombstone_count(),
         }
     }
 
     /// Live items of each database.
     pub fn database_items(&self) -> [u64; Database::COUNT_MAX] {
         let mut databases = Database::all();
-        std::array::from_fn(|_| databases.next().map_or(0, |one| self.flush.live_in(one)))
+        std::array::from_fn(|_| databases.next().map_or(0, |one| self.items.flush().live_in(one)))
     }
 
     /// Items with a deadline of each database, including flushed ones whose memory is still to be reclaimed.
     pub fn expiring_items(&self) -> [u64; Database::COUNT_MAX] {
-        self.wheel.by_database()
+        self.items.wheel().by_database()
     }
 
     /// Returns the statistics of all slab classes, including classes without pages.
     pub fn class_stats(&self, now: Instant) -> Vec<ClassStats> {
-        (0..self.slab.classes.len() as u8).map(|class| self.stats_of(class, now)).collect()
+        (0..self.items.slab().classes.len() as u8).map(|class| self.stats_of(class, now)).collect()
     }
 
     fn stats_of(&self, class: u8, now: Instant) -> ClassStats {
-        let counted = &self.class_counters[class as usize];
+        let counted = self.items.class(class);
         let age = self.oldest_age(class, now);
-        let owner = &self.slab.classes[class as usize];
-        let pages = owner.pages.len() as u64 + u64::from(self.drains_from(class));
+        let owner = &self.items.slab().classes[class as usize];
+        let pages =
+            owner.pages.len() as u64 + u64::from(self.allocator.drains_from(class, &self.items));
         let chunks = pages * owner.chunks_per_page as u64;
         ClassStats {
             class: class_number(class).into(),
@@ -234,28 +199,21 @@ impl Shard {
 
     /// Seconds since the last use of the oldest of [`AGE_SAMPLES`] items of `class`.
     fn oldest_age(&self, class: u8, now: Instant) -> u64 {
-        let owner = &self.slab.classes[class as usize];
-        let view = self.view(now);
+        let owner = &self.items.slab().classes[class as usize];
+        let view = self.items.view(now);
         let ages = (0..AGE_SAMPLES).filter_map(|sample| {
             let page = *owner.pages.get(sample % owner.pages.len().max(1))?;
-            let fresh = self.slab.page(page).fresh;
+            let fresh = self.items.slab().page(page).fresh;
             if fresh == 0 {
                 return None;
             }
             let chunk = (sample as u64 * fresh as u64 / AGE_SAMPLES as u64) as u32;
-            match view.chunk_state(self.slab.chunk(page, chunk)) {
+            match view.chunk_state(self.items.slab().chunk(page, chunk)) {
                 ChunkState::Live(head) => Some(view.age(&head) as u64 / 125),
                 _ => None,
             }
         });
         ages.max().unwrap_or(0)
-    }
-
-    /// Whether a page of `class` is being emptied.
-    pub(super) fn drains_from(&self, class: u8) -> bool {
-        self.drain.is_some_and(|drain| {
-            self.slab.page(drain.page).draining && self.slab.page_class(drain.page) == class
-        })
     }
 
     /// Visits the live items of `database` among about `limit` items after `cursor`; true unless
@@ -269,12 +227,13 @@ impl Shard {
         now: Instant,
         mut visit: impl FnMut(&Hit<'_>),
     ) -> bool {
-        let next = self.scan_buckets(cursor.0, limit.max(1) as usize, |place| {
+        let next = self.items.scan_buckets(cursor.0, limit.max(1) as usize, |place| {
             let mut examined = 0;
-            self.visit_place(place, |head| {
+            self.items.visit_place(place, |head| {
                 examined += 1;
-                if head.database(self.slab.memory()) == database && self.is_alive(&head, now) {
-                    visit(&self.hit(&head, now));
+                if head.database(self.items.memory()) == database && self.items.is_alive(&head, now)
+                {
+                    visit(&self.items.hit(&head, now));
                 }
             });
             examined

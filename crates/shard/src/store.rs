@@ -1,44 +1,18 @@
 //! Write operations: `set`, `add`, `replace`, `append`, `prepend` and `cas`.
 
-use super::item::{self, BINARY_KEY, EXTENDED, HAS_TTL, Head, NO_CHAIN, STALE, Shape, WON};
-use super::removal::RemovalReason;
-use super::{Absent, Entry, Shard, StageRefusal};
+use crate::allocator::staging::StageRefusal;
+use crate::index::Entry;
+use crate::item::{self, BINARY_KEY, EXTENDED, HAS_TTL, Head, STALE, Shape, WON};
+use crate::items::linking::{Content, Put, Rewrite};
+use crate::keyspace::keyspace;
+use crate::{Absent, Shard};
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::{Database, Key};
+use ringlane_types::key::Key;
 use ringlane_types::request::{
     Body, ItemRef, Operation, Request, Response, Staged, Store, StoreMode,
 };
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::{ValueType, item_fits};
-
-/// A new value with its metadata.
-pub(super) struct Put<'a> {
-    pub(super) database: Database,
-    pub(super) flags: u32,
-    /// Not in the past.
-    pub(super) deadline: Deadline,
-    pub(super) marks: u8,
-    pub(super) version: u64,
-    pub(super) content: Content<'a>,
-}
-
-/// The source of a new value.
-#[derive(Clone, Copy)]
-pub(super) enum Content<'a> {
-    /// Outside the shard.
-    Bytes(&'a [u8]),
-    /// A staged item.
-    Staged(Staged),
-}
-
-impl Content<'_> {
-    pub(super) fn len(&self) -> usize {
-        match self {
-            Content::Bytes(bytes) => bytes.len(),
-            Content::Staged(staged) => staged.value_bytes as usize,
-        }
-    }
-}
 
 /// The verdict of a store's conditions.
 enum Decision {
@@ -48,7 +22,7 @@ enum Decision {
 }
 
 impl Shard {
-    pub(super) fn store(
+    pub(crate) fn store(
         &mut self,
         request: &Request<'_>,
         store: &Store<'_>,
@@ -59,8 +33,8 @@ impl Shard {
             Body::Staged(staged) => self.store_staged(request, store, staged, now),
             Body::Refused(bytes) => {
                 let key_bytes = request.key.len();
-                let fits = self.fits(key_bytes, bytes)
-                    && item_fits(key_bytes, store.flags, bytes, self.item_bytes_max);
+                let fits = self.items.fits(key_bytes, bytes)
+                    && item_fits(key_bytes, store.flags, bytes, self.items.item_bytes_max());
                 self.refuse(request, store, fits, now)
             }
         }
@@ -87,12 +61,12 @@ impl Shard {
         content: Content<'_>,
         now: Instant,
     ) -> Response<'static> {
-        if !self.fits(request.key.len(), content.len() as u64) {
-            self.drop_content(content);
+        if !self.items.fits(request.key.len(), content.len() as u64) {
+            self.items.drop_content(content, &mut self.observers);
             return self.refuse(request, store, false, now);
         }
-        if !self.make_index_space(request.hash, now) {
-            self.drop_content(content);
+        if !self.allocator.make_index_space(request.hash, now, &mut keyspace!(self)) {
+            self.items.drop_content(content, &mut self.observers);
             return self.refuse(request, store, true, now);
         }
         match self.find(request, now) {
@@ -133,21 +107,21 @@ impl Shard {
         };
         let reply = match decision {
             Decision::Refuse(reply) => {
-                self.drop_content(content);
+                self.items.drop_content(content, &mut self.observers);
                 Ok(reply)
             }
             Decision::Join(head) => self.concat(request, store, &head, content, now),
             Decision::Put { deadline, .. } if deadline.is_past(now) => {
                 // Stored and expired at once.
-                self.drop_content(content);
-                self.remove_or_bury(request, found, now);
-                let cas = self.cas_or_next(store.cas);
+                self.items.drop_content(content, &mut self.observers);
+                keyspace!(self).remove_or_bury(request, found, now);
+                let cas = self.versions.cas_or_next(store.cas);
                 self.counters.total_items += 1;
                 Ok(Response::Stored { cas, value_bytes: content.len() as u32 })
             }
             Decision::Put { deadline, marks } => {
-                let version = self.cas_or_next(store.cas);
-                let deadline = self.rounded_deadline(deadline, version);
+                let version = self.versions.cas_or_next(store.cas);
+                let deadline = self.versions.rounded_deadline(deadline, version);
                 let marks = marks | if store.binary_key { BINARY_KEY } else { 0 };
                 let database = request.database();
                 let flags = store.flags;
@@ -156,32 +130,21 @@ impl Shard {
                 let placed = self.put_over(request, found, &put, store.refusal_removes, now);
                 if let Some(head) = placed {
                     // The most common outcome returns here, which avoids moving the response.
-                    self.count_set(head.item);
-                    self.drain_inline(now);
+                    self.items.count_set(head.item);
+                    self.allocator.drain_inline(now, &mut keyspace!(self));
                     self.counters.cmd_set += 1;
                     return Response::Stored { cas: version, value_bytes };
                 }
                 Err(())
             }
         };
-        self.drain_inline(now);
+        self.allocator.drain_inline(now, &mut keyspace!(self));
         match reply {
             Ok(reply) => {
                 self.counters.cmd_set += 1;
                 reply
             }
             Err(()) => self.refuse(request, store, true, now),
-        }
-    }
-
-    pub(super) fn count_set(&mut self, item: ItemRef) {
-        self.class_counters[self.slab.class_of(item) as usize].cmd_set += 1;
-    }
-
-    #[inline(always)]
-    pub(super) fn drop_content(&mut self, content: Content<'_>) {
-        if let Content::Staged(staged) = content {
-            self.discard(staged);
         }
     }
 
@@ -193,8 +156,8 @@ impl Shard {
         now: Instant,
     ) -> Response<'_> {
         self.conceals(request);
-        self.record_request(request, now);
-        self.begin_change();
+        self.observers.record_request(request, now, &mut self.items, &self.versions);
+        self.items.begin_change();
         match request.operation {
             Operation::Store(store) => {
                 self.refuse(request, &store, refusal == StageRefusal::OutOfMemory, now)
@@ -216,7 +179,7 @@ impl Shard {
         if store.refusal_removes
             && let Ok(found) = self.find_settled(request, now)
         {
-            self.remove_or_bury(request, Some(found), now);
+            keyspace!(self).remove_or_bury(request, Some(found), now);
         }
         if fits {
             self.counters.store_no_memory += 1;
@@ -256,27 +219,27 @@ impl Shard {
             };
         };
         if store.mode == StoreMode::Add {
-            self.use_item(&old, now);
+            self.allocator.use_item(&old, now, &mut self.items);
             return Decision::Refuse(Response::NotStored);
         }
         let mut stale = false;
         if let Some(cas) = compare {
-            let class = self.slab.class_of(old.item) as usize;
+            let class = self.items.slab().class_of(old.item);
             stale = cas != old.version && store.accept_older && !joins && cas < old.version;
             if cas != old.version && !stale {
                 self.counters.cas_badval += 1;
-                self.class_counters[class].cas_badval += 1;
+                self.items.class_mut(class).cas_badval += 1;
                 return Decision::Refuse(Response::Exists);
             }
             self.counters.cas_hits += 1;
-            self.class_counters[class].cas_hits += 1;
+            self.items.class_mut(class).cas_hits += 1;
         }
-        if joins && self.type_of(&old) != ValueType::String {
+        if joins && self.items.type_of(&old) != ValueType::String {
             Decision::Refuse(Response::WrongType)
         } else if joins {
             Decision::Join(old)
         } else if stale {
-            Decision::Put { deadline: self.deadline_of(&old), marks: STALE | old.marks & WON }
+            Decision::Put { deadline: self.items.deadline_of(&old), marks: STALE | old.marks & WON }
         } else {
             put
         }
@@ -294,7 +257,9 @@ impl Shard {
     ) -> Option<Head> {
         match &old {
             Some(old) => self.put_in_place(request, old, put, may_remove, now),
-            None if self.has_tombstones() => self.put_over_any(request, put, may_remove, now),
+            None if self.versions.has_tombstones() => {
+                self.put_over_any(request, put, may_remove, now)
+            }
             None => self.put(request, None, put, now),
         }
     }
@@ -308,11 +273,11 @@ impl Shard {
         may_remove: bool,
         now: Instant,
     ) -> Option<Head> {
-        let placed = match self.find_any(request.key, request.hash) {
+        let placed = match self.items.find_any(request.key, request.hash) {
             Some(old) => self.put_in_place(request, &old, put, may_remove, now),
             None => self.put(request, None, put, now),
         }?;
-        self.tombstones.as_mut().expect("the shard has records").table.remove(request.hash);
+        self.versions.remove_tombstone(request.hash);
         Some(placed)
     }
 
@@ -330,15 +295,15 @@ impl Shard {
         {
             return Some(*old);
         }
-        let placed = if may_remove || self.evicts_any_key {
+        let placed = if may_remove || self.allocator.evicts_any_key() {
             // Its memory may be just what is needed.
-            self.remove_found(request, *entry, old);
+            self.items.remove_found(request.hash, *entry, old, &mut self.observers);
             self.put(request, None, put, now)
         } else {
             self.put(request, Some(old), put, now)
         };
         if let Some(placed) = &placed {
-            self.inherit_frequency(placed.item, old, now);
+            self.allocator.inherit_frequency(placed.item, old, now, &mut self.items);
         }
         placed
     }
@@ -353,63 +318,37 @@ impl Shard {
         now: Instant,
     ) -> bool {
         let extended = old.marks & EXTENDED;
-        let shape = self.shape(key.len(), extended, value.len(), put.flags, put.deadline);
-        let memory = self.slab.memory();
+        let shape = self.allocator.shape(
+            key.len(),
+            extended,
+            value.len(),
+            put.flags,
+            put.deadline,
+            &self.items,
+        );
+        let memory = self.items.memory();
         let old_shape = old.shape_of(key.len(), memory);
-        let class = self.slab.class_of(old.item);
+        let class = self.items.slab().class_of(old.item);
         if shape.chained
             || old_shape.chained
-            || self.slab.class_for(shape.chunk_bytes()) != class
-            || self.is_pinned(old.item)
+            || self.items.slab().class_for(shape.chunk_bytes()) != class
+            || self.items.is_pinned(old.item)
         {
             return false;
         }
-        let linked = old_shape.has(HAS_TTL) && item::previous(memory, old.item) != 0;
-        let keeps_slot =
-            linked && !put.deadline.is_never() && put.deadline >= self.deadline_of(old);
-        let links =
-            keeps_slot.then(|| (item::previous(memory, old.item), item::next(memory, old.item)));
-        if linked && !keeps_slot {
-            self.wheel.unlink(self.slab.memory_mut(), old.item);
-        }
-        if old.is_typed() {
-            self.count_collection(old.item, -1, -(old_shape.item_bytes() as i64));
-        }
-        let accessed = self.access_time_used(old, now);
-        self.write_head(old.item, &shape, put, NO_CHAIN, accessed, now);
-        let memory = self.slab.memory_mut();
-        let at = item::offset(old.item) + shape.key_offset();
-        if shape.key_offset() != old_shape.key_offset() {
-            memory[at..at + key.len()].copy_from_slice(key);
-        }
-        if extended != 0 {
-            // It may have been of another type.
-            item::write_extended(memory, at, Key { database: put.database, bytes: key });
-        }
-        let at = at + key.len();
-        memory[at..at + value.len()].copy_from_slice(value);
-        match links {
-            Some((previous, next)) => {
-                item::set_previous(memory, old.item, previous);
-                item::set_next(memory, old.item, next);
-            }
-            None if !put.deadline.is_never() => self.wheel.link(memory, old.item),
-            None => {}
-        }
-        // One is removed and one is added.
-        if old.epoch() != self.flush.epoch {
-            self.flush.count_moved(put.database, old.epoch(), self.flush.epoch);
-        }
-        let class = &mut self.class_counters[class as usize];
-        class.item_bytes =
-            class.item_bytes + shape.item_bytes() as u64 - old_shape.item_bytes() as u64;
+        let rewrite = Rewrite {
+            old_shape,
+            shape,
+            accessed: self.allocator.access_time_used(old, now, &self.items),
+        };
+        self.items.rewrite(old, rewrite, key, value, put, now);
         self.counters.total_items += 1;
         true
     }
 
     /// Stores a new item, which replaces `old`, if present, in the index. The index must have
     /// capacity. Returns `None` if out of memory; then nothing has changed.
-    pub(super) fn put(
+    pub(crate) fn put(
         &mut self,
         request: &Request<'_>,
         old: Option<&Head>,
@@ -417,41 +356,22 @@ impl Shard {
         now: Instant,
     ) -> Option<Head> {
         if let Some(old) = old {
-            self.guard(old);
+            self.items.guard(old);
         }
         let placed = self.place((request.key, request.hash), put, now);
         if let Some(old) = old {
-            self.unguard(old);
+            self.items.unguard(old);
         }
         if placed.is_none() {
-            self.drop_content(put.content);
+            self.items.drop_content(put.content, &mut self.observers);
         }
         let (item, shape) = placed?;
         if let Some(old) = old {
-            let entry = self.find_again(request.hash, old.item);
-            self.index.remove(self.slab.memory_mut(), request.hash, entry);
-            self.release(old, RemovalReason::Removed);
+            let entry = self.items.find_again(request.hash, old.item);
+            self.items.remove_found(request.hash, entry, old, &mut self.observers);
         }
-        self.link(request, item, &shape, put.deadline);
-        Some(Head::read(self.slab.memory(), item))
-    }
-
-    /// Links a written item into the index and the wheel.
-    pub(super) fn link(
-        &mut self,
-        request: &Request<'_>,
-        item: ItemRef,
-        shape: &Shape,
-        deadline: Deadline,
-    ) {
-        debug_assert!(self.may_change());
-        self.index.insert(self.slab.memory_mut(), request.hash, item);
-        if !deadline.is_never() {
-            self.wheel.link(self.slab.memory_mut(), item);
-        }
-        self.account_in(item, shape.item_bytes());
-        self.counters.total_items += 1;
-        self.grow_index();
+        self.items.link(request, item, &shape, put.deadline, &mut self.counters);
+        Some(Head::read(self.items.memory(), item))
     }
 
     /// Allocates chunks for a new item and writes it, not linked yet.
@@ -464,42 +384,51 @@ impl Shard {
         let key_bytes = key.0.len();
         let extended = item::extended_mark(put.database, key_bytes);
         let value_bytes = put.content.len();
-        let mut shape = self.shape(key_bytes, extended, value_bytes, put.flags, put.deadline);
+        let mut shape = self.allocator.shape(
+            key_bytes,
+            extended,
+            value_bytes,
+            put.flags,
+            put.deadline,
+            &self.items,
+        );
         let (item, chain) = match put.content {
             Content::Bytes(value) => {
-                let (item, chain) = self.allocate_item(&shape, now)?;
+                let (item, chain) =
+                    self.allocator.allocate_item(&shape, now, &mut keyspace!(self))?;
                 let at = self.write_item(item, &shape, key, put, chain, now);
                 if shape.chained {
-                    self.write_value(item, 0, value);
+                    self.items.write_value(item, 0, value);
                 } else {
-                    self.slab.memory_mut()[at..at + value.len()].copy_from_slice(value);
+                    self.items.memory_mut()[at..at + value.len()].copy_from_slice(value);
                 }
                 return Some((item, shape));
             }
             Content::Staged(staged) => {
-                let (staged_shape, chain) = self.staged_shape(&staged);
+                let (staged_shape, chain) = self.items.staged_shape(&staged);
                 let fits = staged_shape.key_bytes == shape.key_bytes
                     && staged_shape.extensions | HAS_TTL == shape.extensions | HAS_TTL
                     && (staged_shape.has(HAS_TTL) || !shape.has(HAS_TTL));
                 if fits {
-                    self.unstage(&staged);
+                    self.items.unstage(&staged);
                     shape = staged_shape;
                     (staged.item, chain)
                 } else if staged_shape.chained && shape.chained {
                     // Staged with a different layout than stored: the pieces get another head.
-                    let class = self.slab.class_for(shape.chunk_bytes());
-                    let head = self.allocate_chunk(class, now)?;
-                    self.unstage(&staged);
-                    self.slab.free(staged.item);
-                    self.adopt_pieces(chain, head);
+                    let class = self.items.slab().class_for(shape.chunk_bytes());
+                    let head = self.allocator.allocate_chunk(class, now, &mut keyspace!(self))?;
+                    self.items.unstage(&staged);
+                    self.items.slab_mut().free(staged.item);
+                    self.items.adopt_pieces(chain, head);
                     (head, chain)
                 } else {
                     // The value is copied once more.
-                    let (item, chain) = self.allocate_item(&shape, now)?;
+                    let (item, chain) =
+                        self.allocator.allocate_item(&shape, now, &mut keyspace!(self))?;
                     self.write_item(item, &shape, key, put, chain, now);
-                    let spans = self.staged_list(&staged);
-                    self.copy_value(&spans, item, 0);
-                    self.discard(staged);
+                    let spans = self.items.staged_list(&staged);
+                    self.items.copy_value(&spans, item, 0);
+                    self.items.discard(staged, &mut self.observers);
                     return Some((item, shape));
                 }
             }
@@ -520,47 +449,14 @@ impl Shard {
         chain: u32,
         now: Instant,
     ) -> usize {
-        let accessed = self.access_time_new(item, hash, now);
-        self.write_head(item, shape, put, chain, accessed, now);
+        let accessed = self.allocator.access_time_new(item, hash, now, &mut self.items);
+        self.items.write_head(item, shape, put, chain, accessed, now);
         let at = item::offset(item) + shape.key_offset();
-        let memory = self.slab.memory_mut();
+        let memory = self.items.memory_mut();
         memory[at..at + key.len()].copy_from_slice(key);
         if shape.has(EXTENDED) {
             item::write_extended(memory, at, Key { database: put.database, bytes: key });
         }
         at + key.len()
-    }
-
-    /// Writes header and extensions of an item.
-    #[inline(always)]
-    fn write_head(
-        &mut self,
-        item: ItemRef,
-        shape: &Shape,
-        put: &Put<'_>,
-        chain: u32,
-        accessed: u32,
-        now: Instant,
-    ) {
-        let code = if shape.has(HAS_TTL) { self.wheel.code(put.deadline, now) } else { 0 };
-        let memory = self.slab.memory_mut();
-        shape.write(
-            memory,
-            item,
-            put.version,
-            accessed,
-            shape.key_len(),
-            put.marks,
-            self.flush.epoch,
-            put.flags,
-            code,
-            chain,
-        );
-    }
-
-    /// Removes an item that was just found.
-    pub(super) fn remove_found(&mut self, request: &Request<'_>, entry: Entry, head: &Head) {
-        self.index.remove(self.slab.memory_mut(), request.hash, entry);
-        self.release(head, RemovalReason::Removed);
     }
 }

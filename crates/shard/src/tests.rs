@@ -6,7 +6,10 @@ use super::*;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Databases;
-use ringlane_types::request::{Arithmetic, Delete, Get, Purpose, ReplyLimit, Store, StoreMode};
+use ringlane_types::request::{
+    Arithmetic, Delete, Get, Marks, Purpose, ReplyLimit, Store, StoreMode,
+};
+use ringlane_types::time::Deadline;
 use std::rc::Rc;
 
 const START: u64 = 1_700_000_000_000;
@@ -133,7 +136,7 @@ fn what_copies_a_long_value_counts_as_work() {
     let (off, on) = (Arguments(b"$1\r\n3\r\n$1\r\n0\r\n"), Arguments(b"$1\r\n3\r\n$1\r\n1\r\n"));
     let set_bit = |bit| Operation::Call(Call::new(KeyCommand::SetBit, bit));
     // The longest that is in one piece, so that all of it has to move.
-    let value_bytes = bench.shard.slab.chunk_bytes_max() * 9 / 10;
+    let value_bytes = bench.shard.items.slab().chunk_bytes_max() * 9 / 10;
     bench.set("k", &"v".repeat(value_bytes));
     let copied = work_of(&mut bench, prepend()) as usize;
     assert!(copied >= value_bytes / (4 << 10), "{copied} for {value_bytes} bytes");
@@ -236,7 +239,7 @@ fn many_flushes_while_items_are_being_sent_do_not_run_out_of_epochs() {
         bench.shard.flush(Databases::ALL);
     }
     for item in pinned {
-        assert_eq!(bench.shard.pinned_value(item).to_vec(), b"v");
+        assert_eq!(bench.shard.items.pinned_value(item).to_vec(), b"v");
         bench.shard.unpin(item);
     }
     while bench.shard.maintain(bench.now, 1000) {}
@@ -281,7 +284,7 @@ fn a_long_value_that_nobody_reads_makes_room_for_short_ones() {
         bench.set("long", &"v".repeat(6 << 20));
         let is_there = |bench: &Bench| {
             let hash = KeyHash::of(b"long", &bench.secret);
-            bench.shard.find_any(b"long", hash).is_some()
+            bench.shard.items.find_any(b"long", hash).is_some()
         };
         let value = "v".repeat(600);
         let mut stored = 0;

@@ -10,9 +10,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::allocator::Allocator;
+use crate::allocator::compaction::Overdraft;
+use crate::collection::field_expiry::FieldExpiry;
 use crate::item::{self, HAS_TTL, Head};
-use crate::record::naming;
-use crate::{Overdraft, Shard};
+use crate::items::Items;
+use crate::keyspace::{Keyspace, naming};
+use crate::observers::Observers;
+use crate::observers::snapshot::Uncommitted;
 use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
@@ -20,7 +25,6 @@ use ringlane_types::key_event::KeyEvent;
 use ringlane_types::request::{ItemRef, Request};
 use ringlane_types::time::{Deadline, Instant};
 
-mod logging;
 #[cfg(test)]
 mod tests;
 
@@ -33,8 +37,8 @@ const RANGES_MAX: usize = 256;
 /// Log records that cost as much of a budget as one key.
 const LOGGED_BYTES_PER_KEY: usize = 512;
 
-/// The keys of one shard that a transaction has written. It must end in [`Shard::commit`] or
-/// [`Shard::roll_back`].
+/// The keys of one shard that a transaction has written. It must end in `Shard::commit` or
+/// `Shard::roll_back`.
 #[derive(Debug, Default)]
 pub struct UndoLog {
     /// The last key. Each entry names the one before.
@@ -55,7 +59,6 @@ impl UndoLog {
 pub(crate) struct Undo {
     entries: BTreeMap<Position, Box<Entry>>,
     bytes: usize,
-    withheld: logging::Withheld,
 }
 
 /// Orders keys as a snapshot visits them.
@@ -93,40 +96,36 @@ enum OldValue {
     },
 }
 
-impl Undo {
-    /// Whether the key has uncommitted changes.
-    pub(crate) fn contains(&self, hash: KeyHash) -> bool {
+impl Uncommitted for Undo {
+    fn contains(&self, hash: KeyHash) -> bool {
         self.entries.contains_key(&position(hash))
     }
 
-    /// Whether any key in this range of a snapshot's walk has uncommitted changes.
-    pub(crate) fn overlaps(&self, range: Range<u64>) -> bool {
+    fn overlaps(&self, range: Range<u64>) -> bool {
         self.entries.range((range.start, 0)..(range.end, 0)).next().is_some()
     }
 
-    /// Postpones a snapshot's deletion record until the key's transaction ends, if it has one.
-    pub(crate) fn defer_deletion(&mut self, hash: KeyHash) -> bool {
+    fn defer_deletion(&mut self, hash: KeyHash) -> bool {
         self.entries.get_mut(&position(hash)).map(|entry| entry.owes_deletion = true).is_some()
     }
+}
 
+impl Undo {
     fn any_key(&self) -> Option<KeyHash> {
         self.entries.keys().next().map(|(_, bits)| KeyHash::from_bits(*bits))
     }
 }
 
-impl Shard {
-    /// Saves the key of a write that is about to execute, unless `log` already has it.
-    pub fn save_for_undo(&mut self, log: &mut UndoLog, request: &Request<'_>, now: Instant) {
-        debug_assert!(!self.has_tombstones(), "a coordinator undoes its own transactions");
-        if self.undo.contains(request.hash) {
-            return;
-        }
-        self.journal_last_change();
-        self.resolve_changes();
-        // A write drops an item that is still being loaded, and a rollback must not expose it.
-        self.conceals(request);
-        let old =
-            self.find_settled(request, now).ok().map(|(_, head)| self.save_item(request, head));
+impl Undo {
+    /// Adds the request's key to `log`, with its live item if it has one.
+    pub(super) fn save_key(
+        &mut self,
+        log: &mut UndoLog,
+        request: &Request<'_>,
+        head: Option<Head>,
+        keys: &mut Keyspace<'_>,
+    ) {
+        let old = head.map(|head| save_item(request, head, keys));
         let copied = match &old {
             Some(OldItem { value: OldValue::Packed(packed), .. }) => packed.len(),
             _ => 0,
@@ -139,45 +138,36 @@ impl Shard {
             is_committing: false,
             bytes: ENTRY_BYTES + request.key.len() + copied,
         };
-        self.undo.bytes += entry.bytes;
-        self.undo.entries.insert(position(request.hash), Box::new(entry));
-    }
-
-    fn save_item(&mut self, request: &Request<'_>, head: Head) -> OldItem {
-        self.pin(head.item);
-        self.pins.exempt(head.item);
-        let value = if self.type_of(&head) == ValueType::String {
-            OldValue::String(Vec::new())
-        } else if self.save_blocks(&head) {
-            self.withhold_records(request.hash, head.value_bytes(self.slab.memory()));
-            let is_frozen = self.saving.as_mut().is_some_and(|it| it.is_frozen(request.full_key()));
-            OldValue::Blocks { is_frozen }
-        } else {
-            OldValue::Packed(self.value_of(&head).to_vec())
-        };
-        OldItem { head, deadline: self.deadline_of(&head), value }
+        self.bytes += entry.bytes;
+        self.entries.insert(position(request.hash), Box::new(entry));
     }
 
     /// Saves a range of a pinned string. Returns whether the range may be overwritten in place.
     #[cold]
-    pub(crate) fn save_range(&mut self, hash: KeyHash, item: ItemRef, range: Range<usize>) -> bool {
-        if !self.undo.contains(hash) || !self.pins.is_pinned_once(item) {
+    pub(super) fn save_range(
+        &mut self,
+        hash: KeyHash,
+        item: ItemRef,
+        range: Range<usize>,
+        items: &Items,
+    ) -> bool {
+        if !self.contains(hash) || !items.pins().is_pinned_once(item) {
             return false;
         }
         let (mut copy, mut start) = (Vec::new(), 0);
-        for part in self.value_of(&Head::read(self.slab.memory(), item)).parts() {
+        for part in items.value_of(&Head::read(items.memory(), item)).parts() {
             let within = |offset: usize| offset.saturating_sub(start).min(part.len());
             copy.extend_from_slice(&part[within(range.start)..within(range.end)]);
             start += part.len();
         }
-        let entry = self.undo.entries.get_mut(&position(hash)).expect("checked above");
+        let entry = self.entries.get_mut(&position(hash)).expect("checked above");
         match &mut entry.old {
             Some(OldItem { head, value: OldValue::String(ranges), .. })
                 if head.item == item && ranges.len() < RANGES_MAX =>
             {
                 let bytes = size_of::<(usize, Vec<u8>)>() + copy.len();
                 entry.bytes += bytes;
-                self.undo.bytes += bytes;
+                self.bytes += bytes;
                 ranges.push((range.start, copy));
                 true
             }
@@ -185,144 +175,216 @@ impl Shard {
         }
     }
 
-    /// Whether the undo data exceeds its limit. The transaction that writes must then roll back.
-    pub fn is_undo_full(&self) -> bool {
-        let bytes =
-            self.undo.bytes + self.undo.withheld.bytes() + self.collections.block_undo.bytes();
-        bytes > LIMIT_BYTES_MIN.max(self.slab.limit_bytes() / 2)
+    pub(crate) fn is_undo_full(&self, items: &Items, observers: &Observers) -> bool {
+        let bytes = self.bytes + observers.rollback_bytes();
+        bytes > LIMIT_BYTES_MIN.max(items.slab().limit_bytes() / 2)
     }
 
-    /// Makes the writes of `log` final. Each key costs one of `budget`; false if some are left.
-    pub fn commit(&mut self, log: &mut UndoLog, budget: &mut u32) -> bool {
+    pub(crate) fn commit(
+        &mut self,
+        log: &mut UndoLog,
+        budget: &mut u32,
+        keys: &mut Keyspace<'_>,
+    ) -> bool {
         while let Some(hash) = log.last.filter(|_| *budget > 0) {
-            let Some(entry) = self.undo.entries.remove(&position(hash)) else {
+            let Some(entry) = self.entries.remove(&position(hash)) else {
                 log.last = None;
                 break;
             };
             if let Some(OldItem { head, value: OldValue::Blocks { .. }, .. }) = entry.old {
-                if !self.changing(|shard| shard.release_blocks(head.item, budget)) {
-                    self.undo.entries.insert(position(hash), entry);
+                if !keys
+                    .changing(|keys| keys.observers.release_blocks(head.item, budget, keys.items))
+                {
+                    self.entries.insert(position(hash), entry);
                     break;
                 }
-                let logged = self.release_records(hash);
+                let logged = keys.observers.release_records(hash, keys.items, keys.versions);
                 *budget = budget.saturating_sub((logged / LOGGED_BYTES_PER_KEY) as u32);
             }
             *budget = budget.saturating_sub(1);
-            log.last = self.close_entry(hash, &entry);
+            log.last = self.close_entry(hash, &entry, keys.items, keys.observers);
         }
-        if let Some(next) = log.last.and_then(|hash| self.undo.entries.get_mut(&position(hash))) {
+        if let Some(next) = log.last.and_then(|hash| self.entries.get_mut(&position(hash))) {
             next.is_committing = true;
         }
         log.last.is_none()
     }
 
-    /// Reverts the writes of `log`. Each key costs some of `budget`; false if some are left.
-    pub fn roll_back(&mut self, log: &mut UndoLog, budget: &mut u32, now: Instant) -> bool {
+    pub(crate) fn roll_back(
+        &mut self,
+        log: &mut UndoLog,
+        budget: &mut u32,
+        now: Instant,
+        allocator: &mut Allocator,
+        expiry: &mut FieldExpiry,
+        keys: &mut Keyspace<'_>,
+    ) -> bool {
         while let Some(hash) = log.last.filter(|_| *budget > 0) {
-            let Some(entry) = self.undo.entries.remove(&position(hash)) else {
+            let Some(entry) = self.entries.remove(&position(hash)) else {
                 log.last = None;
                 break;
             };
             assert!(!entry.is_committing, "a commit is final");
-            let before = self.journal_position();
-            self.changing(|shard| shard.restore_key(hash, &entry, now));
-            let logged = self.journal_position() - before;
+            let before = keys.observers.journal_position(keys.items, keys.versions);
+            keys.changing(|keys| restore_key(hash, &entry, now, allocator, expiry, keys));
+            let logged = keys.observers.journal_position(keys.items, keys.versions) - before;
             *budget = budget.saturating_sub(2 + (logged / LOGGED_BYTES_PER_KEY) as u32);
-            log.last = self.close_entry(hash, &entry);
+            log.last = self.close_entry(hash, &entry, keys.items, keys.observers);
         }
         log.last.is_none()
     }
 
     /// Commits all open transactions, before their items are cleared.
-    pub(crate) fn commit_all(&mut self) {
-        while let last @ Some(_) = self.undo.any_key() {
-            self.commit(&mut UndoLog { last, overdraft: None }, &mut { u32::MAX });
+    pub(super) fn commit_all(&mut self, keys: &mut Keyspace<'_>) {
+        while let last @ Some(_) = self.any_key() {
+            self.commit(&mut UndoLog { last, overdraft: None }, &mut { u32::MAX }, keys);
         }
     }
 
-    /// Ends the transactions that a stopped core has left open.
-    pub fn roll_back_all(&mut self, now: Instant) {
-        let committing = self.undo.entries.iter().filter(|(_, entry)| entry.is_committing);
+    pub(crate) fn roll_back_all(
+        &mut self,
+        now: Instant,
+        allocator: &mut Allocator,
+        expiry: &mut FieldExpiry,
+        keys: &mut Keyspace<'_>,
+    ) {
+        let committing = self.entries.iter().filter(|(_, entry)| entry.is_committing);
         for hash in Vec::from_iter(committing.map(|((_, bits), _)| KeyHash::from_bits(*bits))) {
-            self.commit(&mut UndoLog { last: Some(hash), overdraft: None }, &mut { u32::MAX });
+            self.commit(
+                &mut UndoLog { last: Some(hash), overdraft: None },
+                &mut { u32::MAX },
+                keys,
+            );
         }
-        while let last @ Some(_) = self.undo.any_key() {
-            self.roll_back(&mut UndoLog { last, overdraft: None }, &mut { u32::MAX }, now);
+        while let last @ Some(_) = self.any_key() {
+            self.roll_back(
+                &mut UndoLog { last, overdraft: None },
+                &mut { u32::MAX },
+                now,
+                allocator,
+                expiry,
+                keys,
+            );
         }
     }
 
     /// Releases what an entry holds, and returns the previous key of its log.
-    fn close_entry(&mut self, hash: KeyHash, entry: &Entry) -> Option<KeyHash> {
+    fn close_entry(
+        &mut self,
+        hash: KeyHash,
+        entry: &Entry,
+        items: &mut Items,
+        observers: &mut Observers,
+    ) -> Option<KeyHash> {
         if let Some(old) = &entry.old {
-            self.changing(|shard| shard.unpin(old.head.item));
+            items.changing(|items| items.unpin(old.head.item, observers));
         }
-        if let Some(saving) = self.saving.as_mut().filter(|_| entry.owes_deletion) {
-            saving.record_removed(Key { database: hash.database(), bytes: &entry.key });
+        if entry.owes_deletion {
+            observers.resume_deletion(Key { database: hash.database(), bytes: &entry.key });
         }
-        self.undo.bytes -= entry.bytes;
-        if self.undo.entries.is_empty() {
-            self.pins.shrink();
+        self.bytes -= entry.bytes;
+        if self.entries.is_empty() {
+            items.shrink_pins();
         }
         entry.previous
     }
+}
 
-    fn restore_key(&mut self, hash: KeyHash, entry: &Entry, now: Instant) {
-        let request = naming((&entry.key, hash));
-        let current =
-            self.find_any(request.key, hash).map(|(_, it)| (it.version, self.deadline_of(&it)));
-        let is_unchanged =
-            current == entry.old.as_ref().map(|old| (old.head.version, old.deadline));
-        let is_log_current = self.discard_records(hash) || is_unchanged;
-        let recorded = self.changes_recorded();
-        self.record_replica(request.key, hash, now);
-        self.name_changes(recorded, KeyEvent::Restore);
-        self.drop_record(request.key, hash);
-        let is_exact = entry.old.as_ref().is_none_or(|old| self.restore_item(&request, old, now));
-        if is_log_current && is_exact {
-            self.journal_later();
+fn save_item(request: &Request<'_>, head: Head, keys: &mut Keyspace<'_>) -> OldItem {
+    keys.items.pin_exempt(head.item);
+    let value = if keys.items.type_of(&head) == ValueType::String {
+        OldValue::String(Vec::new())
+    } else if keys.observers.save_blocks(&head, keys.items) {
+        keys.observers.withhold_records(
+            request.hash,
+            head.value_bytes(keys.items.memory()),
+            keys.items,
+            keys.versions,
+        );
+        let is_frozen = keys.observers.is_frozen(request.full_key());
+        OldValue::Blocks { is_frozen }
+    } else {
+        OldValue::Packed(keys.items.value_of(&head).to_vec())
+    };
+    OldItem { head, deadline: keys.items.deadline_of(&head), value }
+}
+
+fn restore_key(
+    hash: KeyHash,
+    entry: &Entry,
+    now: Instant,
+    allocator: &mut Allocator,
+    expiry: &mut FieldExpiry,
+    keys: &mut Keyspace<'_>,
+) {
+    let request = naming((&entry.key, hash));
+    let current = keys
+        .items
+        .find_any(request.key, hash)
+        .map(|(_, it)| (it.version, keys.items.deadline_of(&it)));
+    let is_unchanged = current == entry.old.as_ref().map(|old| (old.head.version, old.deadline));
+    let is_log_current =
+        keys.observers.discard_records(hash, keys.items, keys.versions) || is_unchanged;
+    let recorded = keys.observers.changes_recorded();
+    keys.observers.record_replica(request.key, hash, now, keys.items, keys.versions);
+    keys.observers.name_changes(recorded, KeyEvent::Restore);
+    keys.drop_record(request.key, hash);
+    let is_exact = entry
+        .old
+        .as_ref()
+        .is_none_or(|old| restore_item(&request, old, now, allocator, expiry, keys));
+    if is_log_current && is_exact {
+        keys.observers.journal_later();
+    }
+}
+
+/// Relinks an item in its earlier state. Returns false if the item has expired or the index is
+/// full.
+fn restore_item(
+    request: &Request<'_>,
+    old: &OldItem,
+    now: Instant,
+    allocator: &mut Allocator,
+    expiry: &mut FieldExpiry,
+    keys: &mut Keyspace<'_>,
+) -> bool {
+    let head = &old.head;
+    assert!(keys.items.pins().is_dead(head.item), "its key was dropped");
+    match &old.value {
+        OldValue::String(ranges) => {
+            ranges
+                .iter()
+                .rev()
+                .for_each(|(at, bytes)| keys.items.write_value(head.item, *at, bytes));
+        }
+        OldValue::Packed(packed) => {
+            let memory = keys.items.memory_mut();
+            let at = head.value_offset(memory);
+            memory[at..at + packed.len()].copy_from_slice(packed);
+            item::set_value_bytes(memory, head.item, packed.len());
+        }
+        OldValue::Blocks { .. } => {
+            let bytes = keys.observers.restore_blocks(head, keys.items).min(u32::MAX as usize);
+            item::set_large_bytes(keys.items.memory_mut(), head, bytes as u32);
         }
     }
-
-    /// Relinks an item in its earlier state. Returns false if the item has expired or the index is
-    /// full.
-    fn restore_item(&mut self, request: &Request<'_>, old: &OldItem, now: Instant) -> bool {
-        let head = &old.head;
-        assert!(self.pins.is_dead(head.item), "its key was dropped");
-        match &old.value {
-            OldValue::String(ranges) => {
-                ranges.iter().rev().for_each(|(at, bytes)| self.write_value(head.item, *at, bytes));
-            }
-            OldValue::Packed(packed) => {
-                let memory = self.slab.memory_mut();
-                let at = head.value_offset(memory);
-                memory[at..at + packed.len()].copy_from_slice(packed);
-                item::set_value_bytes(memory, head.item, packed.len());
-            }
-            OldValue::Blocks { .. } => {
-                let bytes = self.restore_blocks(head).min(u32::MAX as usize);
-                item::set_large_bytes(self.slab.memory_mut(), head, bytes as u32);
-            }
-        }
-        if old.deadline.is_past(now) {
-            return false;
-        }
-        if head.has(HAS_TTL) {
-            let code = self.wheel.code(old.deadline, now);
-            item::set_deadline_code(self.slab.memory_mut(), head.item, code);
-        }
-        item::set_marks(self.slab.memory_mut(), head.item, head.marks);
-        item::set_version(self.slab.memory_mut(), head.item, head.version);
-        if !self.revive(request, head.item, now) {
-            self.counters.evictions += 1;
-            return false;
-        }
-        if let (Some(saving), OldValue::Blocks { is_frozen: true }) = (&mut self.saving, &old.value)
-        {
-            saving.refreeze(request.full_key(), head.chain(self.slab.memory()));
-        }
-        if self.type_of(head) == ValueType::Hash {
-            self.collections.expiry.record(request.hash, now);
-        }
-        true
+    if old.deadline.is_past(now) {
+        return false;
     }
+    if head.has(HAS_TTL) {
+        keys.items.write_deadline(head.item, old.deadline, now);
+    }
+    item::set_marks(keys.items.memory_mut(), head.item, head.marks);
+    item::set_version(keys.items.memory_mut(), head.item, head.version);
+    if !allocator.revive(request, head.item, now, keys) {
+        keys.counters.evictions += 1;
+        return false;
+    }
+    if let OldValue::Blocks { is_frozen: true } = old.value {
+        keys.observers.refreeze(request.full_key(), head.chain(keys.items.memory()));
+    }
+    if keys.items.type_of(head) == ValueType::Hash {
+        expiry.record(request.hash, now);
+    }
+    true
 }

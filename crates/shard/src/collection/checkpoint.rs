@@ -5,11 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::{Collections, record_length};
+use crate::allocator::Allocator;
 use crate::item::Head;
-use crate::record::naming;
-use crate::{LiveRecord, Shard};
+use crate::items::Items;
+use crate::keyspace::{Keyspace, naming};
+use crate::observers::Observers;
+use crate::versions::records::LiveRecord;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::request::{ItemRef, Request, Value};
+use ringlane_types::request::Value;
 use ringlane_types::time::{Deadline, Instant};
 
 /// The size of a checkpoint without its blocks and its key.
@@ -43,112 +47,107 @@ struct Checkpoint {
     deadline: Deadline,
 }
 
-impl Shard {
-    /// Ends a slice of a transaction, which began with [`Shard::hold_change`]. It `pauses` if records are half changed.
-    pub fn end_slice(&mut self, pauses: bool) {
-        self.collections.replication.checkpoints.is_paused = pauses;
-        self.hold_change(pauses);
+impl Checkpoints {
+    pub(crate) fn end_slice(&mut self, pauses: bool, items: &mut Items) {
+        self.is_paused = pauses;
+        items.hold_changes(pauses);
     }
 
-    /// Whether they are: then none may be saved.
     #[inline]
-    pub fn is_mid_transaction(&self) -> bool {
-        self.collections.replication.checkpoints.is_paused
+    pub(crate) fn is_mid_transaction(&self) -> bool {
+        self.is_paused
     }
 
-    /// Sets whether transactions may begin. They must not while a caller waits for a journal
-    /// position at which no transaction is open.
-    pub fn admit_transactions(&mut self, admits: bool) {
-        self.collections.replication.checkpoints.is_held_back = !admits;
+    pub(crate) fn admit_transactions(&mut self, admits: bool) {
+        self.is_held_back = !admits;
     }
 
-    /// See [`Shard::admit_transactions`].
-    pub fn admits_transactions(&self) -> bool {
-        !self.collections.replication.checkpoints.is_held_back
+    pub(crate) fn admits_transactions(&self) -> bool {
+        !self.is_held_back
     }
 
-    /// Bytes of the checkpoints, and of the journal's records that wait for their end.
-    pub fn checkpoint_bytes(&self) -> usize {
-        let checkpoints = &self.collections.replication.checkpoints;
-        let bytes = checkpoints.bytes + self.collections.block_undo.bytes();
-        if checkpoints.are_none() { 0 } else { bytes + self.journal_bytes() }
+    pub(crate) fn checkpoint_bytes(&self, observers: &Observers) -> usize {
+        let bytes = self.bytes + observers.saved_block_bytes();
+        if self.are_none() { 0 } else { bytes + observers.journal_bytes() }
     }
 
-    /// Remembers the large collection of a key until [`Shard::end_checkpoints`].
-    pub fn checkpoint(&mut self, (key, hash): (&[u8], KeyHash), now: Instant) {
-        self.finish_backlog(key, hash, now);
-        let Some(head) = self.collection_of(&naming((key, hash)), now) else { return };
-        if !self.save_blocks(&head) {
+    /// Remembers the collection in `head`, unless it is packed.
+    pub(crate) fn add_checkpoint(
+        &mut self,
+        key: &[u8],
+        hash: KeyHash,
+        head: Head,
+        keys: &mut Keyspace<'_>,
+    ) {
+        if !keys.observers.save_blocks(&head, keys.items) {
             return;
         }
-        self.pin(head.item);
+        keys.items.pin(head.item);
         let checkpoint =
-            Checkpoint { key: key.to_vec(), hash, head, deadline: self.deadline_of(&head) };
-        let journal_bytes = self.journal_records().len();
-        let checkpoints = &mut self.collections.replication.checkpoints;
-        if checkpoints.are_none() {
-            (checkpoints.bytes, checkpoints.journal_bytes) = (0, journal_bytes);
+            Checkpoint { key: key.to_vec(), hash, head, deadline: keys.items.deadline_of(&head) };
+        let journal_bytes = keys.observers.journal_records(keys.items, keys.versions).len();
+        if self.are_none() {
+            (self.bytes, self.journal_bytes) = (0, journal_bytes);
         }
-        checkpoints.bytes += CHECKPOINT_BYTES + key.len();
-        checkpoints.by_item.insert(head.item.0, checkpoint);
+        self.bytes += CHECKPOINT_BYTES + key.len();
+        self.by_item.insert(head.item.0, checkpoint);
     }
 
-    /// Ends all checkpoints. If it `restores`, their keys have what they had then.
-    pub fn end_checkpoints(&mut self, restores: bool, now: Instant) {
-        let checkpoints = &mut self.collections.replication.checkpoints;
-        let (all, journal_bytes) =
-            (std::mem::take(&mut checkpoints.by_item), checkpoints.journal_bytes);
-        if restores && self.has_journal() && !all.is_empty() {
-            let keys: BTreeSet<_> = all.values().map(|it| (it.hash.database(), &*it.key)).collect();
-            self.unjournal(|key| keys.contains(&(key.database, key.bytes)), journal_bytes);
+    pub(crate) fn end_checkpoints(
+        &mut self,
+        restores: bool,
+        now: Instant,
+        allocator: &mut Allocator,
+        collections: &mut Collections,
+        keys: &mut Keyspace<'_>,
+    ) {
+        let (all, journal_bytes) = (std::mem::take(&mut self.by_item), self.journal_bytes);
+        if restores && keys.observers.has_journal() && !all.is_empty() {
+            let undone: BTreeSet<_> =
+                all.values().map(|it| (it.hash.database(), &*it.key)).collect();
+            keys.observers.unjournal(
+                |key| undone.contains(&(key.database, key.bytes)),
+                journal_bytes,
+                keys.items,
+                keys.versions,
+            );
         }
         for checkpoint in all.into_values() {
             let item = checkpoint.head.item;
-            self.changing(|shard| {
+            keys.changing(|keys| {
                 if restores {
-                    shard.restore(checkpoint, now);
+                    restore(checkpoint, now, allocator, collections, keys);
                 } else {
-                    shard.release_blocks(item, &mut { u32::MAX });
+                    keys.observers.release_blocks(item, &mut { u32::MAX }, keys.items);
                 }
-                shard.unpin(item);
+                keys.items.unpin(item, keys.observers);
             });
         }
     }
+}
 
-    fn restore(&mut self, checkpoint: Checkpoint, now: Instant) {
-        let Checkpoint { key, hash, head, deadline } = checkpoint;
-        let request = naming((&key, hash));
-        self.record_replica(&key, hash, now);
-        self.journal_later();
-        // A blocked client may have found no elements between two slices.
-        self.record_filled(&request);
-        let bytes = self.restore_blocks(&head);
-        self.next_cas = head.version;
-        if self.pins.is_dead(head.item) && !self.revive(&request, head.item, now) {
-            return self.remove_record(&key, hash);
-        }
-        self.record_length(&Head::read(self.slab.memory(), head.item), bytes);
-        let value = Value::Whole(b"");
-        let live = LiveRecord { deadline, flags: 0, marks: head.marks, token: None, value };
-        self.stamp(&request, head.version, &live, now)
-            .expect("a large one has room for a deadline");
+fn restore(
+    checkpoint: Checkpoint,
+    now: Instant,
+    allocator: &mut Allocator,
+    collections: &mut Collections,
+    keys: &mut Keyspace<'_>,
+) {
+    let Checkpoint { key, hash, head, deadline } = checkpoint;
+    let request = naming((&key, hash));
+    keys.observers.record_replica(&key, hash, now, keys.items, keys.versions);
+    keys.observers.journal_later();
+    // A blocked client may have found no elements between two slices.
+    collections.record_filled(&request);
+    let bytes = keys.observers.restore_blocks(&head, keys.items);
+    keys.versions.set_next_version(head.version);
+    if keys.items.pins().is_dead(head.item) && !allocator.revive(&request, head.item, now, keys) {
+        return keys.remove_record(&key, hash);
     }
-
-    /// Links a removed but still pinned item to its key again. Returns false if the index is full.
-    pub(crate) fn revive(&mut self, request: &Request<'_>, item: ItemRef, now: Instant) -> bool {
-        self.drop_record(request.key, request.hash);
-        // The item was counted before, so the limit on items does not apply.
-        let items_max = std::mem::replace(&mut self.items_max, u64::MAX);
-        let overdraft = self.allow_overdraft(crate::Overdraft::Restore);
-        let has_capacity = self.make_index_space(request.hash, now);
-        self.allow_overdraft(overdraft);
-        self.items_max = items_max;
-        if !has_capacity {
-            return false;
-        }
-        self.pins.revive(item);
-        let head = Head::read(self.slab.memory(), item);
-        self.link(request, item, &head.shape(self.slab.memory()), self.deadline_of(&head));
-        true
-    }
+    record_length(&Head::read(keys.items.memory(), head.item), bytes, keys.items, keys.versions);
+    let value = Value::Whole(b"");
+    let live = LiveRecord { deadline, flags: 0, marks: head.marks, token: None, value };
+    allocator
+        .stamp_record(&request, head.version, &live, now, keys)
+        .expect("a large one has room for a deadline");
 }

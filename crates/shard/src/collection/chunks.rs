@@ -1,63 +1,80 @@
 //! Provides the blocks of a large collection from slab chunks, which count as pieces of the
 //! collection's item.
 
+use std::cell::Cell;
+
+use crate::allocator::Allocator;
+use crate::keyspace::Keyspace;
 use crate::prefetch::{LINE_BYTES, prefetch};
-use crate::{PIECE_HEADER_BYTES, Shard, item};
+use crate::{PIECE_HEADER_BYTES, item};
 use ringlane_collections::{BlockId, BlockLabel, Memory};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
 /// The chunks of a collection.
 pub(super) struct Chunks<'s> {
-    pub(super) shard: &'s mut Shard,
+    pub(super) keys: Keyspace<'s>,
+    pub(super) allocator: &'s mut Allocator,
+    /// Bytes of the blocks that have been read.
+    pub(super) read_bytes: &'s Cell<usize>,
     /// Its item; `ItemRef(0)` if there is none yet.
     pub(super) owner: ItemRef,
     pub(super) now: Instant,
 }
+
+/// Borrows the [`Chunks`] of the item `owner` from a shard.
+macro_rules! chunks {
+    ($shard:ident, $owner:expr, $now:expr) => {
+        $crate::collection::chunks::Chunks {
+            keys: $crate::keyspace::keyspace!($shard),
+            allocator: &mut $shard.allocator,
+            read_bytes: &$shard.collections.read_bytes,
+            owner: $owner,
+            now: $now,
+        }
+    };
+}
+pub(super) use chunks;
 
 impl Chunks<'_> {
     /// Notifies snapshots, exports and reply cursors, which need the old contents, that a block is
     /// about to change or be freed, or that it `is_new`.
     #[inline]
     fn announce(&mut self, block: BlockId, is_new: bool) {
-        let collections = &self.shard.collections;
-        if self.shard.saving.is_some()
-            || collections.replication.watches_blocks()
-            || !collections.readings.are_none()
-        {
-            self.shard.preserve_block(self.owner, block, is_new);
+        if self.keys.observers.watches_blocks() {
+            self.keys.observers.preserve_block(self.owner, block, is_new, self.keys.items);
         }
     }
 }
 
 impl Memory for Chunks<'_> {
     fn allocate(&mut self, bytes: usize) -> Option<BlockId> {
-        let slab = &self.shard.slab;
+        let slab = self.keys.items.slab();
         let wanted = bytes + PIECE_HEADER_BYTES;
         let class = (wanted <= slab.chunk_bytes_max()).then(|| slab.class_for(wanted))?;
-        let chunk = self.shard.allocate_chunk(class, self.now)?;
-        item::write_piece(self.shard.slab.memory_mut(), chunk, self.owner);
+        let chunk = self.allocator.allocate_chunk(class, self.now, &mut self.keys)?;
+        item::write_piece(self.keys.items.memory_mut(), chunk, self.owner);
         self.announce(BlockId(chunk.0), true);
-        self.shard.save_block(self.owner, BlockId(chunk.0), true);
+        self.keys.observers.save_block(self.owner, BlockId(chunk.0), true, self.keys.items);
         Some(BlockId(chunk.0))
     }
 
     fn free(&mut self, block: BlockId) {
         self.announce(block, false);
-        self.shard.free_block(self.owner, block);
+        self.keys.observers.free_block(self.owner, block, self.keys.items);
     }
 
     fn bytes(&self, block: BlockId) -> &[u8] {
-        let (slab, chunk) = (&self.shard.slab, ItemRef(block.0));
+        let (slab, chunk) = (self.keys.items.slab(), ItemRef(block.0));
         let at = item::offset(chunk);
-        self.shard.collections.read_bytes.update(|bytes| bytes + slab.chunk_bytes_of(chunk));
+        self.read_bytes.update(|bytes| bytes + slab.chunk_bytes_of(chunk));
         &slab.memory()[at + PIECE_HEADER_BYTES..at + slab.chunk_bytes_of(chunk)]
     }
 
     fn bytes_mut(&mut self, block: BlockId) -> &mut [u8] {
         self.announce(block, false);
-        self.shard.save_block(self.owner, block, false);
-        let (slab, chunk) = (&mut self.shard.slab, ItemRef(block.0));
+        self.keys.observers.save_block(self.owner, block, false, self.keys.items);
+        let (slab, chunk) = (self.keys.items.slab_mut(), ItemRef(block.0));
         let (at, bytes) = (item::offset(chunk), slab.chunk_bytes_of(chunk));
         &mut slab.memory_mut()[at + PIECE_HEADER_BYTES..at + bytes]
     }
@@ -69,11 +86,11 @@ impl Memory for Chunks<'_> {
     }
 
     fn wants_labels(&self) -> bool {
-        self.shard.is_persistent()
+        self.keys.items.is_persistent()
     }
 
     fn label(&mut self, block: BlockId, label: BlockLabel) {
-        self.shard.save_block(self.owner, block, false);
-        self.shard.label(ItemRef(block.0), label);
+        self.keys.observers.save_block(self.owner, block, false, self.keys.items);
+        self.keys.items.label(ItemRef(block.0), label);
     }
 }

@@ -1,14 +1,14 @@
 //! Copies a whole collection to another key, reading or storing it in a single request.
 
-use super::Chunks;
+use super::chunks::chunks;
 use crate::Shard;
+use crate::keyspace::keyspace;
 use ringlane_collections::Collection;
-use ringlane_types::ValueType;
 use ringlane_types::call::Call;
 use ringlane_types::data::{DataWriter, EncodedResp};
-use ringlane_types::limit_errors;
 use ringlane_types::request::{ItemRef, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::{ValueType, limit_errors};
 
 /// Longest collection that is copied to another core at once.
 const COPIED_BYTES_MAX: usize = 8 << 20;
@@ -29,19 +29,23 @@ impl Shard {
         let found = self.find_settled(request, now).ok();
         let mut reply = std::mem::take(&mut self.scratch.reply);
         reply.clear();
-        match found.filter(|(_, head)| self.type_of(head) != ValueType::String) {
+        match found.filter(|(_, head)| self.items.type_of(head) != ValueType::String) {
             None => DataWriter(&mut reply).null(),
-            Some((_, head)) if head.value_bytes(self.slab.memory()) > most => {
-                DataWriter(&mut reply).integer(head.value_bytes(self.slab.memory()) as i64);
+            Some((_, head)) if head.value_bytes(self.items.memory()) > most => {
+                DataWriter(&mut reply).integer(head.value_bytes(self.items.memory()) as i64);
             }
-            Some((_, head)) if head.value_bytes(self.slab.memory()) > COPIED_BYTES_MAX => {
+            Some((_, head)) if head.value_bytes(self.items.memory()) > COPIED_BYTES_MAX => {
                 reply.extend_from_slice(TOO_LARGE);
             }
             Some((_, head)) => {
-                let deadline = self.deadline_of(&head).as_millis();
+                let deadline = self.items.deadline_of(&head).as_millis();
                 let mut copy = deadline.to_le_bytes().to_vec();
-                let mut collection = self.take_collection(Some(head), self.type_of(&head));
-                collection.copy_to(&Chunks { shard: self, owner: head.item, now }, &mut copy);
+                let mut collection = self.collections.take_collection(
+                    Some(head),
+                    self.items.type_of(&head),
+                    &mut self.items,
+                );
+                collection.copy_to(&chunks!(self, head.item, now), &mut copy);
                 DataWriter(&mut reply).bytes(&copy);
                 self.return_collection(request, found, collection, false, now);
             }
@@ -57,34 +61,39 @@ impl Shard {
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
-        if !self.make_index_space(request.hash, now) {
+        if !self.allocator.make_index_space(request.hash, now, &mut keyspace!(self)) {
             return Response::OutOfMemory;
         }
         let found = self.find_settled(request, now).ok();
         let copy = { call.arguments }.next().expect("a copy");
         let (deadline, copy) = copy.split_first_chunk().expect("it begins with its deadline");
         if let Some((_, head)) = &found {
-            self.guard(head);
+            self.items.guard(head);
         }
-        self.collections.is_working = true;
-        let mut chunks = Chunks { shard: self, owner: ItemRef(0), now };
+        self.items.set_working(true);
+        let mut chunks = chunks!(self, ItemRef(0), now);
         let collection = Collection::from_copy(copy, &mut chunks);
-        self.collections.is_working = false;
+        self.items.set_working(false);
         if let Some((_, head)) = &found {
-            self.unguard(head);
+            self.items.unguard(head);
         }
         let Some(collection) = collection else { return Response::OutOfMemory };
         if let Some((_, head)) = &found {
             // The allocations may have moved the entry.
-            self.remove_found(request, self.find_again(request.hash, head.item), head);
+            self.items.remove_found(
+                request.hash,
+                self.items.find_again(request.hash, head.item),
+                head,
+                &mut self.observers,
+            );
         }
         if !self.return_collection(request, None, Box::new(collection), true, now) {
             return Response::OutOfMemory;
         }
         let deadline = Deadline::from_millis(u64::from_le_bytes(*deadline));
         let (_, head) = self.find_settled(request, now).expect("it was just stored");
-        if deadline != self.deadline_of(&head) {
-            self.set_deadline(request.hash, &head, deadline, now);
+        if deadline != self.items.deadline_of(&head) {
+            self.allocator.set_deadline(request.hash, &head, deadline, now, &mut keyspace!(self));
         }
         Response::Stored { cas: head.version, value_bytes: 0 }
     }

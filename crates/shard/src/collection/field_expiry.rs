@@ -11,9 +11,12 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use super::{Chunks, Continuation};
+use super::chunks::chunks;
+use crate::Shard;
+use crate::continuation::Continuation;
+use crate::index::Entry;
 use crate::item::Head;
-use crate::{Entry, Shard};
+use crate::keyspace::keyspace;
 use ringlane_collections::{Collection, push_timed_call};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::EncodedResp;
@@ -44,7 +47,7 @@ pub(crate) struct FieldExpiry {
     /// Where the walk goes on.
     cursor: Option<u64>,
     /// The arguments with which [`KeyCommand::HAt`] repeats the last command, if that depends on its time.
-    pub(crate) timed_call: Vec<u8>,
+    pub(super) timed_call: Vec<u8>,
 }
 
 impl Default for FieldExpiry {
@@ -86,25 +89,25 @@ impl Shard {
     /// Removes one slice of expired fields, skipping locked keys. Returns true if more work
     /// remains.
     pub fn sweep_fields(&mut self, now: Instant, is_locked: impl Fn(KeyHash) -> bool) -> bool {
-        self.end_stale_readings(now);
+        self.observers.end_stale_readings(now, &mut self.items);
         if self.overdue.is_some() {
             return false;
         }
-        let work = self.work;
-        while let Some(hash) = self.collections.expiry.take_due(now) {
-            self.work = self.work.wrapping_add(HASH_WORK);
+        let work = self.items.work();
+        while let Some(hash) = self.expiry.take_due(now) {
+            self.items.add_work(HASH_WORK);
             match is_locked(hash) {
-                true => self.collections.expiry.record(hash, now.after(RETRY)),
+                true => self.expiry.record(hash, now.after(RETRY)),
                 false => self.sweep_hash(hash, now),
             }
-            if self.work.wrapping_sub(work) >= WORK_MAX {
+            if self.items.work().wrapping_sub(work) >= WORK_MAX {
                 return true;
             }
         }
-        let expiry = &mut self.collections.expiry;
+        let expiry = &mut self.expiry;
         if expiry.cursor.is_none() && expiry.horizon.take_if(|horizon| *horizon <= now).is_some() {
             expiry.cursor =
-                (self.collection_usage[ValueType::Hash as usize].items > 0).then_some(0);
+                (self.items.usage_by_type()[ValueType::Hash as usize].items > 0).then_some(0);
         }
         expiry.cursor.is_some_and(|cursor| {
             self.walk_for_deadlines(cursor, now);
@@ -114,9 +117,9 @@ impl Shard {
 
     fn walk_for_deadlines(&mut self, cursor: u64, now: Instant) {
         let mut timed = Vec::new();
-        self.collections.expiry.cursor = self.scan_buckets(cursor, WALKED_ITEMS, |place| {
+        self.expiry.cursor = self.items.scan_buckets(cursor, WALKED_ITEMS, |place| {
             let mut seen = 0;
-            self.visit_place(place, |head| {
+            self.items.visit_place(place, |head| {
                 seen += 1;
                 timed.extend(self.is_timed(&head).then_some(head));
             });
@@ -124,62 +127,68 @@ impl Shard {
         });
         for head in timed {
             if let Some((_, next)) = self.deadlines_of(&head, now) {
-                self.collections.expiry.record(self.hash_of(&head), next);
+                self.expiry.record(self.items.hash_of(&head), next);
             }
         }
     }
 
     fn sweep_hash(&mut self, hash: KeyHash, now: Instant) {
-        let memory = self.slab.memory();
-        let is_it = |item| self.hash_of(&Head::read(memory, item)) == hash;
-        let Some((_, item)) = self.index.find(memory, hash, is_it) else { return };
+        let memory = self.items.memory();
+        let is_it = |item| self.items.hash_of(&Head::read(memory, item)) == hash;
+        let Some((_, item)) = self.items.index().find(memory, hash, is_it) else { return };
         let head = Head::read(memory, item);
         let key = head.key(memory).to_vec();
-        let deadlines = self.is_alive(&head, now).then(|| self.deadlines_of(&head, now));
+        let deadlines = self.items.is_alive(&head, now).then(|| self.deadlines_of(&head, now));
         let Some((live, next)) = deadlines.flatten() else { return };
         let call = Call::new(KeyCommand::HSweep, Arguments(b""));
         let request = Request { key: &key, hash, operation: Operation::Call(call) };
-        if self.has_tombstones() && live == 0 {
-            self.run_deferred_free();
-            self.resolve_changes();
-            return self.changing(|shard| shard.remove_expired(&head, now));
+        if self.versions.has_tombstones() && live == 0 {
+            self.items.run_deferred_free(&mut self.observers);
+            self.observers.resolve_changes(&self.items, &self.versions);
+            return self.changing(|shard| keyspace!(shard).remove_expired(&head, now));
         }
-        let due =
-            if self.has_tombstones() && next <= now { next.after(REPLICA_DELAY) } else { next };
+        let due = if self.versions.has_tombstones() && next <= now {
+            next.after(REPLICA_DELAY)
+        } else {
+            next
+        };
         let due = due.max(self.collections.replication.spares_fields_until);
-        if due <= now && self.has_tombstones() {
+        if due <= now && self.versions.has_tombstones() {
             self.sweep_replica(&request, head.version, now);
         } else if due <= now {
             self.execute(&request, now);
         }
         // If the sweep removed any fields, it has already scheduled the next sweep.
-        self.collections.expiry.record(hash, if due <= now { now.after(RETRY) } else { due });
+        self.expiry.record(hash, if due <= now { now.after(RETRY) } else { due });
     }
 
     /// Sweeps a record without changing its version or logging: each replica sweeps on its own, and
     /// the sweep is not observable.
     fn sweep_replica(&mut self, request: &Request<'_>, version: u64, now: Instant) {
-        self.run_deferred_free();
-        self.resolve_changes();
-        self.journal_records();
-        let (journal, next_cas) = (self.journal.take(), self.next_cas);
+        self.items.run_deferred_free(&mut self.observers);
+        self.observers.resolve_changes(&self.items, &self.versions);
+        let (journal, next_cas) = (
+            self.observers.suspend_journal(&mut self.items, &self.versions),
+            self.versions.next_version(),
+        );
         let mut arguments = Vec::new();
         let sweep = Call::new(KeyCommand::HSweep, Arguments(b""));
         push_timed_call(&sweep, now.before(REPLICA_DELAY), &mut arguments);
-        self.next_cas = version;
-        self.begin_change();
+        self.versions.set_next_version(version);
+        self.items.begin_change();
         self.call_collection(request, &Call::new(KeyCommand::HAt, Arguments(&arguments)), now);
-        self.end_change();
-        (self.journal, self.next_cas) = (journal, next_cas);
+        self.items.end_change();
+        self.observers.resume_journal(journal);
+        self.versions.set_next_version(next_cas);
     }
 
     /// Whether an item is a hash with fields that expire.
     fn is_timed(&self, head: &Head) -> bool {
-        let memory = self.slab.memory();
-        self.type_of(head) == ValueType::Hash
+        let memory = self.items.memory();
+        self.items.type_of(head) == ValueType::Hash
             && match head.chain(memory) {
                 Some(chain) => {
-                    self.chains[chain as usize].collection.as_ref().is_some_and(|it| it.is_timed())
+                    self.items.chain(chain).collection.as_ref().is_some_and(|it| it.is_timed())
                 }
                 None => PackedForm::of(&memory[head.value_offset(memory)..])
                     .is_some_and(|(form, _)| form == PackedForm::Timed),
@@ -189,12 +198,12 @@ impl Shard {
     /// If it is: how many of its fields are left at `time`, and the first deadline.
     fn deadlines_of(&mut self, head: &Head, time: Instant) -> Option<(usize, Instant)> {
         self.is_timed(head).then_some(())?;
-        let hash = self.take_collection(Some(*head), ValueType::Hash);
-        let chunks = Chunks { shard: self, owner: head.item, now: time };
+        let hash = self.collections.take_collection(Some(*head), ValueType::Hash, &mut self.items);
+        let chunks = chunks!(self, head.item, time);
         let deadlines = hash.next_deadline(&chunks).map(|it| (hash.live_count(time, &chunks), it));
-        match head.chain(self.slab.memory()) {
-            Some(chain) => self.chains[chain as usize].collection = Some(hash),
-            None => self.give_up(hash),
+        match head.chain(self.items.memory()) {
+            Some(chain) => self.items.chain_mut(chain).collection = Some(hash),
+            None => self.collections.give_up(hash, &mut self.items),
         }
         deadlines
     }
@@ -207,9 +216,9 @@ impl Shard {
         collection: &Collection,
         now: Instant,
     ) {
-        let chunks = Chunks { shard: self, owner: ItemRef(0), now };
+        let chunks = chunks!(self, ItemRef(0), now);
         if let Some(next) = collection.next_deadline(&chunks) {
-            self.collections.expiry.record(hash, next);
+            self.expiry.record(hash, next);
         }
     }
 
@@ -221,8 +230,8 @@ impl Shard {
         call: &Call<'_>,
         time: Instant,
     ) -> Result<(), Response<'static>> {
-        let chain = head.chain(self.slab.memory()).filter(|_| self.has_tombstones());
-        let hash = chain.and_then(|chain| self.chains[chain as usize].collection.as_ref());
+        let chain = head.chain(self.items.memory()).filter(|_| self.versions.has_tombstones());
+        let hash = chain.and_then(|chain| self.items.chain(chain).collection.as_ref());
         if call.function == KeyCommand::HLoad || hash.is_none_or(|hash| hash.is_whole_at(time)) {
             return Ok(());
         }
@@ -242,8 +251,8 @@ impl Shard {
         if self.deadlines_of(&found?.1, time).is_none_or(|(live, _)| live > 0) {
             return found;
         }
-        self.count_changes(1);
-        self.remove_or_bury(request, found, now);
+        self.versions.count_changes(1);
+        keyspace!(self).remove_or_bury(request, found, now);
         None
     }
 
@@ -255,10 +264,10 @@ impl Shard {
         (call, long): (&Call<'_>, &Continuation),
         now: Instant,
     ) -> bool {
-        if self.journal.is_some() || self.has_tombstones() {
-            push_timed_call(call, long.time, &mut self.collections.expiry.timed_call);
+        if self.observers.has_journal() || self.versions.has_tombstones() {
+            push_timed_call(call, long.time, &mut self.expiry.timed_call);
         }
-        let found = self.find_any(request.key, request.hash);
+        let found = self.items.find_any(request.key, request.hash);
         self.unless_expired(request, found, (long.time, now)).is_some()
     }
 }

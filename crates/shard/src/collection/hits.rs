@@ -1,24 +1,22 @@
 //! Counts reads of collections as hits or misses, depending on whether the key exists.
 
-use crate::Shard;
+use super::Collections;
+use crate::counters::Counters;
 use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::command::Access;
 
-impl Shard {
-    /// Sets whether reads of collections count. Those that a command such as `LMOVE` makes for
-    /// itself do not.
-    pub fn count_reads(&mut self, is_counted: bool) {
-        self.collections.hides_reads = !is_counted;
+impl Collections {
+    pub(crate) fn count_reads(&mut self, is_counted: bool) {
+        self.hides_reads = !is_counted;
     }
 
     /// Counts a call that has its reply, if it is a read.
     #[inline]
-    pub(super) fn count_read(&mut self, call: &Call<'_>, is_hit: bool) {
+    pub(super) fn count_read(&self, call: &Call<'_>, is_hit: bool, counters: &mut Counters) {
         let is_read = call.function.access() == Access::Read && call.function != KeyCommand::Dump;
-        if !is_read || self.collections.hides_reads {
+        if !is_read || self.hides_reads {
             return;
         }
-        let counters = &mut self.counters;
         counters.cmd_get += 1;
         if is_hit {
             counters.get_hits += 1;

@@ -1,39 +1,62 @@
-//! Read-only queries: the elements that a key holds for blocked clients (such as BLPOP), and the
-//! maximum element size.
+//! Tracks the keys on which clients are blocked (such as by BLPOP), and the elements that they hold.
 
-use crate::Shard;
-use ringlane_collections::{Collection, Pace};
+use super::Collections;
+use crate::items::Items;
+use ringlane_collections::Collection;
 use ringlane_types::ValueType;
-use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::hash::KeyHash;
-use ringlane_types::request::Response;
+use ringlane_types::key::KeyBuf;
+use ringlane_types::request::Request;
 use ringlane_types::time::Instant;
 
-impl Shard {
-    /// Replies with the maximum length of an element.
-    #[cold]
-    pub(crate) fn reply_element_bytes_max(&mut self, now: Instant) -> Response<'_> {
-        let bytes = self.collection_context(Pace::Whole, now).element_bytes_max;
-        self.scratch.reply.clear();
-        DataWriter(&mut self.scratch.reply).integer(bytes as i64);
-        Response::Data(EncodedResp(&self.scratch.reply))
+impl Collections {
+    pub(crate) fn await_elements(&mut self, hash: KeyHash, is_awaited: bool) {
+        let awaited = &mut self.awaited;
+        if is_awaited {
+            awaited.insert(hash);
+        } else {
+            awaited.remove(&hash);
+        }
     }
 
-    /// The type of a key's collection and the number of its elements. It changes nothing, and counts as no use.
-    pub fn stock(&self, key: &[u8], hash: KeyHash, now: Instant) -> Option<(ValueType, usize)> {
-        let (_, head) = self.find_any(key, hash)?;
-        let value_type = self.type_of(&head);
-        if value_type == ValueType::String
-            || !self.flush.is_present(&head)
-            || self.deadline_of(&head).is_past(now)
-        {
-            return None;
-        }
-        let memory = self.slab.memory();
-        let count = match head.chain(memory) {
-            Some(chain) => self.chains[chain as usize].collection.as_ref()?.count(),
-            None => Collection::packed_count(&memory[head.value_offset(memory)..]),
-        };
-        Some((value_type, count))
+    pub(crate) fn await_no_elements(&mut self) {
+        self.awaited.clear();
     }
+
+    #[inline]
+    pub(crate) fn take_filled(&mut self) -> Option<KeyBuf> {
+        self.filled.pop()
+    }
+
+    /// Records that a key has received elements, if clients are blocked on it.
+    pub(super) fn record_filled(&mut self, request: &Request<'_>) {
+        if self.awaited.contains(&request.hash) {
+            // One entry is enough until the blocked clients are notified, which visits all readers
+            // of a stream.
+            self.awaited.remove(&request.hash);
+            self.filled.push(request.full_key().into());
+        }
+    }
+}
+
+pub(crate) fn stock(
+    key: &[u8],
+    hash: KeyHash,
+    now: Instant,
+    items: &Items,
+) -> Option<(ValueType, usize)> {
+    let (_, head) = items.find_any(key, hash)?;
+    let value_type = items.type_of(&head);
+    if value_type == ValueType::String
+        || !items.flush().is_present(&head)
+        || items.deadline_of(&head).is_past(now)
+    {
+        return None;
+    }
+    let memory = items.memory();
+    let count = match head.chain(memory) {
+        Some(chain) => items.chain(chain).collection.as_ref()?.count(),
+        None => Collection::packed_count(&memory[head.value_offset(memory)..]),
+    };
+    Some((value_type, count))
 }

@@ -6,11 +6,14 @@
 
 use std::collections::HashMap;
 
-use super::checkpoint::Checkpoints;
-use super::moving::{Export, Import};
-use crate::item::{self, Head, STALE, WON};
-use crate::record::naming;
-use crate::{LiveRecord, PutRecordError, Shard};
+use super::Collections;
+use super::moving::Import;
+use crate::Shard;
+use crate::item::Head;
+use crate::keyspace::{keyspace, naming};
+use crate::observers::journal::repeatable;
+use crate::record::PutRecordError;
+use crate::versions::records::LiveRecord;
 use ringlane_collections::Collection;
 use ringlane_types::ValueType;
 use ringlane_types::call::Call;
@@ -22,11 +25,10 @@ use ringlane_types::time::Instant;
 /// What a shard keeps for the replicas of its collections.
 #[derive(Default)]
 pub(crate) struct Replication {
-    pub(super) exports: Vec<Export>,
     pub(super) imports: Vec<Import>,
-    /// The number of the latest of either.
+    /// The number of the latest import or export.
     pub(super) last_number: u64,
-    pub(crate) checkpoints: Checkpoints,
+
     /// Until when fields that have expired are not swept.
     pub(super) spares_fields_until: Instant,
     /// Whether the last command has changed its collection.
@@ -34,7 +36,7 @@ pub(crate) struct Replication {
     /// Whether it has found none.
     has_started_over: bool,
     /// While the log is replayed: the versions that it has given to collections.
-    pub(crate) replayed: HashMap<KeyHash, u64>,
+    pub(super) replayed: HashMap<KeyHash, u64>,
 }
 
 impl Replication {
@@ -42,12 +44,6 @@ impl Replication {
     #[inline]
     pub(super) fn record_call(&mut self, has_changed: bool, has_started_over: bool) {
         (self.has_changed, self.has_started_over) = (has_changed, has_started_over);
-    }
-
-    /// Whether an export must be notified before a block changes.
-    #[inline]
-    pub(super) fn watches_blocks(&self) -> bool {
-        !self.exports.is_empty()
     }
 }
 
@@ -71,13 +67,20 @@ pub enum AmendError {
     Lost,
 }
 
+impl Collections {
+    /// The versions that the log's replay has given to collections.
+    pub(crate) fn replayed_versions(&mut self) -> &mut HashMap<KeyHash, u64> {
+        &mut self.replication.replayed
+    }
+}
+
 impl Shard {
     /// Returns the effect of `call`, a collection command that has just returned a data response.
     pub fn effect_of<'e>(&'e self, call: &Call<'e>) -> CollectionEffect<'e> {
         if !self.collections.replication.has_changed {
             return CollectionEffect::Unchanged;
         }
-        let call = Self::repeatable(call, &self.scratch.reply, &self.collections.expiry.timed_call);
+        let call = repeatable(call, &self.scratch.reply, &self.expiry.timed_call);
         call.map_or(CollectionEffect::Unrepeatable, CollectionEffect::Repeatable)
     }
 
@@ -98,30 +101,34 @@ impl Shard {
         now: Instant,
     ) -> Result<(), PutRecordError> {
         let request = naming(key);
-        self.run_deferred_free();
-        self.record_replica(key.0, key.1, now);
-        self.next_cas = version;
+        self.items.run_deferred_free(&mut self.observers);
+        self.observers.record_replica(key.0, key.1, now, &mut self.items, &self.versions);
+        self.versions.set_next_version(version);
         self.changing(|shard| {
             let outcome = match live.value {
                 Value::Whole(packed)
                     if shard.fits_a_chunk(key.0, packed)
                         && Collection::is_sound(value_type, packed) =>
                 {
-                    let mut collection = shard.take_collection(None, value_type);
+                    let mut collection =
+                        shard.collections.take_collection(None, value_type, &mut shard.items);
                     collection.load(value_type, packed);
                     let is_stored = shard.replace_with_packed(&request, collection, now)
-                        && shard.stamp(&request, version, live, now).is_some();
+                        && shard
+                            .allocator
+                            .stamp_record(&request, version, live, now, &mut keyspace!(shard))
+                            .is_some();
                     is_stored.then_some(()).ok_or(PutRecordError::OutOfMemory)
                 }
                 _ => Err(PutRecordError::TooLarge),
             };
-            shard.drain_inline(now);
-            outcome.inspect_err(|_| shard.drop_record(key.0, key.1))
+            shard.allocator.drain_inline(now, &mut keyspace!(shard));
+            outcome.inspect_err(|_| keyspace!(shard).drop_record(key.0, key.1))
         })
     }
 
     fn fits_a_chunk(&self, key: &[u8], packed: &[u8]) -> bool {
-        self.has_chunk_for(key.len() + packed.len())
+        self.items.has_chunk_for(key.len() + packed.len())
     }
 
     /// Stores a packed collection in the place of whatever the key has. False without memory.
@@ -131,16 +138,16 @@ impl Shard {
         collection: Box<Collection>,
         now: Instant,
     ) -> bool {
-        if !self.make_index_space(request.hash, now) {
+        if !self.allocator.make_index_space(request.hash, now, &mut keyspace!(self)) {
             return false;
         }
         let is_alike = |shard: &Self, head: &Head| {
-            shard.type_of(head) == collection.value_type()
-                && head.chain(shard.slab.memory()).is_none()
+            shard.items.type_of(head) == collection.value_type()
+                && head.chain(shard.items.memory()).is_none()
         };
         let found = self.find_collection(request, now).filter(|(_, head)| is_alike(self, head));
         if found.is_none() {
-            self.drop_record(request.key, request.hash);
+            keyspace!(self).drop_record(request.key, request.hash);
         }
         self.return_collection(request, found, collection, true, now)
     }
@@ -156,26 +163,26 @@ impl Shard {
         now: Instant,
     ) -> Result<(), AmendError> {
         let request = naming(key);
-        self.run_deferred_free();
+        self.items.run_deferred_free(&mut self.observers);
         if !is_fresh && self.collection_of(&request, now).is_none() {
             return Err(AmendError::Refused);
         }
-        self.record_replica(key.0, key.1, now);
+        self.observers.record_replica(key.0, key.1, now, &mut self.items, &self.versions);
         // The journal gets the commands instead of the record.
-        self.journal_later();
-        self.next_cas = version;
+        self.observers.journal_later();
+        self.versions.set_next_version(version);
         if is_fresh {
-            self.changing(|shard| shard.drop_record(key.0, key.1));
+            self.changing(|shard| keyspace!(shard).drop_record(key.0, key.1));
         }
         let mut is_touched = is_fresh;
         let mut are_done = true;
         for call in calls {
-            self.begin_change();
+            self.items.begin_change();
             self.collections.replication.has_changed = false;
             are_done = call.function.value_type() != ValueType::String
                 && call.function.access() == Access::Write
                 && self.repeat(&request, &call, now);
-            self.end_change();
+            self.items.end_change();
             is_touched |= self.collections.replication.has_changed;
             if !are_done {
                 break;
@@ -187,7 +194,7 @@ impl Shard {
         if !is_touched && !are_done && self.collection_of(&request, now).is_some() {
             return Err(AmendError::Refused);
         }
-        self.remove_record(key.0, key.1);
+        keyspace!(self).remove_record(key.0, key.1);
         Err(AmendError::Lost)
     }
 
@@ -200,42 +207,17 @@ impl Shard {
         now: Instant,
     ) -> bool {
         let Some(before) = self.collection_of(request, now) else { return false };
-        let facts = |shard: &Self, head: &Head| (head.version, shard.deadline_of(head), head.marks);
+        let facts =
+            |shard: &Self, head: &Head| (head.version, shard.items.deadline_of(head), head.marks);
         let facts_before = facts(self, &before);
-        let Some(after) = self.stamp(request, version, live, now) else { return false };
+        let Some(after) =
+            self.allocator.stamp_record(request, version, live, now, &mut keyspace!(self))
+        else {
+            return false;
+        };
         if facts(self, &after) != facts_before {
-            self.journal_delta(request, None, Some(before.version));
+            self.observers.journal_delta(request, None, Some(before.version), &self.items);
         }
         true
-    }
-
-    /// Gives the item of a key `version`, and the deadline and marks of `live`. `None` without memory.
-    pub(super) fn stamp(
-        &mut self,
-        request: &Request<'_>,
-        version: u64,
-        live: &LiveRecord<'_>,
-        now: Instant,
-    ) -> Option<Head> {
-        let (_, mut head) = self.find_any(request.key, request.hash)?;
-        if self.deadline_of(&head) != live.deadline {
-            head = self.set_deadline(request.hash, &head, live.deadline, now);
-            (live.deadline.is_never() == self.deadline_of(&head).is_never()).then_some(())?;
-        }
-        let memory = self.slab.memory_mut();
-        let marks = Head::read(memory, head.item).marks & !(STALE | WON);
-        item::set_marks(memory, head.item, marks | live.marks & (STALE | WON));
-        item::set_version(memory, head.item, version);
-        Some(Head::read(memory, head.item))
-    }
-
-    /// Records that a key has received elements, if clients are blocked on it.
-    pub(super) fn record_filled(&mut self, request: &Request<'_>) {
-        if self.collections.awaited.contains(&request.hash) {
-            // One entry is enough until the blocked clients are notified, which visits all readers
-            // of a stream.
-            self.collections.awaited.remove(&request.hash);
-            self.collections.filled.push(request.full_key().into());
-        }
     }
 }

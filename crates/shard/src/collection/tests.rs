@@ -36,7 +36,7 @@ impl Bench {
 
     /// Asks with the latest ticket.
     fn read_on(&mut self, key: &str) -> String {
-        let number = self.shard.collections.readings.last_number;
+        let number = self.shard.observers.last_ticket();
         let ticket = ringlane_types::data::NextPart { number, holder: None }.arguments();
         self.execute(key, Operation::Call(Call::new(KeyCommand::ContinueReply, Arguments(&ticket))))
     }
@@ -153,7 +153,7 @@ fn a_full_shard_evicts_for_elements_of_any_length() {
     for number in 0..40_000 {
         bench.execute(&format!("string:{number}"), Operation::Store(Store::set(&[7; 1000])));
     }
-    for bytes in (1000..bench.shard.slab.chunk_bytes_max() - 100).step_by(1000) {
+    for bytes in (1000..bench.shard.items.slab().chunk_bytes_max() - 100).step_by(1000) {
         let reply = bench.ask(&format!("{bytes}"), KeyCommand::HSet, &["f", &"v".repeat(bytes)]);
         assert_eq!(reply, ":1", "{bytes} bytes");
     }
@@ -347,8 +347,10 @@ fn a_page_can_be_taken_from_a_collection_that_is_being_sent() {
     }
     bench.shard.lend_call(Continuation::in_parts());
     bench.ask("list", KeyCommand::LRange, &["0", "-1"]);
-    assert!(!bench.shard.collections.readings.are_none());
-    assert!(bench.shard.changing(|shard| shard.take_page(bench.now)));
+    assert!(bench.shard.observers.watches_blocks());
+    assert!(
+        bench.shard.changing(|shard| shard.allocator.take_page(bench.now, &mut keyspace!(shard)))
+    );
     assert_eq!(bench.read_on("list"), "Miss");
     bench.shard.check_invariants();
 }
@@ -356,7 +358,7 @@ fn a_page_can_be_taken_from_a_collection_that_is_being_sent() {
 #[test]
 fn a_piece_of_a_copy_may_be_longer_than_an_answer() {
     let mut bench = Bench::new(Eviction::Lru, 128 << 20);
-    bench.shard.item_bytes_max = 128 << 10;
+    bench.shard.items.set_item_bytes_max(128 << 10);
     let field = "f".repeat(120 << 10);
     assert_eq!(bench.ask("hash", KeyCommand::HSet, &[&field, "value"]), ":1");
     bench.ask("hash", KeyCommand::HExpire, &["100", "FIELDS", "1", &field]);

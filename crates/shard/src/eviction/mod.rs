@@ -16,22 +16,22 @@ mod lru;
 mod random;
 mod s3fifo;
 mod sweep;
-mod volatile;
 
 use adaptive::Adaptive;
 use fifo::Fifo;
 use lfu::Lfu;
-use lru::Lru;
+use lru::{LastUse, Lru};
 use random::Any;
 use s3fifo::S3Fifo;
+use sweep::Order;
 
 use super::flush::Flush;
 use super::item::{self, Head, Kind};
+use super::pins::Pins;
 use super::slab::Slab;
-use super::staging::Pins;
 use super::ttl_wheel::TtlWheel;
 use crate::Eviction;
-use ringlane_types::hash::{HashSecret, KeyHash};
+use ringlane_types::hash::{HashSecret, KeyHash, mix};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
@@ -101,6 +101,16 @@ impl Policy {
         match self {
             Policy::Adaptive(adaptive) => adaptive.age(view, chunk, head),
             _ => view.age(head).into(),
+        }
+    }
+
+    /// An item's rank in a sample, of which the lowest is evicted; `None` if its deadline decides.
+    pub(super) fn rank(&self, view: &EvictionView<'_>, head: &Head, random: u32) -> Option<u64> {
+        match self {
+            Policy::Lru(_) => Some(LastUse.place(view, head)),
+            Policy::Lfu(lfu) => Some(lfu.rank(view, head)),
+            Policy::Random(_) => Some(mix(u64::from(random) << 32 | u64::from(head.item.0))),
+            _ => None,
         }
     }
 

@@ -1,7 +1,8 @@
 use std::rc::Rc;
 
 use super::*;
-use crate::{CollectionState, Eviction, ShardConfig};
+use crate::observers::snapshot::visit_records;
+use crate::{CollectionState, Eviction, Shard, ShardConfig};
 use ringlane_types::call::KeyCommand::{self, *};
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::hash::HashSecret;
@@ -26,17 +27,19 @@ fn shard() -> Shard {
 
 /// The version, deadline and content of a key.
 fn state(shard: &Shard, key: &str) -> Option<(u64, Deadline, Vec<u8>)> {
-    let (_, head) = shard.find_any(key.as_bytes(), shard.hash_key(key.as_bytes()))?;
+    let (_, head) = shard.items.find_any(key.as_bytes(), shard.hash_key(key.as_bytes()))?;
     let mut content = Vec::new();
-    shard.visit_records(&head, NOW, &mut Vec::new(), |it| content.extend_from_slice(it.content));
-    if shard.type_of(&head) == ValueType::Hash {
+    visit_records(&head, NOW, &mut Vec::new(), &shard.items, &shard.versions, |it| {
+        content.extend_from_slice(it.content)
+    });
+    if shard.items.type_of(&head) == ValueType::Hash {
         // The order of fields depends on the encoding.
         let strings = Vec::from_iter(ringlane_snapshot::saved_elements(&content));
         let mut fields = Vec::from_iter(strings.chunks(2).map(<[_]>::concat));
         fields.sort();
         content = fields.concat();
     }
-    Some((head.version, shard.deadline_of(&head), content))
+    Some((head.version, shard.items.deadline_of(&head), content))
 }
 
 impl Node {
@@ -107,7 +110,7 @@ impl Node {
     /// Returns whether the snapshot has more to write.
     fn end_turn(&mut self) -> bool {
         self.shard.take_journal_records(|records, _| self.log.extend_from_slice(records));
-        self.shard.saving.is_some() && {
+        self.shard.observers.is_saving() && {
             self.shard.save_removals(&mut self.snapshot, NOW).unwrap();
             self.shard.save_slice(&mut self.snapshot, NOW, |_| CollectionState::Whole)
         }
@@ -116,8 +119,7 @@ impl Node {
     fn assert_recoverable(&mut self) {
         while self.end_turn() {}
         self.shard.check_invariants();
-        assert_eq!(self.shard.undo.bytes + self.shard.undo.withheld.bytes(), 0);
-        assert_eq!(self.shard.collections.block_undo.bytes(), 0);
+        assert_eq!(self.shard.undo.bytes + self.shard.observers.rollback_bytes(), 0);
         let mut recovered = shard();
         recovered.load_records(&self.snapshot, NOW, drop);
         assert_eq!(recovered.replay_changes(&self.log, NOW), 0);

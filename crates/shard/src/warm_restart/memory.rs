@@ -8,7 +8,7 @@ use crate::classes::ClassTable;
 use crate::region::Region;
 use crate::restart_metadata::{RestartMetadata, Word};
 use crate::slab::Slab;
-use crate::tombstone::TABLE_BYTES_RANGE;
+use crate::versions::tombstone::TABLE_BYTES_RANGE;
 use ringlane_types::DatabaseMap;
 use ringlane_types::hash::{HashSecret, KeyHash, core_of};
 use ringlane_types::key::Database;

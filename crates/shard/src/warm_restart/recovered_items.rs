@@ -1,22 +1,23 @@
 //! Converts the items in persistent memory to snapshot records, for a warm restart that cannot use
 //! them in place because the core count, size or layout differs.
 
-use std::rc::Rc;
-
-use super::inventory::{ChunkSet, look_ahead, sound_head};
 use super::memory::{MemoryLoss, PersistentMemory};
+use crate::MEMORY_BYTES_MIN;
+use crate::config::ShardConfig;
 use crate::item::{self, Head, Kind};
+use crate::items::Items;
+use crate::items::inventory::{ChunkSet, look_ahead, sound_head};
+use crate::observers::snapshot::visit_records;
 use crate::restart_metadata::{PageRole, Word};
-use crate::slab::Slab;
-use crate::{MEMORY_BYTES_MIN, Shard, ShardConfig};
+use crate::versions::Versions;
 use ringlane_snapshot::SavedRecord;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::time::Instant;
 
 /// A memory whose items can be read once.
 pub struct RecoveredItems {
-    /// It knows their memory, chains, deadlines and flushes, and can do nothing but show them.
-    shard: Shard,
+    /// Only their memory, chains, deadlines and flushes are known.
+    items: Items,
     live: ChunkSet,
 }
 
@@ -40,17 +41,18 @@ impl RecoveredItems {
     /// Why none of them can be trusted.
     pub fn of(memory: PersistentMemory) -> Result<Self, MemoryLoss> {
         memory.check()?;
-        let mut shard = Shard::new(&ShardConfig::tiny(), Rc::new(HashSecret::of_seed(0)), 0, 1);
-        shard.frequency_mask = memory.restart_metadata.get(Word::FrequencyMask) as u32;
-        shard.slab = Slab::persistent(MEMORY_BYTES_MIN, memory.items, memory.restart_metadata);
-        let (live, _) = shard.inventory().ok_or(MemoryLoss::Damaged)?;
-        let remains = Self { shard, live };
+        let mut items = Items::new(&ShardConfig::tiny(), HashSecret::of_seed(0));
+        items.set_frequency_mask(memory.restart_metadata.get(Word::FrequencyMask) as u32);
+        items.adopt_memory(MEMORY_BYTES_MIN, memory.items, memory.restart_metadata);
+        let (live, _) = items.inventory().ok_or(MemoryLoss::Damaged)?;
+        let remains = Self { items, live };
         let (mut items, mut chained) = (0, 0);
         for head in (0..remains.live.page_count()).flat_map(|page| remains.heads(page)) {
-            let chain = head.ok_or(MemoryLoss::Damaged)?.chain(remains.shard.slab.memory());
+            let chain = head.ok_or(MemoryLoss::Damaged)?.chain(remains.items.memory());
             (items, chained) = (items + 1, chained + usize::from(chain.is_some()));
         }
-        let is_sound = items == remains.shard.index.len() && chained == remains.shard.chains.len();
+        let is_sound =
+            items == remains.items.index().len() && chained == remains.items.chain_count();
         is_sound.then_some(remains).ok_or(MemoryLoss::Damaged)
     }
 
@@ -61,20 +63,20 @@ impl RecoveredItems {
         mut visit: impl FnMut(SavedRecord<'_>),
         mut discard: impl FnMut(&mut [u8]),
     ) {
-        let mut record = Vec::new();
+        let (mut record, versions) = (Vec::new(), Versions::new(0, 1));
         // Those with pieces come first, since their pieces may be in any page.
-        for is_chained in [true, false].into_iter().skip(usize::from(self.shard.chains.is_empty()))
+        for is_chained in [true, false].into_iter().skip(usize::from(self.items.chain_count() == 0))
         {
             for page in 0..self.live.page_count() {
-                let (shard, memory) = (&self.shard, self.shard.slab.memory());
+                let (items, memory) = (&self.items, self.items.memory());
                 let is_due = |head: &Head| head.chain(memory).is_some() == is_chained;
                 for head in self.heads(page).flatten().filter(is_due) {
-                    if shard.is_alive(&head, now) {
-                        shard.visit_records(&head, now, &mut record, &mut visit);
+                    if items.is_alive(&head, now) {
+                        visit_records(&head, now, &mut record, items, &versions, &mut visit);
                     }
                 }
                 if !is_chained {
-                    discard(&mut self.shard.slab.memory_mut()[self.live.bounds(page)]);
+                    discard(&mut self.items.memory_mut()[self.live.bounds(page)]);
                 }
             }
         }
@@ -82,7 +84,7 @@ impl RecoveredItems {
 
     /// The items of a page; `None` for one that is damaged.
     fn heads(&self, page: u32) -> impl Iterator<Item = Option<Head>> {
-        let (memory, bytes) = (self.shard.slab.memory(), self.live.chunk_bytes(page));
+        let (memory, bytes) = (self.items.memory(), self.live.chunk_bytes(page));
         let chunks =
             self.live.chunks(page).inspect(move |(chunk, _)| look_ahead(memory, *chunk, bytes));
         let items =

@@ -5,14 +5,17 @@ use std::time::Duration;
 use ringlane_seeded::prelude::*;
 
 use super::*;
-use crate::item::Head;
-use crate::{ShardConfig, TombstonePolicy};
+use crate::item::{self, Head};
+use crate::observers::snapshot::visit_records;
+use crate::{Eviction, ShardConfig, TombstonePolicy};
 use ringlane_snapshot::{SavedItem, SavedRecord};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::DataWriter;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Databases, Key};
-use ringlane_types::request::{Arithmetic, Body, Delete, Get, Store, StoreMode};
+use ringlane_types::request::{
+    Arithmetic, Body, Delete, Get, ItemRef, Operation, Request, Response, Store, StoreMode,
+};
 use ringlane_types::time::Deadline;
 
 const MEMORY_BYTES: u64 = 4 << 20;
@@ -57,7 +60,7 @@ impl Life {
 
     /// The memory as the process would leave it now.
     fn left(&mut self) -> PersistentMemory {
-        let restart_metadata = self.shard.restart_metadata().bytes().to_vec();
+        let restart_metadata = self.shard.items.restart_metadata().bytes().to_vec();
         PersistentMemory::new([self.shard.memory().to_vec().into(), restart_metadata.into()])
             .unwrap()
     }
@@ -75,11 +78,18 @@ impl Life {
 
     fn contents(&self) -> Contents {
         let (shard, mut records, mut contents) = (&self.shard, Vec::new(), Contents::new());
-        for bucket in 0..shard.index.bucket_count() {
-            shard.index.visit_bucket(shard.memory(), bucket, |item| {
+        for bucket in 0..shard.items.index().bucket_count() {
+            shard.items.index().visit_bucket(shard.memory(), bucket, |item| {
                 let head = Head::read(shard.memory(), item);
-                if shard.is_alive(&head, self.now) {
-                    shard.visit_records(&head, self.now, &mut records, |it| add(&mut contents, it));
+                if shard.items.is_alive(&head, self.now) {
+                    visit_records(
+                        &head,
+                        self.now,
+                        &mut records,
+                        &shard.items,
+                        &shard.versions,
+                        |it| add(&mut contents, it),
+                    );
                 }
             });
         }
@@ -101,21 +111,22 @@ impl Life {
             (self.shard.hash_key(Key { database, bytes: key.as_bytes() }), key.as_bytes());
         let facts = |shard: &Shard| {
             shard
+                .items
                 .find_any(key, hash)
-                .map(|(_, head)| (head.item, head.version, shard.deadline_of(&head)))
+                .map(|(_, head)| (head.item, head.version, shard.items.deadline_of(&head)))
         };
-        self.shard.end_change();
-        if !self.shard.may_change() {
-            self.shard.restart_metadata().set(Word::Settled, 2);
+        self.shard.items.end_change();
+        if !self.shard.items.may_change() {
+            self.shard.items.restart_metadata().set(Word::Settled, 2);
         }
         let before = facts(&self.shard);
         let item = match self.shard.execute(&Request { key, hash, operation }, self.now) {
             Response::Hit(hit) => hit.item,
             _ => None,
         };
-        if self.shard.restart_metadata().get(Word::Settled) == 2 {
+        if self.shard.items.restart_metadata().get(Word::Settled) == 2 {
             assert_eq!(facts(&self.shard), before, "{operation:?} was no change");
-            self.shard.restart_metadata().set(Word::Settled, 1);
+            self.shard.items.restart_metadata().set(Word::Settled, 1);
         }
         item
     }
@@ -209,12 +220,13 @@ impl Life {
             1 | 2 => _ = self.shard.set_memory_limit(MEMORY_BYTES >> (self.random % 2)),
             3..30 => {
                 // Moves items, pieces and blocks.
-                let page = self.below(self.shard.slab.page_count().into()) as u32;
-                let is_movable =
-                    self.shard.slab.page(page).used > 0 && self.shard.slab.page(page).held == 0;
-                if is_movable && self.shard.drain.is_none() {
-                    self.shard.slab.assign(self.shard.slab.page_class(page));
-                    self.shard.start_drain(page, None, u64::MAX);
+                let page = self.below(self.shard.items.slab().page_count().into()) as u32;
+                let is_movable = self.shard.items.slab().page(page).used > 0
+                    && self.shard.items.slab().page(page).held == 0;
+                if is_movable && !self.shard.allocator.is_draining() {
+                    let class = self.shard.items.slab().page_class(page);
+                    self.shard.items.slab_mut().assign(class);
+                    self.shard.allocator.start_drain(page, None, u64::MAX, &mut self.shard.items);
                 }
             }
             30..150 => {
@@ -235,7 +247,7 @@ proptest! {
         let mut life = Life::new(Eviction::Adaptive, false, seed);
         for _ in 0..6 {
             (0..600).for_each(|_| life.step());
-            life.shard.end_turn(life.now);
+            life.shard.items.end_turn(life.now);
             let (contents, mut shown) = (life.contents(), Contents::new());
             let remains = RecoveredItems::of(life.left()).unwrap();
             remains.drain(life.now, |record| add(&mut shown, record), |page| page.fill(0));
@@ -376,7 +388,7 @@ fn tokens_of_clients_survive_as_long_as_each_has_found_a_slot() {
         life.shard.record(&key, life.shard.hash_key(&key[..]), life.now)?.item?.token
     };
     // Slots are used again, also by the next process.
-    let slots = life.shard.restart_metadata().tokens().len() as u64 / 24;
+    let slots = life.shard.items.restart_metadata().tokens().len() as u64 / 24;
     for round in 1..5 {
         (0..slots / 2).for_each(|number| write(&mut life, number, Some(round + number)));
         write(&mut life, 0, None);
@@ -388,8 +400,8 @@ fn tokens_of_clients_survive_as_long_as_each_has_found_a_slot() {
     (0..=slots).for_each(|number| write(&mut life, number, Some(7)));
     assert_eq!(life.left().check(), Err(MemoryLoss::Caught));
     (0..=slots).for_each(|number| write(&mut life, number, None));
-    life.shard.sweep_tokens(usize::MAX);
-    life.shard.end_change();
+    life.shard.versions.sweep_tokens(usize::MAX, &mut life.shard.items);
+    life.shard.items.end_change();
     assert_eq!(life.restart(Eviction::Lru), Ok(()));
 }
 

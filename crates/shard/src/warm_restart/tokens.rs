@@ -5,7 +5,7 @@
 //! item would be wrong without the token.
 
 use crate::restart_metadata::{RestartMetadata, Word};
-use crate::tokens::Owner;
+use crate::versions::tokens::Owner;
 
 /// The hash of the key, the version, which is 0 in a free slot, and the token.
 const SLOT_BYTES: usize = 3 * size_of::<u64>();

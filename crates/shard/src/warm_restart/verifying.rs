@@ -4,9 +4,9 @@
 //! both directions in the TTL wheel. Each free chunk must link to another free chunk. Values have
 //! no checksums, so their bytes are not checked.
 
-use super::inventory::sound_head;
-use crate::Shard;
 use crate::item::{self, HAS_TTL, Kind};
+use crate::items::Items;
+use crate::items::inventory::sound_head;
 use crate::restart_metadata::Word;
 use crate::slab::CLASS_INDEX;
 use ringlane_types::request::ItemRef;
@@ -23,86 +23,73 @@ pub(crate) struct Verifying {
     chunk: u32,
 }
 
-impl Shard {
-    /// Whether a memory that was taken over has been found sound since the last call.
-    pub fn take_verified(&mut self) -> bool {
-        self.slab
-            .restart_metadata
-            .as_mut()
-            .is_some_and(|restart_metadata| std::mem::take(&mut restart_metadata.is_verified))
-    }
-
-    /// Checks a slice. True if more is left.
-    ///
-    /// # Panics
-    /// If it finds a fault. The next process then drops this shard.
-    pub(crate) fn verify(&mut self) -> bool {
-        let Some(mut walk) = self.verifying.take() else { return false };
-        let mut steps = 0;
-        while steps < CHUNKS_PER_TURN {
-            let checked = if walk.bucket < self.index.bucket_count() {
-                (walk.bucket, steps) = (walk.bucket + 1, steps + CHUNKS_PER_BUCKET);
-                self.verify_bucket(walk.bucket - 1)
-            } else if walk.page >= self.slab.page_count() {
-                self.restart_metadata().set(Word::Doubts, 0);
-                self.restart_metadata().is_verified = true;
-                return false;
-            } else if walk.chunk < self.slab.page(walk.page).fresh {
-                (walk.chunk, steps) = (walk.chunk + 1, steps + 1);
-                self.verify_chunk(self.slab.chunk(walk.page, walk.chunk - 1))
-            } else {
-                (walk.page, walk.chunk, steps) = (walk.page + 1, 0, steps + 1);
-                continue;
-            };
-            if checked.is_none() {
-                self.hold_change(true);
-                panic!(
-                    "the memory of the last process is damaged ({walk:?}): the next start drops it"
-                );
-            }
-        }
-        self.verifying = Some(walk);
-        true
-    }
-
-    fn verify_bucket(&self, number: u32) -> Option<()> {
-        let is_line = |line| (self.class_at(item::item_at(line))? == CLASS_INDEX).then_some(());
-        let is_item = |item| (self.kind_at(item)? == Kind::Item).then_some(());
-        self.index.walk_chain(self.slab.memory(), number, is_line, is_item).map(drop)
-    }
-
-    fn verify_chunk(&self, chunk: ItemRef) -> Option<()> {
-        let memory = self.slab.memory();
-        let is_sound = match item::kind(memory, chunk) {
-            Kind::Free => {
-                let next = ItemRef(item::next_free(memory, chunk));
-                next.0 == 0
-                    || self.kind_at(next)? == Kind::Free
-                        && self.slab.page_of(next) == self.slab.page_of(chunk)
-            }
-            Kind::Item if self.deferred_free != Some(chunk) && !self.pins.is_dead(chunk) => {
-                let head = sound_head(memory, chunk, self.slab.chunk_bytes_of(chunk))?;
-                self.index.entry_of(memory, self.hash_of(&head), chunk)?;
-                let is_item = |link| self.kind_at(link) == Some(Kind::Item);
-                let waits = head.has(HAS_TTL) && !self.deadline_of(&head).is_never();
-                head.chain(memory).is_none_or(|chain| self.chains.contains(chain as usize))
-                    && (!waits || self.wheel.is_linked(memory, chunk, is_item))
-            }
-            // Pieces were checked when their chains were made, and the others are of this process.
-            Kind::Item | Kind::Piece | Kind::Staged => true,
+/// Checks a slice. True if more is left.
+///
+/// # Panics
+/// If it finds a fault. The next process then drops this shard.
+pub(crate) fn verify(walk: &mut Verifying, items: &mut Items) -> bool {
+    let mut steps = 0;
+    while steps < CHUNKS_PER_TURN {
+        let checked = if walk.bucket < items.index().bucket_count() {
+            (walk.bucket, steps) = (walk.bucket + 1, steps + CHUNKS_PER_BUCKET);
+            verify_bucket(walk.bucket - 1, items)
+        } else if walk.page >= items.slab().page_count() {
+            items.restart_metadata().set(Word::Doubts, 0);
+            items.restart_metadata().is_verified = true;
+            return false;
+        } else if walk.chunk < items.slab().page(walk.page).fresh {
+            (walk.chunk, steps) = (walk.chunk + 1, steps + 1);
+            verify_chunk(items.slab().chunk(walk.page, walk.chunk - 1), items)
+        } else {
+            (walk.page, walk.chunk, steps) = (walk.page + 1, 0, steps + 1);
+            continue;
         };
-        is_sound.then_some(())
+        if checked.is_none() {
+            items.hold_changes(true);
+            panic!("the memory of the last process is damaged ({walk:?}): the next start drops it");
+        }
     }
 
-    /// The class of the page at any position.
-    fn class_at(&self, position: ItemRef) -> Option<u8> {
-        let page = self.slab.page_of(position);
-        (page < self.slab.page_count()).then(|| self.slab.page_class(page))
-    }
+    true
+}
 
-    /// What is at any position, if a chunk begins there.
-    fn kind_at(&self, position: ItemRef) -> Option<Kind> {
-        let class = self.class_at(position).filter(|class| *class < CLASS_INDEX)?;
-        self.slab.is_chunk_of(class, position).then(|| item::kind(self.slab.memory(), position))
-    }
+fn verify_bucket(number: u32, items: &Items) -> Option<()> {
+    let is_line = |line| (class_at(item::item_at(line), items)? == CLASS_INDEX).then_some(());
+    let is_item = |item| (kind_at(item, items)? == Kind::Item).then_some(());
+    items.index().walk_chain(items.memory(), number, is_line, is_item).map(drop)
+}
+
+fn verify_chunk(chunk: ItemRef, items: &Items) -> Option<()> {
+    let memory = items.memory();
+    let is_sound = match item::kind(memory, chunk) {
+        Kind::Free => {
+            let next = ItemRef(item::next_free(memory, chunk));
+            next.0 == 0
+                || kind_at(next, items)? == Kind::Free
+                    && items.slab().page_of(next) == items.slab().page_of(chunk)
+        }
+        Kind::Item if !items.lingers(chunk) => {
+            let head = sound_head(memory, chunk, items.slab().chunk_bytes_of(chunk))?;
+            items.index().entry_of(memory, items.hash_of(&head), chunk)?;
+            let is_item = |link| kind_at(link, items) == Some(Kind::Item);
+            let waits = head.has(HAS_TTL) && !items.deadline_of(&head).is_never();
+            head.chain(memory).is_none_or(|chain| items.has_chain(chain))
+                && (!waits || items.wheel().is_linked(memory, chunk, is_item))
+        }
+        // Pieces were checked when their chains were made, and the others are of this process.
+        Kind::Item | Kind::Piece | Kind::Staged => true,
+    };
+    is_sound.then_some(())
+}
+
+/// The class of the page at any position.
+fn class_at(position: ItemRef, items: &Items) -> Option<u8> {
+    let page = items.slab().page_of(position);
+    (page < items.slab().page_count()).then(|| items.slab().page_class(page))
+}
+
+/// What is at any position, if a chunk begins there.
+fn kind_at(position: ItemRef, items: &Items) -> Option<Kind> {
+    let class = class_at(position, items).filter(|class| *class < CLASS_INDEX)?;
+    items.slab().is_chunk_of(class, position).then(|| item::kind(items.memory(), position))
 }

@@ -1,0 +1,424 @@
+//! Allocates slab chunks for items, evicting other items when necessary.
+//!
+//! The sources of a chunk are, in order: a page of its class with a free chunk; a free page beyond
+//! the reserve; an evicted item of the same class; the reserve; and, if the class has no page, a
+//! larger chunk of a class that has a page, or the cheapest page of another class, emptied at once.
+//! Only the last step is expensive, and the reserve (refilled in the background by `pages`) keeps
+//! it rare. Eviction policies that must keep some keys use `compaction` instead.
+
+use crate::config::Eviction;
+use crate::eviction::{ChunkState, Policy};
+use crate::item::{self, HAS_TTL, Head, NO_CHAIN, Shape};
+use crate::items::Items;
+use crate::items::linking::RemovalReason;
+use crate::keyspace::Keyspace;
+use crate::slab::CLASS_INDEX;
+use crate::{Chain, piece_at};
+use compaction::{Compaction, Overdraft};
+use pages::Drain;
+use reconfiguration::Reconfiguration;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::request::{ItemRef, Request, Span};
+use ringlane_types::time::Instant;
+
+mod access;
+pub(crate) mod compaction;
+mod concat_chained;
+pub(crate) mod pages;
+mod reconfiguration;
+mod relocation;
+mod shaping;
+pub(crate) mod staging;
+mod volatile;
+
+/// Number of larger classes tried if an item's own has no page.
+const LARGER_CLASSES: u8 = 12;
+/// Shards with at least this many pages keep a reserve.
+pub(super) const RESERVE_FROM_PAGES: u32 = 64;
+/// Blocks of removed collections that are freed when a chunk is needed.
+const REMOVED_BLOCKS: u32 = 32;
+/// Number of pages examined to find the cheapest.
+const CANDIDATE_PAGES: u32 = 64;
+/// An index that grows ahead of its load has one bucket for so many bytes of the shard at most.
+const BYTES_PER_WIDE_BUCKET: usize = 1 << 10;
+
+/// The state of eviction and of the background work that keeps memory available.
+pub(crate) struct Allocator {
+    eviction: Eviction,
+    /// See [`Eviction::evicts_any_key`].
+    evicts_any_key: bool,
+    policy: Policy,
+    /// See [`Policy::reads_until_learned`].
+    reads_until_learned: u32,
+    /// Most items; `u64::MAX` for as many as fit.
+    items_max: u64,
+    /// Pages kept free for classes that have none, for the index and as headroom.
+    reserve_pages: u32,
+    page_cursor: u32,
+    /// The page being emptied in the background.
+    drain: Option<Drain>,
+    compaction: Box<Compaction>,
+    /// What is left to do since settings have changed.
+    reconfiguration: Option<Box<Reconfiguration>>,
+    /// How much of the memory is ready for a value that can wait.
+    ready_bytes: usize,
+    awaits_memory: bool,
+}
+
+impl Allocator {
+    pub(crate) fn new(eviction: Eviction, seed: u64, items: &mut Items) -> Self {
+        let mut policy = Policy::new(eviction, items.slab().classes.len(), seed);
+        items.set_frequency_mask(policy.frequency_mask());
+        Self {
+            eviction,
+            evicts_any_key: eviction.evicts_any_key(),
+            reads_until_learned: policy.reads_until_learned(),
+            policy,
+            items_max: u64::MAX,
+            reserve_pages: 0,
+            page_cursor: 0,
+            drain: None,
+            compaction: Box::default(),
+            reconfiguration: None,
+            ready_bytes: usize::MAX,
+            awaits_memory: false,
+        }
+    }
+
+    /// Allocates chunks for an item of `shape`, evicting where needed. Writes only the pieces'
+    /// marks. Returns the item and its chain record.
+    #[inline]
+    pub(super) fn allocate_item(
+        &mut self,
+        shape: &Shape,
+        now: Instant,
+        keys: &mut Keyspace<'_>,
+    ) -> Option<(ItemRef, u32)> {
+        if shape.chained {
+            return self.allocate_chained(shape, now, &mut keys.reborrow());
+        }
+        let class = keys.items.slab().class_for(shape.chunk_bytes());
+        Some((self.allocate_chunk(class, now, keys)?, NO_CHAIN))
+    }
+
+    #[inline(never)]
+    fn allocate_chained(
+        &mut self,
+        shape: &Shape,
+        now: Instant,
+        keys: &mut Keyspace<'_>,
+    ) -> Option<(ItemRef, u32)> {
+        let class = keys.items.slab().class_for(shape.chunk_bytes());
+        let mut spans = Vec::new();
+        let complete = self.fill_up(&mut spans, shape.value_bytes, now, keys);
+        let head = if complete { self.allocate_chunk(class, now, keys) } else { None };
+        spans.iter().for_each(|span| keys.items.slab_mut().unhold(piece_at(span)));
+        let Some(head) = head else {
+            for span in &spans {
+                keys.items.slab_mut().free(piece_at(span));
+            }
+            return None;
+        };
+        for span in &spans {
+            item::write_piece(keys.items.memory_mut(), piece_at(span), head);
+        }
+        let chain = keys.items.add_chain(Chain { spans, collection: None });
+        keys.items.label_pieces(chain);
+        Some((head, chain))
+    }
+
+    /// Allocates and holds pieces until `bytes` bytes fit. False without memory.
+    fn fill_up(
+        &mut self,
+        spans: &mut Vec<Span>,
+        bytes: usize,
+        now: Instant,
+        keys: &mut Keyspace<'_>,
+    ) -> bool {
+        let mut left = bytes;
+        while left > 0 {
+            let class = self.piece_class(left, keys.items);
+            let Some(piece) = self.allocate_chunk(class, now, keys) else { return false };
+            let span = keys.items.hold_piece(piece, ItemRef(0), left);
+            spans.push(span);
+            left -= span.bytes as usize;
+        }
+        true
+    }
+
+    /// Allocates a chunk of `class` or a larger one. Its header is garbage until written.
+    #[inline]
+    pub(crate) fn allocate_chunk(
+        &mut self,
+        class: u8,
+        now: Instant,
+        keys: &mut Keyspace<'_>,
+    ) -> Option<ItemRef> {
+        let chunk = match keys.items.slab_mut().allocate(class) {
+            Some(chunk) => chunk,
+            None => self.allocate_slow(class, now, &mut keys.reborrow())?,
+        };
+        // Until its item is written the chunk must look unevictable.
+        item::write_staged(keys.items.memory_mut(), chunk);
+        Some(chunk)
+    }
+
+    #[inline(never)]
+    fn allocate_slow(
+        &mut self,
+        class: u8,
+        now: Instant,
+        keys: &mut Keyspace<'_>,
+    ) -> Option<ItemRef> {
+        if !self.evicts_any_key {
+            return self.allocate_compacting(class, now, keys);
+        }
+        loop {
+            if keys.items.slab().pages_free() > self.reserve_pages {
+                keys.items.slab_mut().assign(class);
+            } else if keys.items.has_removed() && keys.items.free_removed(&mut { REMOVED_BLOCKS }) {
+                // Nothing is evicted for what is free soon.
+            } else if self.evict_from(class, now, keys) {
+                // The victim's chunk may be in another class: the next round tries again.
+                self.balance(class, now, keys);
+            } else if keys.items.slab_mut().assign(class).is_some() {
+                // The reserve exists for classes without a page.
+            } else if let Some(chunk) = self.allocate_larger(class, now, keys) {
+                return Some(chunk);
+            } else if !self.take_page(now, keys) {
+                keys.items.class_mut(class).outofmemory += 1;
+                return None;
+            }
+            if let Some(chunk) = keys.items.slab_mut().allocate(class) {
+                return Some(chunk);
+            }
+        }
+    }
+
+    /// Allocates a chunk of a larger class that has pages. Only shards with a reserve do that: for
+    /// small ones emptying a page is as fast.
+    fn allocate_larger(
+        &mut self,
+        class: u8,
+        now: Instant,
+        keys: &mut Keyspace<'_>,
+    ) -> Option<ItemRef> {
+        if self.reserve_pages == 0 {
+            return None;
+        }
+        let last = (class + LARGER_CLASSES).min(keys.items.slab().classes.len() as u8 - 1);
+        (class + 1..=last).find_map(|larger| {
+            keys.items.slab_mut().allocate(larger).or_else(|| {
+                self.evict_from(larger, now, keys)
+                    .then(|| keys.items.slab_mut().allocate(larger))
+                    .flatten()
+            })
+        })
+    }
+
+    /// Evicts one item of `class`. False if none is evictable.
+    fn evict_from(&mut self, class: u8, now: Instant, keys: &mut Keyspace<'_>) -> bool {
+        debug_assert!(self.evicts_any_key);
+        let victim = self.policy.victim(&keys.items.view(now), class);
+        self.write_frequencies(keys.items);
+        match victim {
+            Some(head) => {
+                self.evict(&head, now, keys);
+                true
+            }
+            None => false,
+        }
+    }
+
+    /// Evicts an item, or removes one that is dead anyway.
+    pub(super) fn evict(&mut self, head: &Head, now: Instant, keys: &mut Keyspace<'_>) {
+        keys.items.add_work(1);
+        if keys.items.is_flushed(head) {
+            return keys.items.remove(head, RemovalReason::Flushed, keys.observers);
+        } else if head.has(HAS_TTL) && keys.items.deadline_of(head).is_past(now) {
+            return keys.remove_expired(head, now);
+        }
+        debug_assert!(self.may_evict(head, keys.items));
+        keys.items.count_evicted(head, now, keys.counters);
+        keys.observers.track_evicted(head, keys.items);
+        let hash = keys.items.unindex(head);
+        self.policy.evicted(hash, keys.items.index().len(), keys.items.slab().limit_bytes());
+        keys.items.release(head, RemovalReason::Evicted, keys.observers);
+    }
+
+    /// Ensures that the index has capacity for an item under `hash`. Returns false if out of
+    /// memory.
+    #[inline]
+    pub(super) fn make_index_space(
+        &mut self,
+        hash: KeyHash,
+        now: Instant,
+        keys: &mut Keyspace<'_>,
+    ) -> bool {
+        keys.items.index().has_capacity() && keys.items.index().len() < self.items_max
+            || self.find_index_space(hash, now, &mut keys.reborrow())
+    }
+
+    #[inline(never)]
+    fn find_index_space(&mut self, hash: KeyHash, now: Instant, keys: &mut Keyspace<'_>) -> bool {
+        if keys.items.index().len() >= self.items_max && !self.make_item_space(hash, now, keys) {
+            return false;
+        }
+        while !keys.items.index().has_overflow() {
+            if keys.items.add_overflow() {
+                continue;
+            } else if keys.items.index().has_hole(keys.items.memory(), hash) {
+                return true;
+            } else if !self.evicts_any_key && self.make_page_space(now, keys) {
+                // A granted page must be taken, even if evictions have freed a bucket.
+                keys.items.add_overflow();
+            } else if !(self.evicts_any_key && self.take_page(now, keys)) {
+                return false;
+            }
+        }
+        !keys.items.index().is_chain_full(keys.items.memory(), hash)
+            || self.evict_from_chain(hash, now, keys)
+    }
+
+    /// Removes an item from the full chain of `hash`: a dead one, or the least recently used one.
+    /// Independent of the policy, since the choice is among one chain's items only. False if none
+    /// is evictable.
+    #[cold]
+    fn evict_from_chain(&mut self, hash: KeyHash, now: Instant, keys: &mut Keyspace<'_>) -> bool {
+        let view = keys.items.view(now);
+        let mut victim: Option<(u32, Head)> = None;
+        keys.items.index().visit_chain(view.slab.memory(), hash, |item| {
+            let (age, head) = match view.classify(Head::read(view.slab.memory(), item)) {
+                ChunkState::Dead(head) => (u32::MAX, head),
+                ChunkState::Live(head) if self.may_evict(&head, keys.items) => {
+                    (view.age(&head), head)
+                }
+                ChunkState::Live(_) | ChunkState::Unevictable => return,
+            };
+            if victim.is_none_or(|(oldest, _)| age > oldest) {
+                victim = Some((age, head));
+            }
+        });
+        let Some((_, head)) = victim else { return false };
+        keys.counters.chain_evictions += 1;
+        self.evict(&head, now, keys);
+        true
+    }
+
+    /// Grows the index ahead of its load until the chain of `hash` has a free entry. A snapshot
+    /// stores keys in hash order, so under the same hash secret its first keys all fall into a few
+    /// chains.
+    #[cold]
+    pub(super) fn widen_index(&mut self, hash: KeyHash, items: &mut Items) {
+        for _ in items.index().bucket_count() as usize
+            ..items.slab().limit_bytes() / BYTES_PER_WIDE_BUCKET
+        {
+            if !items.index().is_chain_full(items.memory(), hash)
+                || !(items.add_bucket() || self.overdraw(items) && items.add_bucket())
+            {
+                return;
+            }
+        }
+    }
+
+    /// Frees a page at once by removing all its items. False if no page can be freed.
+    pub(crate) fn take_page(&mut self, now: Instant, keys: &mut Keyspace<'_>) -> bool {
+        keys.items.free_removed(&mut { u32::MAX });
+        // A page being drained is closest to being free.
+        if let Some(drain) = self.drain.take()
+            && keys.items.slab().page(drain.page).draining
+        {
+            if keys.items.slab().page(drain.page).held == 0
+                && !keys.items.has_blocks_at_work(drain.page)
+            {
+                self.empty_page(drain.page, now, keys);
+                return true;
+            }
+            keys.items.slab_mut().stop_drain(drain.page);
+        }
+        let Some(page) = self.cheapest_page(keys.items) else { return false };
+        keys.items.slab_mut().start_drain(page);
+        self.empty_page(page, now, keys);
+        true
+    }
+
+    /// Removes all items of a page that is being drained and holds nothing staged or pinned.
+    fn empty_page(&mut self, page: u32, now: Instant, keys: &mut Keyspace<'_>) {
+        if keys.items.slab().page_class(page) >= CLASS_INDEX {
+            return;
+        }
+        let fresh = keys.items.slab().page(page).fresh;
+        for chunk in 0..fresh {
+            let chunk = keys.items.slab().chunk(page, chunk);
+            if let ChunkState::Dead(head) | ChunkState::Live(head) =
+                keys.items.view(now).chunk_state(chunk)
+            {
+                keys.observers.end_readings_of(&head, keys.items);
+                self.evict(&head, now, keys);
+                // The blocks of a large collection would be freed later.
+                keys.items.free_removed(&mut { u32::MAX });
+            }
+            if keys.items.slab().page_class(page) >= CLASS_INDEX {
+                keys.counters.slabs_moved += 1;
+                return;
+            }
+        }
+        unreachable!("a page that holds nothing that must stay becomes empty");
+    }
+
+    /// Among some pages, the one whose removal costs the fewest items.
+    fn cheapest_page(&mut self, items: &Items) -> Option<u32> {
+        let count = items.slab().page_count();
+        let mut best: Option<(u32, u32)> = None;
+        let mut looked_at = 0;
+        for _ in 0..count {
+            self.page_cursor = (self.page_cursor + 1) % count;
+            let number = self.page_cursor;
+            let page = items.slab().page(number);
+            if items.slab().page_class(number) >= CLASS_INDEX || page.held > 0 || page.draining {
+                continue;
+            }
+            if best.is_none_or(|(used, _)| page.used < used) {
+                if items.has_blocks_at_work(number) {
+                    continue;
+                }
+                best = Some((page.used, number));
+            }
+            looked_at += 1;
+            if looked_at == CANDIDATE_PAGES {
+                break;
+            }
+        }
+        best.map(|(_, number)| number)
+    }
+
+    pub(super) fn has_free_pages(&self, items: &Items) -> bool {
+        items.slab().pages_free() > self.reserve_pages
+    }
+
+    /// Links a removed but still pinned item to its key again. Returns false if the index is full.
+    pub(crate) fn revive(
+        &mut self,
+        request: &Request<'_>,
+        item: ItemRef,
+        now: Instant,
+        keys: &mut Keyspace<'_>,
+    ) -> bool {
+        keys.drop_record(request.key, request.hash);
+        // The item was counted before, so the limit on items does not apply.
+        let items_max = std::mem::replace(&mut self.items_max, u64::MAX);
+        let overdraft = self.allow_overdraft(Overdraft::Restore);
+        let has_capacity = self.make_index_space(request.hash, now, keys);
+        self.allow_overdraft(overdraft);
+        self.items_max = items_max;
+        if has_capacity {
+            keys.items.relink(request, item, keys.counters);
+        }
+        has_capacity
+    }
+
+    #[inline(always)]
+    pub(crate) fn evicts_any_key(&self) -> bool {
+        self.evicts_any_key
+    }
+}

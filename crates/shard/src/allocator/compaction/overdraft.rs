@@ -1,0 +1,95 @@
+//! The *overdraft*: pages beyond the memory limit for writes that must not fail.
+//!
+//! Compaction returns these pages later. A shard without spare address space withholds some
+//! *headroom* within its limit instead.
+
+use crate::allocator::Allocator;
+use crate::items::Items;
+use ringlane_types::MemoryPressure;
+use ringlane_types::time::Instant;
+
+/// The overdraft is at least the limit divided by this, if necessary as headroom.
+const HEADROOM_DIVISOR: u32 = 32;
+/// The minimum for shards that can afford it: their partly used pages vary more than that share.
+const HEADROOM_PAGES_MIN: u32 = 8;
+
+/// How far a write may exceed the memory limit. Policies that evict any key have no overdraft.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Overdraft {
+    /// Not at all.
+    #[default]
+    None,
+    /// By 1/64, for a transaction whose first write frees memory: a full queue must stay drainable.
+    Transaction,
+    /// By 1/8, for a write that its coordinator has already executed.
+    Replica,
+    /// By 1/4, and instead of evicting, for loading and rollbacks. The same data can need more
+    /// memory when it is written in another order.
+    Restore,
+}
+
+impl Allocator {
+    #[inline]
+    pub(crate) fn allow_overdraft(&mut self, overdraft: Overdraft) -> Overdraft {
+        std::mem::replace(&mut self.compaction.overdraft, overdraft)
+    }
+
+    #[inline]
+    pub(crate) fn memory_pressure(&self, items: &Items) -> MemoryPressure {
+        let exceeds = |overdraft| items.slab().pages_in_use() > self.pages_with(overdraft, items);
+        if self.evicts_any_key || !exceeds(Overdraft::None) || self.has_volatile_victims(items) {
+            MemoryPressure::Normal
+        } else if exceeds(Overdraft::Transaction) {
+            MemoryPressure::Critical
+        } else {
+            MemoryPressure::Full
+        }
+    }
+
+    /// The maximum of pages in use under `overdraft`.
+    #[inline]
+    fn pages_with(&self, overdraft: Overdraft, items: &Items) -> u32 {
+        let limit = items.slab().pages_max();
+        let extra = match overdraft {
+            Overdraft::None => 0,
+            Overdraft::Transaction => (limit / 64).max(HEADROOM_PAGES_MIN / 2).min(limit / 16),
+            Overdraft::Replica => limit / 8,
+            Overdraft::Restore => limit / 4,
+        };
+        limit.saturating_sub(self.compaction.headroom_pages) + extra
+    }
+
+    pub(crate) fn may_overdraw(&self, items: &Items) -> bool {
+        match self.compaction.overdraft {
+            Overdraft::None => false,
+            _ if self.evicts_any_key => false,
+            Overdraft::Restore => true,
+            _ => !self.has_volatile_victims(items) && self.has_overdraft_left(items),
+        }
+    }
+
+    fn has_overdraft_left(&self, items: &Items) -> bool {
+        items.slab().pages_in_use() < self.pages_with(self.compaction.overdraft, items)
+    }
+
+    /// Whether a write that should not fail has run out of addresses.
+    pub(super) fn is_last_resort(&self, items: &Items) -> bool {
+        self.may_overdraw(items) && items.slab().pages_in_use() == items.slab().capacity_pages()
+    }
+
+    /// Makes a page of the overdraft available, if that is allowed and one is left.
+    pub(crate) fn overdraw(&mut self, items: &mut Items) -> bool {
+        self.may_overdraw(items) && self.has_overdraft_left(items) && self.grant_page(items)
+    }
+
+    /// Adapts the headroom to the limit and the policy, and returns it.
+    pub(crate) fn size_headroom(&mut self, items: &Items) -> u32 {
+        let limit = items.slab().pages_max();
+        let least = if limit >= 16 * HEADROOM_PAGES_MIN { HEADROOM_PAGES_MIN } else { 0 };
+        let wanted = (limit / HEADROOM_DIVISOR).max(least);
+        let missing = wanted.saturating_sub(items.slab().capacity_pages() - limit);
+        self.compaction.headroom_pages = if self.evicts_any_key { 0 } else { missing };
+        self.compaction.idle_until = Instant::default();
+        self.compaction.headroom_pages
+    }
+}

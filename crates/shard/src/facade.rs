@@ -1,0 +1,707 @@
+//! The public methods of a [`Shard`] that one of its parts implements.
+//!
+//! Each method lends the part the neighbours that it needs. The methods are ordered by part.
+
+use std::ops::Range;
+
+use crate::Shard;
+use crate::allocator::compaction::Overdraft;
+use crate::allocator::pages::ReassignOutcome;
+use crate::allocator::staging::{StageRefusal, Staging, abandon};
+use crate::collection::ready_keys::stock;
+use crate::config::{Eviction, LfuConfig};
+use crate::continuation::Continuation;
+use crate::items::accounting::UsageByType;
+use crate::items::sizes::SizedItem;
+use crate::keyspace::{keyspace, naming};
+use crate::observers::changes::ShardChange;
+use crate::observers::evicted::EvictedItem;
+use crate::observers::snapshot::{CollectionState, RemovalsLost, Uncommitted};
+use crate::region::PinToken;
+use crate::undo::UndoLog;
+use crate::versions::records::StoredRecord;
+use ringlane_collections::Thresholds;
+use ringlane_snapshot::CoreSummary;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Database, Key, KeyBuf};
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::program::EventOverride;
+use ringlane_types::request::{ItemRef, Request, Span, Staged};
+use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::{MemoryPressure, ValueType};
+
+impl Shard {
+    /// Starts or stops recording changes. The caller must take the changes after each call or turn.
+    pub fn track_changes(&mut self, follow: bool) {
+        self.observers.enable_feed(follow);
+        self.has_work = true;
+    }
+
+    /// Records all changes from now on. If the journal may hold items that the shard has not got, it has to
+    /// `record_misses`: else deleting such a key would leave no trace, and it could come back.
+    pub fn begin_journal(&mut self, records_misses: bool) {
+        self.observers.enable_journal(records_misses);
+        self.has_work = true;
+    }
+
+    /// Shows the records, and the CAS token that would be given next, and clears them. They stay while a checkpoint
+    /// may take some back.
+    pub fn take_journal_records(&mut self, take: impl FnOnce(&[u8], u64)) {
+        self.observers.hand_over_records(
+            !self.checkpoints.are_none(),
+            &mut self.items,
+            &self.versions,
+            take,
+        );
+    }
+
+    /// Saves the key of a write that is about to execute, unless `log` already has it.
+    pub fn save_for_undo(&mut self, log: &mut UndoLog, request: &Request<'_>, now: Instant) {
+        debug_assert!(!self.versions.has_tombstones(), "a coordinator undoes its own transactions");
+        if self.undo.contains(request.hash) {
+            return;
+        }
+        self.observers.journal_last_change(&mut self.items, &self.versions);
+        self.observers.resolve_changes(&self.items, &self.versions);
+        // A write drops an item that is still being loaded, and a rollback must not expose it.
+        self.conceals(request);
+        let head = self.find_settled(request, now).ok().map(|(_, head)| head);
+        self.undo.save_key(log, request, head, &mut keyspace!(self));
+    }
+
+    /// Panics with the broken relation unless: every live item is in the index
+    /// once, in one wheel slot exactly if it has a deadline; every chunk in use holds an item, a
+    /// piece of one, or something staged or pinned; every page has one owner; counts and bytes add
+    /// up.
+    pub fn check_invariants(&self) {
+        self.items.check_items(|hash| self.versions.has_tombstone(hash));
+        self.versions.check_tombstones();
+    }
+
+    /// Nothing in `database` up to this version is stored.
+    pub fn flushed_records(&self, database: Database) -> u64 {
+        self.items.flush().upto(database)
+    }
+
+    /// Appends deletions of the keys that were passed and have gone since the last call. Due after every turn.
+    pub fn save_removals(&mut self, out: &mut Vec<u8>, now: Instant) -> Result<(), RemovalsLost> {
+        self.observers.put_removals(out, now, &mut *self.undo, &self.items, &self.versions)
+    }
+
+    /// Appends the records of the next slice. False if all keys have been passed.
+    pub fn save_slice(
+        &mut self,
+        out: &mut Vec<u8>,
+        now: Instant,
+        state_of: impl Fn(KeyHash) -> CollectionState,
+    ) -> bool {
+        // A core that has stopped does nothing else.
+        self.advance_backlogs(now);
+        self.observers.put_slice(out, now, &*self.undo, &mut self.items, &self.versions, state_of)
+    }
+
+    /// Remembers the large collection of a key until [`Shard::end_checkpoints`].
+    pub fn checkpoint(&mut self, key: (&[u8], KeyHash), now: Instant) {
+        let (key, hash) = key;
+        self.finish_backlog(key, hash, now);
+        if let Some(head) = self.collection_of(&naming((key, hash)), now) {
+            self.checkpoints.add_checkpoint(key, hash, head, &mut keyspace!(self));
+        }
+    }
+
+    /// Bits of an access time, in units of 8 ms, used by the eviction policy: idle times are
+    /// coarser by that much.
+    pub fn frequency_mask(&self) -> u32 {
+        self.items.frequency_mask()
+    }
+
+    /// The destination of a staged value's bytes, in order.
+    pub fn staged_spans(&self, staged: &Staged) -> impl Iterator<Item = Span> + '_ {
+        self.items.staged_spans(staged)
+    }
+
+    /// All item memory, for reading spans.
+    pub fn memory(&self) -> &[u8] {
+        self.items.memory()
+    }
+
+    /// All item memory, for writing a staged value. Writing anywhere else corrupts items.
+    pub fn memory_mut(&mut self) -> &mut [u8] {
+        self.items.memory_mut()
+    }
+
+    /// Length of the prefix of [`Shard::memory_mut`] that was ever used.
+    #[inline]
+    pub fn touched_bytes(&self) -> usize {
+        self.items.touched_bytes()
+    }
+
+    /// The memory after [`Shard::touched_bytes`]: zeroes, which may be returned to the operating
+    /// system while this borrow lasts. The shard may use it later.
+    pub fn untouched_mut(&mut self) -> &mut [u8] {
+        self.items.untouched_mut()
+    }
+
+    /// Frees a staged item that will not be stored.
+    pub fn discard(&mut self, staged: Staged) {
+        self.items.discard(staged, &mut self.observers);
+    }
+
+    /// Whether an item may be pinned: values being sent have a bounded share of the memory, so that
+    /// clients that do not read cannot occupy all of it. One item may exceed the limit.
+    #[inline]
+    pub fn may_pin(&self) -> bool {
+        self.items.may_pin()
+    }
+
+    /// Pinned bytes to release, while no more may be pinned, until half of their share is free.
+    pub fn pin_shortage(&self) -> usize {
+        self.items.pin_shortage()
+    }
+
+    /// Keeps the memory of `item` until the matching [`Shard::unpin`], even if the item is deleted
+    /// or replaced. Pins are counted.
+    pub fn pin(&mut self, item: ItemRef) {
+        self.items.pin(item);
+    }
+
+    /// Pins `item` for a send of the part of its value that lies at `addresses`.
+    ///
+    /// # Panics
+    /// If the addresses are outside this shard's memory.
+    pub fn pin_value(&mut self, item: ItemRef, addresses: Range<usize>) -> PinToken {
+        self.items.pin_value(item, addresses)
+    }
+
+    /// Ends a pin of [`Shard::pin_value`].
+    ///
+    /// # Panics
+    /// If another shard has issued the token.
+    pub fn release_pin(&mut self, token: PinToken) {
+        self.items.release_pin(token, &mut self.observers);
+    }
+
+    /// Ends one [`Shard::pin`] of `item`.
+    ///
+    /// # Panics
+    /// If the item is not pinned.
+    pub fn unpin(&mut self, item: ItemRef) {
+        self.items.unpin(item, &mut self.observers);
+    }
+
+    /// Whether a [`Shard::pin`] keeps the memory of `item`.
+    #[inline]
+    pub fn is_pinned(&self, item: ItemRef) -> bool {
+        self.items.is_pinned(item)
+    }
+
+    /// The items of each type, including those that are flushed or expired and not reclaimed yet.
+    pub fn usage_by_type(&self) -> UsageByType {
+        self.items.usage_by_type()
+    }
+
+    /// Shows the live ones of about `count` items from `cursor` on, as [`Shard::scan_records`] does, and returns where to go
+    /// on. It is no use of them.
+    pub fn scan_sizes(
+        &self,
+        cursor: u64,
+        count: usize,
+        now: Instant,
+        visit: impl FnMut(SizedItem<'_>),
+    ) -> Option<u64> {
+        self.items.scan_sizes(cursor, count, now, visit)
+    }
+
+    /// The hash of `key` under this process's secret.
+    #[inline]
+    pub fn hash_key<'k>(&self, key: impl Into<Key<'k>>) -> KeyHash {
+        self.items.hash_key(key)
+    }
+
+    /// The cursor of [`Shard::scan_records`] after this share of the walk, in 2^32ths.
+    pub fn scan_position(&self, share: u32) -> u64 {
+        self.items.scan_position(share)
+    }
+
+    /// Length of the prefix of [`Shard::memory_mut`] that is within the limit.
+    #[inline]
+    pub fn allowed_bytes(&self) -> usize {
+        self.items.allowed_bytes()
+    }
+
+    /// Whether [`Shard::take_surplus`] has something.
+    #[inline]
+    pub fn has_surplus(&self) -> bool {
+        self.items.has_surplus()
+    }
+
+    /// About a page of memory beyond the limit that holds nothing any more, and may be returned to the operating
+    /// system while this borrow lasts. [`Shard::touched_bytes`] may be less afterwards.
+    pub fn take_surplus(&mut self) -> Option<&mut [u8]> {
+        self.items.take_surplus()
+    }
+
+    /// Starts loading the index bucket of `hash`.
+    #[inline]
+    pub fn prefetch_bucket(&self, hash: KeyHash) {
+        self.items.prefetch_bucket(hash);
+    }
+
+    /// Starts loading the probable items of these hashes. Reads their buckets, which [`Shard::prefetch_bucket`]
+    /// should have loaded by now.
+    ///
+    /// Between one item in twenty and one in five is in an overflow line. Left to their lookups, these would wait
+    /// for memory twice each, and with that longer than all others together.
+    #[inline]
+    pub fn prefetch_items(&self, hashes: impl Iterator<Item = KeyHash>) {
+        self.items.prefetch_items(hashes);
+    }
+
+    /// Whether its memory outlives the process.
+    #[inline]
+    pub fn is_persistent(&self) -> bool {
+        self.items.is_persistent()
+    }
+
+    /// Keeps what a cluster has to know of the items. One that is too long is not kept.
+    pub fn keep_recovery_metadata(&mut self, recovery_metadata: &[u8]) {
+        self.items.keep_recovery_metadata(recovery_metadata);
+    }
+
+    /// Items evicted and chunks emptied so far, by any call, and what long values count as that were copied or
+    /// read; wraps. The unit of slices.
+    #[inline]
+    pub fn work(&self) -> u32 {
+        self.items.work()
+    }
+
+    /// Whether any collection has a backlog.
+    #[inline]
+    pub fn has_backlogs(&self) -> bool {
+        self.items.has_backlogs()
+    }
+
+    /// Whether the collection of this key has one.
+    #[inline]
+    pub fn is_busy(&self, key: &[u8], hash: KeyHash) -> bool {
+        self.items.is_busy(key, hash)
+    }
+
+    /// Whether any record can be stored without evicting another: free pages remain beyond those
+    /// reserved for the next class and the index.
+    pub fn has_free_pages(&self) -> bool {
+        self.allocator.has_free_pages(&self.items)
+    }
+
+    /// Changes the memory limit. A lower limit applies at once to new pages and gradually to pages
+    /// in use. Returns false if the limit is below 1 MiB or above the shard's capacity.
+    pub fn set_memory_limit(&mut self, bytes: u64) -> bool {
+        self.allocator.set_memory_limit(bytes, &mut self.items)
+    }
+
+    /// Whether pages beyond a lowered memory limit may still be in use.
+    #[inline]
+    pub fn is_lowering(&self) -> bool {
+        self.allocator.is_lowering()
+    }
+
+    /// Limits the number of items. A further one has another evicted, or is refused if nothing is evicted.
+    pub fn set_items_max(&mut self, items: Option<u64>) {
+        self.allocator.set_items_max(items);
+    }
+
+    /// Changes the eviction policy. A new one knows when items were last used, but not how often.
+    pub fn set_eviction(&mut self, eviction: Eviction, lfu: LfuConfig) {
+        self.allocator.set_eviction(eviction, lfu, &mut self.items, &self.versions);
+    }
+
+    /// Allocates memory for an item whose value is still to arrive. The value's bytes go to
+    /// [`Shard::staged_spans`]; then the item is stored with `Body::Staged` under a key of
+    /// `key_bytes` bytes, or discarded.
+    pub fn stage(
+        &mut self,
+        key_bytes: usize,
+        flags: u32,
+        deadline: Deadline,
+        value_bytes: u32,
+        now: Instant,
+    ) -> Result<Staged, StageRefusal> {
+        self.allocator.stage(key_bytes, flags, deadline, value_bytes, now, &mut keyspace!(self))
+    }
+
+    /// Like [`Shard::stage`], but evicts and moves about `budget` items at most. `None` if that was
+    /// not enough: call it again, or give up with [`Shard::abandon`]. A refused item keeps no
+    /// memory.
+    pub fn make_space(
+        &mut self,
+        staging: &mut Staging,
+        budget: u32,
+        now: Instant,
+    ) -> Result<Option<Staged>, StageRefusal> {
+        self.allocator.make_space(staging, budget, now, &mut keyspace!(self))
+    }
+
+    /// Sets the length of the prefix of the memory that is already faulted in. [`Shard::make_space`]
+    /// waits for more rather than use memory beyond.
+    #[inline]
+    pub fn set_ready_bytes(&mut self, bytes: usize) {
+        self.allocator.set_ready_bytes(bytes);
+    }
+
+    /// Whether [`Shard::make_space`] has waited for memory to become ready since the last call.
+    #[inline]
+    pub fn take_memory_request(&mut self) -> bool {
+        self.allocator.take_memory_request()
+    }
+
+    /// Frees the memory of an item that will not be staged.
+    pub fn abandon(&mut self, staging: &mut Staging) {
+        abandon(staging, &mut self.items, &mut self.observers);
+    }
+
+    /// Requests that a page of class number `from` (-1 for any) be given to class number `to`. As
+    /// in memcached, numbers start at 1 and 0 means free pages.
+    pub fn reassign_page(&mut self, from: i32, to: i32) -> ReassignOutcome {
+        self.allocator.reassign_page(from, to, &mut self.items)
+    }
+
+    /// Sets the overdraft of the following writes, and returns the previous setting.
+    #[inline]
+    pub fn allow_overdraft(&mut self, overdraft: Overdraft) -> Overdraft {
+        self.allocator.allow_overdraft(overdraft)
+    }
+
+    /// How far the shard is beyond its limit, if eviction cannot bring it back.
+    #[inline]
+    pub fn memory_pressure(&self) -> MemoryPressure {
+        self.allocator.memory_pressure(&self.items)
+    }
+
+    /// Reserves addresses, so that the memory limit of this new shard can rise to `bytes`. They cost no memory
+    /// until they are used.
+    ///
+    /// # Panics
+    /// If the shard has been used.
+    pub fn make_space_for(&mut self, bytes: u64) {
+        self.allocator.make_space_for(bytes, &mut self.items);
+    }
+
+    /// Shows the changes since the last time, in order, and forgets them.
+    pub fn take_changes(&mut self, now: Instant, visit: impl FnMut(ShardChange<'_>)) {
+        self.observers.take_changes(now, &self.items, &self.versions, visit);
+    }
+
+    /// How many changes have been noted and not been taken.
+    #[inline]
+    pub fn changes_recorded(&self) -> usize {
+        self.observers.changes_recorded()
+    }
+
+    /// Attributes the changes recorded after the first `from` to `client`. Evictions and
+    /// expirations are attributed to no client.
+    pub fn set_change_origin(&mut self, from: usize, client: u64) {
+        self.observers.set_change_origin(from, client);
+    }
+
+    /// Whether the change feed is enabled.
+    #[inline]
+    pub fn is_followed(&self) -> bool {
+        self.observers.is_followed()
+    }
+
+    /// Has clients hear of what was noted behind the first `from` changes as a program wants.
+    pub fn notify_changes(&mut self, from: usize, reported: EventOverride) {
+        self.observers.notify_changes(from, reported);
+    }
+
+    /// Calls what was noted behind the first `from` changes by another name: it is part of something greater.
+    pub fn name_changes(&mut self, from: usize, name: KeyEvent) {
+        self.observers.name_changes(from, name);
+    }
+
+    /// Sets whether writes are rejected with [`Response::Unlogged`] instead of being executed.
+    pub fn refuse_writes(&mut self, refuses: bool) {
+        self.observers.refuse_writes(refuses);
+    }
+
+    /// The records since they were last cleared.
+    pub fn journal_records(&mut self) -> &[u8] {
+        self.observers.journal_records(&mut self.items, &self.versions)
+    }
+
+    /// Adds a [mark](JournalRecord::Mark) behind the records.
+    pub fn mark_journal(&mut self, mark: &[u8]) {
+        self.observers.mark_journal(mark, &mut self.items, &self.versions);
+    }
+
+    /// Whether there has been a mark, and no flush since.
+    pub fn is_journal_marked(&self) -> bool {
+        self.observers.is_journal_marked()
+    }
+
+    /// Whether changes are recorded.
+    #[inline]
+    pub fn has_journal(&self) -> bool {
+        self.observers.has_journal()
+    }
+
+    /// Starts or stops recording evicted items. The caller must take them after each turn.
+    pub fn track_evictions(&mut self, follow: bool) {
+        self.observers.track_evictions(follow);
+    }
+
+    /// Visits and discards the items evicted since the last call. Returns the number of items that
+    /// did not fit in the buffer.
+    pub fn take_evicted(&mut self, visit: impl FnMut(Key<'_>, &EvictedItem)) -> u64 {
+        self.observers.take_evicted(visit)
+    }
+
+    /// Begins a snapshot, in the place of one that is under way.
+    pub fn begin_save(&mut self) {
+        self.observers.begin_save(&mut self.items, &self.versions);
+    }
+
+    /// The snapshot under way has all deletions that arrived after this, and before it was begun.
+    pub fn saved_horizon(&self) -> Instant {
+        self.observers.saved_horizon(&self.versions)
+    }
+
+    /// Ends the snapshot, if one is running, and returns a summary of what was written.
+    pub fn end_save(&mut self) -> Option<CoreSummary> {
+        self.observers.end_save(&mut self.items, &self.versions)
+    }
+
+    /// Whether a snapshot waits for a transaction to end. No other should begin meanwhile, or a
+    /// busy key might never be saved.
+    pub fn snapshot_awaits_commit(&self) -> bool {
+        self.observers.snapshot_awaits_commit()
+    }
+
+    /// Counts the removals of a key that is missing now. Returns the count so far.
+    pub fn watch_absence(&mut self, hash: KeyHash, now: Instant) -> u64 {
+        self.observers.watch_absence(hash, now, &self.items)
+    }
+
+    /// The count that [`Shard::watch_absence`] has begun; 0 if it is forgotten.
+    pub fn removals_of(&self, hash: KeyHash) -> u64 {
+        self.observers.removals_of(hash)
+    }
+
+    /// Appends the next piece of an export: blocks until it has `bytes`, and at least one. Returns whether another
+    /// follows; `None` if the collection has gone.
+    pub fn export(&mut self, number: u64, bytes: usize, piece: &mut Vec<u8>) -> Option<bool> {
+        self.observers.export(number, bytes, piece, &mut self.items)
+    }
+
+    /// A number that grows within a turn whenever a record is written, even a withheld one.
+    pub fn journal_position(&mut self) -> usize {
+        self.observers.journal_position(&mut self.items, &self.versions)
+    }
+
+    /// Whether tombstones are retained.
+    #[inline]
+    pub fn has_tombstones(&self) -> bool {
+        self.versions.has_tombstones()
+    }
+
+    /// Lets [`Shard::maintain`] drop the tombstones that were written and arrived before `before`.
+    pub fn release_tombstones(&mut self, before: Instant) {
+        self.versions.release_tombstones(before);
+    }
+
+    /// No tombstone that was there at this time expires or is released, until that is taken back by `None`.
+    pub fn hold_tombstones(&mut self, since: Option<Instant>) {
+        self.versions.hold_tombstones(since);
+    }
+
+    /// From now on a deletion leaves a tombstone even if it finds nothing.
+    pub fn bury_missing_keys(&mut self) {
+        self.versions.bury_missing_keys();
+    }
+
+    /// Returns the write time of the newest tombstone that did not fit while records were loaded.
+    /// Those tombstones then stop counting for [`Shard::tombstone_horizon`], which would treat them
+    /// as new.
+    pub fn take_unloaded_tombstones(&mut self) -> Instant {
+        self.versions.take_unloaded_tombstones()
+    }
+
+    /// Scans show all deletions that arrived after this.
+    pub fn tombstone_horizon(&self) -> Instant {
+        self.versions.tombstone_horizon()
+    }
+
+    /// Tombstones, including those whose time is over.
+    pub fn tombstone_count(&self) -> u64 {
+        self.versions.tombstone_count()
+    }
+
+    /// The version stored under a key, even if flushed or due to be dropped.
+    pub fn record_version(&self, key: &[u8], hash: KeyHash) -> Option<u64> {
+        self.versions.record_version(key, hash, &self.items)
+    }
+
+    /// Items, dead or alive, and tombstones.
+    pub fn record_count(&self) -> u64 {
+        self.versions.record_count(&self.items)
+    }
+
+    /// The record of a key. Does not count as a use.
+    pub fn record(&self, key: &[u8], hash: KeyHash, now: Instant) -> Option<StoredRecord<'_>> {
+        self.versions.record(key, hash, now, &self.items)
+    }
+
+    /// Visits about `count` records from `cursor` on, 0 for the beginning, and returns the cursor
+    /// to continue from; `None` at the end. Examines a bounded number of items.
+    ///
+    /// Walks the index in the order of its buckets at the beginning: an item that moves in memory
+    /// stays in its bucket, and one whose bucket is split meanwhile is found in the resulting
+    /// buckets; of a bucket that was merged, the part that it had is visited. So each record that stays is visited once; only if the index grows to more than
+    /// four times its size within one scan, some are visited again.
+    pub fn scan_records(
+        &self,
+        cursor: u64,
+        count: usize,
+        now: Instant,
+        visit: impl FnMut(Key<'_>, StoredRecord<'_>),
+    ) -> Option<u64> {
+        self.versions.scan_records(cursor, count, now, &self.items, visit)
+    }
+
+    /// Changes since the shard was made or loaded.
+    pub fn change_count(&self) -> u64 {
+        self.versions.change_count(&self.counters)
+    }
+
+    /// Makes [`Shard::change_count`] `count`, after its parts have moved for other reasons than changes.
+    pub fn set_change_count(&mut self, count: u64) {
+        self.versions.set_change_count(count, &self.counters);
+    }
+
+    /// Removes whatever is stored under a key, without a tombstone.
+    pub fn remove_record(&mut self, key: &[u8], hash: KeyHash) {
+        keyspace!(self).remove_record(key, hash);
+    }
+
+    /// Records whether any client is blocked waiting for elements of a key.
+    pub fn await_elements(&mut self, hash: KeyHash, is_awaited: bool) {
+        self.collections.await_elements(hash, is_awaited);
+    }
+
+    /// Records that no client is blocked on any key.
+    pub fn await_no_elements(&mut self) {
+        self.collections.await_no_elements();
+    }
+
+    /// Takes a key that has blocked clients and has since received elements. The caller must
+    /// register the key again to keep waiting.
+    #[inline]
+    pub fn take_filled(&mut self) -> Option<KeyBuf> {
+        self.collections.take_filled()
+    }
+
+    /// Makes long collection commands that have a reply limit return unexecuted, marked with
+    /// [`NEEDS_SLICES`](ringlane_types::request::NEEDS_SLICES). A replicated shard has its own
+    /// rules: see `backlog`.
+    pub fn put_off_long_calls(&mut self) {
+        self.collections.put_off_long_calls(&self.versions);
+    }
+
+    /// Lets commands on collections reply with up to `bytes`, if that exceeds the usual limit.
+    /// Zero restores the usual limit.
+    pub fn raise_reply_limit(&mut self, bytes: usize) {
+        self.collections.raise_reply_limit(bytes);
+    }
+
+    /// Changes up to which size collections stay packed, for those that grow from now on.
+    pub fn set_thresholds(&mut self, thresholds: Thresholds) {
+        self.collections.set_thresholds(thresholds);
+    }
+
+    /// Has the next request, a command on a collection, go on with `call`.
+    pub fn lend_call(&mut self, call: Continuation) {
+        self.collections.lend_call(call);
+    }
+
+    /// Takes back the lent command if it is unfinished. In that case the response to its request is
+    /// meaningless.
+    pub fn take_unfinished_call(&mut self) -> Option<Continuation> {
+        self.collections.take_unfinished_call()
+    }
+
+    /// Sets whether reads of collections count. Those that a command such as `LMOVE` makes for
+    /// itself do not.
+    pub fn count_reads(&mut self, is_counted: bool) {
+        self.collections.count_reads(is_counted);
+    }
+
+    /// The type of a key's collection and the number of its elements. It changes nothing, and counts as no use.
+    pub fn stock(&self, key: &[u8], hash: KeyHash, now: Instant) -> Option<(ValueType, usize)> {
+        stock(key, hash, now, &self.items)
+    }
+
+    /// Whether the undo data exceeds its limit. The transaction that writes must then roll back.
+    pub fn is_undo_full(&self) -> bool {
+        self.undo.is_undo_full(&self.items, &self.observers)
+    }
+
+    /// Makes the writes of `log` final. Each key costs one of `budget`; false if some are left.
+    pub fn commit(&mut self, log: &mut UndoLog, budget: &mut u32) -> bool {
+        self.undo.commit(log, budget, &mut keyspace!(self))
+    }
+
+    /// Reverts the writes of `log`. Each key costs some of `budget`; false if some are left.
+    pub fn roll_back(&mut self, log: &mut UndoLog, budget: &mut u32, now: Instant) -> bool {
+        self.undo.roll_back(
+            log,
+            budget,
+            now,
+            &mut self.allocator,
+            &mut self.expiry,
+            &mut keyspace!(self),
+        )
+    }
+
+    /// Ends the transactions that a stopped core has left open.
+    pub fn roll_back_all(&mut self, now: Instant) {
+        self.undo.roll_back_all(now, &mut self.allocator, &mut self.expiry, &mut keyspace!(self));
+    }
+
+    /// Ends a slice of a transaction, which began with [`Shard::hold_change`]. It `pauses` if records are half changed.
+    pub fn end_slice(&mut self, pauses: bool) {
+        self.checkpoints.end_slice(pauses, &mut self.items);
+    }
+
+    /// Whether they are: then none may be saved.
+    #[inline]
+    pub fn is_mid_transaction(&self) -> bool {
+        self.checkpoints.is_mid_transaction()
+    }
+
+    /// Sets whether transactions may begin. They must not while a caller waits for a journal
+    /// position at which no transaction is open.
+    pub fn admit_transactions(&mut self, admits: bool) {
+        self.checkpoints.admit_transactions(admits);
+    }
+
+    /// See [`Shard::admit_transactions`].
+    pub fn admits_transactions(&self) -> bool {
+        self.checkpoints.admits_transactions()
+    }
+
+    /// Bytes of the checkpoints, and of the journal's records that wait for their end.
+    pub fn checkpoint_bytes(&self) -> usize {
+        self.checkpoints.checkpoint_bytes(&self.observers)
+    }
+
+    /// Ends all checkpoints. If it `restores`, their keys have what they had then.
+    pub fn end_checkpoints(&mut self, restores: bool, now: Instant) {
+        self.checkpoints.end_checkpoints(
+            restores,
+            now,
+            &mut self.allocator,
+            &mut self.collections,
+            &mut keyspace!(self),
+        );
+    }
+}

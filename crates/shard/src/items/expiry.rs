@@ -1,0 +1,54 @@
+//! Keeps the TTL wheel in step with the deadlines of items.
+
+use super::Items;
+use crate::item::{self, Head};
+use ringlane_types::request::ItemRef;
+use ringlane_types::time::{Deadline, Instant};
+
+impl Items {
+    /// Changes the deadline of an indexed item that has a TTL block.
+    #[inline]
+    pub(crate) fn change_deadline(&mut self, head: &Head, deadline: Deadline, now: Instant) {
+        let old = self.deadline_of(head);
+        let linked = item::previous(self.slab.memory(), head.item) != 0;
+        // An item that expires later than its slot is moved when the slot is due.
+        let stays = linked && deadline >= old && !deadline.is_never();
+        if linked && !stays {
+            self.wheel.unlink(self.slab.memory_mut(), head.item);
+        }
+        self.write_deadline(head.item, deadline, now);
+        if !stays && !deadline.is_never() {
+            self.wheel.link(self.slab.memory_mut(), head.item);
+        }
+    }
+
+    /// Gives a deadline to an indexed item whose TTL block is new.
+    #[inline]
+    pub(crate) fn add_deadline(&mut self, item: ItemRef, deadline: Deadline, now: Instant) {
+        self.write_deadline(item, deadline, now);
+        self.wheel.link(self.slab.memory_mut(), item);
+    }
+
+    /// Writes a deadline into an item's TTL block, without moving the item in the wheel.
+    #[inline]
+    pub(crate) fn write_deadline(&mut self, item: ItemRef, deadline: Deadline, now: Instant) {
+        let code = self.deadline_code(deadline, now);
+        item::set_deadline_code(self.slab.memory_mut(), item, code);
+    }
+
+    #[inline(always)]
+    pub(crate) fn deadline_code(&mut self, deadline: Deadline, now: Instant) -> u32 {
+        self.wheel.code(deadline, now)
+    }
+
+    /// Takes the next expired item out of the wheel. The caller removes the item.
+    #[inline]
+    pub(crate) fn next_expired(&mut self, now: Instant, budget: &mut u32) -> Option<Head> {
+        let item = self.wheel.next_expired(self.slab.memory_mut(), now, budget)?;
+        Some(Head::read(self.slab.memory(), item))
+    }
+
+    pub(crate) fn rewind_wheel(&mut self, former: Instant, now: Instant) {
+        self.changing(|items| items.wheel.rewind(items.slab.memory_mut(), former, now));
+    }
+}

@@ -1,0 +1,109 @@
+//! Grows and shrinks the hash index, a few buckets at a time, within the pages of the slab.
+
+use super::Items;
+use crate::item::{self, Head};
+use crate::prefetch::prefetch;
+use ringlane_types::request::Request;
+
+impl Items {
+    /// Whether a write can do with the index entry that its key already has. That lets clients
+    /// remove elements while the index cannot grow.
+    #[cold]
+    pub(crate) fn reuses_entry(&self, request: &Request<'_>) -> bool {
+        !self.index.is_retiring() && self.find_any(request.key, request.hash).is_some()
+    }
+
+    /// Grows the index towards its target load, at most two buckets at a time, so that every
+    /// insertion does bounded work.
+    #[inline]
+    pub(super) fn grow_index(&mut self) {
+        if self.index.wants_split() {
+            self.split_buckets(2);
+        }
+    }
+
+    #[inline(never)]
+    pub(crate) fn split_buckets(&mut self, count: u32) {
+        for _ in 0..count {
+            // Without a page chains grow meanwhile; background work finds one.
+            if !self.index.wants_split() || !self.add_bucket() {
+                return;
+            }
+        }
+    }
+
+    /// False if there is no page for it.
+    #[inline]
+    pub(crate) fn add_bucket(&mut self) -> bool {
+        if self.index.needs_segment() {
+            let Some(page) = self.slab.assign_to_index() else { return false };
+            self.index.add_segment(page);
+        }
+        self.split_bucket();
+        true
+    }
+
+    /// Adds a bucket to the index, which has a page for it.
+    pub(crate) fn split_bucket(&mut self) {
+        debug_assert!(self.may_change());
+        let secret = &*self.hash_secret;
+        self.index.split(
+            self.slab.memory_mut(),
+            |memory, item| Head::read(memory, item).hash(memory, secret),
+            |memory, item| prefetch(memory, item::offset(item)),
+        );
+    }
+
+    /// Takes a step to empty the index's retired pages and those beyond the limit. Returns false if
+    /// no step is left.
+    pub(crate) fn repack_index(&mut self, steps: u32) -> bool {
+        if self.index.is_retiring() {
+            return self.index.clear_retired(self.slab.memory_mut(), steps) || self.add_overflow();
+        }
+        let (limit, has_page) = (self.allowed_bytes(), self.slab.pages_free() > 0);
+        if self.index.has_overflow_from(limit) && (has_page || self.index.overflow_used() == 0) {
+            self.index.retire_overflow();
+            // Without a line to spare every store would look for one.
+            if has_page {
+                self.add_overflow();
+            }
+            return true;
+        }
+        if has_page
+            && let Some(number) = self.index.segment_from(limit)
+            && let Some(to) = self.slab.assign_to_index()
+        {
+            let from = self.index.move_segment(self.slab.memory_mut(), number, to);
+            self.slab.give_back_index_page(from);
+            return true;
+        }
+        false
+    }
+
+    pub(crate) fn add_overflow(&mut self) -> bool {
+        let Some(page) = self.slab.assign_to_index() else { return false };
+        self.index.add_overflow_page(self.slab.memory_mut(), page);
+        true
+    }
+
+    pub(crate) fn index_needs_page(&self) -> bool {
+        self.index.wants_split() && self.index.needs_segment()
+            || self.index.is_short() && self.index.len() > 0 && self.index.overflow_used() > 0
+    }
+
+    /// Returns an idle page of the index to the slab. Returns false if there is none.
+    pub(crate) fn free_idle_index_page(&mut self) -> bool {
+        self.index.next_idle_page().map(|page| self.slab.give_back_index_page(page)).is_some()
+    }
+
+    /// Merges the last bucket into its sibling. Returns false if the index is small enough.
+    pub(crate) fn merge_bucket(&mut self) -> bool {
+        self.index.merge(self.slab.memory_mut())
+    }
+
+    /// Begins to move the overflow buckets to a new page.
+    pub(crate) fn renew_overflow(&mut self) {
+        self.index.retire_overflow();
+        self.add_overflow();
+    }
+}

@@ -1,0 +1,138 @@
+//! Reads the index in bulk: the cursor walk behind SCAN, and prefetching for a batch of lookups.
+
+use super::Items;
+use crate::index::{Lead, bucket_among};
+use crate::item::{self, Head};
+use crate::prefetch::{LINE_BYTES, prefetch};
+use arrayvec::ArrayVec;
+use ringlane_types::hash::KeyHash;
+
+/// Lookups that are followed into the second line of their chain at a time.
+const FOLLOWED_MAX: usize = 16;
+/// A scan follows the splits of buckets until there are this many times as many.
+const SPLITS_FOLLOWED: u32 = 4;
+
+/// Maximum buckets that a scan visits per requested record.
+const BUCKETS_PER_RECORD: usize = 4;
+
+/// The position of a scan: the next bucket, and the number of buckets at its start. As a number, 31
+/// bits each.
+#[derive(Clone, Copy, Debug)]
+struct Walk {
+    buckets: u32,
+    bucket: u32,
+}
+
+impl Walk {
+    fn from_cursor(cursor: u64, buckets_now: u32, buckets_most: u32) -> Self {
+        let began = (cursor >> 31) as u32;
+        // Buckets may have been split so often that following them is too much work. From here on
+        // walk the current ones: the remaining items are in none before this. There were never
+        // more than the index knows, whatever an untrusted cursor claims.
+        let followed = buckets_now / SPLITS_FOLLOWED < began && began <= buckets_most;
+        let buckets = if followed { began } else { buckets_now };
+        Self { buckets, bucket: cursor as u32 & (u32::MAX >> 1) }
+    }
+
+    fn to_cursor(self) -> u64 {
+        (self.buckets as u64) << 31 | self.bucket as u64
+    }
+
+    /// The current buckets of the items in the initial bucket.
+    fn where_now(self, buckets_now: u32) -> impl Iterator<Item = u32> {
+        let round = 1 << self.buckets.ilog2();
+        let merged = (self.bucket >= buckets_now).then(|| bucket_among(buckets_now, self.bucket));
+        (self.bucket..buckets_now)
+            .step_by(round)
+            .filter(move |&bucket| bucket_among(self.buckets, bucket) == self.bucket)
+            .chain(merged)
+    }
+}
+
+impl Items {
+    /// Visits buckets from `cursor` on, whose items are being loaded, until the visits have returned `count`
+    /// together or have long found nothing. Returns where to go on. A bucket is named with the number of
+    /// buckets among which it is one, for [`Items::visit_place`].
+    pub(crate) fn scan_buckets(
+        &self,
+        cursor: u64,
+        count: usize,
+        mut visit: impl FnMut((u32, u32)) -> usize,
+    ) -> Option<u64> {
+        let buckets = self.index.bucket_count();
+        let mut walk = Walk::from_cursor(cursor, buckets, self.index.buckets_most());
+        let is_merged = walk.buckets > buckets;
+        let memory = self.slab.memory();
+        let mut shown = 0;
+        for _ in 0..count.max(1) * BUCKETS_PER_RECORD {
+            if shown >= count || walk.bucket >= walk.buckets {
+                break;
+            }
+            for bucket in walk.where_now(buckets) {
+                self.index.visit_bucket(memory, bucket, |item| {
+                    prefetch(memory, item::offset(item));
+                });
+                shown +=
+                    visit(if is_merged { (walk.bucket, walk.buckets) } else { (bucket, buckets) });
+            }
+            walk.bucket += 1;
+        }
+        (walk.bucket < walk.buckets).then(|| walk.to_cursor())
+    }
+
+    /// Visits the items of `bucket` in an index of `buckets`, which are as many as it has now, or more.
+    #[inline]
+    pub(crate) fn visit_place(&self, (bucket, buckets): (u32, u32), mut visit: impl FnMut(Head)) {
+        let (memory, now) = (self.slab.memory(), self.index.bucket_count());
+        self.index.visit_bucket(memory, bucket_among(now, bucket), |item| {
+            let head = Head::read(memory, item);
+            if buckets == now || bucket_among(buckets, self.hash_of(&head).bucket_bits()) == bucket
+            {
+                visit(head);
+            }
+        });
+    }
+
+    pub(crate) fn scan_position(&self, share: u32) -> u64 {
+        let buckets = self.index.bucket_count();
+        let bucket = ((u64::from(buckets) * u64::from(share)) >> 32) as u32;
+        Walk { buckets, bucket }.to_cursor()
+    }
+
+    #[inline]
+    pub(crate) fn prefetch_bucket(&self, hash: KeyHash) {
+        prefetch(self.slab.memory(), self.index.bucket(hash));
+    }
+
+    #[inline]
+    pub(crate) fn prefetch_items(&self, hashes: impl Iterator<Item = KeyHash>) {
+        let memory = self.slab.memory();
+        let mut further = ArrayVec::<(usize, u16), FOLLOWED_MAX>::new();
+        for hash in hashes {
+            if let Some(overflow) = self.prefetch_lead(memory, self.index.bucket(hash), hash.tag())
+            {
+                let _ = further.try_push((overflow, hash.tag()));
+            }
+        }
+        for &(overflow, tag) in &further {
+            self.prefetch_lead(memory, overflow, tag);
+        }
+    }
+
+    /// Starts loading what a lookup reads after the line at `bucket`, and returns it if that is another one.
+    #[inline(always)]
+    fn prefetch_lead(&self, memory: &[u8], bucket: usize, tag: u16) -> Option<usize> {
+        match self.index.lead(memory, bucket, tag) {
+            Lead::None => None,
+            Lead::Item(item) => {
+                prefetch(memory, item::offset(item));
+                prefetch(memory, item::offset(item) + LINE_BYTES);
+                None
+            }
+            Lead::Overflow(overflow) => {
+                prefetch(memory, overflow);
+                Some(overflow)
+            }
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Deletes keys: removes the item, notifies the observers, and leaves a tombstone if one is needed.
+
+use crate::counters::Counters;
+use crate::index::Entry;
+use crate::item::Head;
+use crate::items::Items;
+use crate::items::linking::RemovalReason;
+use crate::items::sweep::SweepStep;
+use crate::observers::Observers;
+use crate::versions::Versions;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::request::{Get, Operation, Request};
+use ringlane_types::time::Instant;
+
+/// The parts of a shard that the deletion, expiry or eviction of a key changes.
+pub(crate) struct Keyspace<'s> {
+    pub(crate) items: &'s mut Items,
+    pub(crate) versions: &'s mut Versions,
+    pub(crate) observers: &'s mut Observers,
+    pub(crate) counters: &'s mut Counters,
+}
+
+/// Borrows the [`Keyspace`] of a shard. Unlike a method, it leaves the other parts available.
+macro_rules! keyspace {
+    ($shard:ident) => {
+        $crate::keyspace::Keyspace {
+            items: &mut $shard.items,
+            versions: &mut $shard.versions,
+            observers: &mut $shard.observers,
+            counters: &mut $shard.counters,
+        }
+    };
+}
+pub(crate) use keyspace;
+
+/// A request that only names a key.
+pub(super) fn naming((key, hash): (&[u8], KeyHash)) -> Request<'_> {
+    Request { key, hash, operation: Operation::Get(Get::default()) }
+}
+
+impl Keyspace<'_> {
+    /// A copy for the slow path of an inlined function. Only the copy needs an address, so the
+    /// fast path does not have to build the keyspace on the stack.
+    #[inline(always)]
+    pub(crate) fn reborrow(&mut self) -> Keyspace<'_> {
+        let Self { items, versions, observers, counters } = self;
+        Keyspace { items, versions, observers, counters }
+    }
+
+    /// See [`Items::changing`].
+    #[inline]
+    pub(crate) fn changing<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+        let begins = self.items.enter_change();
+        let outcome = change(self);
+        self.items.leave_change(begins);
+        outcome
+    }
+
+    /// Reclaims or moves all items of past epochs. Returns an epoch without items.
+    #[cold]
+    pub(super) fn finish_sweep(&mut self) -> u8 {
+        loop {
+            self.items.restart_sweep();
+            self.reclaim_flushed(&mut { u32::MAX });
+            if let Some(epoch) = self.items.flush().unused() {
+                return epoch;
+            }
+        }
+    }
+
+    /// Continues the sweep. Each chunk examined costs one of `budget`. True if work remains.
+    #[inline]
+    pub(super) fn reclaim_flushed(&mut self, budget: &mut u32) -> bool {
+        while self.items.flush().is_sweeping() {
+            match self.items.sweep_step(budget) {
+                SweepStep::Pause { has_more } => return has_more,
+                SweepStep::Flushed(head) => self.changing(|keys| {
+                    keys.items.remove(&head, RemovalReason::Flushed, keys.observers)
+                }),
+                SweepStep::Other => {}
+            }
+        }
+        false
+    }
+
+    /// A deletion has found nothing.
+    #[inline]
+    pub(super) fn bury_missing(&mut self, request: &Request<'_>, now: Instant) {
+        if self.versions.buries_missing() {
+            let version = self.versions.next_version();
+            self.reborrow().put_tombstone(request.key, request.hash, version, now);
+        }
+    }
+
+    /// Deletes a key for a client; `found` is its live item. If tombstones are retained, one of the
+    /// given version replaces it, even if nothing was stored.
+    #[inline]
+    pub(super) fn remove_or_bury(
+        &mut self,
+        request: &Request<'_>,
+        found: Option<(Entry, Head)>,
+        now: Instant,
+    ) {
+        if self.versions.has_tombstones() {
+            let version = self.versions.next_version();
+            self.reborrow().put_tombstone(request.key, request.hash, version, now);
+        } else if let Some((entry, head)) = found {
+            self.items.remove_found(request.hash, entry, &head, self.observers);
+        }
+    }
+
+    /// Replaces whatever is stored under a key with a tombstone.
+    #[inline(never)]
+    pub(super) fn put_tombstone(&mut self, key: &[u8], hash: KeyHash, version: u64, now: Instant) {
+        if let Some((entry, head)) = self.items.find_any(key, hash) {
+            self.items.remove_found(hash, entry, &head, self.observers);
+        }
+        self.versions.insert_tombstone(key, hash, version, now, self.items, self.counters);
+    }
+
+    /// Removes an item whose deadline has passed.
+    #[inline]
+    pub(super) fn remove_expired(&mut self, head: &Head, now: Instant) {
+        if self.versions.has_tombstones() {
+            if self.items.is_flushed(head) {
+                return self.items.remove(head, RemovalReason::Removed, self.observers);
+            }
+            self.versions.bury(
+                head,
+                head.version,
+                self.items.last_used(head, now),
+                now,
+                self.items,
+                self.counters,
+            );
+        }
+        self.items.count_expired(head, self.counters);
+        self.items.remove(head, RemovalReason::Expired, self.observers);
+    }
+
+    pub(crate) fn remove_record(&mut self, key: &[u8], hash: KeyHash) {
+        self.observers.record_dropped(key, hash, self.items, self.versions);
+        self.changing(|keys| keys.drop_record(key, hash));
+    }
+
+    pub(super) fn drop_record(&mut self, key: &[u8], hash: KeyHash) {
+        if let Some((entry, head)) = self.items.find_any(key, hash) {
+            self.items.remove_found(hash, entry, &head, self.observers);
+        } else {
+            self.versions.drop_tombstone(key, hash, self.items);
+        }
+    }
+}

@@ -1,0 +1,392 @@
+//! Records a shard's changes for the journal (the write-ahead log).
+//!
+//! The journal uses the same hooks as the change feed, and so costs nothing while it is disabled. A
+//! request that may change its key is registered before it runs. The key's resulting state is
+//! recorded when the next request arrives or the turn ends, while the item is still in the CPU
+//! cache. A string is recorded whole. For a collection only the command is recorded, with the
+//! versions before and after it.
+//!
+//! Evictions are recorded too: deleting an evicted key changes nothing, so replay would otherwise
+//! bring the deleted key back.
+//!
+//! Rejected alternative: reading the change feed itself. The feed reports a key's state at the end
+//! of the turn, which does not reveal what a command did to a collection.
+
+use super::Observers;
+use crate::PIECE_HEADER_BYTES;
+use crate::item::{self, Head};
+use crate::items::Items;
+use crate::items::linking::RemovalReason;
+use crate::versions::Versions;
+use crate::versions::records::StoredRecord;
+use ringlane_collections::Collection;
+use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
+use ringlane_snapshot::put_element;
+use ringlane_types::ValueType;
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Databases, Key};
+use ringlane_types::request::{ItemRef, Operation, Request, StoreMode};
+use ringlane_types::time::{Deadline, Instant};
+
+/// Bytes of records that count like an item that is moved, so that a turn ends before it has written too many.
+const BYTES_PER_WORK: usize = 512;
+/// Capacity that stays after a turn.
+const KEPT_BYTES: usize = 1 << 20;
+
+/// The records of the present turn.
+#[derive(Default)]
+pub(crate) struct Journal {
+    pub(crate) records: Vec<u8>,
+    /// The last request, if its outcome is still to be recorded, and its key.
+    pending: Option<Pending>,
+    key: Vec<u8>,
+    /// Writes are refused.
+    refuses: bool,
+    /// A write that leaves no item is recorded even if it has found none.
+    records_misses: bool,
+    /// A mark has followed the last flush.
+    is_marked: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Pending {
+    hash: KeyHash,
+    now: Instant,
+    /// What the key had; `None` if it is recorded in any case.
+    before: Option<Facts>,
+    /// It changes no elements.
+    keeps_elements: bool,
+    is_write: bool,
+}
+
+/// What differs between two records of a key: version, deadline and marks.
+type Facts = Option<(u64, Option<(Deadline, u8)>)>;
+
+fn facts(record: Option<&StoredRecord<'_>>) -> Facts {
+    record.map(|record| (record.version, record.item.map(|item| (item.deadline, item.marks))))
+}
+
+/// Whether an operation is meant to change something. A meta get is not, though it may take a lease.
+fn is_write(operation: &Operation<'_>) -> bool {
+    match operation {
+        Operation::Get(get) => get.touch.is_some() || get.vivify.is_some(),
+        other => other.may_change(),
+    }
+}
+
+impl Observers {
+    pub(crate) fn enable_journal(&mut self, records_misses: bool) {
+        self.journal = Some(Box::new(Journal { records_misses, ..Journal::default() }));
+        self.is_watched = true;
+    }
+
+    /// Takes the journal away, so that it misses the changes until [`Observers::resume_journal`].
+    pub(crate) fn suspend_journal(
+        &mut self,
+        items: &mut Items,
+        versions: &Versions,
+    ) -> Option<Box<Journal>> {
+        self.journal_last_change(items, versions);
+        self.journal.take()
+    }
+
+    pub(crate) fn resume_journal(&mut self, journal: Option<Box<Journal>>) {
+        self.journal = journal;
+    }
+
+    pub(crate) fn refuse_writes(&mut self, refuses: bool) {
+        self.journal.iter_mut().for_each(|journal| journal.refuses = refuses);
+    }
+
+    pub(crate) fn journal_records(&mut self, items: &mut Items, versions: &Versions) -> &[u8] {
+        self.journal_last_change(items, versions);
+        self.journal.as_ref().map_or(&[], |journal| &journal.records)
+    }
+
+    /// Shows and clears the records, or shows none while they `are_held`.
+    pub(crate) fn hand_over_records(
+        &mut self,
+        are_held: bool,
+        items: &mut Items,
+        versions: &Versions,
+        take: impl FnOnce(&[u8], u64),
+    ) {
+        self.journal_last_change(items, versions);
+        self.prepare_handover(items, versions);
+        let Some(journal) = &mut self.journal else { return };
+        if are_held {
+            return take(&[], versions.next_version());
+        }
+        take(&journal.records, versions.next_version());
+        journal.records.clear();
+        journal.records.shrink_to(KEPT_BYTES);
+    }
+
+    pub(crate) fn mark_journal(&mut self, mark: &[u8], items: &mut Items, versions: &Versions) {
+        self.journal_last_change(items, versions);
+        self.add_to_journal(&JournalRecord::Mark(mark));
+        self.journal.iter_mut().for_each(|journal| journal.is_marked = true);
+    }
+
+    pub(crate) fn is_journal_marked(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.is_marked)
+    }
+
+    #[inline]
+    pub(crate) fn has_journal(&self) -> bool {
+        self.journal.is_some()
+    }
+
+    /// Whether a request must be rejected because it could not be logged.
+    #[inline]
+    pub(crate) fn is_unlogged(&self, request: &Request<'_>) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.refuses) && is_write(&request.operation)
+    }
+
+    /// Registers a request that is about to be executed.
+    #[inline]
+    pub(super) fn journal_request(
+        &mut self,
+        request: &Request<'_>,
+        now: Instant,
+        items: &mut Items,
+        versions: &Versions,
+    ) {
+        if self.journal.is_none() || !request.operation.may_change() {
+            return;
+        }
+        self.journal_last_change(items, versions);
+        // A client that chooses the version may choose the one that the item has.
+        let (is_certain, keeps_elements) = match &request.operation {
+            Operation::Store(store) => {
+                let is_plain = store.mode == StoreMode::Set && store.compare.is_none();
+                (is_plain || store.cas.is_some(), false)
+            }
+            Operation::Delete(delete) => (delete.cas.is_some() || delete.empty.is_some(), false),
+            Operation::Arithmetic(arithmetic) => (arithmetic.cas.is_some(), false),
+            Operation::Get(_) => (false, true),
+            Operation::Call(call) => {
+                (false, matches!(call.function, KeyCommand::Expire | KeyCommand::Persist))
+            }
+        };
+        let (key, hash, is_write) = (request.key, request.hash, is_write(&request.operation));
+        let record = (!is_certain).then(|| versions.record(key, hash, now, items));
+        // All steps of a transaction of a cluster have one version, so it does not show what a later one changes.
+        let is_hidden = |record: &StoredRecord<'_>| {
+            let is_amended = record.value_type != ValueType::String
+                && !matches!(request.operation, Operation::Call(call) if call.function == KeyCommand::CopyIn);
+            record.version == versions.next_version() && versions.has_tombstones() && !is_amended
+        };
+        let before = record.filter(|it| !it.as_ref().is_some_and(is_hidden));
+        let before = before.map(|record| facts(record.as_ref()));
+        self.await_outcome(key, Pending { hash, now, before, keeps_elements, is_write });
+    }
+
+    /// Notes a key that is about to get the record of another replica.
+    pub(super) fn journal_replica(
+        &mut self,
+        key: &[u8],
+        hash: KeyHash,
+        now: Instant,
+        items: &mut Items,
+        versions: &Versions,
+    ) {
+        self.journal_last_change(items, versions);
+        let pending = Pending { hash, now, before: None, keeps_elements: false, is_write: true };
+        self.await_outcome(key, pending);
+    }
+
+    /// Records that a replica gives up a record.
+    pub(super) fn journal_drop(
+        &mut self,
+        bytes: &[u8],
+        hash: KeyHash,
+        items: &mut Items,
+        versions: &Versions,
+    ) {
+        self.journal_last_change(items, versions);
+        let key = Key { database: hash.database(), bytes };
+        self.add_to_journal(&JournalRecord::Key(key, KeyState::Gone(None)));
+    }
+
+    /// Records a flush that is about to be made.
+    pub(crate) fn journal_flush(
+        &mut self,
+        databases: Databases,
+        version: Option<u64>,
+        items: &mut Items,
+        versions: &Versions,
+    ) {
+        self.journal_last_change(items, versions);
+        self.add_to_journal(&match version {
+            None if versions.has_tombstones() => JournalRecord::Clear,
+            version => JournalRecord::Flush(databases, version),
+        });
+        self.journal.iter_mut().for_each(|journal| journal.is_marked = false);
+    }
+
+    /// Records an item that goes although no request has asked for it. A string needs no record to expire.
+    pub(super) fn journal_removal(&mut self, head: &Head, reason: RemovalReason, items: &Items) {
+        let is_recorded = reason == RemovalReason::Evicted
+            || reason == RemovalReason::Expired && items.type_of(head) != ValueType::String;
+        if let Some(journal) = self.journal.as_mut().filter(|_| is_recorded) {
+            let key = head.full_key(items.memory());
+            JournalRecord::Key(key, KeyState::Gone(None)).put(&mut journal.records);
+        }
+    }
+
+    /// Has the key of the present request be recorded whole, unless [`Observers::journal_delta`] follows: earlier slices
+    /// have changed its collection.
+    pub(crate) fn journal_whole(&mut self) {
+        let pending = self.journal.iter_mut().flat_map(|journal| &mut journal.pending);
+        pending.for_each(|pending| pending.before = None);
+    }
+
+    /// Records what has become of the collection of version `before`: by `call`, or with the same elements.
+    pub(crate) fn journal_delta(
+        &mut self,
+        request: &Request<'_>,
+        call: Option<Call<'_>>,
+        before: Option<u64>,
+        items: &Items,
+    ) {
+        let Some((_, head)) = items.find_any(request.key, request.hash) else { return };
+        let (after, deadline, marks) = (head.version, items.deadline_of(&head), head.marks);
+        let state = KeyState::Amended(Delta { before, after, deadline, marks, call });
+        if let Some(journal) = &mut self.journal {
+            journal.pending = None;
+            JournalRecord::Key(request.full_key(), state).put(&mut journal.records);
+        }
+    }
+
+    /// Bytes of the records that have not been taken.
+    pub(crate) fn journal_bytes(&self) -> usize {
+        self.journal.as_ref().map_or(0, |journal| journal.records.len())
+    }
+
+    /// Takes back the records behind the first `bytes` whose key `is_undone`.
+    pub(crate) fn unjournal(
+        &mut self,
+        is_undone: impl Fn(Key<'_>) -> bool,
+        bytes: usize,
+        items: &mut Items,
+        versions: &Versions,
+    ) {
+        self.journal_last_change(items, versions);
+        let Some(journal) = &mut self.journal else { return };
+        let later = journal.records.split_off(bytes);
+        for record in JournalRecords::new(&later).map(|it| it.expect("it was written here")) {
+            if !matches!(record, JournalRecord::Key(key, _) if is_undone(key)) {
+                record.put(&mut journal.records);
+            }
+        }
+    }
+
+    /// Records nothing of the present request: a later slice of it will.
+    pub(crate) fn journal_later(&mut self) {
+        self.journal.iter_mut().for_each(|journal| journal.pending = None);
+    }
+
+    #[inline]
+    fn await_outcome(&mut self, key: &[u8], pending: Pending) {
+        if let Some(journal) = &mut self.journal {
+            journal.key.clear();
+            journal.key.extend_from_slice(key);
+            journal.pending = Some(pending);
+        }
+    }
+
+    fn add_to_journal(&mut self, record: &JournalRecord<'_>) {
+        self.journal.iter_mut().for_each(|journal| record.put(&mut journal.records));
+    }
+
+    /// Records what the last request has made of its key.
+    pub(crate) fn journal_last_change(&mut self, items: &mut Items, versions: &Versions) {
+        let Some(pending) = self.journal.as_mut().and_then(|it| it.pending.take()) else { return };
+        let mut journal = self.journal.take().expect("it has a request");
+        let Journal { records, key, records_misses, .. } = &mut *journal;
+        let (start, record) =
+            (records.len(), versions.record(key, pending.hash, pending.now, items));
+        let is_miss = *records_misses && pending.is_write && record.is_none();
+        if is_miss || pending.before != Some(facts(record.as_ref())) {
+            let key = Key { database: pending.hash.database(), bytes: key };
+            put_outcome(key, record, &pending, records, items);
+        }
+        items.add_work(((records.len() - start) / BYTES_PER_WORK) as u32);
+        self.journal = Some(journal);
+    }
+}
+
+/// The call that does to any copy of a collection what `call` has done with this `reply`; `None` if it failed.
+/// `timed` has it with its time, if it depends on that.
+pub(crate) fn repeatable<'c>(
+    call: &Call<'c>,
+    reply: &'c [u8],
+    timed: &'c [u8],
+) -> Option<Call<'c>> {
+    if reply.starts_with(b"-") {
+        return None;
+    }
+    Some(match call.function {
+        // The reply contains the members that SPOP picked at random.
+        KeyCommand::SPop => Call::new(KeyCommand::SRem, strings_in(reply)),
+        _ if !timed.is_empty() => Call::new(KeyCommand::HAt, Arguments(timed)),
+        function => Call::new(function, call.arguments),
+    })
+}
+
+#[inline]
+fn put_outcome(
+    key: Key<'_>,
+    record: Option<StoredRecord<'_>>,
+    pending: &Pending,
+    out: &mut Vec<u8>,
+    items: &Items,
+) {
+    let Some(StoredRecord { version, item: Some(live), value_type, .. }) = record else {
+        return JournalRecord::Key(key, KeyState::Gone(record.map(|it| it.version))).put(out);
+    };
+    let (marks, flags, deadline, token) = (live.marks, live.flags, live.deadline, live.token);
+    let item = JournalItem { is_first: true, value_type, marks, flags, version, deadline, token };
+    if value_type == ValueType::String {
+        item.put(key, out, |out| live.value.parts().for_each(|it| out.extend_from_slice(it)));
+    } else if let Some(Some((before, _))) = pending.before.filter(|_| pending.keeps_elements) {
+        let delta = Delta { before: Some(before), after: version, deadline, marks, call: None };
+        JournalRecord::Key(key, KeyState::Amended(delta)).put(out);
+    } else {
+        let (_, head) = items.find_any(key.bytes, pending.hash).expect("it has a record");
+        put_collection(key, item, &head, out, items);
+    }
+}
+
+/// Appends a whole collection, a block in each part.
+#[cold]
+fn put_collection(key: Key<'_>, item: JournalItem, head: &Head, out: &mut Vec<u8>, items: &Items) {
+    let (memory, value_type) = (items.memory(), item.value_type);
+    let Some(chain) = head.chain(memory) else {
+        let packed = &memory[head.value_offset(memory)..][..head.value_bytes(memory)];
+        return item.put(key, out, |out| {
+            Collection::visit_packed(value_type, packed, |it| put_element(it, out));
+        });
+    };
+    let collection = items.chain(chain).collection.as_ref().expect("one of this type");
+    let blocks = collection.element_blocks().filter(|(_, bytes)| *bytes > 0);
+    for (number, (block, bytes)) in blocks.enumerate() {
+        let elements = &memory[item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES..];
+        JournalItem { is_first: number == 0, ..item }.put(key, out, |out| {
+            Collection::visit_block(value_type, &elements[..bytes as usize], |it| {
+                put_element(it, out)
+            });
+        });
+    }
+}
+
+/// Returns the strings of a reply that is a single string or a set of strings.
+fn strings_in(reply: &[u8]) -> Arguments<'_> {
+    if reply.starts_with(b"$") {
+        return Arguments(reply);
+    }
+    let line = reply.iter().position(|byte| *byte == b'\n').expect("it tells their number");
+    Arguments(&reply[line + 1..])
+}

@@ -1,0 +1,375 @@
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::*;
+use crate::keyspace::keyspace;
+use crate::{Eviction, LoadOutcome, Shard, ShardConfig};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::data::DataWriter;
+use ringlane_types::hash::HashSecret;
+use ringlane_types::key::Database;
+use ringlane_types::request::{Delete, Get, Operation, Request, Response, Store};
+use ringlane_types::time::Deadline;
+
+const NOW: Instant = Instant::from_millis(1_700_000_000_000);
+
+fn shard(mebibytes: u64, eviction: Eviction, seed: u64) -> Shard {
+    let config = ShardConfig { memory_bytes: mebibytes << 20, item_bytes_max: 2 << 20, eviction };
+    Shard::new(&config, Rc::new(HashSecret::of_seed(seed)), 0, 1)
+}
+
+fn ask<'s>(shard: &'s mut Shard, key: &str, operation: Operation<'_>) -> Response<'s> {
+    let (key, hash) = (key.as_bytes(), shard.hash_key(key.as_bytes()));
+    shard.execute(&Request { key, hash, operation }, NOW)
+}
+
+fn set(shard: &mut Shard, key: &str, value: &[u8]) {
+    assert!(matches!(
+        ask(shard, key, Operation::Store(Store::set(value))),
+        Response::Stored { .. }
+    ));
+}
+
+fn get(shard: &mut Shard, key: &str) -> Option<Vec<u8>> {
+    match ask(shard, key, Operation::Get(Get::default())) {
+        Response::Hit(hit) => Some(hit.value.to_vec()),
+        _ => None,
+    }
+}
+
+fn call(shard: &mut Shard, key: &str, function: KeyCommand, words: &[&str]) -> String {
+    let mut arguments = Vec::new();
+    words.iter().for_each(|word| DataWriter(&mut arguments).bytes(word.as_bytes()));
+    match ask(shard, key, Operation::Call(Call::new(function, Arguments(&arguments)))) {
+        Response::Data(data) => String::from_utf8_lossy(data.0).into(),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The records of a snapshot that no flush has made void. `between` is called between its slices.
+fn save(shard: &mut Shard, mut between: impl FnMut(&mut Shard)) -> Vec<u8> {
+    let (mut all, mut valid) = (Vec::new(), Vec::new());
+    shard.begin_save();
+    while shard.save_slice(&mut all, NOW, |_| CollectionState::Whole) {
+        between(shard);
+        shard.save_removals(&mut all, NOW).expect("they are few");
+    }
+    let summary = shard.end_save().expect("it was begun");
+    assert_eq!(summary.records, records(&all).count() as u64);
+    for (number, record) in records(&all).enumerate() {
+        if number as u64 >= summary.flushed[record.key.database.index()] {
+            record.put(&mut valid);
+        }
+    }
+    valid
+}
+
+fn records(bytes: &[u8]) -> impl Iterator<Item = SavedRecord<'_>> {
+    SavedRecords::new(bytes).map(|record| record.expect("it is sound"))
+}
+
+fn load(bytes: &[u8], mut shard: Shard) -> Shard {
+    records(bytes).for_each(|record| _ = shard.load_record(&record, NOW));
+    shard.end_loading(0, NOW);
+    shard.check_invariants();
+    shard
+}
+
+fn fill_list(shard: &mut Shard, key: &str, count: usize) {
+    for number in 0..count {
+        call(shard, key, KeyCommand::RPush, &[&format!("{number:0100}")]);
+    }
+}
+
+#[test]
+fn nothing_is_lost_under_the_secret_that_has_ordered_the_snapshot() {
+    let mut old = shard(4, Eviction::Lru, 1);
+    (0..30_000).for_each(|number| set(&mut old, &format!("key {number}"), b"v"));
+    let new = load(&save(&mut old, |_| {}), shard(4, Eviction::Lru, 1));
+    assert_eq!(new.gauges().items, 30_000);
+}
+
+#[test]
+fn every_type_comes_back_under_every_policy_with_what_it_had() {
+    let mut old = shard(16, Eviction::Lru, 1);
+    let deadline = Deadline::at(NOW.after(Duration::from_millis(5001)));
+    let long: Vec<u8> = (0..1_500_000u32).map(|at| (at % 251) as u8).collect();
+    for (key, value) in
+        [("empty", &b""[..]), ("short", b"value"), ("long", &long), ("part", &long[..65_536])]
+    {
+        ask(&mut old, key, Operation::Store(Store { flags: 7, deadline, ..Store::set(value) }));
+    }
+    for (size, count) in [("small", 3), ("large", 3000)] {
+        fill_list(&mut old, &format!("{size} list"), count);
+        for number in 0..count {
+            let (name, score) = (format!("{number:030}"), (number as f64 / 7.0).to_string());
+            call(&mut old, &format!("{size} set"), KeyCommand::SAdd, &[&name]);
+            call(&mut old, &format!("{size} hash"), KeyCommand::HSet, &[&name, &score]);
+            call(
+                &mut old,
+                &format!("{size} zset"),
+                KeyCommand::ZAdd,
+                &[&score, &name, "-inf", "", "5e-324", "8 bytes!"],
+            );
+        }
+        let touch = Deadline::at(NOW.after(Duration::from_millis(9001)));
+        let hash = old.hash_key(format!("{size} set").as_bytes());
+        let (_, head) =
+            old.items.find_any(format!("{size} set").as_bytes(), hash).expect("it is there");
+        old.allocator.set_deadline(hash, &head, touch, NOW, &mut keyspace!(old));
+    }
+    let view = |shard: &mut Shard| {
+        let mut seen = BTreeSet::new();
+        shard.scan_records(0, 1000, NOW, |key, record| {
+            let item = record.item.expect("it is alive");
+            let value = (record.value_type == ValueType::String).then(|| item.value.to_vec());
+            seen.insert(format!(
+                "{:?}",
+                (key, record.version, item.flags, item.deadline, item.marks, value)
+            ));
+        });
+        for size in ["small", "large"] {
+            seen.insert(call(shard, &format!("{size} list"), KeyCommand::LRange, &["0", "-1"]));
+            seen.insert(call(
+                shard,
+                &format!("{size} zset"),
+                KeyCommand::ZRange,
+                &["0", "-1", "WITHSCORES"],
+            ));
+            for name in (0..3001).map(|number| format!("{number:030}")) {
+                let member = call(shard, &format!("{size} set"), KeyCommand::SIsMember, &[&name]);
+                let field = call(shard, &format!("{size} hash"), KeyCommand::HGet, &[&name]);
+                seen.insert(format!("{size} {name} {member} {field}"));
+            }
+        }
+        seen
+    };
+    let (saved, expected) = (save(&mut old, |_| {}), view(&mut old));
+    for (name, eviction) in Eviction::NAMES {
+        assert!(view(&mut load(&saved, shard(64, eviction, 2))) == expected, "{name}");
+    }
+    let (mut late, later) = (shard(16, Eviction::Lru, 2), NOW.after(Duration::from_secs(10)));
+    let expired = records(&saved).filter(|it| late.load_record(it, later) == LoadOutcome::Expired);
+    assert_eq!((expired.count(), late.record_count()), (6, 6));
+}
+
+#[test]
+fn whatever_happens_meanwhile_no_key_is_twice_in_it_none_that_has_gone_and_all_that_stayed() {
+    for (mebibytes, added) in [(32, 1500), (1, 600)] {
+        let mut old = shard(mebibytes, Eviction::Lru, 3);
+        let value = |key: &str, round: usize| format!("{key}/{round};").repeat(1 + round % 9);
+        let keys: Vec<_> = (0..2000).map(|number| format!("key {number}")).collect();
+        keys.iter().for_each(|key| set(&mut old, key, value(key, 0).as_bytes()));
+        let (mut round, buckets) = (0, old.items.index().bucket_count());
+        let saved = save(&mut old, |old| {
+            round += 1;
+            for key in keys.iter().skip(round).step_by(97).take(if round < 40 { 99 } else { 0 }) {
+                match round % 2 {
+                    0 => set(old, key, value(key, round).as_bytes()),
+                    _ => _ = ask(old, key, Operation::Delete(Delete::default())),
+                }
+            }
+            for number in (0..added).filter(|_| round < 30) {
+                set(old, &format!("new {round} {number}"), &[0; 40]);
+            }
+        });
+        assert!(if mebibytes > 1 {
+            old.items.index().bucket_count() > 8 * buckets
+        } else {
+            old.counters.evictions > 0
+        });
+        let mut times = BTreeMap::new();
+        records(&saved)
+            .filter(|it| it.item.is_some())
+            .for_each(|it| *times.entry(it.key).or_insert(0) += 1);
+        assert!(times.values().all(|times| *times == 1));
+        assert!(records(&saved).any(|it| it.item.is_none()));
+        let mut new = load(&saved, shard(32, Eviction::None, 4));
+        for key in &keys {
+            let (stayed, loaded) = (get(&mut old, key), get(&mut new, key));
+            let is_known =
+                |it: &[u8]| Some(it) == stayed.as_deref() || it == value(key, 0).as_bytes();
+            assert!(loaded.as_deref().is_none_or(is_known), "{key}");
+            // One that was evicted and stored again may be missing.
+            let is_due =
+                stayed.as_ref().is_some_and(|it| mebibytes > 1 || *it == value(key, 0).as_bytes());
+            assert!(if loaded.is_some() { stayed.is_some() } else { !is_due }, "{key}");
+        }
+    }
+}
+
+#[test]
+fn what_changes_between_its_parts_is_not_torn() {
+    type Change = fn(&mut Shard);
+    let changes: [(Change, bool); 5] = [
+        (|_| {}, true),
+        (|it| drop(call(it, "key", KeyCommand::LPop, &[])), true),
+        (|it| _ = ask(it, "key", Operation::Delete(Delete::default())), false),
+        (|it| it.flush(Databases::only(Database::FIRST)), false),
+        (|it| it.flush(Databases::only(Database::FIRST).others()), true),
+    ];
+    for (change, stays) in changes {
+        let mut old = shard(8, Eviction::Lru, 5);
+        fill_list(&mut old, "key", 3000);
+        let whole = |it: &mut Shard| call(it, "key", KeyCommand::LRange, &["0", "-1"]);
+        let mut states = vec![whole(&mut old)];
+        let saved = save(&mut old, |old| {
+            change(old);
+            states.push(whole(old));
+        });
+        let loaded = whole(&mut load(&saved, shard(8, Eviction::Lru, 6)));
+        assert!(states.contains(&loaded) && (loaded != "*0\r\n") == stays);
+    }
+    let mut old = shard(8, Eviction::Lru, 5);
+    set(&mut old, "key", &[1; 200_000]);
+    let saved = save(&mut old, |it| {
+        if it.observers.saving.as_ref().is_some_and(|saving| saving.part.is_some()) {
+            call(it, "key", KeyCommand::SetRange, &["199999", "x"]);
+            set(it, "key", &[2; 200_000]);
+        }
+    });
+    assert!(get(&mut load(&saved, shard(8, Eviction::Lru, 6)), "key") == Some(vec![1; 200_000]));
+    old.check_invariants();
+}
+
+#[test]
+fn a_busy_collection_is_written_once_as_it_was_and_in_short_slices() {
+    use KeyCommand::*;
+    let name = |number: usize| format!("{number:060}");
+    for (add, remove, visit) in [
+        (RPush, LPop, (LRange, &["0", "-1"][..])),
+        (SAdd, SRem, (SMembers, &[])),
+        (HSet, HDel, (HGetAll, &[])),
+        (ZAdd, ZRem, (ZRange, &["0", "-1", "WITHSCORES"])),
+    ] {
+        let put = |shard: &mut Shard, number: usize| {
+            let (name, other) = (name(number), (number * 7919 % 10_007).to_string());
+            match add {
+                HSet => call(shard, "key", add, &[&name, &other]),
+                ZAdd => call(shard, "key", add, &[&other, &name]),
+                _ => call(shard, "key", add, &[&name]),
+            }
+        };
+        let view = |shard: &mut Shard| {
+            let all = call(shard, "key", visit.0, visit.1);
+            let mut lines: Vec<_> = all.lines().map(str::to_owned).collect();
+            if matches!(add, SAdd | HSet) {
+                lines.sort();
+            }
+            lines
+        };
+        let (mut old, mut out, mut next) = (shard(8, Eviction::None, 12), Vec::new(), 0);
+        for number in 0..8000 {
+            put(&mut old, number);
+            call(&mut old, "gaps", RPush, &[&name(number)]);
+        }
+        ask(&mut old, "gaps", Operation::Delete(Delete::default()));
+        let expected = view(&mut old);
+        old.begin_save();
+        let mut before = 0;
+        while old.save_slice(&mut out, NOW, |_| CollectionState::Whole) {
+            assert!(out.len() - before < 2 * PART_BYTES, "{add:?}");
+            before = out.len();
+            if before == 0 {
+                continue;
+            }
+            for number in next..next + 1500 {
+                let name = name(number);
+                call(&mut old, "key", remove, &[name.as_str()][..usize::from(remove != LPop)]);
+                put(&mut old, 8000 + number);
+            }
+            next += 1500;
+            // Blocks also move.
+            let class = crate::items::accounting::class_number(old.items.slab().class_for(2048));
+            old.reassign_page(class.into(), 1);
+            (0..50).for_each(|_| _ = old.maintain(NOW, 64));
+        }
+        old.end_save();
+        old.check_invariants();
+        assert!(next > 8000 && old.counters.slabs_moved > 0, "{add:?} {next}");
+        assert_eq!(records(&out).filter(|it| it.item.is_some_and(|it| it.is_first)).count(), 1);
+        assert!(view(&mut load(&out, shard(32, Eviction::Lru, 13))) == expected, "{add:?}");
+    }
+}
+
+#[test]
+fn while_it_loads_a_shard_shows_only_what_clients_wrote_and_that_stays() {
+    let mut old = shard(8, Eviction::Lru, 14);
+    let keys: Vec<_> = (0..400).map(|number| format!("key {number}")).collect();
+    keys.iter().for_each(|key| set(&mut old, key, b"saved"));
+    fill_list(&mut old, "list", 3000);
+    fill_list(&mut old, "pushed", 3000);
+    let saved = save(&mut old, |_| {});
+    for flushes in [false, true] {
+        let (mut new, mut model) = (shard(8, Eviction::Lru, 15), BTreeMap::new());
+        new.hide_loaded(NOW);
+        let mut is_pushed = false;
+        for (round, record) in records(&saved).enumerate() {
+            let mut batch = Vec::new();
+            record.put(&mut batch);
+            new.load_records(&batch, NOW, |_| {});
+            if record.key.bytes == b"pushed" && !mem::replace(&mut is_pushed, true) {
+                assert_eq!(call(&mut new, "pushed", KeyCommand::RPush, &["x"]), ":1\r\n");
+            }
+            let key = &keys[round * 37 % keys.len()];
+            match round % 4 {
+                0 => set(&mut new, key, model.entry(key).or_insert(None).insert(b"new".to_vec())),
+                1 => {
+                    ask(&mut new, key, Operation::Delete(Delete::default()));
+                    model.insert(key, None);
+                }
+                _ => assert_eq!(get(&mut new, key), model.get(key).cloned().flatten()),
+            }
+            assert_eq!(call(&mut new, "list", KeyCommand::LLen, &[]), ":0\r\n");
+            if flushes && round == 200 {
+                new.flush(Databases::ALL);
+                model = keys.iter().map(|key| (key, None)).collect();
+            }
+        }
+        new.end_loading(0, NOW);
+        new.reveal_loaded();
+        new.check_invariants();
+        for key in &keys {
+            let expected = model.get(key).cloned().unwrap_or(Some(b"saved".to_vec()));
+            assert_eq!(get(&mut new, key), expected, "{key}");
+        }
+        let length = if flushes { ":0\r\n" } else { ":3000\r\n" };
+        assert_eq!(call(&mut new, "list", KeyCommand::LLen, &[]), length);
+        assert!(flushes || call(&mut new, "pushed", KeyCommand::LLen, &[]) == ":1\r\n");
+    }
+}
+
+#[test]
+fn a_collection_that_a_command_is_changing_is_waited_for_or_left_out() {
+    let (mut old, mut out) = (shard(8, Eviction::Lru, 7), Vec::new());
+    fill_list(&mut old, "key", 3);
+    old.begin_save();
+    assert!((0..100).all(|_| old.save_slice(&mut out, NOW, |_| CollectionState::Changing)));
+    while old.save_slice(&mut out, NOW, |_| CollectionState::Torn) {}
+    assert!(records(&out).all(|record| record.item.is_none()));
+}
+
+#[test]
+fn an_item_for_whose_end_there_is_no_room_is_dropped_as_a_whole() {
+    let mut old = shard(16, Eviction::Lru, 8);
+    fill_list(&mut old, "list", 15_000);
+    set(&mut old, "string", &vec![1; 1_200_000]);
+    let saved = save(&mut old, |_| {});
+    for (name, eviction) in Eviction::NAMES {
+        assert_eq!(load(&saved, shard(1, eviction, 9)).record_count(), 0, "{name}");
+    }
+}
+
+#[test]
+fn flushes_that_clear_the_index_end_the_walk() {
+    let mut old = shard(8, Eviction::Lru, 10);
+    (0..5000).for_each(|number| set(&mut old, &format!("key {number}"), b"old"));
+    let saved = save(&mut old, |it| {
+        for _ in 0..20 {
+            set(it, "one", b"old");
+            it.flush(Databases::ALL);
+        }
+    });
+    assert_eq!(load(&saved, shard(8, Eviction::Lru, 11)).record_count(), 0);
+}

@@ -1,0 +1,161 @@
+//! Reads *records*: the versioned state of a key on one replica, which is an item or a deletion.
+
+use super::Versions;
+use super::tombstone::Tombstone;
+use crate::deadline;
+use crate::item::{BINARY_KEY, Head, STALE, WON};
+use crate::items::Items;
+use ringlane_types::ValueType;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Key;
+use ringlane_types::request::Value;
+use ringlane_types::time::{Deadline, Instant};
+
+/// Marks that belong to the record. Whether an item was read here is not one of them.
+pub(crate) const RECORD_MARKS: u8 = STALE | WON | BINARY_KEY;
+
+/// The record of a key.
+#[derive(Clone, Copy, Debug)]
+pub struct StoredRecord<'s> {
+    /// Its position in the order of writes to the key.
+    pub version: u64,
+    /// The value; `None` for a deletion, and from the deadline on.
+    pub item: Option<LiveRecord<'s>>,
+    /// When it was last used, which is recorded only occasionally. For a deletion, when it arrived
+    /// here, or was written if that was later.
+    pub used: Instant,
+    /// The kind of the value.
+    pub value_type: ValueType,
+}
+
+/// The value of a record with its metadata.
+#[derive(Clone, Copy, Debug)]
+pub struct LiveRecord<'s> {
+    /// When it expires.
+    pub deadline: Deadline,
+    /// Client flags.
+    pub flags: u32,
+    /// Stale and won marks, in the shard's encoding; others are ignored.
+    pub marks: u8,
+    /// The CAS token that a client has chosen, which clients see instead of the version.
+    pub token: Option<u64>,
+    /// The value.
+    pub value: Value<'s>,
+}
+
+impl Versions {
+    /// A deadline rounded so that all replicas of a record of `version` store the same, if there
+    /// are any.
+    #[inline]
+    pub(crate) fn rounded_deadline(&self, deadline: Deadline, version: u64) -> Deadline {
+        match &self.tombstones {
+            Some(tombstones) => deadline::rounded(deadline, (tombstones.policy.written)(version)),
+            None => deadline,
+        }
+    }
+
+    pub(crate) fn record_version(&self, key: &[u8], hash: KeyHash, items: &Items) -> Option<u64> {
+        let version = items.find_any(key, hash).map(|(_, head)| head.version);
+        version.or_else(|| Some(self.tombstones.as_ref()?.table.get(hash)?.version))
+    }
+
+    pub(crate) fn record_count(&self, items: &Items) -> u64 {
+        items.index().len() + self.tombstone_count()
+    }
+
+    pub(crate) fn record<'i>(
+        &self,
+        key: &[u8],
+        hash: KeyHash,
+        now: Instant,
+        items: &'i Items,
+    ) -> Option<StoredRecord<'i>> {
+        match items.find_any(key, hash) {
+            Some((_, head)) => self.stored_record(&head, now, items),
+            None => self.deletion(hash, self.tombstones.as_ref()?.table.get(hash)?, now, items),
+        }
+    }
+
+    pub(crate) fn scan_records(
+        &self,
+        cursor: u64,
+        count: usize,
+        now: Instant,
+        items: &Items,
+        mut visit: impl FnMut(Key<'_>, StoredRecord<'_>),
+    ) -> Option<u64> {
+        let memory = items.memory();
+        items.scan_buckets(cursor, count, |place| {
+            let mut shown = 0;
+            items.visit_place(place, |head| {
+                if let Some(kept) = self.stored_record(&head, now, items) {
+                    visit(head.full_key(memory), kept);
+                    shown += 1;
+                }
+            });
+            self.visit_deletions(place, now, items, |key, kept| {
+                visit(key, kept);
+                shown += 1;
+            });
+            shown
+        })
+    }
+
+    /// Visits the tombstones of an index bucket that are neither flushed nor due to be dropped.
+    pub(crate) fn visit_deletions(
+        &self,
+        place: (u32, u32),
+        now: Instant,
+        items: &Items,
+        mut visit: impl FnMut(Key<'_>, StoredRecord<'_>),
+    ) {
+        let Some(tombstones) = &self.tombstones else { return };
+        tombstones.table.visit_bucket(place, |bytes, hash, tombstone| {
+            if let Some(kept) = self.deletion(hash, tombstone, now, items) {
+                visit(Key { database: hash.database(), bytes }, kept);
+            }
+        });
+    }
+
+    /// A tombstone as a record; `None` if it is flushed or may be dropped.
+    pub(crate) fn deletion(
+        &self,
+        hash: KeyHash,
+        Tombstone { version, until }: Tombstone,
+        now: Instant,
+        items: &Items,
+    ) -> Option<StoredRecord<'static>> {
+        let tombstones = self.tombstones.as_ref()?;
+        let (used, now) = (until.before(tombstones.policy.lifetime), tombstones.time(now));
+        let record = StoredRecord { version, item: None, used, value_type: ValueType::String };
+        (until > now && version > items.flush().upto(hash.database())).then_some(record)
+    }
+
+    /// An item as a record; `None` if it is flushed or may be dropped.
+    fn stored_record<'i>(
+        &self,
+        head: &Head,
+        now: Instant,
+        items: &'i Items,
+    ) -> Option<StoredRecord<'i>> {
+        if items.is_flushed(head) {
+            return None;
+        }
+        let (version, deadline) = (head.version, items.deadline_of(head));
+        let value_type = items.type_of(head);
+        let used = items.last_used(head, now);
+        if deadline.is_past(now) {
+            // The tombstone that the wheel will turn it into.
+            self.tombstones.as_ref()?.remains(version, used, now)?;
+            return Some(StoredRecord { version, item: None, used, value_type });
+        }
+        let item = LiveRecord {
+            deadline,
+            flags: head.flags(items.memory()),
+            marks: head.marks & RECORD_MARKS,
+            token: self.token_of(head, items),
+            value: items.value_of(head),
+        };
+        Some(StoredRecord { version, item: Some(item), used, value_type })
+    }
+}

@@ -1,0 +1,245 @@
+//! Tombstones: markers for deleted and expired items that may still have replicas on other nodes.
+//!
+//! If a deleted key simply disappeared, a replica that missed the deletion would restore the old
+//! value. A replicated shard therefore remembers the deletion's version until no older write can
+//! arrive. An expired item also leaves a tombstone, with the item's version.
+//!
+//! Tombstones have their own memory (`table`), so deletions never evict an item, and client lookups
+//! never encounter a tombstone. When the table is full, the oldest tombstones are dropped. The
+//! cluster uses `Shard::tombstone_horizon` to determine which replicas can no longer be sent
+//! every deletion that they missed.
+
+use std::time::Duration;
+
+use super::Versions;
+use crate::counters::Counters;
+use crate::item::Head;
+use crate::items::Items;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
+use table::Table;
+
+mod table;
+
+pub(crate) use table::{BYTES_RANGE as TABLE_BYTES_RANGE, Tombstone};
+
+/// The index grows for tombstones too, within the pages that it has: a scan shows them by its buckets.
+const TOMBSTONES_PER_BUCKET: u64 = 16;
+
+/// How tombstones are retained.
+#[derive(Clone, Copy, Debug)]
+pub struct TombstonePolicy {
+    /// At least this long after they were written and after they arrived here, unless `bytes_max` is too little.
+    pub lifetime: Duration,
+    /// Their memory, beside that of items; no less than 256 KiB and no more than 256 MiB are taken.
+    pub bytes_max: u64,
+    /// The time of a version.
+    pub written: fn(u64) -> Instant,
+}
+
+/// The tombstones of a shard with records.
+pub(crate) struct Tombstones {
+    pub policy: TombstonePolicy,
+    pub table: Table,
+    /// Those that were to be kept no longer than this may go at once.
+    released: Instant,
+    /// For them it is this time, as long as they are held.
+    held_at: Option<Instant>,
+    /// Whether a deletion that finds nothing leaves one.
+    buries_missing: bool,
+}
+
+impl Tombstones {
+    /// What remains of a deletion of `version` that arrived at `received`; `None` if its time is over.
+    pub(crate) fn remains(
+        &self,
+        version: u64,
+        received: Instant,
+        now: Instant,
+    ) -> Option<Tombstone> {
+        let until = (self.policy.written)(version).max(received).after(self.policy.lifetime);
+        (until > self.time(now)).then_some(Tombstone { version, until })
+    }
+
+    /// The time by which they expire.
+    pub(crate) fn time(&self, now: Instant) -> Instant {
+        self.held_at.unwrap_or(now)
+    }
+}
+
+impl Versions {
+    /// Drops the tombstones and flushes that were loaded.
+    pub(crate) fn forget_records(&mut self, items: &mut Items) {
+        if self.has_tombstones() {
+            self.clear_tombstones(items);
+            items.forget_flushed_versions();
+            self.take_unloaded_tombstones();
+        }
+    }
+
+    /// Retains tombstones from now on, and leaves the choice of versions to the caller.
+    pub(crate) fn retain_tombstones(&mut self, policy: TombstonePolicy) {
+        let (table, released) = (Table::new(policy.bytes_max), Instant::default());
+        let tombstones =
+            Tombstones { policy, table, released, held_at: None, buries_missing: false };
+        self.tombstones = Some(Box::new(tombstones));
+        self.cas_step = 0;
+    }
+
+    #[inline]
+    pub(crate) fn has_tombstones(&self) -> bool {
+        self.tombstones.is_some()
+    }
+
+    pub(crate) fn release_tombstones(&mut self, before: Instant) {
+        if let Some(tombstones) = &mut self.tombstones {
+            tombstones.released = before.after(tombstones.policy.lifetime);
+        }
+    }
+
+    pub(crate) fn hold_tombstones(&mut self, since: Option<Instant>) {
+        if let Some(tombstones) = &mut self.tombstones {
+            tombstones.held_at = since.map(|since| tombstones.time(since));
+        }
+    }
+
+    pub(crate) fn bury_missing_keys(&mut self) {
+        self.tombstones.iter_mut().for_each(|tombstones| tombstones.buries_missing = true);
+    }
+
+    pub(crate) fn take_unloaded_tombstones(&mut self) -> Instant {
+        let written = |kept: &mut Tombstones| (kept.policy.written)(kept.table.take_keyless());
+        self.tombstones.as_deref_mut().map_or(Instant::default(), written)
+    }
+
+    /// A snapshot that is begun now is to have the deletions that arrived after this.
+    pub(crate) fn horizon_to_save(&self) -> Instant {
+        let horizon = |kept: &Tombstones| kept.table.surplus_until().before(kept.policy.lifetime);
+        self.tombstones.as_deref().map_or(Instant::default(), horizon)
+    }
+
+    pub(crate) fn tombstone_horizon(&self) -> Instant {
+        let horizon = |kept: &Tombstones| kept.table.keyless_until().before(kept.policy.lifetime);
+        self.tombstones.as_deref().map_or(Instant::default(), horizon)
+    }
+
+    pub(crate) fn tombstone_count(&self) -> u64 {
+        self.tombstones.as_ref().map_or(0, |tombstones| tombstones.table.len())
+    }
+
+    /// Records the deletion of a key that has no item.
+    pub(crate) fn insert_tombstone(
+        &mut self,
+        key: &[u8],
+        hash: KeyHash,
+        version: u64,
+        now: Instant,
+        items: &mut Items,
+        counters: &mut Counters,
+    ) {
+        let tombstones = self.tombstones.as_mut().expect("the shard has records");
+        let remains = tombstones.remains(version, now, now);
+        if let Some(restart_metadata) = &mut items.slab_mut().restart_metadata {
+            restart_metadata
+                .record_tombstone(Key { database: hash.database(), bytes: key }, remains);
+        }
+        match remains {
+            Some(tombstone) => {
+                counters.tombstones_dropped += tombstones.table.insert((key, hash), tombstone, now);
+            }
+            None => tombstones.table.remove(hash),
+        }
+        self.make_way_for_tombstones(items);
+    }
+
+    /// Leaves a tombstone for an item that is about to be removed, if the shard retains them.
+    #[inline(never)]
+    pub(crate) fn bury(
+        &mut self,
+        head: &Head,
+        version: u64,
+        received: Instant,
+        now: Instant,
+        items: &mut Items,
+        counters: &mut Counters,
+    ) {
+        let Some(tombstones) = &mut self.tombstones else { return };
+        let Some(tombstone) = tombstones.remains(version, received, now) else { return };
+        let hash = items.hash_of(head);
+        let (memory, restart_metadata) = items.slab_mut().memory_and_metadata();
+        restart_metadata
+            .into_iter()
+            .for_each(|it| it.record_tombstone(head.full_key(memory), Some(tombstone)));
+        let key = (head.key(memory), hash);
+        counters.tombstones_dropped += tombstones.table.insert(key, tombstone, now);
+    }
+
+    /// Forgets tombstones whose time is over or that are released, one for each of `budget`.
+    pub(crate) fn expire_tombstones(&mut self, now: Instant, budget: &mut u32, items: &mut Items) {
+        if let Some(tombstones) = &mut self.tombstones {
+            tombstones.table.expire(tombstones.time(now.max(tombstones.released)), budget);
+            self.make_way_for_tombstones(items);
+        }
+    }
+
+    /// Whether tombstones need all buckets that the index has.
+    pub(crate) fn tombstones_need_buckets(&self, items: &Items) -> bool {
+        self.tombstone_count() > u64::from(items.index().bucket_count() - 1) * TOMBSTONES_PER_BUCKET
+    }
+
+    fn make_way_for_tombstones(&self, items: &mut Items) {
+        let capacity = u64::from(items.index().bucket_count()) * TOMBSTONES_PER_BUCKET;
+        if self.tombstone_count() > capacity && !items.index().needs_segment() {
+            items.changing(|items| items.split_bucket());
+        }
+    }
+
+    /// Removes the tombstone of a key, also from the restart metadata.
+    pub(crate) fn drop_tombstone(&mut self, key: &[u8], hash: KeyHash, items: &mut Items) {
+        if let Some(tombstones) = &mut self.tombstones {
+            if let Some(restart_metadata) = &mut items.slab_mut().restart_metadata
+                && tombstones.table.get(hash).is_some()
+            {
+                restart_metadata
+                    .record_tombstone(Key { database: hash.database(), bytes: key }, None);
+            }
+            tombstones.table.remove(hash);
+        }
+    }
+
+    /// Whether a deletion that finds nothing leaves a tombstone.
+    #[inline]
+    pub(crate) fn buries_missing(&self) -> bool {
+        self.tombstones.as_ref().is_some_and(|tombstones| tombstones.buries_missing)
+    }
+
+    pub(crate) fn has_tombstone(&self, hash: KeyHash) -> bool {
+        self.tombstones.as_ref().is_some_and(|tombstones| tombstones.table.get(hash).is_some())
+    }
+
+    /// Removes the tombstone of a key that has just been stored.
+    #[inline]
+    pub(crate) fn remove_tombstone(&mut self, hash: KeyHash) {
+        self.tombstones.as_mut().expect("the shard has records").table.remove(hash);
+    }
+
+    /// Removes all tombstones, also from the restart metadata.
+    pub(crate) fn clear_tombstones(&mut self, items: &mut Items) {
+        if let Some(tombstones) = &mut self.tombstones {
+            tombstones.table.clear();
+            items.slab_mut().restart_metadata.iter_mut().for_each(|it| it.clear_records());
+        }
+    }
+
+    /// Whether a loaded item that has expired, and was `idle` for so long, leaves a tombstone.
+    pub(crate) fn buries_expired(&mut self, key_bytes: usize, idle: Duration) -> bool {
+        let buries =
+            |it: &mut Tombstones| idle < it.policy.lifetime && it.table.takes_expired(key_bytes);
+        self.tombstones.as_deref_mut().is_some_and(buries)
+    }
+
+    pub(crate) fn check_tombstones(&self) {
+        self.tombstones.iter().for_each(|tombstones| tombstones.table.check_invariants());
+    }
+}
