@@ -59,7 +59,6 @@ const FIRST_REPLY_BYTES: u32 = 32 << 10;
 pub(super) struct Collections {
     /// The packed one that a command works on.
     packed: Option<Box<Collection>>,
-
     /// By which elements are hashed.
     seed: u64,
     /// Reads are steps of a command on several keys, and count as neither hits nor misses.

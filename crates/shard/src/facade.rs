@@ -101,8 +101,7 @@ impl Shard {
     }
 
     /// Remembers the large collection of a key until [`Shard::end_checkpoints`].
-    pub fn checkpoint(&mut self, key: (&[u8], KeyHash), now: Instant) {
-        let (key, hash) = key;
+    pub fn checkpoint(&mut self, (key, hash): (&[u8], KeyHash), now: Instant) {
         self.finish_backlog(key, hash, now);
         if let Some(head) = self.collection_of(&naming((key, hash)), now) {
             self.checkpoints.add_checkpoint(key, hash, head, &mut keyspace!(self));
@@ -419,7 +418,9 @@ impl Shard {
         self.observers.name_changes(from, name);
     }
 
-    /// Sets whether writes are rejected with [`Response::Unlogged`] instead of being executed.
+    /// Sets whether writes are rejected with
+    /// [`Response::Unlogged`](ringlane_types::request::Response::Unlogged) instead of
+    /// being executed.
     pub fn refuse_writes(&mut self, refuses: bool) {
         self.observers.refuse_writes(refuses);
     }
@@ -429,7 +430,7 @@ impl Shard {
         self.observers.journal_records(&mut self.items, &self.versions)
     }
 
-    /// Adds a [mark](JournalRecord::Mark) behind the records.
+    /// Adds a [mark](ringlane_journal::JournalRecord::Mark) behind the records.
     pub fn mark_journal(&mut self, mark: &[u8]) {
         self.observers.mark_journal(mark, &mut self.items, &self.versions);
     }

@@ -219,7 +219,8 @@ impl Flush {
         (&mut self.page, &mut self.chunk)
     }
 
-    /// Ends the sweep at the start of a page if past epochs are empty. Returns whether it has ended.
+    /// Ends the sweep at the start of a page if past epochs are empty. Returns whether it has
+    /// ended.
     pub(super) fn end_sweep_if_done(&mut self) -> bool {
         self.sweeps &= self.chunk != 0 || self.past() != 0;
         !self.sweeps

@@ -1,4 +1,4 @@
-//! Prefetches index buckets and items into the CPU cache before they are needed.
+//! Prefetches memory into the CPU cache before it is needed.
 //!
 //! A turn knows all its keys before the first lookup, so buckets and items can be loaded while
 //! other requests are parsed. Prefetching any address is harmless: the instruction never faults and

@@ -5,7 +5,7 @@
 //! copied: the header, a packed collection, ranges of a string, and blocks (see `block_undo`).
 //!
 //! The caller keeps other requests away from these keys, so several transactions can be open at
-//! once. Snapshots wait at such a key, and `logging` keeps the write-ahead log consistent.
+//! once. Snapshots wait at such a key, and `withheld` keeps the write-ahead log consistent.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -56,7 +56,8 @@ impl Versions {
         }
     }
 
-    /// Like [`Versions::cas_or_next`] for an item created by a read or arithmetic: it may request 0.
+    /// Like [`Versions::cas_or_next`] for an item created by a read or arithmetic: it may request
+    /// 0.
     pub(super) fn first_cas(&mut self, asked: Option<u64>) -> u64 {
         match asked {
             Some(0) if !self.has_tombstones() => 0,

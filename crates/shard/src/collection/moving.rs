@@ -1,9 +1,9 @@
 //! Transfers a large collection to another node, one piece at a time.
 //!
-//! The sender *exports* the collection as of one version, [frozen](crate::observers::snapshot::frozen) as for
-//! a snapshot, while clients continue to change it. The receiver *imports* the pieces into a staged
-//! item beside its existing record. A quorum may still need that record, so it is replaced only
-//! when the import is complete.
+//! The sender *exports* the collection as of one version,
+//! [frozen](crate::observers::snapshot::frozen) as for a snapshot, while clients continue to change
+//! it. The receiver *imports* the pieces into a staged item beside its existing record. A quorum
+//! may still need that record, so it is replaced only when the import is complete.
 //!
 //! ```text
 //! piece    type u8 | strings as in a snapshot

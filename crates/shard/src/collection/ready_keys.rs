@@ -1,4 +1,5 @@
-//! Tracks the keys on which clients are blocked (such as by BLPOP), and the elements that they hold.
+//! Tracks the keys on which clients are blocked (such as by BLPOP), and the elements that they
+//! hold.
 
 use super::Collections;
 use crate::items::Items;

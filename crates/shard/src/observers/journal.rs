@@ -236,8 +236,8 @@ impl Observers {
         }
     }
 
-    /// Has the key of the present request be recorded whole, unless [`Observers::journal_delta`] follows: earlier slices
-    /// have changed its collection.
+    /// Has the key of the present request be recorded whole, unless [`Observers::journal_delta`]
+    /// follows: earlier slices have changed its collection.
     pub(crate) fn journal_whole(&mut self) {
         let pending = self.journal.iter_mut().flat_map(|journal| &mut journal.pending);
         pending.for_each(|pending| pending.before = None);

@@ -94,7 +94,8 @@ proptest! {
         for _ in 0..16 {
             (0..5).for_each(|_| add_pressure(&mut bench));
             interrupted += u32::from(bench.shard.allocator.is_draining());
-            let regions = [bench.shard.memory().to_vec(), bench.shard.items.restart_metadata().bytes().to_vec()];
+            let metadata = bench.shard.items.restart_metadata().bytes().to_vec();
+            let regions = [bench.shard.memory().to_vec(), metadata];
             bench.shard = persistent(regions, true, seed).shard;
         }
         prop_assert!(interrupted > 0 && without_pressure(&bench) == before);
