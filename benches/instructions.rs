@@ -159,7 +159,7 @@ impl Scenario {
             _ => (KEYS, Duration::ZERO),
         };
         let mut node = Node::of(&shard, self.cores).fill(fill, step);
-        let evicted = node.engine.shard.counters().evictions;
+        let evicted = node.engine.shard().counters().evictions;
         assert_eq!(evicted > 0, self.memory_bytes == SCARCE_BYTES, "{evicted} evicted");
         let inputs = pipelines(self.write, self.depth, self.keys, self.repetitions());
         for input in &inputs[..repetitions] {

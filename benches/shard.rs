@@ -28,7 +28,7 @@ fn memory_for(items: u64) -> u64 {
 fn access(criterion: &mut Criterion) {
     for (place, items) in item_counts() {
         let mut node = Node::filled(memory_for(items), items);
-        assert_eq!(node.engine.shard.counters().evictions, 0, "all items fit");
+        assert_eq!(node.engine.shard().counters().evictions, 0, "all items fit");
         let mut random = Random(3);
         let mut group = criterion.benchmark_group(format!("shard, {place}"));
         group.throughput(Throughput::Elements(REQUESTS as u64));
@@ -37,7 +37,7 @@ fn access(criterion: &mut Criterion) {
                 for _ in 0..REQUESTS {
                     let number = random.below(items);
                     let key = key(number);
-                    let response = node.engine.shard.execute(&get_of(&key), NOW);
+                    let response = node.engine.shard_mut().execute(&get_of(&key), NOW);
                     let Response::Hit(hit) = response else { panic!("{number}: {response:?}") };
                     assert!(hit.value.parts().next().is_some_and(|v| v == value(number)));
                 }
@@ -48,7 +48,7 @@ fn access(criterion: &mut Criterion) {
                 for _ in 0..REQUESTS {
                     let number = random.below(items);
                     let (key, value) = (key(number), value(number));
-                    let response = node.engine.shard.execute(&set_of(&key, &value), NOW);
+                    let response = node.engine.shard_mut().execute(&set_of(&key, &value), NOW);
                     assert!(matches!(response, Response::Stored { .. }));
                 }
             });
@@ -70,7 +70,7 @@ fn eviction(criterion: &mut Criterion) {
     let items = if is_measuring() { 1_000_000 } else { 40_000 };
     let mut node = Node::filled(items * 40, items);
     let mut number = items;
-    let before = node.engine.shard.counters().evictions;
+    let before = node.engine.shard().counters().evictions;
     assert!(before > 0, "the memory is full");
     let mut group = criterion.benchmark_group("shard, full");
     group.throughput(Throughput::Elements(REQUESTS as u64));
@@ -78,15 +78,15 @@ fn eviction(criterion: &mut Criterion) {
         bencher.iter(|| {
             for _ in 0..REQUESTS {
                 let (key, value) = (key(number), value(number));
-                let response = node.engine.shard.execute(&set_of(&key, &value), NOW);
+                let response = node.engine.shard_mut().execute(&set_of(&key, &value), NOW);
                 assert!(matches!(response, Response::Stored { .. }));
                 number += 1;
             }
-            node.engine.shard.maintain(NOW, 64);
+            node.engine.shard_mut().maintain(NOW, 64);
         });
     });
     group.finish();
-    assert!(node.engine.shard.counters().evictions > before);
+    assert!(node.engine.shard().counters().evictions > before);
 }
 
 fn growth(criterion: &mut Criterion) {
@@ -99,10 +99,10 @@ fn growth(criterion: &mut Criterion) {
         let fill = |mut node: Node| {
             for number in 0..items {
                 let (key, value) = (key(number), value(number));
-                node.engine.shard.execute(&set_of(&key, &value), NOW);
-                node.engine.shard.maintain(NOW, 64);
+                node.engine.shard_mut().execute(&set_of(&key, &value), NOW);
+                node.engine.shard_mut().maintain(NOW, 64);
             }
-            assert_eq!(node.engine.shard.counters().evictions, 0);
+            assert_eq!(node.engine.shard().counters().evictions, 0);
             node
         };
         bencher.iter_batched(empty, fill, BatchSize::PerIteration);

@@ -35,7 +35,7 @@ fn set(shard: &mut Shard, number: u64, deadline: Deadline) {
 fn filled(deadline: impl Fn(&mut Random) -> Deadline) -> Node {
     let mut node = Node::new((16 << 20) + items() * 128);
     let mut random = Random(5);
-    (0..items()).for_each(|number| set(&mut node.engine.shard, number, deadline(&mut random)));
+    (0..items()).for_each(|number| set(node.engine.shard_mut(), number, deadline(&mut random)));
     node
 }
 
@@ -48,7 +48,7 @@ fn live(criterion: &mut Criterion) {
         bencher.iter(|| {
             for _ in 0..REQUESTS {
                 let deadline = deadline(&mut random, NOW);
-                set(&mut node.engine.shard, random.below(items()), deadline);
+                set(node.engine.shard_mut(), random.below(items()), deadline);
             }
         });
     });
@@ -59,7 +59,7 @@ fn live(criterion: &mut Criterion) {
                 let touch = Some(deadline(&mut random, NOW));
                 let operation = Operation::Get(Get { touch, ..Get::default() });
                 let request = Request { operation, ..get_of(&key) };
-                assert!(matches!(node.engine.shard.execute(&request, NOW), Response::Hit(_)));
+                assert!(matches!(node.engine.shard_mut().execute(&request, NOW), Response::Hit(_)));
             }
         });
     });
@@ -77,9 +77,9 @@ fn expiry(criterion: &mut Criterion) {
         let mut now = NOW;
         for _ in 0..62 * 4 {
             now = now.after(Duration::from_millis(250));
-            while node.engine.shard.maintain(now, 64) {}
+            while node.engine.shard_mut().maintain(now, 64) {}
         }
-        assert_eq!(node.engine.shard.counters().reclaimed, items(), "all expired items are gone");
+        assert_eq!(node.engine.shard().counters().reclaimed, items(), "all expired items are gone");
         node
     };
     group.bench_function("a minute's items, in turns of 64", |bencher| {

@@ -251,8 +251,8 @@ impl Node {
         for number in 0..keys {
             let then = NOW.before(step * (keys - number - 1) as u32);
             for engine in [Some(&mut self.engine), self.second.as_mut()].into_iter().flatten() {
-                engine.shard.execute(&set_of(&key(number), &value(number)), then);
-                engine.shard.maintain(then, 64);
+                engine.shard_mut().execute(&set_of(&key(number), &value(number)), then);
+                engine.shard_mut().maintain(then, 64);
             }
         }
         self
@@ -310,7 +310,7 @@ impl Node {
             let Ok(response) = &codec::decode_response(message) else { panic!("encoded above") };
             let completion = Completion::Response(response);
             let failure = self.session.pipeline.complete(sequence, completion, NOW, &mut self.out);
-            self.engine.commands.end(failure);
+            self.engine.commands_mut().end(failure);
         }
         self.replies.clear();
     }

@@ -214,7 +214,7 @@ impl Core {
                 2 => {
                     self.engine.due_flush(self.now, &mut self.links);
                 }
-                _ => drop(self.engine.shard.maintain(self.now, 8)),
+                _ => drop(self.engine.shard_mut().maintain(self.now, 8)),
             },
         }
         self.settle();

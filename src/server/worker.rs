@@ -125,7 +125,7 @@ impl Worker {
         }
         self.events = events;
         let (outcome, now) = (self.core.end_turn(), self.core.now());
-        let prefaults = self.prefaulter.follow(&mut self.core.engine_mut().shard_mut(), now);
+        let prefaults = self.prefaulter.follow(self.core.engine_mut().shard_mut(), now);
         if prefaults { TurnOutcome::Busy } else { outcome }
     }
 

@@ -21,7 +21,7 @@ fn replies(settings: NodeSettings, input: &[u8], cuts: &[usize], choices: &[usiz
 
 fn with_counts(node: TestNode) -> Vec<u8> {
     let mut bytes = node.out.bytes;
-    let commands = &node.engines[0].commands;
+    let commands = node.engines[0].commands();
     for command in commands.commands() {
         bytes.extend(format!("{command:?}\n").bytes());
     }
@@ -64,7 +64,7 @@ proptest! {
         cuts in prop::collection::vec(1usize..200, 0..40),
         choices in prop::collection::vec(0usize..1000, 1..20),
         core_count in 2u32..6,
-        quantum in 1i32..40,
+        quantum in 1u32..40,
         streamed in 1u32..40,
     ) {
         let input = commands.concat().into_bytes();
@@ -185,8 +185,8 @@ proptest! {
         node.engines[0].close(&mut node.session);
         prop_assert!(!node.session.is_receiving_value());
         for engine in &node.engines {
-            engine.shard.check_invariants();
-            prop_assert_eq!(engine.shard.gauges().chunk_bytes, 0);
+            engine.shard().check_invariants();
+            prop_assert_eq!(engine.shard().gauges().chunk_bytes, 0);
         }
     }
 }
@@ -226,7 +226,7 @@ fn no_more_is_taken_at_once_than_the_quantum() {
     const QUANTUM: usize = 30;
     let keys = "get a b c d e f g h i j k l m n o p\r\n";
     for (line, requests) in [("get a\r\n", 1), (keys, 16), ("mn\r\n", 1), ("nonsense\r\n", 1)] {
-        let quantum = QUANTUM as i32;
+        let quantum = QUANTUM as u32;
         let mut node = TestNode::new(NodeSettings { quantum, ..NodeSettings::default() });
         let total = 20 * QUANTUM * requests;
         node.pending.extend_from_slice(line.repeat(20 * QUANTUM).as_bytes());
@@ -264,7 +264,7 @@ fn each_command_is_counted_once_whoever_answers_it() {
     for (input, expected) in conversations {
         let mut node = TestNode::new(NodeSettings { core_count: 3, ..NodeSettings::default() });
         node.talk(input, &[], &[0]);
-        let commands = &node.engines[0].commands;
+        let commands = node.engines[0].commands();
         let counted = commands.commands().into_iter().map(|command| {
             format!("{} {} {} {}", command.name, command.calls, command.rejected, command.failed)
         });
@@ -293,7 +293,7 @@ fn a_key_that_is_asked_for_often_is_known_whichever_core_keeps_it() {
         let input: String = (0..4000).map(round).collect();
         let cuts = [vec![9; 1000], vec![input.len()]].concat();
         node.talk(input.as_bytes(), &cuts, &[0]);
-        let keys = node.engines[0].asked_keys.list(NOW);
+        let keys = node.engines[0].asked_keys().list(NOW);
         assert_eq!(keys[0].key.bytes, b"hot", "{core_count}");
         assert!((2500..5500).contains(&keys[0].requests), "{core_count}: {keys:?}");
         assert!(keys.len() == 1 || keys[1].requests < 1000, "{core_count}: {keys:?}");

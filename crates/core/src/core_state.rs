@@ -42,7 +42,7 @@ mod uploads;
 
 /// How many requests a node command counts as, for the turn and for the connection, since it
 /// involves all cores.
-const COMMAND_REQUESTS: i32 = 512;
+const COMMAND_REQUESTS: u32 = 512;
 
 /// A core's engine and clients.
 pub(crate) struct CoreState {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::connection::memory::Waiters;
 use crate::connection::{Connection, List};
 use capacity_queue::{AlternatingQueue, CapacityQueue, Standing};
+use ringlane_types::Budget;
 use ringlane_types::time::Instant;
 
 mod capacity_queue;
@@ -18,11 +19,11 @@ pub(crate) mod poll_policy;
 
 /// Quantum of one connection: requests processed before the others get their turn. The cost of one
 /// is bounded by the buffer limits; most cost less than a tenth of a microsecond.
-const QUANTUM: i32 = 1024;
+const QUANTUM: u32 = 1024;
 /// The same once the turn has already processed [`TURN_REQUESTS`].
-pub(crate) const QUANTUM_MIN: i32 = 128;
+pub(crate) const QUANTUM_MIN: u32 = 128;
 /// Requests after which a turn is long: further requests of connections wait for the next one.
-pub(crate) const TURN_REQUESTS: i32 = 4096;
+pub(crate) const TURN_REQUESTS: u32 = 4096;
 /// Input of a turn beyond which connections that send much are paced.
 pub(crate) const TURN_INPUT_BYTES: usize = 256 << 10;
 /// A client that has sent and received this much in total is assumed to keep reading. The kernel
@@ -33,7 +34,7 @@ const PROVEN_BYTES: u64 = 256 << 10;
 #[derive(Default)]
 pub(crate) struct Scheduler {
     /// Requests that the turn may still process before it is long.
-    turn_left: i32,
+    budget: Budget,
     /// Bytes received in this turn.
     input_bytes: usize,
     /// Some connection could continue at once, but has yielded to others.
@@ -55,37 +56,37 @@ pub(crate) struct Scheduler {
 impl Scheduler {
     #[inline]
     pub(crate) fn begin_turn(&mut self) {
-        (self.turn_left, self.input_bytes, self.has_backlog) = (TURN_REQUESTS, 0, false);
+        (self.budget, self.input_bytes, self.has_backlog) = (Budget::new(TURN_REQUESTS), 0, false);
     }
 
     /// Whether the turn has budget left.
     #[inline]
     pub(crate) fn has_time(&self) -> bool {
-        self.turn_left > 0
+        !self.budget.is_spent()
     }
 
     /// Whether the turn has used twice its budget.
     #[inline]
     pub(crate) fn is_overdrawn(&self) -> bool {
-        self.turn_left < -TURN_REQUESTS
+        self.budget.overdraft() > TURN_REQUESTS
     }
 
     /// The number of requests that the next connection may make.
     #[inline]
-    pub(crate) fn quantum(&self) -> i32 {
-        self.turn_left.clamp(QUANTUM_MIN, QUANTUM)
+    pub(crate) fn quantum(&self) -> Budget {
+        Budget::new(self.budget.left().clamp(QUANTUM_MIN, QUANTUM))
     }
 
     /// Deducts work from the turn's budget.
     #[inline]
-    pub(crate) fn charge(&mut self, requests: i32) {
-        self.turn_left = self.turn_left.saturating_sub(requests);
+    pub(crate) fn charge(&mut self, requests: u32) {
+        self.budget.spend(requests);
     }
 
     /// Raises the remaining budget to at least `requests`.
     #[inline]
-    pub(crate) fn guarantee(&mut self, requests: i32) {
-        self.turn_left = self.turn_left.max(requests);
+    pub(crate) fn guarantee(&mut self, requests: u32) {
+        self.budget = Budget::new(self.budget.left().max(requests));
     }
 
     /// Counts received bytes. True if the turn has received more than [`TURN_INPUT_BYTES`].
@@ -111,7 +112,7 @@ impl Scheduler {
     pub(crate) fn set_held_back(&mut self, is_held_back: bool) {
         self.is_held_back = is_held_back;
         if is_held_back {
-            self.turn_left = i32::MIN / 2;
+            self.budget = Budget::EXHAUSTED;
         }
     }
 

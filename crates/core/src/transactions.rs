@@ -9,6 +9,7 @@ use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use ringlane_engine::{PartialReply, Transaction};
 use ringlane_protocol::AdminReply;
+use ringlane_types::Budget;
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
@@ -89,7 +90,7 @@ pub(crate) fn advance(
 ) -> bool {
     let here = cx.engine.config().core;
     let mut home = Vec::new();
-    let mut budget = REQUESTS_PER_TURN;
+    let mut budget = Budget::new(REQUESTS_PER_TURN);
     let mut pass_on = |core, transaction| {
         if core == here {
             home.push(transaction);

@@ -25,7 +25,7 @@ use ringlane_types::time::Instant;
 /// Messages queued for subscribers that count as one request.
 pub const MESSAGES_PER_REQUEST: u32 = 8;
 /// What a subscription, or its end, counts besides: several tables change.
-const SUBSCRIPTION_REQUESTS: i32 = 3;
+const SUBSCRIPTION_REQUESTS: u32 = 3;
 
 impl Engine {
     /// To how many channels, patterns and shard channels a connection has subscribed.
@@ -96,7 +96,7 @@ impl Engine {
             return false;
         }
         if !is_publish {
-            session.quantum -= SUBSCRIPTION_REQUESTS;
+            session.spend(SUBSCRIPTION_REQUESTS);
         }
         match command {
             ChannelCommand::Publish { kind, channel, message } => {
@@ -169,10 +169,10 @@ impl Engine {
         while let Some(id) = session.subscriber
             && let Some(name) = self.pubsub.any_name(id, kind)
         {
-            if session.quantum <= 0 || out.is_full() {
+            if session.quantum.is_spent() || out.is_full() {
                 return false;
             }
-            session.quantum -= 1;
+            session.spend(1);
             self.pubsub.unsubscribe(id, kind, &name);
             self.confirm(session, form, kind, Some(&name), out);
             any = true;

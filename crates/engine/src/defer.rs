@@ -192,10 +192,8 @@ impl Engine {
                     break;
                 }
                 left -= 1;
-                point = self
-                    .storage
-                    .point(request.full_key())
-                    .filter(|at| !self.storage.is_sole_replica(at));
+                point = self.storage.point(request.full_key());
+                point.take_if(|at| self.storage.is_sole_replica(at));
             }
             let is_read = request.operation.reply_limit().is_some();
             let is_due = position == 0 || deferred.form().may_overtake();

@@ -51,7 +51,7 @@ impl Engine {
                 let stop = if session.decoder.has_ended() { Stop::Close } else { Stop::NeedInput };
                 return Progress { consumed: at, stop };
             }
-            let quantum = session.quantum.max(0) as usize;
+            let quantum = session.quantum.left() as usize;
             let capacity = self.pipeline_capacity(&session.pipeline, outbox).min(quantum);
             if capacity == 0 || out.is_full() || outbox.is_full() {
                 let stop = if quantum == 0 { Stop::QuantumUsed } else { Stop::HeldBack };

@@ -31,6 +31,7 @@ use ringlane_protocol::watch::{Stream, WatchFilter};
 use ringlane_protocol::{Decoder, Output, ReplyContext};
 use ringlane_pubsub::{PubSub, SubscriberId};
 use ringlane_shard::Shard;
+use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
 use ringlane_types::channel::Publication;
 use ringlane_types::hash::KeyHash;
@@ -188,8 +189,8 @@ pub struct Session {
     /// Its oldest request travels as a transaction. The caller clears this when that comes home.
     pub is_continuation_away: bool,
     /// Requests that the connection may still issue before others get their turn. The caller resets
-    /// it for each turn. Below zero if the last one took more than was left.
-    pub quantum: i32,
+    /// it for each turn.
+    pub quantum: Budget,
 }
 
 /// What the next bytes of a connection belong to.
@@ -245,7 +246,7 @@ impl Default for Session {
             subscriber: None,
             has_messages: false,
             is_continuation_away: false,
-            quantum: i32::MAX,
+            quantum: Budget::UNLIMITED,
         }
     }
 }
@@ -268,7 +269,7 @@ pub struct Engine {
     commands: CommandStats,
     asked_keys: HotKeySampler,
     /// Items that may still be evicted or moved in this turn to free memory for long values.
-    eviction_budget: u32,
+    eviction_budget: Budget,
 }
 
 impl Engine {
@@ -289,7 +290,7 @@ impl Engine {
             traffic: Traffic::default(),
             commands: CommandStats::default(),
             asked_keys: HotKeySampler::new(HotKeySettings::default().window, &config.hash_secret),
-            eviction_budget: u32::MAX,
+            eviction_budget: Budget::UNLIMITED,
             router: Router::new(config),
         }
     }
@@ -411,14 +412,14 @@ impl Engine {
 
     /// The items that may still be evicted or moved in this turn.
     #[inline]
-    pub fn eviction_budget(&self) -> u32 {
+    pub fn eviction_budget(&self) -> Budget {
         self.eviction_budget
     }
 
     /// Sets how many items may be evicted or moved in this turn to free memory for long values. The
     /// budget is unlimited at first.
     #[inline]
-    pub fn set_eviction_budget(&mut self, items: u32) {
+    pub fn set_eviction_budget(&mut self, items: Budget) {
         self.eviction_budget = items;
     }
 

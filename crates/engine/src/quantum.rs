@@ -32,7 +32,7 @@ pub(crate) fn of_reply(command_bytes: usize, reply_bytes: usize) -> u32 {
 impl Session {
     /// Takes requests, or what counts as such, from the quantum of the connection.
     pub(crate) fn spend(&mut self, requests: u32) {
-        self.quantum = self.quantum.saturating_sub_unsigned(requests);
+        self.quantum.spend(requests);
     }
 }
 

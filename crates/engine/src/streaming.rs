@@ -311,13 +311,13 @@ impl Engine {
         staging: &mut Staging,
         now: Instant,
     ) -> Result<Option<Staged>, StageRefusal> {
-        if self.eviction_budget == 0 {
+        if self.eviction_budget.is_spent() {
             return Ok(None);
         }
         let before = self.storage.shard.work();
-        let made = self.storage.shard.make_space(staging, self.eviction_budget, now);
+        let made = self.storage.shard.make_space(staging, self.eviction_budget.left(), now);
         let work = self.storage.shard.work().wrapping_sub(before);
-        self.eviction_budget = self.eviction_budget.saturating_sub(1 + work);
+        self.eviction_budget.spend(1 + work);
         made
     }
 

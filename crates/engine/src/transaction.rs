@@ -45,6 +45,7 @@ use ringlane_cluster::coordinator::{ClientRef, Coordinator};
 use ringlane_programs::Executor;
 use ringlane_pubsub::PubSub;
 use ringlane_shard::{Continuation, UndoLog};
+use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
 use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
@@ -396,8 +397,8 @@ impl Transaction {
     }
 
     /// Leaves the next step to another turn if this one has no time left.
-    fn pause_if_long(&self, budget: &u32) -> Result<(), Pause> {
-        if *budget == 0 && !self.is_short() { Err(Pause::Turn) } else { Ok(()) }
+    fn pause_if_long(&self, budget: &Budget) -> Result<(), Pause> {
+        if budget.is_spent() && !self.is_short() { Err(Pause::Turn) } else { Ok(()) }
     }
 
     /// Ends what there is to do for a part on the way up. Returns the core that is due next; the way down
@@ -512,7 +513,7 @@ impl Engine {
     pub fn advance_transactions(
         &mut self,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
         pass_on: impl FnMut(u32, Box<Transaction>),
     ) -> bool {
         self.participate(|participant| participant.advance_all(now, budget, pass_on))
@@ -531,7 +532,7 @@ impl Engine {
     pub fn replicate_transactions(
         &mut self,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
         links: &mut (impl PeerOutbox + ?Sized),
         pass_on: impl FnMut(u32, Box<Transaction>),
     ) {
@@ -556,7 +557,7 @@ impl Participant<'_> {
     fn advance_all(
         &mut self,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
         mut pass_on: impl FnMut(u32, Box<Transaction>),
     ) -> bool {
         let mut pass_on = |core, transaction: Box<Transaction>| {
@@ -581,7 +582,7 @@ impl Participant<'_> {
             && let Some(mut transaction) = self.transactions.locking.pop_front()
         {
             // Short ones do not look at it themselves.
-            let yields = *budget == 0 || self.storage.shard.snapshot_awaits_commit();
+            let yields = budget.is_spent() || self.storage.shard.snapshot_awaits_commit();
             if yields || self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding) {
                 self.transactions.locking.push_front(transaction);
                 // The component that holds the transaction back wakes the core later.
@@ -613,7 +614,7 @@ impl Participant<'_> {
         &mut self,
         transaction: &mut Transaction,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<u32, Pause> {
         if transaction.phase == Phase::Locking {
             match transaction.on_all_keys {

@@ -17,6 +17,7 @@ use crate::{Chain, piece_at};
 use compaction::{Compaction, Overdraft};
 use pages::Drain;
 use reconfiguration::Reconfiguration;
+use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{ItemRef, Request, Span};
 use ringlane_types::time::Instant;
@@ -176,7 +177,9 @@ impl Allocator {
         loop {
             if keys.items.slab().pages_free() > self.reserve_pages {
                 keys.items.slab_mut().assign(class);
-            } else if keys.items.has_removed() && keys.items.free_removed(&mut { REMOVED_BLOCKS }) {
+            } else if keys.items.has_removed()
+                && keys.items.free_removed(&mut Budget::new(REMOVED_BLOCKS))
+            {
                 // Nothing is evicted for what is free soon.
             } else if self.evict_from(class, now, keys) {
                 // The victim's chunk may be in another class: the next round tries again.
@@ -323,7 +326,7 @@ impl Allocator {
 
     /// Frees a page at once by removing all its items. False if no page can be freed.
     pub(crate) fn take_page(&mut self, now: Instant, keys: &mut Keyspace<'_>) -> bool {
-        keys.items.free_removed(&mut { u32::MAX });
+        keys.items.free_removed(&mut { Budget::UNLIMITED });
         // A page being drained is closest to being free.
         if let Some(drain) = self.drain.take()
             && keys.items.slab().page(drain.page).draining
@@ -356,7 +359,7 @@ impl Allocator {
                 keys.observers.end_readings_of(&head, keys.items);
                 self.evict(&head, now, keys);
                 // The blocks of a large collection would be freed later.
-                keys.items.free_removed(&mut { u32::MAX });
+                keys.items.free_removed(&mut { Budget::UNLIMITED });
             }
             if keys.items.slab().page_class(page) >= CLASS_INDEX {
                 keys.counters.slabs_moved += 1;

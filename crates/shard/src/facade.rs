@@ -28,7 +28,7 @@ use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::EventOverride;
 use ringlane_types::request::{ItemRef, Request, Span, Staged};
 use ringlane_types::time::{Deadline, Instant};
-use ringlane_types::{MemoryPressure, ValueType};
+use ringlane_types::{Budget, MemoryPressure, ValueType};
 
 impl Shard {
     /// Starts or stops recording changes. The caller must take the changes after each call or turn.
@@ -647,12 +647,12 @@ impl Shard {
     }
 
     /// Makes the writes of `log` final. Each key costs one of `budget`; false if some are left.
-    pub fn commit(&mut self, log: &mut UndoLog, budget: &mut u32) -> bool {
+    pub fn commit(&mut self, log: &mut UndoLog, budget: &mut Budget) -> bool {
         self.undo.commit(log, budget, &mut keyspace!(self))
     }
 
     /// Reverts the writes of `log`. Each key costs some of `budget`; false if some are left.
-    pub fn roll_back(&mut self, log: &mut UndoLog, budget: &mut u32, now: Instant) -> bool {
+    pub fn roll_back(&mut self, log: &mut UndoLog, budget: &mut Budget, now: Instant) -> bool {
         self.undo.roll_back(
             log,
             budget,

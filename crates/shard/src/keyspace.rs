@@ -8,6 +8,7 @@ use crate::items::linking::RemovalReason;
 use crate::items::sweep::SweepStep;
 use crate::observers::Observers;
 use crate::versions::Versions;
+use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Get, Operation, Request};
 use ringlane_types::time::Instant;
@@ -61,7 +62,7 @@ impl Keyspace<'_> {
     pub(super) fn finish_sweep(&mut self) -> u8 {
         loop {
             self.items.restart_sweep();
-            self.reclaim_flushed(&mut { u32::MAX });
+            self.reclaim_flushed(&mut { Budget::UNLIMITED });
             if let Some(epoch) = self.items.flush().unused() {
                 return epoch;
             }
@@ -70,7 +71,7 @@ impl Keyspace<'_> {
 
     /// Continues the sweep. Each chunk examined costs one of `budget`. True if work remains.
     #[inline]
-    pub(super) fn reclaim_flushed(&mut self, budget: &mut u32) -> bool {
+    pub(super) fn reclaim_flushed(&mut self, budget: &mut Budget) -> bool {
         while self.items.flush().is_sweeping() {
             match self.items.sweep_step(budget) {
                 SweepStep::Pause { has_more } => return has_more,

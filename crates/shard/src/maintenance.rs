@@ -3,6 +3,7 @@
 use crate::Shard;
 use crate::keyspace::keyspace;
 use crate::warm_restart::verifying::verify;
+use ringlane_types::Budget;
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
@@ -81,25 +82,25 @@ impl Shard {
     fn work_off(&mut self, now: Instant, budget: u32) -> bool {
         self.items.run_deferred_free(&mut self.observers);
         self.observers.resolve_changes(&self.items, &self.versions);
-        let mut budget = budget.max(1);
+        let mut budget = Budget::new(budget.max(1));
         while let Some(head) = self.items.next_expired(now, &mut budget) {
             self.changing(|shard| keyspace!(shard).remove_expired(&head, now));
         }
         self.versions.expire_tombstones(now, &mut budget, &mut self.items);
         self.observers.age_absences(now);
-        self.versions.sweep_tokens(budget.min(16) as usize, &mut self.items);
-        if budget == 0 {
+        self.versions.sweep_tokens(budget.left().min(16) as usize, &mut self.items);
+        if budget.is_spent() {
             return true;
         }
         if self.items.index().wants_split() {
-            self.changing(|shard| shard.items.split_buckets(budget.min(8)));
+            self.changing(|shard| shard.items.split_buckets(budget.left().min(8)));
         }
         let adapting = self.allocator.rearrange_pages(now, &mut budget, &mut keyspace!(self));
         self.items.free_removed(&mut budget);
         let reclaiming = keyspace!(self).reclaim_flushed(&mut budget);
         adapting
             || reclaiming
-            || budget == 0
+            || budget.is_spent()
             || self.allocator.is_draining()
             || self.items.has_removed()
     }
@@ -116,7 +117,7 @@ impl Shard {
         self.undo.commit_all(&mut keyspace!(self));
         self.observers.abandon_readings(&mut self.items);
         self.abandon_moves();
-        self.items.free_removed(&mut { u32::MAX });
+        self.items.free_removed(&mut { Budget::UNLIMITED });
         self.allocator.cancel_drain(&mut self.items);
         self.observers.record_clear();
         self.items.clear_items();

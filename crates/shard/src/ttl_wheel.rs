@@ -21,6 +21,7 @@ use std::iter::successors;
 
 use super::deadline;
 use super::item;
+use ringlane_types::Budget;
 use ringlane_types::key::Database;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::{Deadline, Instant};
@@ -220,7 +221,7 @@ impl TtlWheel {
         &mut self,
         memory: &mut [u8],
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Option<ItemRef> {
         let target = now.as_millis() / TICK_MILLIS;
         loop {
@@ -231,11 +232,11 @@ impl TtlWheel {
             if self.tick >= target {
                 return None;
             }
-            if *budget == 0 {
+            if budget.is_spent() {
                 return None;
             }
             if let Some(slot) = self.pending_cascade() {
-                *budget -= 1;
+                budget.spend(1);
                 let item = ItemRef(self.heads[slot]);
                 self.unlink(memory, item);
                 self.link(memory, item);
@@ -243,7 +244,7 @@ impl TtlWheel {
             }
             let first = self.heads[self.tick as usize % SLOTS];
             if first != 0 {
-                *budget -= 1;
+                budget.spend(1);
                 let item = ItemRef(first);
                 let due = self.deadline(item::deadline_code(memory, item));
                 self.unlink(memory, item);
@@ -393,14 +394,14 @@ mod tests {
             while wheel.len() > 0 {
                 let now = Instant::from_millis(next_work(&wheel) + step % 1000);
                 loop {
-                    let mut left = budget;
+                    let mut left = Budget::new(budget);
                     while let Some(item) = wheel.next_expired(&mut memory, now, &mut left) {
                         let index = (item.0 - FIRST_ITEM) as usize / 4;
                         prop_assert!(pending[index] <= now.as_millis());
                         pending[index] = u64::MAX;
                     }
                     wheel.check_invariants(&memory, |_| ());
-                    if left > 0 { break; }
+                    if !left.is_spent() { break; }
                 }
                 for &due in &pending {
                     prop_assert!(due > now.as_millis().saturating_sub(2 * TICK_MILLIS));
@@ -419,7 +420,7 @@ mod tests {
         wheel.check_invariants(&memory, |_| ());
         let now = Instant::from_millis(START + 5_000);
         let mut expired = Vec::new();
-        while let Some(item) = wheel.next_expired(&mut memory, now, &mut 10) {
+        while let Some(item) = wheel.next_expired(&mut memory, now, &mut Budget::new(10)) {
             expired.push(item);
         }
         expired.sort();
@@ -435,9 +436,9 @@ mod tests {
         let code = wheel.code(Deadline::from_millis(START + 90_000), Instant::from_millis(START));
         item::set_deadline_code(&mut memory, at(0), code);
         let before = Instant::from_millis(START + 89_000);
-        assert_eq!(wheel.next_expired(&mut memory, before, &mut 10), None);
+        assert_eq!(wheel.next_expired(&mut memory, before, &mut Budget::new(10)), None);
         assert_eq!(wheel.len(), 1);
         let after = Instant::from_millis(START + 91_000);
-        assert_eq!(wheel.next_expired(&mut memory, after, &mut 10), Some(at(0)));
+        assert_eq!(wheel.next_expired(&mut memory, after, &mut Budget::new(10)), Some(at(0)));
     }
 }

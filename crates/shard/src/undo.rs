@@ -18,6 +18,7 @@ use crate::items::Items;
 use crate::keyspace::{Keyspace, naming};
 use crate::observers::Observers;
 use crate::observers::snapshot::Uncommitted;
+use ringlane_types::Budget;
 use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
@@ -183,10 +184,10 @@ impl Undo {
     pub(crate) fn commit(
         &mut self,
         log: &mut UndoLog,
-        budget: &mut u32,
+        budget: &mut Budget,
         keys: &mut Keyspace<'_>,
     ) -> bool {
-        while let Some(hash) = log.last.filter(|_| *budget > 0) {
+        while let Some(hash) = log.last.filter(|_| !budget.is_spent()) {
             let Some(entry) = self.entries.remove(&position(hash)) else {
                 log.last = None;
                 break;
@@ -199,9 +200,9 @@ impl Undo {
                     break;
                 }
                 let logged = keys.observers.release_records(hash, keys.items, keys.versions);
-                *budget = budget.saturating_sub((logged / LOGGED_BYTES_PER_KEY) as u32);
+                budget.spend((logged / LOGGED_BYTES_PER_KEY) as u32);
             }
-            *budget = budget.saturating_sub(1);
+            budget.spend(1);
             log.last = self.close_entry(hash, &entry, keys.items, keys.observers);
         }
         if let Some(next) = log.last.and_then(|hash| self.entries.get_mut(&position(hash))) {
@@ -213,13 +214,13 @@ impl Undo {
     pub(crate) fn roll_back(
         &mut self,
         log: &mut UndoLog,
-        budget: &mut u32,
+        budget: &mut Budget,
         now: Instant,
         allocator: &mut Allocator,
         expiry: &mut FieldExpiry,
         keys: &mut Keyspace<'_>,
     ) -> bool {
-        while let Some(hash) = log.last.filter(|_| *budget > 0) {
+        while let Some(hash) = log.last.filter(|_| !budget.is_spent()) {
             let Some(entry) = self.entries.remove(&position(hash)) else {
                 log.last = None;
                 break;
@@ -228,7 +229,7 @@ impl Undo {
             let before = keys.observers.journal_position(keys.items, keys.versions);
             keys.changing(|keys| restore_key(hash, &entry, now, allocator, expiry, keys));
             let logged = keys.observers.journal_position(keys.items, keys.versions) - before;
-            *budget = budget.saturating_sub(2 + (logged / LOGGED_BYTES_PER_KEY) as u32);
+            budget.spend(2 + (logged / LOGGED_BYTES_PER_KEY) as u32);
             log.last = self.close_entry(hash, &entry, keys.items, keys.observers);
         }
         log.last.is_none()
@@ -237,7 +238,7 @@ impl Undo {
     /// Commits all open transactions, before their items are cleared.
     pub(super) fn commit_all(&mut self, keys: &mut Keyspace<'_>) {
         while let last @ Some(_) = self.any_key() {
-            self.commit(&mut UndoLog { last, overdraft: None }, &mut { u32::MAX }, keys);
+            self.commit(&mut UndoLog { last, overdraft: None }, &mut { Budget::UNLIMITED }, keys);
         }
     }
 
@@ -252,14 +253,14 @@ impl Undo {
         for hash in Vec::from_iter(committing.map(|((_, bits), _)| KeyHash::from_bits(*bits))) {
             self.commit(
                 &mut UndoLog { last: Some(hash), overdraft: None },
-                &mut { u32::MAX },
+                &mut { Budget::UNLIMITED },
                 keys,
             );
         }
         while let last @ Some(_) = self.any_key() {
             self.roll_back(
                 &mut UndoLog { last, overdraft: None },
-                &mut { u32::MAX },
+                &mut { Budget::UNLIMITED },
                 now,
                 allocator,
                 expiry,

@@ -19,6 +19,7 @@
 
 use crate::Shard;
 use crate::restart_metadata::Word;
+use ringlane_types::Budget;
 use ringlane_types::time::Instant;
 use verifying::Verifying;
 
@@ -122,7 +123,7 @@ impl Shard {
         self.observers.end_save(&mut self.items, &self.versions);
         while self.advance_backlogs(now) {}
         self.items.run_deferred_free(&mut self.observers);
-        self.items.free_removed(&mut { u32::MAX });
+        self.items.free_removed(&mut { Budget::UNLIMITED });
         self.items.save_summary(now);
     }
 

@@ -18,6 +18,7 @@ use ringlane_engine::{
 use ringlane_protocol::pipeline::{Claim, Completion};
 use ringlane_protocol::{AdminReply, Context, Limits, Output, encode_admin};
 use ringlane_shard::ShardConfig;
+use ringlane_types::Budget;
 use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Consistency, ItemRef, Request, Value};
@@ -120,7 +121,7 @@ pub struct NodeSettings {
     /// Maximum bytes that the pipeline may hold and await.
     pub pipeline_bytes_max: usize,
     /// Requests that a turn takes.
-    pub quantum: i32,
+    pub quantum: u32,
     /// Longest value that there is connection memory for, in bytes.
     pub value_bytes_max: usize,
     /// Reply bytes that the client leaves unread.
@@ -135,7 +136,7 @@ impl Default for NodeSettings {
             limits: Limits::default(),
             pipeline_requests_max: 64,
             pipeline_bytes_max: 8 << 10,
-            quantum: i32::MAX,
+            quantum: u32::MAX,
             value_bytes_max: usize::MAX,
             unread_max: 512,
         }
@@ -158,7 +159,7 @@ pub struct TestNode {
     pub held_max: usize,
     in_transit: InTransit,
     limits: Limits,
-    quantum: i32,
+    quantum: u32,
     turns: u32,
 }
 
@@ -219,8 +220,8 @@ impl TestNode {
         let engine = &mut engines[0];
         // Every other turn has spent its budget on others.
         self.turns += 1;
-        engine.set_eviction_budget(self.turns % 2);
-        session.quantum = self.quantum;
+        engine.set_eviction_budget(Budget::new(self.turns % 2));
+        session.quantum = Budget::new(self.quantum);
         let mut at = 0;
         let goes_on = loop {
             let fed = engine.feed(session, &pending[at..], &context, out, in_transit);
@@ -272,9 +273,13 @@ impl TestNode {
             Some((core, transaction)) => {
                 let engine = &mut engines[core as usize];
                 engine.accept(transaction);
-                engine.advance_transactions(NOW, &mut { u32::MAX }, |core, transaction| {
-                    transactions.push_back((core, transaction));
-                });
+                engine.advance_transactions(
+                    NOW,
+                    &mut { Budget::UNLIMITED },
+                    |core, transaction| {
+                        transactions.push_back((core, transaction));
+                    },
+                );
             }
         }
     }

@@ -17,6 +17,7 @@ use ringlane_journal::{
     JournalBase, JournalDisk, JournalIntake, JournalLane, JournalQueue, JournalRecovery,
     JournalTurn, JournalWriter, SegmentOrigin,
 };
+use ringlane_types::Budget;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
 
@@ -288,7 +289,7 @@ impl Life {
         let Cores { engines, travelling, .. } = cores;
         engines[core].advance_transactions(
             now,
-            &mut (1 + chance.below(200) as u32),
+            &mut Budget::new(1 + chance.below(200) as u32),
             |to, transaction| {
                 travelling.extend((!transaction.is_done()).then_some((to, transaction)));
             },

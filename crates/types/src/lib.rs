@@ -6,6 +6,7 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+mod budget;
 pub mod call;
 pub mod channel;
 pub mod codec;
@@ -35,6 +36,7 @@ pub mod users;
 mod value_type;
 pub mod wire;
 
+pub use budget::Budget;
 pub use database_map::DatabaseMap;
 pub use item_size::item_fits;
 pub use memory_pressure::MemoryPressure;

@@ -153,7 +153,7 @@ impl SimNode {
     pub fn turn(&mut self, number: usize, now: Duration) {
         self.woken.fetch_and(!(1 << number), Relaxed);
         let SimCore { core, back_end, accepted, due, is_deferring, .. } = &mut self.cores[number];
-        let completions = back_end.reap(core.engine_mut().shard.memory_mut());
+        let completions = back_end.reap(core.engine_mut().shard_mut().memory_mut());
         if *is_deferring && completions.is_empty() && !core.has_arrivals() {
             core.end_deferrals();
         }

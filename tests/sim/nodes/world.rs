@@ -365,7 +365,7 @@ fn holds(node: &mut SimNode, key: &str, value: u64) -> bool {
     node.control.is_none()
         || node.cores.iter_mut().any(|it| {
             let now = it.core.now();
-            let mut store = ShardStore::new(&mut it.core.engine_mut().shard);
+            let mut store = ShardStore::new(it.core.engine_mut().shard_mut());
             let record = store.read(key.as_bytes().into(), now);
             let held = record.and_then(|record| Some(record.visible(now)?.value.to_vec()));
             held.is_some_and(|held| {

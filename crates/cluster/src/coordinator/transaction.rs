@@ -29,7 +29,7 @@ use crate::version::{Version, VersionClock};
 use replica::{Participant, Pass, work_of};
 use ringlane_ring::REPLICAS_MAX;
 use stages::SliceEnd;
-use work::Budget;
+use work::Slice;
 
 mod executing;
 mod replica;
@@ -243,9 +243,9 @@ impl Coordinator {
             let work = ReplicaWork::new(self.point_of(first.key), entries, pass);
             self.tag_lock.hold_as_replica(work, &mut self.timers, &mut self.counters);
         } else {
-            let budget = &mut Budget::new(Pace::Settle, 0, turn);
+            let slice = &mut Slice::new(Pace::Settle, 0, turn);
             let mut participant = self.participant();
-            while !participant.take_entry(&mut pass, entries, budget, turn) {}
+            while !participant.take_entry(&mut pass, entries, slice, turn) {}
         }
     }
 

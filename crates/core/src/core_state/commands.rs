@@ -65,7 +65,7 @@ impl CoreState {
     ) {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         let connection = cx.clients.at(index);
-        connection.session.quantum -= COMMAND_REQUESTS;
+        connection.session.quantum.spend(COMMAND_REQUESTS);
         let sequence = connection.session.pipeline.reserve(reply_context);
         let to = ReplyTo { token: connection.token, sequence };
         match plan {

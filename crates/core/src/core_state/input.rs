@@ -147,7 +147,7 @@ impl CoreState {
         } else {
             bytes.min(connection.pending.len()) / LINE_BYTES_PER_REQUEST
         };
-        self.scheduler.charge(requests as i32);
+        self.scheduler.charge(requests as u32);
     }
 
     /// Resumes with buffered input.
@@ -255,7 +255,7 @@ impl CoreState {
         if let Some(sample) = sample {
             sample.end(self.engine.commands_mut(), &self.view.node().host);
         }
-        self.scheduler.charge(quantum - session.quantum);
+        self.scheduler.charge(session.quantum.spent_since(quantum));
         if is_metered {
             if matches!(fed.stop, Stop::NeedInput) && shown.len() < input.len() {
                 fed.stop = Stop::QuantumUsed;

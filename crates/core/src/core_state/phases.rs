@@ -18,6 +18,7 @@ use crate::tracking::track_changes;
 use crate::transactions;
 use ringlane_engine::Transaction;
 use ringlane_io::IoQueue;
+use ringlane_types::Budget;
 use ringlane_types::time::Instant;
 
 /// Items evicted or moved per turn to make space for long values; each costs about half a
@@ -34,7 +35,7 @@ impl CoreState {
         }
         self.request_timer.begin_turn(micros);
         self.scheduler.begin_turn();
-        self.engine.set_eviction_budget(EVICTIONS_PER_TURN);
+        self.engine.set_eviction_budget(Budget::new(EVICTIONS_PER_TURN));
         #[cfg(test)]
         self.node_commands.reply_due(&mut CoreContext::new(
             &mut self.engine,

@@ -88,7 +88,7 @@ impl CoreState {
     /// their connections.
     fn make_space(&mut self, outbound: &mut Outbound<'_>) {
         while let Some(index) = self.scheduler.next_item_waiter()
-            && self.engine.eviction_budget() > 0
+            && !self.engine.eviction_budget().is_spent()
         {
             if let Some(connection) = self.clients.get_mut(index)
                 && connection.lists.contains(List::AwaitingItem)
@@ -191,7 +191,7 @@ impl CoreState {
             engine.resume(session, now, out, outbox)
         });
         let work = self.engine.shard().work().wrapping_sub(before);
-        self.scheduler.charge(i32::try_from(WORK_WEIGHT * work).unwrap_or(i32::MAX));
+        self.scheduler.charge(WORK_WEIGHT * work);
         awaited
     }
 

@@ -20,6 +20,7 @@ use crate::quota::{Owner, QuotaShare, Resource};
 use crate::wait_queue::WaitQueue;
 use ringlane_config::{AddressLimits, ListenerKind, TransportKind};
 use ringlane_engine::Stop;
+use ringlane_types::Budget;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 use ringlane_types::users::{User, network};
@@ -93,8 +94,8 @@ impl RateLimiters {
             Some(rate) => rate.get().div_ceil(SLICES_PER_SECOND),
             None => u32::MAX,
         };
-        let allowed = i32::try_from(capacity.min(slice)).unwrap_or(i32::MAX);
-        connection.session.quantum = connection.session.quantum.min(allowed);
+        let quantum = &mut connection.session.quantum;
+        *quantum = Budget::new(quantum.left().min(capacity).min(slice));
     }
 
     /// Counts a connection's requests, and holds it back if a quota has stopped it. True if it has

@@ -10,6 +10,7 @@ use super::messages::Messages;
 use super::{OWN, Phase, Transaction};
 use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
 use ringlane_cluster::coordinator::ClientRef;
+use ringlane_types::Budget;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::data::{EncodedResp, NextPart};
@@ -58,7 +59,7 @@ impl Participant<'_> {
         &mut self,
         (number, transaction): (u32, &Transaction),
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
         links: &mut (impl PeerOutbox + ?Sized),
     ) -> Halt {
         if transaction.is_done() {
@@ -83,7 +84,7 @@ impl Participant<'_> {
             now,
             links,
         );
-        *budget = budget.saturating_sub(ASKED_REQUESTS);
+        budget.spend(ASKED_REQUESTS);
         Halt::Asked
     }
 }

@@ -18,6 +18,7 @@ use super::{OWN, Part, Phase, Transaction, Verdict};
 use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
 use crate::quantum;
 use ringlane_cluster::coordinator::ClientRef;
+use ringlane_types::Budget;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
@@ -270,11 +271,11 @@ impl Participant<'_> {
     pub(super) fn replicate_transactions(
         &mut self,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
         links: &mut (impl PeerOutbox + ?Sized),
         mut pass_on: impl FnMut(u32, Box<Transaction>),
     ) {
-        while *budget > 0
+        while !budget.is_spent()
             && let Some(number) = self.transactions.replicating.ready.pop_front()
         {
             let taken = self.transactions.replicating.by_number.remove(&number);
@@ -296,13 +297,13 @@ impl Participant<'_> {
                 continue;
             }
             let spent = self.ask_coordinator(number, &mut transaction, now, links);
-            *budget = budget.saturating_sub(spent);
+            budget.spend(spent);
             if transaction.parts[transaction.due].asking.under_way > 0 {
                 self.transactions.replicating.by_number.insert(number, transaction);
                 continue;
             }
             let next = self.end_part(&mut transaction);
-            *budget = budget.saturating_sub(quantum::of_input(transaction.bytes()));
+            budget.spend(quantum::of_input(transaction.bytes()));
             match next {
                 Some(core) => pass_on(core, transaction),
                 None => self.transactions.replicating.accept(transaction, self.router.pinned()),

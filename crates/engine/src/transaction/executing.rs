@@ -12,7 +12,7 @@ use ringlane_types::data::EncodedResp;
 use ringlane_types::program::ProgramContext;
 use ringlane_types::request::{ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
-use ringlane_types::{DatabaseMap, codec};
+use ringlane_types::{Budget, DatabaseMap, codec};
 
 /// The requests of the part that is due, before number `end`.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl Participant<'_> {
         &mut self,
         transaction: &mut Transaction,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<u32, Pause> {
         let due = transaction.due;
         if transaction.phase == Phase::Executing {
@@ -106,7 +106,7 @@ impl Participant<'_> {
         &mut self,
         transaction: &mut Transaction,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<(), Pause> {
         transaction.pause_if_long(budget)?;
         let recorded = self.storage.shard.changes_recorded();
@@ -134,7 +134,7 @@ impl Participant<'_> {
         transaction: &mut Transaction,
         end: usize,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<(), Pause> {
         if transaction.has_failed() {
             return Ok(());

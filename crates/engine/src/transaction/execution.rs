@@ -20,6 +20,7 @@ use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::pipeline::Claim;
 use ringlane_protocol::resp::{RespDecoder, RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, Decoder, Output, ReplyContext, ReplyForm};
+use ringlane_types::Budget;
 use ringlane_types::call::Arguments;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
@@ -439,8 +440,9 @@ impl Engine {
         if core == here && transaction.is_short() && is_free {
             // Watchers are notified when the replies are written, as for a dispatched transaction.
             let client = self.storage.hooks.monitor().and_then(|monitor| monitor.current.take());
-            let home = self
-                .participate(|it| it.advance_in_journal(&mut transaction, now, &mut { u32::MAX }));
+            let home = self.participate(|it| {
+                it.advance_in_journal(&mut transaction, now, &mut { Budget::UNLIMITED })
+            });
             self.attribute_to(client);
             assert_eq!(home, Ok(here), "nothing is in its way");
             return execution.on_complete(transaction);

@@ -13,6 +13,7 @@ use crate::router::Router;
 use crate::storage::Storage;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_programs::{Keyspace, ProgramRequest};
+use ringlane_types::Budget;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
@@ -43,7 +44,7 @@ struct ReplicaKeys<'k, L: ?Sized> {
     requester: ClientRef,
     consistency: Consistency,
     context: ProgramContext,
-    budget: &'k mut u32,
+    budget: &'k mut Budget,
 }
 
 impl<L: PeerOutbox + ?Sized> Keyspace for ReplicaKeys<'_, L> {
@@ -58,11 +59,11 @@ impl<L: PeerOutbox + ?Sized> Keyspace for ReplicaKeys<'_, L> {
     }
 
     fn admit_step(&mut self, _home: Option<u32>) -> Result<(), Halt> {
-        if *self.budget == 0 { Err(Halt::Turn) } else { Ok(()) }
+        if self.budget.is_spent() { Err(Halt::Turn) } else { Ok(()) }
     }
 
     fn spend(&mut self, requests: u32) {
-        *self.budget = self.budget.saturating_sub(requests);
+        self.budget.spend(requests);
     }
 
     fn execute(&mut self, asked: &ProgramRequest<'_>, _: &mut Vec<u8>) -> Result<(), Halt> {
@@ -110,7 +111,7 @@ impl Participant<'_> {
         &mut self,
         (number, transaction): (u32, &mut Transaction),
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
         links: &mut (impl PeerOutbox + ?Sized),
     ) -> Halt {
         let (context, consistency) = (self.context_in(transaction, now), transaction.consistency);
@@ -130,7 +131,7 @@ impl Participant<'_> {
             Ok(finish) => transaction.finish_program(0, finish, false, context.reply_bytes_max),
             Err(halt) => return halt,
         };
-        *budget = budget.saturating_sub(spent);
+        budget.spend(spent);
         transaction.enter(Phase::Done);
         Halt::Core(transaction.client.core)
     }

@@ -14,6 +14,7 @@ use super::messages::encoded;
 use super::{Pause, Phase, Transaction, Verdict, decoded};
 use ringlane_journal::{JournalLayout, JournalTurn};
 use ringlane_shard::Shard;
+use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
 use ringlane_types::request::Response;
 use ringlane_types::time::{Deadline, Instant};
@@ -78,7 +79,7 @@ impl Participant<'_> {
         &mut self,
         transaction: &mut Transaction,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<u32, Pause> {
         let Some(refuses) = self.transactions.journaling.as_ref().map(|it| it.refuses) else {
             return self.advance(transaction, now, budget);

@@ -18,7 +18,7 @@ use ringlane_types::limit_errors::UNDECLARED_KEY;
 use ringlane_types::program::{EventOverride, ProgramContext};
 use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::transaction::absence;
-use ringlane_types::{DatabaseMap, codec};
+use ringlane_types::{Budget, DatabaseMap, codec};
 
 /// The cost of one argument of a request, in requests: each may be looked up or stored.
 const ARGUMENT_REQUESTS: u32 = 2;
@@ -82,7 +82,7 @@ pub(super) struct CoreKeys<'k, 'p> {
     /// The swaps of databases by earlier commands of the transaction.
     pub(super) databases: &'k DatabaseMap,
     pub(super) access: Access<'k>,
-    pub(super) budget: &'k mut u32,
+    pub(super) budget: &'k mut Budget,
 }
 
 impl CoreKeys<'_, '_> {
@@ -133,16 +133,14 @@ impl CoreKeys<'_, '_> {
                 (undo.as_deref_mut(), Some((continuation, *begin)))
             }
         };
-        let mut slices = slices.filter(|_| asked.request.operation.is_on_collection());
-        let continuation =
-            slices.as_mut().map(|(saved, begin)| saved.take().unwrap_or_else(*begin));
+        let slices = slices.filter(|_| asked.request.operation.is_on_collection());
+        let continuation = slices.map(|(saved, begin): (_, fn() -> Continuation)| {
+            saved.get_or_insert_with(begin);
+            &mut **saved
+        });
         let context =
             StepContext { client: self.client, undo, continuation, now: self.context.now };
-        let mut step = self.participant.storage.execute_step(asked, context, response);
-        if let (Step::Yield(rest), Some((saved, _))) = (&mut step, slices) {
-            **saved = rest.take();
-        }
-        step
+        self.participant.storage.execute_step(asked, context, response)
     }
 }
 
@@ -160,13 +158,13 @@ impl Keyspace for CoreKeys<'_, '_> {
     fn admit_step(&mut self, home: Option<u32>) -> Result<(), Halt> {
         match home {
             Some(core) if core != self.participant.router.core() => Err(Halt::Core(core)),
-            _ if *self.budget == 0 && self.access.can_pause() => Err(Halt::Turn),
+            _ if self.budget.is_spent() && self.access.can_pause() => Err(Halt::Turn),
             _ => Ok(()),
         }
     }
 
     fn spend(&mut self, requests: u32) {
-        *self.budget = self.budget.saturating_sub(requests);
+        self.budget.spend(requests);
     }
 
     fn execute(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Halt> {

@@ -2,6 +2,7 @@
 
 use super::Participant;
 use super::{Pause, Transaction, Verdict, decoded};
+use ringlane_types::Budget;
 use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{ReplySizeEstimate, SHORT_REPLY_BYTES, WatchedState};
@@ -13,7 +14,7 @@ impl Participant<'_> {
         &mut self,
         transaction: &mut Transaction,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<(), Pause> {
         let needs_locks = !transaction.is_short();
         let client = transaction.client;
@@ -26,10 +27,10 @@ impl Participant<'_> {
         }
         let part = &mut transaction.parts[transaction.due];
         while let Some((message, next)) = part.requests.at(transaction.position) {
-            if needs_locks && *budget == 0 {
+            if needs_locks && budget.is_spent() {
                 return Err(Pause::Turn);
             }
-            *budget = budget.saturating_sub(1);
+            budget.spend(1);
             let request = decoded(message, self.router.databases());
             let locks = &mut self.transactions.locks;
             if !needs_locks && !locks.admit(request.hash, client) {
@@ -81,17 +82,17 @@ impl Participant<'_> {
     pub(super) fn unlock_part(
         &mut self,
         transaction: &mut Transaction,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<(), Pause> {
         if transaction.is_exclusive() {
             self.transactions.locks.give_back_all();
         }
         let part = &transaction.parts[transaction.due];
         while transaction.position < part.locked {
-            if *budget == 0 {
+            if budget.is_spent() {
                 return Err(Pause::Turn);
             }
-            *budget -= 1;
+            budget.spend(1);
             let (message, next) = part.requests.at(transaction.position).expect("it was locked");
             let request = decoded(message, self.router.databases());
             self.transactions.locks.give_back(request.hash, transaction.client);

@@ -16,6 +16,7 @@
 use super::Participant;
 use super::program::Programs;
 use super::{Part, Pause, Phase, SHORT_REPLY_BYTES, Transaction, Verdict, decoded, place_of};
+use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
@@ -186,12 +187,12 @@ impl Transaction {
 
     /// Estimates the maximum size of the replies once all keys are locked, since a value may be
     /// read under the key that it was moved to. `most` is the maximum length of a value.
-    pub(super) fn estimate(&mut self, most: usize, budget: &mut u32) -> Result<(), Pause> {
+    pub(super) fn estimate(&mut self, most: usize, budget: &mut Budget) -> Result<(), Pause> {
         let is_top = self.due + 1 == self.parts.len() && self.verdict == Verdict::Executed;
         let Some(plan) = self.plan.as_mut().filter(|_| is_top) else { return Ok(()) };
         while let Some(&step) = plan.steps.get(plan.due.0) {
             if let PlanStep::Program(number) = step {
-                *budget = budget.checked_sub(1).ok_or(Pause::Turn)?;
+                budget.take_one().then_some(()).ok_or(Pause::Turn)?;
                 let known = (&self.parts[..], &mut self.expected);
                 self.expected_bytes += plan.programs.estimate(number, known, most);
             } else if let PlanStep::Requests { core, end } = step {
@@ -200,7 +201,7 @@ impl Transaction {
                 while let (position, number) = part.planned.cursor
                     && number < end
                 {
-                    *budget = budget.checked_sub(1).ok_or(Pause::Turn)?;
+                    budget.take_one().then_some(()).ok_or(Pause::Turn)?;
                     let (message, next) = part.requests.at(position).expect("as many as its steps");
                     let request = decoded(message, &DatabaseMap::default());
                     let held = || part.planned.held[number] as usize;
@@ -226,7 +227,7 @@ impl Participant<'_> {
         &mut self,
         transaction: &mut Transaction,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<u32, Pause> {
         loop {
             let plan = transaction.plan.as_mut().expect("it follows one");
@@ -260,7 +261,7 @@ impl Participant<'_> {
                 transaction.plan.as_mut().expect("it follows one").due.0 += 1;
                 continue;
             }
-            if *budget == 0 {
+            if budget.is_spent() {
                 return Err(Pause::Turn);
             }
             if let PlanStep::Flush(databases) = step {
@@ -276,7 +277,7 @@ impl Participant<'_> {
                     before.unwrap_or(0) + self.storage.shard.database_items()[stored.index()],
                 );
             }
-            *budget = budget.saturating_sub(ALL_KEYS_REQUESTS);
+            budget.spend(ALL_KEYS_REQUESTS);
             let is_last = visited + 1 == transaction.parts.len();
             plan.due = if is_last { (due + 1, 0) } else { (due, visited + 1) };
         }
@@ -288,7 +289,7 @@ impl Participant<'_> {
         transaction: &mut Transaction,
         end: usize,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<(), Pause> {
         let due = place_of(&transaction.parts, self.router.core());
         transaction.due = due;

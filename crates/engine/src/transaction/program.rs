@@ -22,6 +22,7 @@ use super::rollback::UNDO_FULL;
 use super::{OWN, Part, Pause, SHORT_REPLY_BYTES, Transaction, Verdict, place_of};
 use crate::quantum;
 use ringlane_programs::{Executor, Finish};
+use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
@@ -281,7 +282,7 @@ impl Participant<'_> {
         transaction: &mut Transaction,
         number: usize,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<Option<u32>, Pause> {
         let context = self.context_in(transaction, now);
         let Transaction { plan, parts, unfinished, client, .. } = transaction;
@@ -306,7 +307,7 @@ impl Participant<'_> {
                     self.storage.cluster.is_none(),
                     most,
                 );
-                *budget = budget.saturating_sub(spent);
+                budget.spend(spent);
             }
             Err(Halt::UndoFull) => transaction.abort(&Response::Data(EncodedResp(UNDO_FULL))),
             Err(Halt::Core(core)) => return Ok(Some(core)),
@@ -339,9 +340,9 @@ impl Participant<'_> {
         if !is_alone || !is_few || is_held_back || transaction.is_exclusive() {
             return 0;
         }
-        let mut budget = REQUESTS_AT_ONCE;
+        let mut budget = Budget::new(REQUESTS_AT_ONCE);
         // Wherever it has come to, it can be accepted there.
         let _ = self.advance_as_change(transaction, now, &mut budget);
-        REQUESTS_AT_ONCE - budget
+        REQUESTS_AT_ONCE - budget.left()
     }
 }

@@ -9,6 +9,7 @@ use super::messages::encoded;
 use super::{Pause, Transaction, Verdict};
 use crate::storage::Storage;
 use ringlane_shard::UndoLog;
+use ringlane_types::Budget;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::limit_errors::LONG_REPLY;
 use ringlane_types::request::Response;
@@ -58,8 +59,8 @@ impl Storage {
         now: Instant,
     ) {
         let is_settled = match has_failed {
-            true => self.shard.roll_back(&mut undo, &mut { u32::MAX }, now),
-            false => self.shard.commit(&mut undo, &mut { u32::MAX }),
+            true => self.shard.roll_back(&mut undo, &mut { Budget::UNLIMITED }, now),
+            false => self.shard.commit(&mut undo, &mut { Budget::UNLIMITED }),
         };
         assert!(is_settled, "the budget has no limit");
     }
@@ -71,10 +72,10 @@ impl Participant<'_> {
         &mut self,
         transaction: &mut Transaction,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<(), Pause> {
         // A short transaction has no locks, so it cannot pause.
-        let budget = if transaction.is_short() { &mut { u32::MAX } } else { budget };
+        let budget = if transaction.is_short() { &mut { Budget::UNLIMITED } } else { budget };
         let undo = &mut transaction.parts[transaction.due].undo;
         let is_settled = match transaction.verdict {
             Verdict::Failed => self.storage.shard.roll_back(undo, budget, now),

@@ -16,8 +16,8 @@ pub(super) struct StepContext<'c> {
     pub(super) client: ClientRef,
     /// Saves what a write replaces, if the transaction can roll back.
     pub(super) undo: Option<&'c mut UndoLog>,
-    /// The state of a command on a collection. Without it, a long command does not begin.
-    pub(super) continuation: Option<Continuation>,
+    /// Holds a long command between its slices. Without it, a long command does not begin.
+    pub(super) continuation: Option<&'c mut Option<Continuation>>,
     pub(super) now: Instant,
 }
 
@@ -25,8 +25,8 @@ pub(super) struct StepContext<'c> {
 pub(super) enum Step {
     /// The response has been appended. The shard has moved or evicted `work` items for it.
     Done { work: u32 },
-    /// The command is long. It continues from this state, or has not begun.
-    Yield(Option<Continuation>),
+    /// The command is long. It has paused in its continuation, or has not begun.
+    Yield,
 }
 
 impl Storage {
@@ -34,13 +34,13 @@ impl Storage {
     pub(super) fn execute_step(
         &mut self,
         asked: &ProgramRequest<'_>,
-        StepContext { client, undo, continuation, now }: StepContext<'_>,
+        StepContext { client, undo, mut continuation, now }: StepContext<'_>,
         response: &mut Vec<u8>,
     ) -> Step {
         let (recorded, work) = (self.shard.changes_recorded(), self.shard.work());
         let changes = asked.completes_change.then(|| self.shard.change_count());
-        if let Some(continuation) = continuation {
-            self.shard.lend_call(continuation);
+        if let Some(state) = continuation.as_mut().and_then(|it| it.take()) {
+            self.shard.lend_call(state);
         }
         if let Some(undo) = undo {
             self.prepare_undo(undo, &asked.request, now);
@@ -58,11 +58,12 @@ impl Storage {
         }
         self.shard.set_change_origin(recorded, client.number());
         self.shard.notify_changes(recorded, asked.event);
-        match self.shard.take_unfinished_call() {
-            None if !response.is_empty() => {
-                Step::Done { work: self.shard.work().wrapping_sub(work) }
-            }
-            rest => Step::Yield(rest),
+        if let Some(continuation) = continuation {
+            *continuation = self.shard.take_unfinished_call();
+        }
+        match response.is_empty() {
+            true => Step::Yield,
+            false => Step::Done { work: self.shard.work().wrapping_sub(work) },
         }
     }
 

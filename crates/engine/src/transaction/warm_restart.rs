@@ -8,6 +8,7 @@
 use super::Participant;
 use super::{Pause, Transaction};
 use ringlane_shard::DatabaseNotes;
+use ringlane_types::Budget;
 use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
 
@@ -27,7 +28,7 @@ impl Participant<'_> {
         &mut self,
         transaction: &mut Transaction,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
     ) -> Result<u32, Pause> {
         self.storage.shard.hold_change(true);
         let outcome = self.advance_in_journal(transaction, now, budget);

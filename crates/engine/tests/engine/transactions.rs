@@ -15,6 +15,7 @@ use ringlane_protocol::resp::RespQuery;
 use ringlane_protocol::{AdminCommand, Context, Limits};
 use ringlane_shard::ShardConfig;
 use ringlane_testing::node::{NOW, Replies};
+use ringlane_types::Budget;
 use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Consistency, Request};
@@ -200,7 +201,7 @@ impl Node {
     /// Lets a client read its replies and send its next commands, and lets its core process some of
     /// them.
     fn feed(&mut self, index: usize) {
-        let quantum = 1 + self.below(8) as i32;
+        let quantum = Budget::new(1 + self.below(8) as u32);
         let client = &mut self.clients[index];
         if client.is_done {
             return;
@@ -303,7 +304,7 @@ impl Node {
     /// A core works on the transactions that are there.
     fn advance(&mut self, core: u32) {
         let mut mail = Vec::new();
-        let mut budget = 1 + self.below(6) as u32;
+        let mut budget = Budget::new(1 + self.below(6) as u32);
         self.engines[core as usize].advance_transactions(NOW, &mut budget, |to, transaction| {
             mail.push((to, Mail::Transaction(transaction)));
         });

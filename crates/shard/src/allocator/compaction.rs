@@ -18,6 +18,7 @@ use crate::items::Items;
 use crate::keyspace::Keyspace;
 use arrayvec::ArrayVec;
 use plan::Urgency;
+use ringlane_types::Budget;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
@@ -161,14 +162,14 @@ impl Allocator {
     }
 
     /// Takes the least harmful step that makes memory available to a waiting write.
-    fn reclaim(&mut self, mut budget: u32, now: Instant, keys: &mut Keyspace<'_>) -> bool {
-        if keys.items.free_removed(&mut { REMOVED_BLOCKS })
+    fn reclaim(&mut self, budget: u32, now: Instant, keys: &mut Keyspace<'_>) -> bool {
+        if keys.items.free_removed(&mut Budget::new(REMOVED_BLOCKS))
             || self.remove_dead_items(budget, now, keys)
         {
             return true;
         }
         if self.start_compaction(Urgency::Write, now, keys.items) {
-            self.drain_some(now, &mut budget, keys);
+            self.drain_some(now, &mut Budget::new(budget), keys);
             return true;
         }
         // The write has been guaranteed an index entry, so merging buckets must not use up that

@@ -19,6 +19,7 @@ use crate::eviction::ChunkState;
 use crate::item::{self, Kind};
 use crate::items::Items;
 use crate::keyspace::Keyspace;
+use ringlane_types::Budget;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
@@ -79,12 +80,12 @@ impl Allocator {
     pub(crate) fn rearrange_pages(
         &mut self,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
         keys: &mut Keyspace<'_>,
     ) -> bool {
         let mut adapting = self.reconfiguration.is_some() && self.adapt(now, budget, keys);
         if self.drain.is_none() {
-            adapting |= self.plan_drain(*budget, now, keys);
+            adapting |= self.plan_drain(budget.left(), now, keys);
         }
         if self.drain.is_some() {
             let moved = keys.counters.slabs_moved;
@@ -162,7 +163,7 @@ impl Allocator {
         if self.drain.is_none() {
             self.plan_drain(DRAIN_PER_STORE, now, keys);
         }
-        self.drain_some(now, &mut { DRAIN_PER_STORE }, keys);
+        self.drain_some(now, &mut Budget::new(DRAIN_PER_STORE), keys);
     }
 
     /// Starts draining a page if one is needed. Returns whether compaction has more to do.
@@ -190,7 +191,11 @@ impl Allocator {
                 if let Some(giver) = keys.items.slab().classes.get(owner as usize) {
                     let pace = 2 * keys.items.slab().classes[class as usize].chunk_bytes
                         / giver.chunk_bytes;
-                    self.drain_some(now, &mut (1 + pace).min(DRAIN_PER_EVICTION_MAX), keys);
+                    self.drain_some(
+                        now,
+                        &mut Budget::new((1 + pace).min(DRAIN_PER_EVICTION_MAX)),
+                        keys,
+                    );
                 }
             }
             return;
@@ -295,9 +300,14 @@ impl Allocator {
     }
 
     /// Empties part of the page being drained, at most `budget` chunks.
-    pub(super) fn drain_some(&mut self, now: Instant, budget: &mut u32, keys: &mut Keyspace<'_>) {
+    pub(super) fn drain_some(
+        &mut self,
+        now: Instant,
+        budget: &mut Budget,
+        keys: &mut Keyspace<'_>,
+    ) {
         while let Some(mut drain) = self.drain {
-            if *budget == 0 {
+            if budget.is_spent() {
                 return;
             }
             if !keys.items.slab().page(drain.page).draining {
@@ -314,7 +324,7 @@ impl Allocator {
                 // Something here must stay: try another page later.
                 return self.abandon_drain(drain.page, keys.items);
             }
-            *budget -= 1;
+            budget.spend(1);
             keys.items.add_work(1);
             let chunk = keys.items.slab().chunk(drain.page, drain.chunk);
             drain.chunk += 1;
@@ -327,7 +337,7 @@ impl Allocator {
             if !self.compact_chunk(chunk, &drain, now, keys) {
                 return self.abandon_drain(drain.page, keys.items);
             }
-            *budget = budget.saturating_sub(keys.items.work().wrapping_sub(work));
+            budget.spend(keys.items.work().wrapping_sub(work));
         }
     }
 

@@ -19,6 +19,7 @@ use crate::restart_metadata::Word;
 use crate::slab::CLASS_INDEX;
 use crate::versions::Versions;
 use crate::{MEMORY_BYTES_MAX, MEMORY_BYTES_MIN};
+use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::time::Instant;
 
@@ -128,7 +129,7 @@ impl Allocator {
             return true;
         }
         let before = keys.items.index().len();
-        keys.reclaim_flushed(&mut { FLUSHED_PER_STORE });
+        keys.reclaim_flushed(&mut Budget::new(FLUSHED_PER_STORE));
         keys.items.index().len() < before || self.evict_any(hash.bucket_bits(), now, keys)
     }
 
@@ -150,11 +151,11 @@ impl Allocator {
     pub(super) fn adapt(
         &mut self,
         now: Instant,
-        budget: &mut u32,
+        budget: &mut Budget,
         keys: &mut Keyspace<'_>,
     ) -> bool {
         let Some(mut left) = self.reconfiguration.take() else { return false };
-        let steps = budget.saturating_mul(STEPS_PER_ITEM);
+        let steps = budget.left().saturating_mul(STEPS_PER_ITEM);
         left.adopting = left.adopting.and_then(|from| self.adopt(from, steps, keys.items));
         let mut more = left.adopting.is_some();
         if left.vacating.is_some() && !self.may_overdraw(keys.items) {
@@ -198,7 +199,7 @@ impl Allocator {
     }
 
     /// Evicts some of the items that are too many. False if none is evictable.
-    fn evict_excess(&mut self, now: Instant, budget: &mut u32, keys: &mut Keyspace<'_>) -> bool {
+    fn evict_excess(&mut self, now: Instant, budget: &mut Budget, keys: &mut Keyspace<'_>) -> bool {
         // Pages are emptied in between: a search for a victim among mostly free chunks would be long.
         if self.drain.is_some() {
             return true;
@@ -213,9 +214,9 @@ impl Allocator {
                 self.start_drain_of(class, None, u64::MAX, keys.items);
             }
         }
-        let count =
-            (keys.items.index().len() - self.items_max).min((*budget).div_ceil(2).into()) as u32;
-        *budget -= count;
+        let count = (keys.items.index().len() - self.items_max)
+            .min(budget.left().div_ceil(2).into()) as u32;
+        budget.spend(count);
         (0..count).all(|_| self.evict_any(keys.items.work(), now, keys))
     }
 

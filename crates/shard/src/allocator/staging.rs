@@ -14,6 +14,7 @@ use crate::item::{self, NO_CHAIN, Shape};
 use crate::items::Items;
 use crate::keyspace::Keyspace;
 use crate::observers::Observers;
+use ringlane_types::Budget;
 use ringlane_types::key::Database;
 use ringlane_types::request::{ItemRef, Staged};
 use ringlane_types::time::{Deadline, Instant};
@@ -216,7 +217,7 @@ impl Allocator {
             } else if let Some(chunk) = self.allocate_larger(class, now, keys) {
                 break chunk;
             } else if self.start_emptying(class, keys.items) {
-                self.drain_some(now, &mut { left }, keys);
+                self.drain_some(now, &mut Budget::new(left), keys);
             } else {
                 keys.items.class_mut(class).outofmemory += 1;
                 return Err(StageRefusal::OutOfMemory);

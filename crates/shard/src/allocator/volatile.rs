@@ -13,6 +13,7 @@ use crate::items::Items;
 use crate::keyspace::Keyspace;
 use crate::prefetch::prefetch;
 use arrayvec::ArrayVec;
+use ringlane_types::Budget;
 use ringlane_types::hash::mix;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
@@ -39,7 +40,7 @@ impl Allocator {
     /// Evicts one key with a TTL. Returns false if none can be evicted.
     pub(super) fn evict_volatile(&mut self, now: Instant, keys: &mut Keyspace<'_>) -> bool {
         // Nothing is evicted while the blocks of an earlier victim are still to be freed.
-        if keys.items.free_removed(&mut 32) {
+        if keys.items.free_removed(&mut Budget::new(32)) {
             return true;
         }
         self.evict_sampled(now, keys)

@@ -12,6 +12,7 @@ use crate::items::Items;
 use crate::keyspace::{Keyspace, naming};
 use crate::observers::Observers;
 use crate::versions::records::LiveRecord;
+use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::Value;
 use ringlane_types::time::{Deadline, Instant};
@@ -118,7 +119,7 @@ impl Checkpoints {
                 if restores {
                     restore(checkpoint, now, allocator, collections, keys);
                 } else {
-                    keys.observers.release_blocks(item, &mut { u32::MAX }, keys.items);
+                    keys.observers.release_blocks(item, &mut { Budget::UNLIMITED }, keys.items);
                 }
                 keys.items.unpin(item, keys.observers);
             });

@@ -2,6 +2,7 @@
 
 use super::Items;
 use crate::item::{self, Head};
+use ringlane_types::Budget;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::{Deadline, Instant};
 
@@ -43,7 +44,7 @@ impl Items {
 
     /// Takes the next expired item out of the wheel. The caller removes the item.
     #[inline]
-    pub(crate) fn next_expired(&mut self, now: Instant, budget: &mut u32) -> Option<Head> {
+    pub(crate) fn next_expired(&mut self, now: Instant, budget: &mut Budget) -> Option<Head> {
         let item = self.wheel.next_expired(self.slab.memory_mut(), now, budget)?;
         Some(Head::read(self.slab.memory(), item))
     }

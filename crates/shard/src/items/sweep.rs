@@ -3,6 +3,7 @@
 use super::Items;
 use crate::item::{self, Head, Kind};
 use crate::slab::CLASS_INDEX;
+use ringlane_types::Budget;
 use ringlane_types::key::Databases;
 
 /// The outcome of one step of the sweep.
@@ -45,17 +46,17 @@ impl Items {
 
     /// Examines the sweep's next chunk, which costs one of `budget`.
     #[inline]
-    pub(crate) fn sweep_step(&mut self, budget: &mut u32) -> SweepStep {
+    pub(crate) fn sweep_step(&mut self, budget: &mut Budget) -> SweepStep {
         if self.flush.floor > 0
             && let Some(epoch) = self.flush.unused()
         {
             // The one that the last flush would have started.
             self.begin_epoch(epoch, Databases::ALL, false);
         }
-        if self.flush.end_sweep_if_done() || *budget == 0 {
+        if self.flush.end_sweep_if_done() || budget.is_spent() {
             return SweepStep::Pause { has_more: self.flush.is_sweeping() };
         }
-        *budget -= 1;
+        budget.spend(1);
         let (page, number) = self.flush.sweep_cursor();
         if *page >= self.slab.page_count() {
             // Items that moved meanwhile may have been missed.

@@ -4,6 +4,7 @@ use super::Items;
 use crate::item::{self, Head, NO_CHAIN};
 use crate::{Chain, PIECE_HEADER_BYTES, piece_at};
 use ringlane_collections::Collection;
+use ringlane_types::Budget;
 use ringlane_types::request::{ItemRef, Span, Staged};
 
 /// Bytes copied that count like an item that is moved.
@@ -128,16 +129,17 @@ impl Items {
             item::write_piece(self.slab.memory_mut(), item, ItemRef(0));
         }
         self.removed.push((item, collection));
-        self.free_removed(&mut (FREED_AT_ONCE as u32 + 1));
+        self.free_removed(&mut Budget::new(FREED_AT_ONCE as u32 + 1));
     }
 
     /// Frees blocks of removed collections, at most `budget`. False if there are none.
-    pub(crate) fn free_removed(&mut self, budget: &mut u32) -> bool {
+    pub(crate) fn free_removed(&mut self, budget: &mut Budget) -> bool {
         let mut any = false;
-        while *budget > 0
+        while !budget.is_spent()
             && let Some((item, collection)) = self.removed.last_mut()
         {
-            (*budget, any) = (*budget - 1, true);
+            budget.spend(1);
+            any = true;
             self.work = self.work.wrapping_add(1);
             match collection.take_block() {
                 Some(block) => drop(self.slab.free(ItemRef(block.0))),

@@ -10,6 +10,7 @@ use super::Observers;
 use crate::item::{self, Head};
 use crate::items::Items;
 use ringlane_collections::{BlockId, Collection};
+use ringlane_types::Budget;
 use ringlane_types::request::ItemRef;
 
 /// The bookkeeping for one block.
@@ -106,19 +107,19 @@ impl Observers {
     pub(crate) fn release_blocks(
         &mut self,
         item: ItemRef,
-        budget: &mut u32,
+        budget: &mut Budget,
         items: &mut Items,
     ) -> bool {
         let undo = &mut self.block_undo;
         let saved = undo.by_item.get_mut(&item.0).expect("its blocks were saved");
-        while *budget > 0 {
+        while !budget.is_spent() {
             if let Some(block) = saved.freed.pop() {
                 items.slab_mut().free(ItemRef(block.0));
             } else if saved.chunks.pop_last().is_none() {
                 undo.take(item);
                 return true;
             }
-            *budget -= 1;
+            budget.spend(1);
         }
         false
     }

@@ -3,6 +3,7 @@ use std::rc::Rc;
 use super::*;
 use crate::observers::snapshot::visit_records;
 use crate::{CollectionState, Eviction, Shard, ShardConfig};
+use ringlane_types::Budget;
 use ringlane_types::call::KeyCommand::{self, *};
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::hash::HashSecret;
@@ -94,11 +95,11 @@ impl Node {
     }
 
     fn commit(&mut self, undo: &mut UndoLog) {
-        while !self.shard.commit(undo, &mut 2) {}
+        while !self.shard.commit(undo, &mut Budget::new(2)) {}
     }
 
     fn roll_back(&mut self, undo: &mut UndoLog) {
-        while !self.shard.roll_back(undo, &mut 1, NOW) {}
+        while !self.shard.roll_back(undo, &mut Budget::new(1), NOW) {}
     }
 
     fn begin_snapshot(&mut self) {

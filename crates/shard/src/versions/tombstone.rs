@@ -15,6 +15,7 @@ use super::Versions;
 use crate::counters::Counters;
 use crate::item::Head;
 use crate::items::Items;
+use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
@@ -176,7 +177,12 @@ impl Versions {
     }
 
     /// Forgets tombstones whose time is over or that are released, one for each of `budget`.
-    pub(crate) fn expire_tombstones(&mut self, now: Instant, budget: &mut u32, items: &mut Items) {
+    pub(crate) fn expire_tombstones(
+        &mut self,
+        now: Instant,
+        budget: &mut Budget,
+        items: &mut Items,
+    ) {
         if let Some(tombstones) = &mut self.tombstones {
             tombstones.table.expire(tombstones.time(now.max(tombstones.released)), budget);
             self.make_way_for_tombstones(items);

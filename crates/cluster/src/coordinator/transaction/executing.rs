@@ -127,7 +127,7 @@ impl StepRunner<'_> {
                 steps.at = next;
                 continue;
             }
-            if work.budget.is_spent(turn) {
+            if work.slice.is_spent(turn) {
                 return Ok(false);
             }
             let request = &step.request.with_reply_limit(ReplyLimit::FULL);
@@ -225,7 +225,7 @@ impl StepRunner<'_> {
         }
         let bytes = state.undo_bytes();
         let copied = responses.len() - start + bytes.saturating_sub(bytes_before);
-        work.budget.spend(work_of(request) + copied / COPIED_BYTES_PER_WORK);
+        work.slice.spend(work_of(request) + copied / COPIED_BYTES_PER_WORK);
         work.transaction.undo_bytes = work.transaction.undo_bytes + bytes - bytes_before;
         if work.transaction.held_bytes() + turn.store.undo_bytes() > self.run_bytes_max() {
             return Err(Refusal::TooLarge);

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::work::{
-    ARGUMENT_BYTES_PER_WORK, Budget, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK,
+    ARGUMENT_BYTES_PER_WORK, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK, Slice,
 };
 use crate::coordinator::catch_up::{CatchUpTarget, CatchUps};
 use crate::coordinator::intents::{Clearance, Intent, needs_staging};
@@ -175,10 +175,10 @@ impl Participant<'_> {
         pace: Pace,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        let budget = &mut Budget::new(pace, self.shared.settings.slice_work, turn);
+        let slice = &mut Slice::new(pace, self.shared.settings.slice_work, turn);
         turn.store.record_slice(SliceMark::Begins);
-        while !budget.is_spent(turn) {
-            if self.take_entry(&mut work.pass, &work.entries, budget, turn) {
+        while !slice.is_spent(turn) {
+            if self.take_entry(&mut work.pass, &work.entries, slice, turn) {
                 turn.store.record_slice(SliceMark::Ends);
                 return true;
             }
@@ -194,14 +194,14 @@ impl Participant<'_> {
         &mut self,
         pass: &mut Pass,
         entries: &[u8],
-        budget: &mut Budget,
+        slice: &mut Slice,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let Some((entry, next)) = Entry::at(entries, pass.at) else {
             return self.end_stage(pass, entries, turn);
         };
         let Pass { from, operation, version, .. } = *pass;
-        budget.spend(LOOK_WORK);
+        slice.spend(LOOK_WORK);
         let Shared { replica, clock, .. } = &mut self.shared;
         match &mut pass.stage {
             Stage::Promising { records, is_complete } => {
@@ -211,7 +211,7 @@ impl Participant<'_> {
                 }
                 let before = records.len();
                 *is_complete = *is_complete && self.add_newer(from, &entry, records, turn);
-                budget.spend(LOOK_WORK + (records.len() - before) / COPIED_BYTES_PER_WORK);
+                slice.spend(LOOK_WORK + (records.len() - before) / COPIED_BYTES_PER_WORK);
             }
             Stage::Judging { is_promised, state, is_behind } => {
                 // Only the predecessor's own record proves that the predecessor was applied here.
@@ -230,7 +230,7 @@ impl Participant<'_> {
             }
             Stage::Applying { outcome, repeated } => {
                 if let Some(record) = &entry.record {
-                    match self.apply_part(from, entry.key, record, repeated, budget, turn) {
+                    match self.apply_part(from, entry.key, record, repeated, slice, turn) {
                         None => return false,
                         Some(WriteOutcome::Applied | WriteOutcome::Superseded(_)) => {}
                         Some(failure) => *outcome = failure,
@@ -387,14 +387,14 @@ impl Participant<'_> {
         key: Key<'_>,
         record: &Record<'_>,
         repeated: &mut usize,
-        budget: &mut Budget,
+        slice: &mut Slice,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<WriteOutcome> {
         let (is_first, mut bytes) = (*repeated == 0, Vec::new());
         // A slice has several, since a short command may take long.
         let part_bytes = self.shared.settings.slice_work * ARGUMENT_BYTES_PER_WORK / 8;
         let (part, next) = SentDelta::part_of(record, *repeated, part_bytes, &mut bytes);
-        budget.spend(work_of(&Entry { key, known: Version::NONE, record: Some(part) }));
+        slice.spend(work_of(&Entry { key, known: Version::NONE, record: Some(part) }));
         let merged = match is_first {
             true => (self.catch_ups.merge_staged(key, record.version, turn))
                 .unwrap_or_else(|| turn.store.merge(key, &part, turn.now)),

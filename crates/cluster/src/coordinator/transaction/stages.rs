@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::StepRunner;
 use super::executing::Steps;
-use super::work::{Budget, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK, Refusal, Work};
+use super::work::{COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK, Refusal, Slice, Work};
 use crate::coordinator::operation::{Ending, Step, Task};
 use crate::coordinator::transaction_keys::{KeyState, Transaction};
 use crate::coordinator::{Effects, Members, Turn};
@@ -138,14 +138,14 @@ impl StepRunner<'_> {
     ) -> SliceEnd {
         let mut transaction = task.transaction.take().expect("only these have steps");
         transaction.run_bytes = 0;
-        let budget = Budget::new(pace, self.settings.slice_work, turn);
+        let slice = Slice::new(pace, self.settings.slice_work, turn);
         let needs_undo = (transaction.keys.len() > 1
             || self.intents.tag(task.asked.point).is_some())
             && self.intents.can_be_intent(task);
         let mut work =
-            Work { transaction: &mut transaction, version: task.version, budget, needs_undo };
+            Work { transaction: &mut transaction, version: task.version, slice, needs_undo };
         let mut outcome = None;
-        while outcome.is_none() && !work.budget.is_spent(turn) {
+        while outcome.is_none() && !work.slice.is_spent(turn) {
             outcome = self.advance(run, &mut work, task, turn);
         }
         if let Some(Ok(())) = outcome {
@@ -227,14 +227,14 @@ impl StepRunner<'_> {
             (Stage::Removing(_), Some(at)) => {
                 let state = &mut work.transaction.keys[at];
                 state.undo.take().iter_mut().for_each(|undo| undo.release(turn.store));
-                work.budget.spend(if state.prior.is_some() { REQUEST_WORK } else { 0 });
+                work.slice.spend(if state.prior.is_some() { REQUEST_WORK } else { 0 });
                 state.remove(work.version, turn);
             }
             (Stage::Removing(refusal), None) => run.enter(Stage::Restoring(refusal)),
             (Stage::Restoring(_), Some(at)) => {
                 let state = &work.transaction.keys[at];
                 let work_of = |bytes| REQUEST_WORK + bytes / COPIED_BYTES_PER_WORK;
-                work.budget.spend(state.prior.as_ref().map_or(0, |it| work_of(it.value_bytes())));
+                work.slice.spend(state.prior.as_ref().map_or(0, |it| work_of(it.value_bytes())));
                 state.restore(turn);
                 work.transaction.reset(at);
             }
@@ -255,7 +255,7 @@ impl StepRunner<'_> {
         task: &Task,
         turn: &mut Turn<'_, S, O>,
     ) {
-        work.budget.spend(LOOK_WORK);
+        work.slice.spend(LOOK_WORK);
         work.transaction.reset(at);
         let KeyState { key, known, is_used, .. } = &mut work.transaction.keys[at];
         let held = turn.held(key.get());
@@ -328,7 +328,7 @@ impl StepRunner<'_> {
         if self.settings.is_guarded(task.asked.kind) {
             Entry { key, known, record }.write(entries);
         }
-        work.budget.spend(LOOK_WORK + (entries.len() - before) / COPIED_BYTES_PER_WORK);
+        work.slice.spend(LOOK_WORK + (entries.len() - before) / COPIED_BYTES_PER_WORK);
         if entries.len() > self.settings.effect_bytes_max { Err(Refusal::TooLarge) } else { Ok(()) }
     }
 
@@ -343,7 +343,7 @@ impl StepRunner<'_> {
         let KeyState { key, known, is_written, prior, draft, .. } = &work.transaction.keys[at];
         let Some(draft) = draft.as_ref().filter(|_| *is_written) else { return };
         let key = key.get();
-        work.budget.spend(2 * LOOK_WORK + draft.bytes() / COPIED_BYTES_PER_WORK);
+        work.slice.spend(2 * LOOK_WORK + draft.bytes() / COPIED_BYTES_PER_WORK);
         self.read_cache.revoke_leases(task.id, key, self.clock, self.counters, turn);
         if !self.settings.is_guarded(task.asked.kind) {
             return;

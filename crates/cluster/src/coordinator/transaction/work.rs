@@ -2,6 +2,7 @@
 //! transaction can be refused. Work is counted, not timed.
 
 use super::{ReplicaStore, Transaction, Turn, Version};
+use ringlane_types::Budget;
 
 /// The work units charged for examining a key, and for executing a request or storing a record.
 pub(super) const LOOK_WORK: usize = 1;
@@ -41,32 +42,32 @@ pub(super) enum Refusal {
 pub(super) struct Work<'t> {
     pub transaction: &'t mut Transaction,
     pub version: Version,
-    pub budget: Budget,
+    pub slice: Slice,
     /// It may become an intent.
     pub needs_undo: bool,
 }
 
 /// The work that is left of a slice.
-pub(super) struct Budget {
-    /// `None` if there is no end to it.
-    left: Option<usize>,
+pub(super) struct Slice {
+    budget: Budget,
     /// The store's work when the slice began.
     work_before: u32,
 }
 
-impl Budget {
+impl Slice {
     /// One for a slice of `work`, if that is the `pace`.
     pub(super) fn new<S: ReplicaStore, O>(pace: Pace, work: usize, turn: &Turn<'_, S, O>) -> Self {
-        Self { left: (pace == Pace::Slice).then_some(work), work_before: turn.store.work() }
+        let units =
+            if pace == Pace::Slice { work.try_into().unwrap_or(u32::MAX) } else { u32::MAX };
+        Self { budget: Budget::new(units), work_before: turn.store.work() }
     }
 
     pub(super) fn spend(&mut self, work: usize) {
-        self.left = self.left.map(|left| left.saturating_sub(work));
+        self.budget.spend(work.try_into().unwrap_or(u32::MAX));
     }
 
     /// Whether the slice is over, with what the store has done for it.
     pub(super) fn is_spent<S: ReplicaStore, O>(&self, turn: &Turn<'_, S, O>) -> bool {
-        let of_store = turn.store.work().wrapping_sub(self.work_before) as usize;
-        self.left.is_some_and(|left| of_store >= left)
+        turn.store.work().wrapping_sub(self.work_before) >= self.budget.left()
     }
 }

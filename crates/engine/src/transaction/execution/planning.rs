@@ -25,7 +25,7 @@ impl Planner<'_> {
         context: &Context<'_>,
         planned: &mut u64,
     ) -> bool {
-        while session.quantum > 0 {
+        while !session.quantum.is_spent() {
             let before = execution.bytes();
             if !execution.has_conditions {
                 execution.has_conditions = !self.plan_condition(execution, context);

@@ -100,8 +100,8 @@ impl Engine {
             self.reply_to_script(session, reply, context, out, outbox);
             return None;
         }
-        while session.quantum > 0 {
-            session.quantum -= 1;
+        while !session.quantum.is_spent() {
+            session.spend(1);
             if out.is_full() || self.pipeline_capacity(&session.pipeline, outbox) == 0 {
                 return Some(Stop::HeldBack);
             }

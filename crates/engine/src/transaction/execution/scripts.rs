@@ -27,6 +27,7 @@ use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{ChannelCommand, RespCommand, RespDecoder, RespForm};
 use ringlane_protocol::{Context, ReplyContext, ReplyForm, Step};
 use ringlane_shard::UndoLog;
+use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::command::Access;
@@ -195,13 +196,13 @@ impl Participant<'_> {
             client,
             databases: &DatabaseMap::default(),
             access: KeyAccess::Inline(undo),
-            budget: &mut { AT_ONCE_REQUESTS },
+            budget: &mut Budget::new(AT_ONCE_REQUESTS),
         };
         if executor.run(&mut script, &mut keys).is_ok() {
-            return (true, AT_ONCE_REQUESTS - *keys.budget);
+            return (true, AT_ONCE_REQUESTS - keys.budget.left());
         }
         // A script that has ended with its budget needs no transaction to deliver its reply.
-        *keys.budget = u32::MAX;
+        *keys.budget = Budget::UNLIMITED;
         (
             script.runner.is_done() && executor.run(&mut script, &mut keys).is_ok(),
             2 * AT_ONCE_REQUESTS,

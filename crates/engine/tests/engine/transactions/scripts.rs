@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use ringlane_seeded::prelude::*;
+use ringlane_types::Budget;
 
 use super::{
     CORES, GUESTS, Mail, NOW, Node, PLACES, Value, counter_of_guests, executed, mover_of_guests,
@@ -113,7 +114,7 @@ fn between_two_transactions_that_have_all_keys_a_turn_is_for_others() {
         for core in 0..CORES {
             let mut mail = Vec::new();
             let pass_on = |to, transaction| mail.push((to, Mail::Transaction(transaction)));
-            node.engines[core as usize].advance_transactions(NOW, &mut 1000, pass_on);
+            node.engines[core as usize].advance_transactions(NOW, &mut Budget::new(1000), pass_on);
             node.post(core, mail);
         }
         is_locked.push(node.engines[0].has_locks());

@@ -1,6 +1,7 @@
 //! Tests that transactions in a cluster reply as on a standalone node, wherever their keys are.
 
 use super::*;
+use ringlane_types::Budget;
 
 /// One copy, which is on either node; two that both take every write; two of which one is enough.
 const REPLICATIONS: [(u8, u8, u8); 3] = [(1, 1, 1), (2, 2, 1), (2, 1, 1)];
@@ -14,7 +15,7 @@ impl Pair {
             self.feed();
             let Node { engine, wire } = &mut self.nodes[0];
             wire.transactions.drain(..).for_each(|it| engine.accept(Box::new(it)));
-            engine.replicate_transactions(NOW, &mut 1000, wire, |_, transaction| {
+            engine.replicate_transactions(NOW, &mut Budget::new(1000), wire, |_, transaction| {
                 self.session.end_transaction(transaction);
             });
             for at in 0..2 {

@@ -4,6 +4,7 @@
 //! keys are in a second ring, where newer keys overwrite the oldest keys when space runs out.
 
 use crate::index::bucket_among;
+use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KEY_BYTES_MAX;
 use ringlane_types::time::Instant;
@@ -190,13 +191,13 @@ impl Table {
     }
 
     /// Forgets the oldest whose time is over, one for each of `budget`.
-    pub(super) fn expire(&mut self, now: Instant, budget: &mut u32) {
-        while *budget > 0
+    pub(super) fn expire(&mut self, now: Instant, budget: &mut Budget) {
+        while !budget.is_spent()
             && self.first < self.end
             && self.slot(self.first).tombstone().is_none_or(|oldest| oldest.until <= now)
         {
             self.pop();
-            *budget -= 1;
+            budget.spend(1);
         }
     }
 
@@ -381,7 +382,7 @@ mod tests {
                 assert!(unseen.until <= table.keyless_until());
                 assert!(table.get(hash).is_none_or(|found| found == unseen));
             }
-            table.expire(tombstone(15_000).until, &mut { u32::MAX });
+            table.expire(tombstone(15_000).until, &mut { Budget::UNLIMITED });
             assert_eq!((table.len(), table.first), (0, table.end));
         }
     }

@@ -133,11 +133,11 @@ impl<S: ReplicaStore, O: Effects> Keyspace for TagKeys<'_, '_, '_, '_, S, O> {
     }
 
     fn admit_step(&mut self, _home: Option<u32>) -> Result<(), Halt> {
-        if self.work.budget.is_spent(self.turn) { Err(Halt::SliceIsOver) } else { Ok(()) }
+        if self.work.slice.is_spent(self.turn) { Err(Halt::SliceIsOver) } else { Ok(()) }
     }
 
     fn spend(&mut self, requests: u32) {
-        self.work.budget.spend(requests as usize);
+        self.work.slice.spend(requests as usize);
     }
 
     fn execute(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Halt> {
