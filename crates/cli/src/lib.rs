@@ -239,7 +239,7 @@ fn refusal(error: &clap::Error, arguments: &[OsString]) -> Result<Command, CliEr
             if is_configuration(&argument)
                 || is_configuration(&text(ContextKind::InvalidSubcommand)) =>
         {
-            "a file is no argument: give a configuration file with --config".into()
+            "unexpected file argument: pass a configuration file with --config".into()
         }
         ErrorKind::UnknownArgument => format!(
             "{} is neither a flag nor a command: `{command} --help` lists both",
