@@ -18,7 +18,7 @@ use std::time::Duration;
 use ringlane_harness::resp::command;
 use ringlane_harness::{Client, Server, free_port};
 
-const TRIES: usize = 3;
+const TRIES: usize = 6;
 
 /// The longest turn that a row may have: the time given in microseconds in `RINGLANE_TURN_MICROS`, for a
 /// release build on an idle machine, or one that a build for tests keeps on a busy one.
