@@ -1,7 +1,8 @@
-//! The cluster that a node belongs to, as stated in its datagrams and handshakes.
+//! A node's cluster id, which its gossip datagrams and handshakes carry so that separate clusters
+//! do not merge by accident.
 //!
-//! The cluster id is the roster's `lineage`: a random number from the first bootstrap, which is
-//! stored with the data.
+//! The id is a random number from the cluster's first bootstrap. The roster (the agreed membership)
+//! holds the id as its `lineage`, and nodes store the id with their data.
 
 use ringlane_types::wire::{CodecError, Reader, Writer};
 

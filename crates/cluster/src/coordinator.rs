@@ -39,11 +39,11 @@
 //! replica for a hot key (`read_cache`), and can bypass an unreachable quorum (`stale`). A
 //! `transaction` is a guarded write of several keys.
 //!
-//! A write to a large collection is replicated as a delta. A replica that lacks the preceding
-//! version runs a `catch_up`.
+//! A write to a large collection is replicated as a delta (the commands applied). A replica that
+//! lacks the preceding version fetches what it has missed (`catch_up`).
 //!
-//! [`Coordinator`] itself dispatches events and moves operations through their phases. Each of its
-//! parts owns the state of one mechanism, and gets its neighbours as arguments.
+//! [`Coordinator`] itself dispatches events and moves operations through their phases. Each
+//! submodule owns the state of one mechanism, and takes any other state that it needs as arguments.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! Deltas: the commands that a write applied to a large collection, sent to replicas that hold the
-//! previous version.
+//! Deltas: command replication for large collections. A replica that holds the previous version of
+//! a collection is sent the commands of a write instead of the whole value.
 //!
 //! A delta travels as the value of a [record](Form::Amended), whose version, expiry time and marks
-//! are those after the write.
+//! (flag bits) are those after the write.
 //!
 //! ```text
 //! delta  base u64 | is fresh u8 | command u16 | length u32 | arguments | command u16 | ...

@@ -1,4 +1,5 @@
-//! Log of the latest deltas of a core's large collections, for replicas that have missed some.
+//! Replication backlog of a core's large collections: keeps their latest deltas (the commands of
+//! each write) for replicas that have missed some.
 //!
 //! The deltas of one key form a chain, each based on the version that the previous delta produced.
 //! The log has a size limit, beyond which the oldest deltas are dropped; a replica that lags

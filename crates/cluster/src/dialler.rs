@@ -1,12 +1,12 @@
-//! Decides which links to other nodes this node dials, and when it retries.
+//! Decides which TCP connections (*links*) this node opens to other nodes, and when it reconnects.
 //!
-//! The control executors connect first: their link reports how many cores the other node has, and
-//! therefore which core-to-core links are needed. A failed dial is retried with exponential backoff
-//! up to [`BACKOFF_MAX`], with jitter so that nodes that lost the same peer do not reconnect in
-//! step. A link that is lost soon after it was established counts as a failed dial; otherwise two
-//! nodes that disagree would dial without pause.
+//! The control threads of two nodes connect first: their link reports how many cores the other node
+//! has, and therefore which core-to-core links are needed. A failed dial is retried with
+//! exponential backoff up to [`BACKOFF_MAX`], with jitter so that nodes that lost the same peer do
+//! not reconnect in step. A link that is lost soon after it was established counts as a failed
+//! dial; otherwise two nodes that disagree would dial without pause.
 //!
-//! Only the node with the smaller key dials; the other side waits.
+//! Only the node with the smaller `NodeKey` (its id in 64 bits) dials; the other side waits.
 
 use core::net::SocketAddr;
 use std::collections::BTreeMap;

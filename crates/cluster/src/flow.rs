@@ -1,9 +1,10 @@
-//! Send queue of a link to one peer: message ordering and credit-based flow control.
+//! Send queue of a link (a TCP connection to another node): message ordering and credit-based flow
+//! control.
 //!
 //! A link carries requests and replies, short and long, and no message may block the others for its
-//! whole length. The short messages of a turn are sent together as one frame. A message longer than
-//! [`LONG_BYTES`] is queued separately and sent in pieces, each in its own frame; between two
-//! sends, short messages go first.
+//! whole length. The short messages of one event-loop iteration are sent together as one frame. A
+//! message longer than [`LONG_BYTES`] is queued separately and sent in pieces, each in its own
+//! frame; between two sends, short messages go first.
 //!
 //! ```text
 //! frame body   messages, each prefixed with its length

@@ -1,10 +1,10 @@
 //! Framing of the links between nodes, with encryption, authentication and replay protection.
 //!
-//! A frame carries the messages, usually many, that one core sends to a peer in one turn. With a
-//! cluster key each frame is encrypted and ends in an authentication tag over the whole frame, and
-//! its sequence number is accepted only once. A replayed frame is rejected by its sequence number
-//! in the same session, and by its tag in another session, since every session has its own keys
-//! (see `handshake`).
+//! A frame carries the messages, usually many, that one core sends to a peer in one event-loop
+//! iteration. With a cluster key each frame is encrypted and ends in an authentication tag over the
+//! whole frame, and its sequence number is accepted only once. A replayed frame is rejected by its
+//! sequence number in the same session, and by its tag in another session, since every session has
+//! its own keys (see `handshake`).
 //!
 //! ```text
 //! | body length u32 | sequence u64 | body | tag, 16 bytes, only with a key |     little-endian

@@ -34,7 +34,7 @@
 //! The dialler proposes the highest version that both nodes speak, and the acceptor replies in it.
 //! Gossip carries each node's highest version, because version 17 refuses any other hello.
 //!
-//! Only one of two nodes dials: the node with the smaller key.
+//! Only one of two nodes dials: the node with the smaller `NodeKey` (its id in 64 bits).
 
 use std::sync::Arc;
 

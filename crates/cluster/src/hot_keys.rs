@@ -3,7 +3,7 @@
 //! A single very popular key makes its node the bottleneck of the cluster, however many nodes there
 //! are. Each core therefore counts the keys that it requests from other nodes, and caches the
 //! responses for the hottest keys for at most a second. A copy may be stale by that much; in strict
-//! clusters keys are counted but not cached.
+//! clusters (W + R > N) keys are counted but not cached.
 //!
 //! Counting uses the space-saving sketch (Metwally, Agrawal, El Abbadi, 2005): a fixed number of
 //! keys have counters, and a new key takes over the smallest counter with its count. A key whose

@@ -1,4 +1,5 @@
-//! Notices from the cluster manager to every core of its node.
+//! The messages by which a node's cluster manager (its membership logic) notifies every core of
+//! cluster events, such as a new key placement or a dead node.
 
 use std::sync::Arc;
 

@@ -27,8 +27,9 @@
 //! before. The number contains the time, so that a replay fails even after this node restarts. A
 //! refusal states its reason, which both sides log.
 //!
-//! This module decides only liveness. The roster decides which nodes hold data: a node that is
-//! unresponsive for a while stays on the roster, or every brief outage would move its keys.
+//! This module decides only liveness. The roster (the agreed membership) decides which nodes hold
+//! data: a node that is unresponsive for a while stays on the roster, or every brief outage would
+//! move its keys.
 
 use core::net::SocketAddr;
 use std::collections::HashMap;

@@ -2,9 +2,10 @@
 //!
 //! A frame's body is a sequence of length-prefixed messages, so the value of a record is simply the
 //! rest of its message and is read without a copy. Decoders accept any bytes and return
-//! [`CodecError`] instead of guessing. Requests carry the digest of the roster under which their
-//! sender located the key (`stamp`): a replica with a different roster reports the mismatch instead
-//! of acting, and both nodes update their rosters before the operation is retried.
+//! [`CodecError`] instead of guessing. Requests carry the digest of the roster (the agreed
+//! membership) under which their sender located the key (`stamp`): a replica with a different
+//! roster reports the mismatch instead of acting, and both nodes update their rosters before the
+//! operation is retried.
 //!
 //! ```text
 //! body     length u32 | message | length u32 | message | ...

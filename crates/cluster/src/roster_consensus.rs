@@ -1,18 +1,20 @@
-//! Paxos consensus on membership: the members decide each successive roster by majority.
+//! Paxos consensus on membership: the members decide each successive roster (member list) by
+//! majority.
 //!
 //! With gossip alone, two nodes could compute two rings of the same age, with disjoint quorums. The
 //! successor of a roster is therefore decided once, among the members of that roster, by
 //! single-decree Paxos: a proposer gets promises from a majority and proposes the value accepted
 //! under the highest ballot among them, or else the requested value; acceptance by a majority
-//! decides. A member's votes are held only in memory. That is sound because a restart is a new
-//! boot, which has no vote until it is on the roster: a member that forgets its promises is no
-//! longer a member.
+//! decides. A member's votes are held only in memory. That is sound because a restart is a new boot
+//! (incarnation), which has no vote until it is on the roster: a member that forgets its promises
+//! is no longer a member.
 //!
 //! A cluster that permanently lost the majority of its members could never decide again. Then, and
 //! only then, the remaining members decide among themselves, without the members they consider gone
 //! ([`Instance::without`]). The cluster manager allows a minority to do so only if the cluster is
-//! neither strict nor persistent, or if the operator forces it. When two histories meet, the
-//! history that [supersedes](Roster::supersedes) the other wins, and the other's nodes rejoin.
+//! neither strict (W + R > N) nor persistent, or if the operator forces it. When two histories
+//! meet, the history that [supersedes](Roster::supersedes) the other wins, and the other's nodes
+//! rejoin.
 //!
 //! Rejected alternatives: a leader with a log (there are only a few decisions per day), and merging
 //! rings (two incomparable rings can serve disjoint quorums before they merge).

@@ -1,8 +1,8 @@
 //! A table of deadlines, one for each reason for which a state machine has to be called again.
 //!
 //! Code that changes the input of a deadline also sets that deadline, so the next deadline is the
-//! minimum of a few numbers and needs no search in each turn. A deadline that has passed stays due
-//! until it is set again or stopped.
+//! minimum of a few numbers and needs no search in each event-loop iteration. A deadline that has
+//! passed stays due until it is set again or stopped.
 
 use core::marker::PhantomData;
 

@@ -1,10 +1,11 @@
-//! Catch-up: fetches a newer version of a large collection that this core cannot derive from its
-//! own copy.
+//! Replica catch-up: brings a stale copy of a large collection (a list, set, hash, sorted set or
+//! stream) up to date from another replica.
 //!
 //! Reads, repairs, hints, anti-entropy and range transfers carry only the version of a large
 //! collection. A core whose copy is older pulls from the sender, one reply at a time (`exports`).
-//! The core receives the missing deltas if the sender still has them. Otherwise it receives a
-//! point-in-time copy of the collection in pieces, followed by the deltas since that copy.
+//! The core receives the missing deltas (the commands of each write) if the sender still has them.
+//! Otherwise it receives a point-in-time copy of the collection in pieces, followed by the deltas
+//! since that copy.
 //!
 //! ```text
 //! Want (held) -> Records (deltas) -> Want (held) -> ...
@@ -12,8 +13,8 @@
 //! ```
 //!
 //! Received data is merged like a repair and acknowledges no write: the write is resent and checked
-//! as usual. A record of any size that would replace an undecided transaction's is also fetched
-//! this way, once that transaction is decided.
+//! as usual. A record of any size that would replace the record of an undecided transaction is also
+//! fetched this way, once that transaction is decided.
 //!
 //! Rejected alternative: pushing the pieces, which needs a second kind of flow control besides the
 //! receiver's pace.

@@ -1,5 +1,5 @@
-//! Completion of operations: replies to the requester exactly once and lets the next queued request
-//! start.
+//! Ends a replicated or forwarded request: sends the requester exactly one reply or error, and lets
+//! the next queued request start.
 
 use super::congested::silent_after;
 use super::operation::{Ending, Operation, Origin, Step, Task, Versioning};

@@ -2,9 +2,9 @@
 //! detects silent peers. `scheduler` holds the waiting operations.
 //!
 //! A link reports when its queue is full, and again when it has capacity. Until then an operation
-//! keeps its message and its deadline. Operations waiting for the same peer resume in arrival
-//! order. Congestion is local and says nothing about the peer's health: the circuit breaker counts
-//! only lost links, and requests that were sent and got no reply.
+//! (a request in progress) keeps its message and its deadline. Operations waiting for the same peer
+//! resume in arrival order. Congestion is local and says nothing about the peer's health: the
+//! circuit breaker counts only lost links, and requests that were sent and got no reply.
 //!
 //! The bytes held by requests in progress are bounded (`CoordinatorSettings::operation_bytes_max`).
 //! A long request beyond that bound is refused as busy.

@@ -8,9 +8,9 @@
 //! version.
 //!
 //! A member that does not reply cannot block a flush. With W + R > N and fewer than W silent
-//! members, those cannot acknowledge a write alone, and the other replicas make them retry with a
-//! newer version. With more silent members or weaker quorums, the barrier instead lasts until the
-//! clocks have passed the flush's version.
+//! members, the silent members cannot acknowledge a write alone, and the other replicas make them
+//! retry with a newer version. With more silent members or weaker quorums, the barrier instead
+//! lasts until the clocks have passed the flush's version.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The table of intents: multi-key writes that this core has applied and that may still abort.
+//! The table of write intents: multi-key writes that this core has applied and that may still
+//! abort.
 //!
 //! Hints, repairs and range transfers carry single keys. That is safe only for a transaction that
 //! every read quorum sees, so an intent's records leave this core only in the transaction's own

@@ -1,5 +1,5 @@
-//! The bookkeeping that one core keeps beside its store as a replica: unconfirmed writes, promises,
-//! recent deltas, flushes and memory pressure.
+//! A core's replica state besides its stored records: unconfirmed writes, Paxos promises, recent
+//! writes to large collections, flushes and the memory pressure of other replicas.
 
 use std::rc::Rc;
 

@@ -1,4 +1,5 @@
-//! Commands on a large collection whose reply takes several requests to fetch.
+//! Fetches a long reply, such as that of LRANGE on a large list, in parts from the replica that
+//! executed the command.
 //!
 //! The first request is an ordinary quorum read or write. The replica that executes it returns the
 //! first part and a ticket, and keeps the rest: a point-in-time version of the collection, or a

@@ -1,5 +1,7 @@
-//! Handles the loss of a majority or of a write quorum: retains tombstones, and refuses writes on
-//! the minority side of a strict cluster.
+//! Handles the loss of a majority or of a write quorum, as in a network partition.
+//!
+//! Tombstones are retained until the absent members have caught up. In a strict cluster
+//! (W + R > N), a node that reaches fewer than half of the members also refuses writes.
 
 use super::operation::Ending;
 use crate::manager_notice::Attendance;

@@ -1,5 +1,5 @@
-//! Handles cluster events on a core: view changes, liveness changes of other nodes, links that open
-//! or close, restarts and new settings.
+//! Handles cluster events on a core: membership changes, liveness changes of other nodes, links
+//! that open or close, restarts and new settings.
 
 use std::sync::Arc;
 use std::time::Duration;

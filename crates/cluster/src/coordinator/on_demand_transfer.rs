@@ -1,12 +1,15 @@
-//! Fetches a key on demand from its former holders while its range is still being transferred.
+//! Fetches a key on demand from its former replicas while rebalancing is still copying the key's
+//! ring range.
 //!
-//! A node that became a replica in a new view serves a key only after it has copied the key from
-//! enough of the key's holders in the previous view. Those holders reply only once they are in the
-//! new view, so no quorum of the old view can act unnoticed by the new view. Fetched keys are
-//! remembered, so that a busy key is not fetched for every request.
+//! A node that became a replica in a new view (the agreed membership and its ring) serves a key
+//! only after it has copied the key from enough of the key's holders in the previous view. Those
+//! holders reply only once they are in the new view, so no quorum of the old view can act unnoticed
+//! by the new view. Fetched keys are remembered, so that a busy key is not fetched for every
+//! request.
 //!
-//! A cluster that is not strict favours availability: it does not wait for unreachable former
-//! holders, and serves local records without a fetch, unless old data is being exchanged.
+//! A cluster without strict quorums (W + R > N) favours availability: it does not wait for
+//! unreachable former holders, and serves local records without a fetch, unless nodes are
+//! exchanging data persisted before a restart.
 
 use super::congested::Sent;
 use super::operation::{Operation, Origin, Step, Task};

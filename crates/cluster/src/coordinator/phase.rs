@@ -1,8 +1,8 @@
-//! The state of an operation in each phase (forwarding, fetching, reading, writing), and the
-//! decisions that depend only on that state.
+//! The state of a coordinated request in each phase (forwarding, fetching from former replicas,
+//! quorum read, quorum write), and the decisions that depend only on that state.
 //!
 //! Each [`Phase`] owns the data that only it needs and is fully initialised when it begins, so no
-//! state leaks in from an earlier phase or another operation. The coordinator's actions in a phase
+//! state leaks in from an earlier phase or another request. The coordinator's actions in a phase
 //! are in that phase's module.
 
 use super::super::identity::NodeKey;

@@ -1,5 +1,5 @@
-//! Drives the state machine of operations: each event is applied to one operation and yields its
-//! next [`Step`].
+//! The driver of the replication coordinator's state machine: applies an event, such as a reply or
+//! a timeout, to one request in progress, and executes the resulting [`Step`].
 
 use super::congested::check_replicas;
 use super::intents::Intent;

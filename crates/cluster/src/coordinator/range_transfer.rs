@@ -1,5 +1,5 @@
 //! Range transfers (rebalancing): copies in the background the ring ranges that this core gained in
-//! a new view.
+//! a new view (the agreed membership and its ring).
 //!
 //! The ranges are requested from each former holder part by part and core by core, at a bounded
 //! rate, most recently used records first (`newest`). A holder replies only once it is in the new

@@ -1,8 +1,8 @@
 //! Cached reads of hot keys, and the invalidation of all copies when a key changes.
 //!
-//! A core keeps the replies for hot keys of other nodes for a short time. A strict cluster uses
-//! `leases` instead, which replicas record as `grants`. Copies in clients are invalidated by
-//! `tracking`.
+//! A core keeps the replies for hot keys of other nodes for a short time. A strict cluster
+//! (W + R > N) uses read leases instead (`leases`, and `grants` for the replica's side). `tracking`
+//! invalidates the copies in client-side caches.
 
 use super::clients::Clients;
 use super::operation::{Kind, Task};

@@ -1,17 +1,17 @@
 //! Commits or rolls back intents (applied but undecided multi-key writes) that are in doubt after a
-//! conflict, a timeout, a new view or a restart.
+//! conflict, a timeout, a membership change or a restart.
 //!
 //! The intent's holder asks the other replicas for their versions of the keys. A replica that
 //! reports also refuses the transaction from then on, so the number of replicas that have applied
-//! it is final. If that number has reached the commit quorum, the intent commits. If the number
-//! cannot have reached it, the holder rolls the intent back. While a silent replica could tip the
-//! count, the keys stay unreadable on this node.
+//! it is final. If that number has reached the commit quorum (N - R + 1), the intent commits. If
+//! the number cannot have reached it, the holder rolls the intent back. While a silent replica
+//! could tip the count, the keys stay unreadable on this node.
 //!
 //! A rollback restores the intent's undo data. If a restart has lost the undo data, or newer writes
 //! have replaced the records elsewhere, the rollback copies the keys from another replica.
 //!
 //! Rejected alternative: buffering the writes until the decision. The coordinator would execute
-//! every transaction twice, and the next transaction on the tag would wait for a round trip.
+//! every transaction twice, and the next transaction on the hash tag would wait for a round trip.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

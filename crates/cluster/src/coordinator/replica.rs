@@ -1,5 +1,5 @@
 //! Replica side of replication: handles other nodes' reads and writes of this core's records, and
-//! passes their other messages to the parts that they concern.
+//! dispatches all other messages from those nodes to the coordinator's submodules.
 
 use super::catch_up::CatchUpTarget;
 use super::congested::is_long_here;

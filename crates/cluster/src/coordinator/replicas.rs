@@ -1,4 +1,4 @@
-//! Tracks the replicas that one phase of an operation contacts, and the reply of each.
+//! Tracks the replicas that a quorum read or write contacts, and the reply of each.
 
 use arrayvec::ArrayVec;
 

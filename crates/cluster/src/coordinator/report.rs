@@ -1,5 +1,5 @@
-//! Coordinator statistics for operators: range transfer progress, counters, hints and hot keys.
-//! The state that the core and the cluster manager poll is here too.
+//! Read-only accessors of the replication coordinator: statistics for operators (rebalancing
+//! progress, counters, hints, hot keys), and the state that the core and the cluster manager poll.
 
 use super::topology::Topology;
 use super::{Coordinator, CoordinatorCounters, Timer};

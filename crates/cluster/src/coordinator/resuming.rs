@@ -1,5 +1,5 @@
 //! Resumes the operations (requests in progress) whose wait has ended: for a late reply, link
-//! capacity, a busy key, a lease, a locked tag or an undecided transaction.
+//! capacity, a busy key, a lease, a locked hash tag or an undecided transaction.
 
 use super::intents::IntentWaiter;
 use super::operation::{Operation, Origin, Progress, Step};

@@ -1,5 +1,6 @@
-//! The wait queues of operations (requests in progress): for their next check, for a hedge, for
-//! link capacity and for a busy key.
+//! The wait queues of the replication coordinator. A request in progress waits here for its next
+//! timeout check, for a hedged read, for capacity on a link to another node, or for a long command
+//! on its key to end.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! The coordinator state that its parts borrow for one call at a time.
+//! Bundles the replication coordinator's common state (settings, topology, version clock, timers
+//! and others) as borrowed fields, so that a submodule can use that state while its own is borrowed
+//! too.
 
 use super::intents::Intents;
 use super::local_replica::LocalReplica;

@@ -1,7 +1,7 @@
-//! Hash tag lock: gives a transaction that runs over several turns exclusive access (a *hold*) to
-//! all keys of its tag.
+//! Hash tag lock: gives a transaction that runs over several turns (event-loop iterations)
+//! exclusive access (a *hold*) to all keys of its tag.
 //!
-//! Between two slices these keys are partly changed, under a version that may still be undone. No
+//! Between two turns these keys are partly changed, under a version that may still be undone. No
 //! other work sees them: operations on the tag are *parked*, messages that may concern the tag are
 //! *deferred*, and background work pauses. To the rest of the cluster a hold therefore looks like a
 //! single turn and some late messages, so the quorum arguments are unaffected. A hold never waits

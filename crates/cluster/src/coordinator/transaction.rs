@@ -1,13 +1,15 @@
-//! Cluster transactions: executes requests on the keys of one hash tag, and replicates the results
-//! as one guarded write.
+//! Cluster transactions (MULTI/EXEC, scripts, multi-key commands): executes requests on the keys of
+//! one hash tag, and replicates the results as one conditional write.
 //!
 //! A transaction goes through the phases of any guarded write (a write computed from the current
 //! records), with messages that cover all its keys. A read quorum promises one version for all
 //! keys, the coordinator executes the steps (`stages`), and each replica applies all the resulting
 //! records or none (`replica`). Transactions and single writes are therefore ordered by version.
-//! Either side may take several turns, during which no other work sees the keys (`tag_lock`).
+//! Either side may take several event-loop iterations, during which no other work sees the keys
+//! (`tag_lock`).
 //!
-//! Hints, repairs and range transfers carry single keys, so they wait for the `commit`.
+//! Hints, repairs and range transfers carry single keys, so they wait until the transaction commits
+//! (`intents::commit`).
 
 use super::catch_up::CatchUpTarget;
 use super::intents::{Clearance, Intents};

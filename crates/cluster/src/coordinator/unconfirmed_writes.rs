@@ -1,5 +1,5 @@
-//! Tracks guarded writes (writes computed from the current record) that no other replica has
-//! confirmed.
+//! Tracks the read-modify-writes (*guarded* writes) that this core has applied and no other replica
+//! has confirmed, to decide whether they can still be undone.
 //!
 //! A write that all other replicas refuse can be undone, and its request recomputed, only if the
 //! write has not been observed by a client, another node or a write computed from it. Every path by

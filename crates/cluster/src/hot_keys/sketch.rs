@@ -1,8 +1,9 @@
 //! The space-saving sketch behind hot-key detection: a small table with one slot per counted key.
 //!
-//! Nearly every request is for a key without a slot, so the tags that reveal a miss are contiguous
-//! and compared all at once. The counts are contiguous too, for the search for the minimum. A key
-//! that takes over a slot reuses the previous key's memory, so nothing is allocated.
+//! Nearly every request is for a key without a slot, so the slots' partial key hashes (*tags*),
+//! which reveal a miss, are contiguous and compared all at once. The counts are contiguous too, for
+//! the search for the minimum. A key that takes over a slot reuses the previous key's memory, so
+//! nothing is allocated.
 
 use super::COUNTED_MAX;
 use ringlane_types::key::{Key, KeyBuf};

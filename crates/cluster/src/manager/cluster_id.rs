@@ -1,4 +1,5 @@
-//! Determines this node's cluster id and handles a roster that belongs to another cluster.
+//! Determines this node's cluster id, and handles a received member list (roster) that belongs to
+//! another cluster or to a second bootstrap of this cluster.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Handles graceful stops and forgotten nodes, so that neither blocks the range transfers of the
-//! other members.
+//! Cluster membership handling of nodes that stop gracefully or are removed by `cluster forget`, so
+//! that neither blocks the rebalancing of the other members.
 
 use std::collections::BTreeMap;
 

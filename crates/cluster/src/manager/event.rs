@@ -1,4 +1,4 @@
-//! Input events and output effects of the cluster manager.
+//! Input events and output effects of the cluster manager, a node's membership state machine.
 
 use core::net::SocketAddr;
 use std::sync::Arc;

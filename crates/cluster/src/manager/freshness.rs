@@ -2,8 +2,8 @@
 //! the cluster has all tombstones (the *horizon*).
 //!
 //! On a node that persists its data, the first watermark goes to the cores, which save it as their
-//! [`RecoveryMetadata`]. The horizon also goes to the other nodes, before each status, so that a
-//! returning node can learn from any member whether its data is too old.
+//! [`RecoveryMetadata`]. The horizon also goes to the other nodes, before each status message, so
+//! that a returning node can learn from any member whether its data is too old.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,10 +2,10 @@
 //! persisted.
 //!
 //! The newest data names the former members, and a majority of them must return with data. A strict
-//! cluster also waits for enough members that their data includes every acknowledged write. All
-//! nodes with usable data are on the first roster together, and copy their ranges from each other
-//! before they serve a key, so it does not matter which node held the key last. The other nodes
-//! join like any returning node.
+//! cluster (W + R > N) also waits for enough members that their data includes every acknowledged
+//! write. All nodes with usable data are in the first membership together, and copy their ranges
+//! from each other before they serve a key, so it does not matter which node held the key last. The
+//! other nodes join like any returning node.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,12 +1,14 @@
-//! Prevents deleted keys from reappearing when a node rejoins a non-strict cluster late.
+//! Prevents deleted keys from reappearing when a node rejoins late in a cluster that is not strict,
+//! that is, whose read and write quorums need not intersect.
 //!
-//! Without strict quorums, old data is served before all nodes are back. A late joiner may have
-//! lost the tombstones of keys in that data, and then anti-entropy would never remove those keys.
+//! Such a cluster serves persisted data before all nodes are back. A late joiner may have lost the
+//! tombstones of keys in that data, and then anti-entropy would never remove those keys.
 //!
 //! Each node therefore reports which tombstones were missing from the data that it started with. If
 //! another node's data predates that gap, and was not reconciled before the reporting node stopped,
 //! that other node flushes the cluster up to the versions of its data, since any member may have
-//! copies by then. A strict cluster needs none of this, since its founders know of every deletion.
+//! copies by then. A strict cluster needs none of this, since the nodes that restart it know of
+//! every deletion.
 
 use super::log_lines::log;
 use super::{ClusterManager, ManagerEffect};

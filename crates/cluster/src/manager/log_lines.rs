@@ -1,5 +1,5 @@
-//! Helpers of the cluster manager that emit log lines and send consensus messages to other
-//! managers.
+//! Helper functions with which the cluster manager (a node's membership logic) emits log lines and
+//! sends Paxos messages to other nodes.
 
 use core::net::{IpAddr, SocketAddr};
 

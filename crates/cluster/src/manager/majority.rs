@@ -1,9 +1,9 @@
 //! Tracks whether this node reaches a majority, and which absent members the cluster may do
 //! without.
 //!
-//! A strict or persistent cluster acts only with a majority of its members. No timeout overrides a
-//! missing majority, because a silent node may be serving on the other side of a partition. Only
-//! the operator can declare such nodes lost.
+//! A cluster with strict quorums (W + R > N) or persistence acts only with a majority of its
+//! members. No timeout overrides a missing majority, because a silent node may be serving on the
+//! other side of a partition. Only the operator can declare such nodes lost.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Tracks the `--join` nodes that are given by host name.
+//! Tracks the DNS resolution of seed nodes that `--join` gives by host name.
 //!
 //! A name may resolve to several addresses or to none yet, and its addresses may change.
 

@@ -1,5 +1,5 @@
-//! Tracks rebalancing progress: how far the members have copied the ranges that the roster assigns
-//! to them.
+//! Tracks rebalancing progress: how far the members have copied the ring ranges that a membership
+//! change has assigned to them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

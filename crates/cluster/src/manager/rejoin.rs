@@ -3,10 +3,10 @@
 //!
 //! The node asks to join only after a member has sent it the cluster's lineage (cluster id) and
 //! horizon (the time since which no tombstone was lost), and first drops its data if that is older
-//! than the horizon. Its roster entry states the age of the data, and it copies its ranges like any
-//! new boot, so newer values and tombstones override the old data before the node serves a key.
-//! Tombstones do not expire meanwhile. If they are lost anyway, the other nodes stop sending to the
-//! node, and it restarts without data.
+//! than the horizon. Its entry in the member list states the age of the data, and it copies its
+//! ranges like any new member, so newer values and tombstones override the old data before the node
+//! serves a key. Tombstones do not expire meanwhile. If they are lost anyway, the other nodes stop
+//! sending to the node, and it restarts without data.
 //!
 //! If there is no cluster to join, see `full_restart`.
 

@@ -1,10 +1,10 @@
 //! Replaces members that have been dead for a while: other nodes take over their keys and
 //! re-replicate them.
 //!
-//! A replaced member stays on the roster, where it has a vote and is waited for, but has no weight
-//! ([`RosterChange::Replace`]). When it returns, it requests its weight as any node requests its
-//! membership. Rejected alternative: removing the member. The rest could then take decisions
-//! without a node that is merely cut off, and that node could do so without them.
+//! A replaced member stays in the membership, where it has a vote and is waited for, but has no
+//! weight on the ring ([`RosterChange::Replace`]). When it returns, it requests its weight as any
+//! node requests its membership. Rejected alternative: removing the member. The rest could then
+//! take decisions without a node that is merely cut off, and that node could do so without them.
 //!
 //! Only the time during which this node reaches a majority counts. A node that is cut off sees all
 //! others as dead, and would otherwise have them replaced as soon as it returns.

@@ -1,4 +1,5 @@
-//! Rolling upgrades: the roster's link version rises once every node speaks a higher one.
+//! Rolling upgrades: raises the cluster's agreed version of the inter-node protocol (the *link
+//! version*) once every node speaks a higher one.
 //!
 //! The version never falls, because replicas may hold state that older messages cannot express.
 

@@ -1,4 +1,5 @@
-//! Keeps clusters apart: decides by a datagram's trailer whether to accept its sender.
+//! Keeps clusters apart: accepts or rejects the sender of a gossip datagram by the cluster id and
+//! protocol version in the datagram's trailer.
 //!
 //! A node without a cluster id follows one cluster at a time, so that it cannot bridge two. It
 //! picks a cluster that it is configured to join, and not a cluster that merely probes its address.

@@ -1,5 +1,5 @@
-//! The cluster fingerprint, which all members must share, and the reasons for refusing a node's
-//! gossip.
+//! The cluster fingerprint: digests of the cluster name and of the ring and quorum settings, which
+//! all members must share. The module also defines the reasons for refusing a node's gossip.
 
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,4 +1,5 @@
-//! Handles incoming gossip datagrams, according to what each proves about its sender.
+//! Handles incoming gossip datagrams, and trusts each only as far as its sender's address or
+//! cluster key has been verified.
 
 use core::net::SocketAddr;
 

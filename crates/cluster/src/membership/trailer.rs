@@ -1,5 +1,5 @@
-//! The trailer of a gossip datagram's body, which carries the link version and cluster id from link
-//! version 18 on.
+//! The trailer of a gossip datagram, which carries the sender's cluster id and its highest version
+//! of the inter-node protocol (the *link version*). The trailer exists from version 18 on.
 //!
 //! ```text
 //! | 0 u16 | highest link version u16 | affiliation u8 | cluster id u64 | marker u64 |

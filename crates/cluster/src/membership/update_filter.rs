@@ -1,11 +1,11 @@
 //! Filters a member's gossip before SWIM processes it.
 //!
 //! SWIM trusts everything that members report about each other. A lying member, or any sender in a
-//! cluster without a key, could thus replace a live node with a later boot that cannot be refuted,
-//! or make all others contact addresses at which no node has been seen. An update about an unknown
-//! node or boot therefore counts only once that boot has replied at its address; until then the
-//! boot is probed, and joins through its own reply. Updates about known boots are left to SWIM,
-//! since those boots can refute them.
+//! cluster without a key, could thus replace a live node with a later boot (incarnation) that
+//! cannot be refuted, or make all others contact addresses at which no node has been seen. An
+//! update about an unknown node or boot therefore counts only once that boot has replied at its
+//! address; until then the boot is probed, and joins through its own reply. Updates about known
+//! boots are left to SWIM, since those boots can refute them.
 
 use foca::{Codec, Header, Member, State};
 

@@ -1,4 +1,5 @@
-//! Messages by which a replica catches up with a large collection.
+//! Messages by which a lagging replica fetches the missed writes to a large collection, or a full
+//! copy of the collection.
 //!
 //! The replica requests each reply separately.
 

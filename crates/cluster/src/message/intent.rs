@@ -1,6 +1,6 @@
 //! Messages that decide the outcome of an intent, a multi-key write that has not committed yet.
 //!
-//! They require link version 18.
+//! The messages require version 18 of the inter-node protocol.
 
 use super::{Entry, behind_length};
 use crate::identity::{Boot, NodeKey};

@@ -1,4 +1,5 @@
-//! Messages about nodes that leave the cluster. They require link version 18.
+//! Messages about nodes that stop gracefully or are removed by `cluster forget`. The messages
+//! require version 18 of the inter-node protocol.
 
 use crate::identity::{Boot, NodeKey};
 use ringlane_types::wire::{CodecError, Reader, Writer};

@@ -1,4 +1,5 @@
-//! Node-level messages: consensus, status and data movement.
+//! Wire format of the messages that concern a whole node instead of one key, such as those for
+//! membership consensus, status reports, rebalancing and anti-entropy.
 
 use super::super::flushed::Flushed;
 use super::super::recovery_metadata::{RecoveryMetadata, TombstoneGap};

@@ -1,5 +1,5 @@
-//! The state of a member's data as recorded in the roster, so that all members agree on which nodes
-//! joined with old data.
+//! Records in the agreed membership whether a member's data is persistent, and whether the member
+//! joined with data from before a restart, so that all members agree on both.
 
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};

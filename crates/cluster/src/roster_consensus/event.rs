@@ -1,4 +1,5 @@
-//! Input events and output effects of the roster consensus.
+//! Input events and output effects of the Paxos state machine that decides the cluster's
+//! membership.
 
 use std::sync::Arc;
 

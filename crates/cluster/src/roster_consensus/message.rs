@@ -1,4 +1,4 @@
-//! Paxos messages by which the members decide on the next roster.
+//! Paxos messages by which the members decide on the next roster (member list).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Decides when a range transfer can complete without one of its source nodes.
+//! Decides when a range transfer (rebalancing) can complete without one of its source nodes.
 
 use super::{Holders, RangeTransfer, Source, View};
 use crate::identity::{Boot, NodeKey};

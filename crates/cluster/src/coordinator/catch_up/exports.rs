@@ -1,5 +1,5 @@
-//! Sends a large collection to a replica that is catching up: as deltas from the history, or else
-//! as a full copy in pieces.
+//! Sending side of replica catch-up: sends a lagging replica the writes to a large collection that
+//! the replica has missed (deltas), or else a full copy in pieces.
 
 use super::{CatchUps, PATIENCE};
 use crate::coordinator::intents::Clearance;

@@ -1,5 +1,5 @@
-//! Receiving side of a catch-up: requests the deltas or pieces of a large collection, and stores
-//! them.
+//! Receiving side of replica catch-up: requests the missed writes (deltas) to a large collection,
+//! or a full copy in pieces, and stores them.
 
 use std::time::Duration;
 

@@ -3,11 +3,13 @@
 //! A transaction commits when a *commit quorum* of replicas has applied it: N - R + 1, so that
 //! every read quorum contains one of them. Until a replica knows that, the transaction is an
 //! *intent* on that replica, and reads of its keys wait. The coordinator applies the transaction
-//! first. With a commit quorum of two, as at 3-2-2, the transaction commits as soon as any other
-//! replica applies it, so only the coordinator keeps an intent and no further message is needed.
+//! first. With a commit quorum of two, as with N = 3 and W = R = 2, the transaction commits as soon
+//! as any other replica applies it, so only the coordinator keeps an intent and no further message
+//! is needed.
 //!
 //! A write may build on an intent of its own coordinator. The write then becomes an intent too,
-//! which replicas apply only on top of its predecessors. A busy queue thus keeps its pipelining.
+//! which replicas apply only on top of its predecessors. Successive writes to a busy key thus stay
+//! pipelined.
 
 use super::{Intent, IntentWaiter, Intents};
 use crate::coordinator::local_replica::LocalReplica;

@@ -1,4 +1,5 @@
-//! Executes single requests on the coordinator's local store.
+//! The local step of a quorum read or write: executes the request on the coordinating core's own
+//! store.
 
 use super::LocalReplica;
 use crate::coordinator::operation::{Ending, Origin, Task, Versioning};

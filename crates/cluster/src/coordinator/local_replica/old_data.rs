@@ -1,5 +1,7 @@
-//! Per-core handling of persisted data in a cluster: the recovery metadata and the flushes that are
-//! saved with the data, and their effect after a restart.
+//! Saves and restores the replication state that accompanies a core's persisted data: the flushed
+//! versions, and the recovery metadata, which records how current the data and its tombstones are.
+//!
+//! After a restart, the core's version clock is advanced past all loaded records.
 
 use std::sync::Arc;
 

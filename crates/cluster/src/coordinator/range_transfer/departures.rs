@@ -1,5 +1,5 @@
-//! Updates range transfers when a source node stops gracefully or is forgotten by an operator. See
-//! `leaving` for the stopping node's side.
+//! Updates range transfers (rebalancing) when a source node stops gracefully or is removed by
+//! `cluster forget`. See `leaving` for the stopping node's side.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! Large collections in a range transfer: a part carries only their keys and versions, and the next
-//! part is requested once they have been fetched.
+//! Copies large collections during a range transfer (rebalancing).
+//!
+//! A batch of the transfer carries only the keys and versions of such collections. The receiver
+//! fetches the collections separately (`catch_up`) before it requests the next batch.
 
 use super::{Pull, RangeTransfers};
 use crate::coordinator::catch_up::{CatchUpTarget, CatchUps};

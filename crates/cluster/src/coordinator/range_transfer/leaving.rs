@@ -1,16 +1,17 @@
-//! Graceful stop of one core: ensures that the range transfers of other nodes can finish without
-//! this core.
+//! Graceful stop of one core: ensures that the range transfers (rebalancing) of other nodes can
+//! finish without this core.
 //!
 //! A new replica copies a range from enough former replicas to intersect every write quorum. A node
 //! that exits earlier could block that transfer, and with it every request for the range. Once the
-//! node is off the roster, and so accepts no writes, each of its cores takes three steps:
+//! node has left the membership, and so accepts no writes, each of its cores takes three steps:
 //!
 //! 1. The core asks all other cores for their oldest unfinished transfer.
 //! 2. The core sends the remaining replicas of those ranges the records that they lack (`sync`).
 //! 3. The core reports the sync, and repeats the report until every other core has released it.
 //!
-//! A new view restarts the steps. No sync is possible while a node of the ring is dead. Another
-//! core then releases this node only after it has finished copying the ranges that this node held.
+//! A membership change restarts the steps. No sync is possible while a node of the ring is dead.
+//! Another core then releases this node only after it has finished copying the ranges that this
+//! node held.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Orders a range transfer so that the most recently used records are sent first.
+//! Orders a range transfer (rebalancing) so that the most recently used records are sent first.
 //!
 //! A store can be scanned only in hash order, so it is scanned twice. The first scan includes only
 //! the records used since a cutoff time, about the newest quarter. The second includes the other

@@ -1,9 +1,9 @@
 //! Replica side of read leases (`leases`): delays the acknowledgement of a write that this core
 //! coordinates while another core holds a leased copy of the key.
 //!
-//! A node that becomes a replica in a new view knows nothing of earlier grants. But that node
-//! writes only after it has copied the key from a former replica, which hands nothing over until
-//! its grants have expired.
+//! A node that becomes a replica through a membership change knows nothing of earlier grants. But
+//! that node writes only after it has copied the key from a former replica, which hands nothing
+//! over until its grants have expired.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Read leases: in a strict cluster, a core serves reads of a hot key from a local copy that is
-//! never stale.
+//! Read leases: in a strict cluster (W + R > N), a core serves reads of a hot key from a local copy
+//! that is never stale.
 //!
-//! The holder asks *all* replicas for their record. Each replica promises, for a short time, not to
-//! acknowledge a write of the key that it coordinates until the holder has dropped its copy
+//! The lease holder asks *all* replicas for their record. Each replica promises, for a short time,
+//! not to acknowledge a write of the key that it coordinates until the holder has dropped its copy
 //! (`grants`). Every write is coordinated by a replica, so the write is either in the copy or waits
 //! for the lease to end (after Gray and Cheriton, "Leases", 1989).
 //!

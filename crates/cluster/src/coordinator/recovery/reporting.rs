@@ -1,5 +1,5 @@
-//! Replica side of transaction recovery: fences the keys of an inquiry against late writes and
-//! reports their versions.
+//! Replica side of transaction recovery: reports the local versions of an in-doubt transaction's
+//! keys, and fences those keys so that the transaction cannot be applied afterwards.
 
 use crate::coordinator::range_transfer::RangeTransfers;
 use crate::coordinator::shared::Shared;

@@ -1,4 +1,5 @@
-//! Tests of reads whose value exceeds the requester's reply limit.
+//! Tests of cluster reads whose value exceeds the reply limit, the largest reply that the client's
+//! connection can buffer.
 
 use super::*;
 use ringlane_types::call::{Arguments, Call, KeyCommand};

@@ -1,8 +1,8 @@
 //! Replica side of transactions: promises a version for all keys or none, and applies all records
 //! or none.
 //!
-//! A message that is too much work for one turn is processed in slices, while its tag is locked
-//! (`tag_lock`).
+//! A message that is too much work for one event-loop iteration is processed over several, while
+//! its hash tag is locked (`tag_lock`).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Tests of clusters whose nodes have different link versions.
+//! Tests of rolling upgrades: clusters whose nodes speak different versions of the inter-node
+//! protocol.
 
 use super::*;
 

@@ -1,5 +1,6 @@
-//! Runs the steps of a transaction as [programs](ringlane_types::program): its single-key commands,
-//! its multi-key commands and its scripts. Replicas receive the effects of a program's requests.
+//! Runs the commands and scripts of a cluster transaction as [programs](ringlane_types::program),
+//! which are state machines that issue single-key requests. Replicas receive the effects of those
+//! requests.
 
 use super::{
     Effects, Refusal, ReplicaStore, StepRunner, Steps, Turn, Work, push_reply, refusal_for_loss,
