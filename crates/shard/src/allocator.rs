@@ -1,10 +1,11 @@
 //! Allocates slab chunks for items, evicting other items when necessary.
 //!
 //! The sources of a chunk are, in order: a page of its class with a free chunk; a free page beyond
-//! the reserve; an evicted item of the same class; the reserve; and, if the class has no page, a
-//! larger chunk of a class that has a page, or the cheapest page of another class, emptied at once.
-//! Only the last step is expensive, and the reserve (refilled in the background by `pages`) keeps
-//! it rare. Eviction policies that must keep some keys use `compaction` instead.
+//! the *reserve* (pages that are kept free); an evicted item of the same class; the reserve;
+//! and, if the class has no page, a larger chunk of a class that has a page, or the cheapest page
+//! of another class, emptied at once. Only the last step is expensive, and the reserve (refilled in
+//! the background by `pages`) keeps it rare. Eviction policies that must keep some keys use
+//! `compaction` instead.
 
 use crate::config::Eviction;
 use crate::eviction::{ChunkState, Policy};

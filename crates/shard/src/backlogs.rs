@@ -1,6 +1,7 @@
-//! Queues of commands that are still to be applied to the elements of large collections.
+//! Per-key queues of long commands, such as LREM, that a replicated shard has accepted but not yet
+//! applied to the elements of a large collection.
 //!
-//! `collection::backlog` explains why a replicated shard needs them, and runs the commands.
+//! `collection::backlog` explains why a replicated shard needs the queues, and runs the commands.
 
 use std::collections::VecDeque;
 

@@ -1,9 +1,9 @@
-//! Continuations: the saved state of a long collection command that runs in slices over several
-//! turns.
+//! Continuations: the saved state of a long collection command that runs in *slices*, one per
+//! event-loop iteration, so that other clients are served in between.
 //!
 //! Between two slices the collection is an ordinary item. The caller keeps other requests away from
-//! it, but it may expire or be evicted. No client has seen the earlier slices, so the command then
-//! restarts as if it had arrived a moment later.
+//! the item, but the item may expire or be evicted. No client has seen the earlier slices, so the
+//! command then restarts as if it had arrived a moment later.
 
 use std::mem;
 

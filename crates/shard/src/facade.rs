@@ -1,6 +1,8 @@
-//! The public methods of a [`Shard`] that one of its parts implements.
+//! The public methods of a [`Shard`] that only delegate to one of its components, such as the
+//! items, the allocator or the observers.
 //!
-//! Each method lends the part the neighbours that it needs. The methods are ordered by part.
+//! Each method passes the component any other components that it needs. The methods are grouped by
+//! component.
 
 use std::ops::Range;
 

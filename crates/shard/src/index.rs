@@ -14,10 +14,10 @@
 //! overflow.
 //!
 //! A *chain*, a bucket with its overflow buckets, has at most [`CHAIN_BUCKETS_MAX`] lines, so a
-//! lookup is bounded for any set of keys. Under the secret hash (see `hash`) chains stay far below
-//! that limit: at twice the target load, which a bucket reaches just before it is split, one chain
-//! in 10^20 holds that many items. An item for a full chain replaces another item of the chain,
-//! chosen by the shard; until then [`Index::has_capacity`] is false.
+//! lookup is bounded for any set of keys. Under the secret hash (see `ringlane_types::hash`) chains
+//! stay far below that limit: at twice the target load, which a bucket reaches just before it is
+//! split, one chain in 10^20 holds that many items. An item for a full chain replaces another item
+//! of the chain, chosen by the shard; until then [`Index::has_capacity`] is false.
 //!
 //! Buckets are stored in slab pages, so index and items share one memory limit and one resident
 //! set. The index keeps its pages until memory is short (`shrinking`).

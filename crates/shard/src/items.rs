@@ -1,7 +1,7 @@
-//! A shard's items: their memory, the hash index that finds them, and the wheel that expires them.
+//! A shard's item storage: the slab memory, the hash index, and the timing wheel for expiry.
 //!
 //! Only this module and its children change the index, the wheel and the accounting, so they keep
-//! the three consistent. Other parts read them, and allocate and write chunks through the slab.
+//! the three consistent. Other modules read them, and allocate and write chunks through the slab.
 //! No method here evicts an item: `allocator` does that.
 
 use std::time::Duration;

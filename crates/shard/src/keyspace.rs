@@ -1,4 +1,5 @@
-//! Deletes keys: removes the item, notifies the observers, and leaves a tombstone if one is needed.
+//! Deletes and expires keys: removes the item, notifies `observers` (such as the write-ahead log
+//! and snapshots), and leaves a tombstone if replicas need one.
 
 use crate::counters::Counters;
 use crate::index::Entry;

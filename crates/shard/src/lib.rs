@@ -7,8 +7,8 @@
 //! waits or locks. Each call does little work, and [`Shard::maintain`] does long work (expiring
 //! items, emptying pages, reclaiming flushed items) in steps.
 //!
-//! A shard consists of parts with private fields. Each part gets its neighbours as arguments, and
-//! imports only the parts above it in this table:
+//! A shard consists of parts with private fields. Each part takes the other parts that it needs as
+//! arguments, and imports only the parts above it in this table:
 //!
 //! | Part | Owns |
 //! | --- | --- |

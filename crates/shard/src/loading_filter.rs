@@ -6,8 +6,8 @@
 //! visible. The first request that may change a key, even if it then fails, drops the key's loaded
 //! data and blocks the key's later records. A flush does the same for its databases.
 //!
-//! Requests reach the filter on the slow path that they take when work is due, so the filter costs
-//! nothing at other times.
+//! The filter is checked only on the shard's slow path for requests, so it costs nothing once
+//! loading has ended.
 
 use std::collections::HashSet;
 

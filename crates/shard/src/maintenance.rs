@@ -1,4 +1,5 @@
-//! Work on the whole shard: background expiry and reclaiming, flushes, and setting the time back.
+//! Operations on a whole shard: background expiry and memory reclamation, flushes (FLUSHALL,
+//! FLUSHDB), and the adjustment to a clock that was set back.
 
 use crate::Shard;
 use crate::keyspace::keyspace;

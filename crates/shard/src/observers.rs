@@ -1,5 +1,5 @@
-//! Everything that follows a shard's changes: the write-ahead log, keyspace notifications,
-//! snapshots, WATCH, and the readers of a large collection's earlier contents.
+//! Notifies the consumers (*observers*) of a shard's changes: the write-ahead log, keyspace
+//! notifications, snapshots, WATCH, and copy-on-write readers of large collections.
 //!
 //! The shard reports each event once, and the hooks here pass it to the observers that exist. An
 //! observer that is disabled costs the common requests nothing.

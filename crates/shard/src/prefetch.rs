@@ -1,8 +1,8 @@
 //! Prefetches memory into the CPU cache before it is needed.
 //!
-//! A turn knows all its keys before the first lookup, so buckets and items can be loaded while
-//! other requests are parsed. Prefetching any address is harmless: the instruction never faults and
-//! changes no program-visible state.
+//! The keys of a batch of requests are known before the first lookup, so buckets and items can be
+//! loaded while other requests are parsed. Prefetching any address is harmless: the instruction
+//! never faults and changes no program-visible state.
 #![allow(unsafe_code)]
 
 /// Bytes of a cache line.

@@ -1,6 +1,7 @@
-//! Removes items and frees their memory, and notifies the observers that must know about either.
+//! Removes items and frees their slab memory, and reports both events to `observers` (such as the
+//! write-ahead log and snapshots).
 //!
-//! These methods join `items` and `observers`, and use only the interfaces of the two.
+//! The methods are outside `items` because that module must not depend on `observers`.
 
 use crate::index::Entry;
 use crate::item::{Head, NO_CHAIN};

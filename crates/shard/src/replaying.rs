@@ -1,10 +1,10 @@
-//! Applies replayed journal changes to the items loaded from a snapshot, before the shard serves
-//! clients.
+//! Write-ahead log replay: applies the logged changes to the items loaded from a snapshot, before
+//! the shard serves clients.
 //!
 //! The snapshot was taken while the earliest changes were being made, so it may already contain any
 //! of those changes. An item or deletion record replaces the key's current state, and the last
-//! record wins. A delta applies to one version of a collection; a newer version already includes
-//! the delta.
+//! record wins. A delta (a logged command) applies to one version of a collection; a newer version
+//! already includes the delta.
 //!
 //! A later record may extend the deadline of a collection that has already expired. Such a
 //! collection is *overdue*: it is kept without a deadline until replay ends.

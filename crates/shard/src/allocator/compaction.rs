@@ -3,8 +3,8 @@
 //!
 //! These policies cannot evict every item on a page, so a page is freed by *compaction* instead:
 //! `plan` picks a sparse page, and the drain in `pages` moves its chunks to other pages. Compaction
-//! normally runs in slices and maintains a reserve of free pages. A write that finds the reserve
-//! empty compacts one page itself.
+//! normally runs in the background and maintains a reserve of free pages. A write that finds the
+//! reserve empty compacts one page itself.
 
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 //! The item stays in place and its chain grows at one end. A short addition is merged with the
 //! piece at that end, so two neighbours together are always longer than the longest piece, and a
 //! chain has at most twice as many pieces as it needs. A long addition gets its own pieces, and a
-//! staged value contributes its existing pieces. An item that is being sent must not change, so its
-//! value is copied instead.
+//! value that was received straight into slab memory (*staged*) contributes its existing pieces. An
+//! item that is being sent must not change, so its value is copied instead.
 
 use super::Allocator;
 use crate::item::{self, Head};

@@ -1,7 +1,8 @@
-//! Chooses new chunks for live items: for compaction, and for an item that gets its first TTL.
+//! Chooses a new slab chunk for a live item that must move: during compaction, or because the
+//! item's first TTL needs more space.
 //!
-//! Callers must not move chunks of pinned, staged or guarded items, which
-//! `EvictionView::chunk_state` excludes.
+//! Callers must not move an item that is being sent (pinned), received (staged) or operated on
+//! (guarded). `EvictionView::chunk_state` excludes those items.
 
 use super::Allocator;
 use crate::PIECE_HEADER_BYTES;

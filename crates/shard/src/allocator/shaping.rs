@@ -1,8 +1,9 @@
-//! Decides whether a string is stored in one chunk or in a chain of pieces.
+//! Decides whether a string is stored in one slab chunk or in a chain of pieces.
 //!
 //! The largest classes are a half, a third and a quarter of a page, so rounding up can waste a
-//! third of a chunk. Under policies that must keep keys, such a value is split into a full piece
-//! and a remainder. Other policies evict by class, and do better with one chunk per item.
+//! third of a chunk. Under eviction policies that must keep keys (`none`, `ttl` and `volatile-*`),
+//! such a value is split into a full piece and a remainder. Other policies evict by class, and do
+//! better with one chunk per item.
 
 use super::Allocator;
 use crate::PIECE_HEADER_BYTES;

@@ -1,9 +1,10 @@
-//! Allocates memory for long values in slices, so that other requests are served in between.
+//! Allocates slab memory for a long value in bounded steps (*slices*), so that other requests are
+//! served in between.
 //!
 //! A value of many pages displaces hundreds of thousands of small items, and even a single page may
-//! hold tens of thousands. Such a value is therefore staged in slices: each slice evicts items and
-//! empties pages up to its budget, and allocates the resulting chunks. The item's own chunk comes
-//! first. Pieces are then added to its chain, each held from the start, until the value fits.
+//! hold tens of thousands. Such a value is therefore allocated in slices: each slice evicts items
+//! and empties pages up to its budget, and allocates the resulting chunks. The item's own chunk
+//! comes first. Pieces are then added to its chain, each held from the start, until the value fits.
 //!
 //! Rejected alternative: freeing all the memory before allocating any of it, because other requests
 //! would take the freed memory meanwhile.

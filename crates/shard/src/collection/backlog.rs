@@ -1,11 +1,11 @@
-//! Runs long searches and removals (such as LPOS, LREM and ZREMRANGEBYSCORE) over many turns in a
-//! replicated shard.
+//! Runs long searches and removals (such as LPOS, LREM and ZREMRANGEBYSCORE) over many turns
+//! (event-loop iterations) in a replicated shard.
 //!
 //! A cluster locks nothing, and a replica cannot make its coordinator wait for seconds. Such a
 //! command therefore takes effect at once, except on the elements: the record gets its version, the
 //! command is logged in the journal, and the command can be sent to replicas. The work on the
-//! elements goes into the collection's *backlog*, which advances by one slice per turn. Commands
-//! that a replica receives for replay meanwhile queue up in the same backlog.
+//! elements goes into the collection's *backlog*, which advances by a bounded amount per turn.
+//! Commands that a replica receives for replay meanwhile queue up in the same backlog.
 //!
 //! Any operation that needs the elements first [finishes](Shard::finish_backlog) the backlog, so a
 //! partly applied command is never visible. That makes for a long turn, which callers avoid by

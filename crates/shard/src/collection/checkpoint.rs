@@ -1,7 +1,8 @@
 //! Checkpoints of large collections for rolling back a cluster transaction, and the shard's state
-//! for a transaction that spans several turns.
+//! for a transaction that spans several event-loop iterations.
 //!
-//! A checkpoint pins the item, and `block_undo` preserves its elements.
+//! A checkpoint pins the collection's item so that its memory is not freed, and `block_undo`
+//! preserves the elements by copy-on-write.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Provides the blocks of a large collection from slab chunks, which count as pieces of the
-//! collection's item.
+//! Allocates the memory blocks of a large collection (a list, set, hash, sorted set or stream) from
+//! slab chunks, which belong to the collection's item.
 
 use std::cell::Cell;
 

@@ -1,5 +1,5 @@
-//! Tracks the keys on which clients are blocked (such as by BLPOP), and the elements that they
-//! hold.
+//! Tracks the keys on which clients are blocked (BLPOP, XREADGROUP), reports those keys that have
+//! received elements, and counts a key's elements.
 
 use super::Collections;
 use crate::items::Items;

@@ -1,8 +1,8 @@
 //! Applies another replica's changes to collections in a replicated shard.
 //!
 //! A packed (small) collection is sent whole. For a large collection, the commands that changed it
-//! are sent in their journal form, which depends neither on random choices nor on this process's
-//! hash order.
+//! are sent in their write-ahead log form, which depends neither on random choices nor on this
+//! process's hash order.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! The settings of collection commands: size limits, and whether a long command runs in slices.
+//! The settings of collection commands: size limits, and whether a long command is spread over
+//! several event-loop iterations.
 
 use super::{Collections, REPLY_EXCESS_BYTES};
 use crate::PIECE_HEADER_BYTES;

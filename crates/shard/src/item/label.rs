@@ -1,5 +1,5 @@
-//! Encodes the label of a piece (one chunk of a long value or large collection) in the header bytes
-//! not used for its item and kind.
+//! Encodes a block's *label* in the unused header bytes of its slab chunk. The label holds the
+//! block's position, element count and size, from which a warm restart rebuilds a large collection.
 //!
 //! ```text
 //!  0          4                                      12     13                    16

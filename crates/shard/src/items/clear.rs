@@ -1,4 +1,5 @@
-//! Clears the whole shard at once, as the fallback for a flush that finds no free epoch (see
+//! Frees all items of a shard at once. FLUSHALL falls back to this when flushes outpace the
+//! background sweep and use up the *epochs*, the generation numbers that mark flushed items (see
 //! `flush`).
 //!
 //! Pages are freed whole, without visiting their items: a node with millions of items has only a

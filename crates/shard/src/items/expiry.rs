@@ -1,4 +1,5 @@
-//! Keeps the TTL wheel in step with the deadlines of items.
+//! Sets and changes the expiry times of items, and keeps the timing wheel that expires them up to
+//! date.
 
 use super::Items;
 use crate::item::{self, Head};

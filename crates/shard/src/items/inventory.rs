@@ -1,5 +1,5 @@
-//! Scans the persistent memory of a settled shard (one that stopped between two changes) to find
-//! which chunks hold items, and which item owns each piece.
+//! Warm restart: scans the memory that the previous process left in a consistent state, to find
+//! which slab chunks hold items, and which item owns each piece of a long value.
 //!
 //! The scan relies only on the restart metadata. It hashes no key, uses no slab class and does not
 //! write to the memory, so it also works for a release with a different layout. Each function

@@ -1,5 +1,6 @@
-//! Marks the changes of items in persistent memory, so that a warm restart knows whether the last
-//! process died in the middle of one. `warm_restart` defines a change.
+//! Crash detection for warm restarts: sets a flag in the persistent memory while items are being
+//! modified, so that the next process knows whether this one died in the middle of a change.
+//! `warm_restart` defines a change.
 
 use super::{Items, new_index};
 use crate::region::Region;

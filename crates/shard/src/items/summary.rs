@@ -1,5 +1,5 @@
-//! Warm restart after a graceful stop: saves and restores the state that `recovery` would compute,
-//! so that no item has to be read.
+//! Warm restart after a graceful stop: saves and restores the free lists, counts and TTL wheel, so
+//! that no item has to be read. After a crash, `recovery` recomputes them instead.
 
 use super::Items;
 use crate::restart_metadata::Word;

@@ -1,4 +1,6 @@
-//! Applies flushes to the items: starts epochs, and sweeps the pages for items of past epochs.
+//! Lazy flushing (FLUSHALL, FLUSHDB, `flush_all`): starts a new *epoch* (a generation of items),
+//! and sweeps the slab pages in the background for items of past epochs. `flush` explains the
+//! scheme.
 
 use super::Items;
 use crate::item::{self, Head, Kind};

@@ -1,11 +1,11 @@
 //! The change feed: reports which keys recent calls to the shard have changed, and why.
 //!
 //! The feed is for consumers that must follow a shard, such as a log, keyspace notifications or
-//! client-side caching. Without a consumer the feed costs nothing: requests reach it on the slow
-//! path that they take when work is due, and only removals check whether a feed exists. With a
-//! consumer, the shard records the *keys* that a call may change. `Shard::take_changes` then
-//! visits each key with its current record, borrowed from the shard's memory, so no value is copied
-//! unless the consumer copies it. A flush is one change, however many keys it removes.
+//! client-side caching. Without a consumer the feed costs nothing: requests reach it only on the
+//! shard's slow path, and only removals check whether a feed exists. With a consumer, the shard
+//! records the *keys* that a call may change. `Shard::take_changes` then visits each key with its
+//! current record, borrowed from the shard's memory, so no value is copied unless the consumer
+//! copies it. A flush is one change, however many keys it removes.
 //!
 //! Rejected alternatives: a callback per change would run in the middle of an operation. A copy of
 //! each operation would omit evictions, and every consumer would have to recompute its effect.

@@ -1,7 +1,8 @@
-//! Buffers the metadata of evicted items for one turn, while a watcher is tracking evictions.
+//! Buffers the keys and metadata of evicted items for one event-loop iteration, while a client
+//! watches evictions (memcached's `watch evictions`).
 //!
-//! Rejected alternative: the change feed, which looks up the record of every write twice and has no
-//! data on a removed item.
+//! Rejected alternative: the change feed (`changes`), which looks up the record of every write
+//! twice and has no data on a removed item.
 
 use std::mem;
 

@@ -1,10 +1,10 @@
 //! Records a shard's changes for the journal (the write-ahead log).
 //!
-//! The journal uses the same hooks as the change feed, and so costs nothing while it is disabled. A
-//! request that may change its key is registered before it runs. The key's resulting state is
-//! recorded when the next request arrives or the turn ends, while the item is still in the CPU
-//! cache. A string is recorded whole. For a collection only the command is recorded, with the
-//! versions before and after it.
+//! The journal uses the same hooks as the change feed (`changes`), and so costs nothing while it is
+//! disabled. A request that may change its key is registered before it runs. The key's resulting
+//! state is recorded when the next request arrives or the turn (event-loop iteration) ends, while
+//! the item is still in the CPU cache. A string is recorded whole. For a collection only the
+//! command is recorded, with the versions before and after it.
 //!
 //! Evictions are recorded too: deleting an evicted key changes nothing, so replay would otherwise
 //! bring the deleted key back.

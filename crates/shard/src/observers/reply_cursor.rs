@@ -3,9 +3,9 @@
 //!
 //! The collection's blocks are [frozen](crate::observers::snapshot::frozen) and the key is released
 //! at once, so a slow reader blocks no other client. If the collection is removed meanwhile, its
-//! memory stays allocated, like that of a staged item. The additional memory that cursors
-//! (*readings* in the code) hold is bounded. A cursor that would exceed the bound, or whose client
-//! has stopped reading, is ended, and so is its connection.
+//! memory stays allocated. The additional memory that cursors (*readings* in the code) hold is
+//! bounded. A cursor that would exceed the bound, or whose client has stopped reading, is ended,
+//! and so is its connection.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Handles the write-ahead log records of uncommitted writes.
+//! Withholds a transaction's write-ahead log records for a large collection until the transaction
+//! commits.
 //!
 //! Most writes are logged at once, and a rollback logs the restored item. That would cost too much
 //! for a large collection, so its records are withheld until the commit. No other request writes to

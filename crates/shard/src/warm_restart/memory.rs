@@ -1,5 +1,5 @@
-//! A shard's persistent memory as its owner handles it before a shard takes it over, and the format
-//! and layout checks that decide whether it is readable.
+//! The handle to a shard's memory-mapped region before a warm restart, and the format and layout
+//! checks that decide whether the new process can read the items in that region.
 
 use std::fmt;
 

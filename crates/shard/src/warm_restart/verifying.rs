@@ -1,4 +1,4 @@
-//! Verifies persistent memory after a warm restart, in slices while the shard serves requests.
+//! Verifies persistent memory after a warm restart, incrementally while the shard serves requests.
 //!
 //! Each index entry must refer to an item. Each item must be found under its key and be linked in
 //! both directions in the TTL wheel. Each free chunk must link to another free chunk. Values have

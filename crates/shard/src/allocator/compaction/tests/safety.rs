@@ -1,4 +1,5 @@
-//! Tests that compaction is invisible to pins, snapshots, scans and warm restarts.
+//! Tests that slab compaction does not disturb values that are being sent, snapshots, scans or warm
+//! restarts.
 
 use super::*;
 use crate::{PersistentMemory, ScanCursor};
