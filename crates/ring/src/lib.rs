@@ -3,8 +3,8 @@
 //! Every node owns points on a 32-bit ring, 150 per unit of weight. A key has a position on the
 //! same ring, and its owner is the node of the first point at or after that position; the next
 //! distinct nodes clockwise hold its further replicas. A joining node's points split the ranges of
-//! all others, so about 1/N of the keys move to it and none between the others. Zones and
-//! promotions refine this (`preference`).
+//! all others, so about 1/N of the keys move to it and none between the others. Availability zones
+//! and `cluster promote` refine the choice and order of replicas (`preference`).
 //!
 //! The placement can be computed in any language (`docs/ring-vectors.txt` has test vectors):
 //!

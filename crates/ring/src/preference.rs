@@ -2,7 +2,8 @@
 //!
 //! The replicas are the next distinct nodes clockwise, but a zone gets a second replica only when
 //! every zone has one, a third only when every zone that is large enough has two, and so on. A node
-//! without a zone is a zone of its own. Among the chosen nodes, a promoted node comes first.
+//! without a zone is a zone of its own. Among the chosen nodes, a node that an operator has
+//! promoted (`cluster promote`) comes first.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
