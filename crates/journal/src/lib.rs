@@ -5,10 +5,10 @@
 //!          of a turn  a lane per core batches          on a JournalDisk
 //! ```
 //!
-//! Each core writes its shard's records into its own lane, and the writer merges the lanes. One
-//! sync therefore serves all cores, and a crash cuts off all cores at the same point. A position at
-//! which no transaction is partly logged is *whole*; replay ends at the last whole position that
-//! has reached the disk.
+//! In each turn (event-loop iteration), a core writes its shard's records into its own lane of a
+//! queue, and the writer merges the lanes. One sync therefore serves all cores, and a crash cuts
+//! off all cores at the same point. A position at which no transaction is partly logged is *whole*;
+//! replay ends at the last whole position that has reached the disk.
 //!
 //! Each snapshot starts a new segment. Replay starts with the segment of the loaded snapshot, which
 //! may already contain some of that segment's changes. This is safe because a record either holds a

@@ -1,10 +1,10 @@
-//! Lock-free queue that carries the journal records of all cores to the journal writer.
+//! Lock-free queue that carries the write-ahead log records of all cores to the log's writer.
 //!
-//! A position counts the bytes that this process has queued. A core takes the position of a turn's
-//! records from a shared counter and copies the records into a ring buffer that it shares only with
-//! the writer. The writer merges the rings by position. A core queues its records before any output
-//! of that turn leaves the core, so every consequence of a change, on any core, is logged after
-//! that change.
+//! A position counts the bytes that this process has queued. A core takes the position for the
+//! records of one turn (event-loop iteration) from a shared counter and copies the records into a
+//! ring buffer that it shares only with the writer. The writer merges the rings by position. A core
+//! queues its records before any output of that turn leaves the core, so every consequence of a
+//! change, on any core, is logged after that change.
 //!
 //! A core whose ring is full starts a new ring, so appending never blocks. The queue's owner must
 //! bound the queue by admitting no more requests.

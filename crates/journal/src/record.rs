@@ -1,4 +1,5 @@
-//! Encoding of journal records: the new state of a key, a flush, or a core's metadata for a turn.
+//! Encoding of write-ahead log records: the new state of a key, a flush, or a core's metadata for
+//! one turn (event-loop iteration).
 //!
 //! ```text
 //! turn       core u16 | next version u64                                 owns the records up to the next turn
@@ -12,7 +13,9 @@
 //! ```
 //!
 //! Numbers are little-endian. Each record starts with a kind byte, whose upper bits flag the
-//! optional fields. An item's content is encoded as in a snapshot.
+//! optional fields. An item's content is encoded as in a snapshot. `layout` holds the database
+//! numbering after SWAPDB and the times of delayed flushes. `gone` is a removed key, and `delta` is
+//! a command applied to a collection.
 
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand};

@@ -1,5 +1,5 @@
-//! Checks the journal's segments at startup to find where replay begins and how far each segment is
-//! whole.
+//! Crash recovery of the write-ahead log: checks the segment files at startup to find where replay
+//! begins, and up to where each segment can be replayed without splitting a transaction.
 //!
 //! A tail that was never synced may be torn, and ends the segment. Any other gap means lost
 //! changes, so older items might be stale: everything before the gap is dropped, including the

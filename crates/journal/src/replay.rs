@@ -1,5 +1,5 @@
-//! Journal replay: converts the records of earlier processes into changes that any number of cores
-//! can apply.
+//! Write-ahead log replay: converts the records of earlier processes into changes that any number
+//! of cores can apply.
 //!
 //! Two things are specific to the process that wrote the records:
 //!

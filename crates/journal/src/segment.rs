@@ -1,5 +1,5 @@
-//! File format of a journal segment: a header (the *opening*), followed by batches of complete
-//! records.
+//! File format of a write-ahead log segment: a header (the *opening*), followed by batches of
+//! complete records.
 //!
 //! ```text
 //! "RLJOURNL" | format u32 | number u64 | salt u64 | snapshot u64 | created u64 | previous bytes u64 | is start u8 | XXH3

@@ -1,5 +1,5 @@
-//! The journal writer: batches the records of all cores and tracks the position up to which they
-//! are durable.
+//! The writer of the write-ahead log: batches the records of all cores and tracks the position up
+//! to which they are durable.
 //!
 //! The writer keeps written bytes in memory until they are synced. A kernel that fails to write a
 //! page drops the page and reports the next sync as successful, so after any error the same bytes
