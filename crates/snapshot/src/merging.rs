@@ -1,4 +1,6 @@
-//! Selects the records of several snapshots that form a merged snapshot with each key once.
+//! Merges several snapshots into one: selects the records to keep, so that each key appears once.
+//!
+//! The later snapshot wins, or the newer version if all snapshots come from cluster nodes.
 //!
 //! All records are read twice, oldest snapshot first. The first pass finds the first record of each
 //! key's winning item, and the second pass emits that item's records. Keys are therefore held in
