@@ -1,8 +1,8 @@
-//! The packed encoding for elements that all have the same lengths, such as ids and digests, which
-//! stores the lengths only once.
+//! A compact encoding for small collections whose elements all have the same lengths, such as ids
+//! and digests. The lengths are stored only once.
 //!
-//! Commands never see this encoding: they work on a copy of a packed collection anyway, and the
-//! copy has the per-element lengths restored.
+//! Commands never see this encoding: they work on a copy of a small collection anyway, and the copy
+//! has the per-element lengths restored.
 //!
 //! ```text
 //! form:4 | bytes of each value of a hash:6 | bytes of each first string:6 | the strings

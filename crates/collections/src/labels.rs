@@ -1,6 +1,6 @@
 //! Block labels: per-block metadata from which a collection can be rebuilt after a warm restart.
 //!
-//! The block order is kept on the heap and is lost when the process exits. An owner whose memory
+//! The block order is kept on the heap and is lost when the process exits. A shard whose memory
 //! outlives the process [wants labels](Memory::wants_labels), and gets a new label whenever a block
 //! or its position changes.
 

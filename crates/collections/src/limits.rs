@@ -1,5 +1,5 @@
-//! Limits on the work of a collection command that cannot run in slices, or whose reply is built in
-//! one piece.
+//! Limits on the work of a collection command that cannot pause and resume, or whose reply is built
+//! in one piece.
 //!
 //! All limits are derived from the maximum item size, on which the memory accounting of connections
 //! is based. A command that would exceed a limit is rejected before it changes anything.

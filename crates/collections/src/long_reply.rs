@@ -1,8 +1,9 @@
-//! Streams a collection reply that is too long to build in one piece.
+//! Streams a reply that is too long to build in one piece, such as that of LRANGE or HGETALL on a
+//! large collection.
 //!
-//! The command writes only the element count and records which elements follow. The collection's
-//! owner keeps their blocks unchanged, and has them encoded one at a time as the client can take
-//! more output.
+//! The command writes only the element count and records which elements follow. The shard keeps the
+//! blocks of those elements unchanged, and has the blocks encoded one at a time as the client can
+//! take more output.
 
 use std::ops::Range;
 

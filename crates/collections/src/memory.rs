@@ -1,5 +1,5 @@
-//! The block memory interface of large collections; the owner allocates the blocks and may move
-//! them.
+//! The allocator interface through which large collections get their memory blocks. The
+//! implementor, such as a shard, may move blocks between commands.
 
 /// The name of a block of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

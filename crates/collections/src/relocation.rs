@@ -1,4 +1,5 @@
-//! Lets the owner of a collection's memory move its blocks.
+//! Finds a large collection's memory blocks and updates their addresses, so that the slab allocator
+//! can move the blocks.
 
 use crate::Collection;
 use crate::blocks::Place;

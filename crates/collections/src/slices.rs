@@ -1,4 +1,5 @@
-//! Runs commands on many elements in slices, so that a long command can pause and resume.
+//! Runs commands on many elements in *slices* (bounded amounts of work), so that a long command can
+//! pause while other clients are served.
 //!
 //! A command that uses up its slice is run again, on a collection that no other command has
 //! touched. The command parses its options again, and its single loop resumes at the position in

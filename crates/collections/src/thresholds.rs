@@ -1,4 +1,5 @@
-//! The size limits up to which a collection stays packed in a single string.
+//! The size limits up to which a collection stays packed in a single string, like Redis'
+//! `*-max-listpack-*` settings.
 
 use ringlane_types::ValueType;
 

@@ -1,4 +1,4 @@
-//! Validates a packed collection received from another node.
+//! Validates the encoding of a small (packed) collection received from another node.
 
 use ringlane_types::{PackedForm, ValueType};
 

@@ -1,8 +1,10 @@
-//! A point-in-time list of a collection's blocks.
+//! A point-in-time list of a large collection's memory blocks, for readers such as snapshots that
+//! run while the collection changes.
 //!
-//! The list shares the collection's rows (the block vector of each group), so creating it takes one
-//! step per group and none per block: about 800 steps for ten million short elements. A row is
-//! copied if the collection modifies it before the list has passed it.
+//! The collection indexes its blocks in groups, each with a copy-on-write vector (a *row*). The
+//! list shares those rows, so creating it takes one step per group and none per block: about 800
+//! steps for ten million short elements. A row is copied if the collection modifies it before the
+//! list has passed it.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! A copy-on-write vector that holds the blocks of one group of a large collection.
+//! A copy-on-write vector that holds one group of consecutive blocks in a large collection's block
+//! index.
 //!
 //! Rejected alternative: `Arc<Vec<_>>`, which costs each search an extra cache miss for every group
 //! that it visits.

@@ -1,4 +1,5 @@
-//! Tests consumer groups when memory runs out and when their rows are forged.
+//! Tests of stream consumer groups: long commands, running out of memory, and forged group state in
+//! a loaded stream.
 //!
 //! The first argument of each group command is the time.
 
