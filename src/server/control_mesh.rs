@@ -1,8 +1,9 @@
-//! The control executor's end of the mesh, the queues between cores.
+//! The message queues between the cores and the control executor, the thread that serves the admin
+//! port and runs gossip.
 //!
-//! The control executor exchanges messages with the cores through the same kind of lane that the
-//! cores use among themselves. Its tasks wait for replies, for events from the cores, and for the
-//! node to stop; ringing its doorbell wakes them.
+//! The queues are of the same kind as those between cores (the mesh). The executor's tasks wait for
+//! replies such as statistics, for events from the cores, and for the node to stop; an eventfd (the
+//! doorbell) wakes them.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -1,9 +1,10 @@
-//! The thread that writes the write-ahead log, and the snapshot writer's handle to it.
+//! The thread that writes the write-ahead log, and the handle through which the snapshot thread
+//! controls it.
 //!
 //! While the disk fails, the thread keeps retrying the same bytes, and cores refuse writes. A
 //! cluster node stops instead, so that the other nodes serve its keys, which they would not do
-//! while it is alive. For the same reason, a cluster node that starts on a full disk waits for
-//! space before it joins.
+//! while the node is alive. For the same reason, a cluster node that starts on a full disk waits
+//! for space before it joins.
 
 use std::io;
 use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};

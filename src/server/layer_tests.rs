@@ -1,5 +1,5 @@
-//! Tests on real cores that connections with a transport layer get the same replies as plain
-//! connections.
+//! Tests on real cores that connections with a transport layer (the interface that TLS implements)
+//! get the same replies as plain connections.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

@@ -1,4 +1,5 @@
-//! The cores' [`Platform`] on Linux: real clocks, doorbells and sockets.
+//! Implements [`Platform`], the cores' interface to the operating system, on Linux: clocks,
+//! randomness, thread wake-ups and socket queries.
 
 use std::fmt;
 use std::io;

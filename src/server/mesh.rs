@@ -1,4 +1,4 @@
-//! The mesh: the queues between the cores of a node.
+//! Builds the mesh, the message queues between the cores of a node, with eventfds for wake-ups.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The server's I/O shell around the pure crates, and the only home of its executors, sockets,
-//! clock and signal handling.
+//! The server's I/O: threads, executors, sockets, clocks and signal handling. The `ringlane-*`
+//! crates hold the logic that this module drives.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;

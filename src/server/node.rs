@@ -1,4 +1,5 @@
-//! The state that the threads of a node share: that of the cores, and what only the shell uses.
+//! The state that all threads of a node share: the cores' common state, plus the wake-up eventfds,
+//! the TLS certificates and the status of the stored data.
 
 use std::ops::Deref;
 use std::sync::Arc;

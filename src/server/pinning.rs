@@ -1,7 +1,7 @@
 //! Binds a core's thread to its CPU, and under `--pin auto` releases it while that CPU is shared.
 //!
-//! A pinned core that waits in the run queue holds up every connection that needs its shard. The
-//! kernel counts that wait in the thread's `schedstat`.
+//! A pinned thread that waits in the kernel's run queue holds up every connection that needs its
+//! shard. The kernel counts that wait in the thread's `schedstat`.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,8 +1,8 @@
 //! Checks before startup that the host meets the configuration's requirements.
 //!
-//! Each check tries the operation itself, such as setting up a ring or binding a port, rather than
-//! comparing version numbers. A failed check reports a [`Problem`], one sentence with the cause and
-//! the fix. All problems are collected, so that one run lists everything to fix.
+//! Each check tries the operation itself, such as setting up an io_uring or binding a port, rather
+//! than comparing version numbers. A failed check reports a [`Problem`], one sentence with the
+//! cause and the fix. All problems are collected, so that one run lists everything to fix.
 
 use std::fmt;
 use std::io;

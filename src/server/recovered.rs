@@ -2,8 +2,9 @@
 //! cluster.
 //!
 //! Recovery metadata says which cluster the data belongs to and how current it is. Each loader
-//! (snapshot, write-ahead log, warm restart) records it here. Each core then adopts it, and after
-//! the last core the cluster driver starts and hands it to the cluster manager.
+//! (snapshot, write-ahead log, warm restart) records it here. Each core then adopts the metadata.
+//! After the last core has done so, the node starts its cluster manager (the membership logic) with
+//! that metadata.
 
 use std::sync::{Mutex, MutexGuard};
 

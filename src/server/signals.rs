@@ -2,11 +2,13 @@
 //!
 //! | signal | what happens |
 //! | --- | --- |
-//! | SIGTERM, SIGINT, SIGUSR1 | the node leaves its cluster and stops; a second signal skips the wait for other nodes. SIGUSR1 is memcached's graceful stop |
+//! | SIGTERM, SIGINT, SIGUSR1 | the node leaves its cluster and stops |
 //! | SIGHUP | the configuration file, the users of `--auth-file` and the TLS files are read again |
 //! | SIGUSR2 | a snapshot is taken; without `--snapshot-dir` only a log line |
 //! | SIGPIPE, SIGXFSZ | ignored |
 //! | SIGQUIT | the kernel's default: the process ends at once with a core dump, its purpose |
+//!
+//! A second stop signal skips the wait for other nodes. SIGUSR1 is memcached's graceful stop.
 
 use std::io;
 use std::sync::Arc;

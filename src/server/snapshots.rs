@@ -3,12 +3,12 @@
 //!
 //! No core touches the disk. One thread, the snapshot writer, decides when a snapshot is due,
 //! instructs the cores and writes the batches of records that they hand over. At startup, other
-//! threads read records and route them to the cores. `directory` manages the files, `loading` and
-//! `saving` are the snapshot writer's side, and `core` is a core's side.
+//! threads read records and route them to the cores. `ringlane_sys::snapshot_directory` manages the
+//! files, `loading` and `saving` are the snapshot writer's side, and `core` is a core's side.
 //!
 //! Rejected alternatives: a fork, which doubles the memory that is modified meanwhile and stops all
-//! cores to copy the page tables; writes through each core's own ring, which would put checksums
-//! and compression into the core's turns.
+//! cores to copy the page tables; writes through each core's own io_uring, which would put
+//! checksums and compression into the core's event loop.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,5 +1,5 @@
-//! Handles stored data that the node cannot use: the node either refuses to run, or sets the files
-//! aside and reports them until the operator removes them.
+//! Handles snapshots and write-ahead logs that the node cannot load: the node either refuses to
+//! run, or preserves the files in `set-aside/` and reports them until the operator removes them.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -2,8 +2,8 @@
 //! its path.
 //!
 //! A socket file outlives its process. A socket without a listener is replaced; a socket with a
-//! listener never is. The kernel destroys the rings of a killed process only after the process has
-//! ended, and until then its socket still accepts, so startup waits a moment (see
+//! listener never is. The kernel destroys the io_uring instances of a killed process only after the
+//! process has ended, and until then its socket still accepts, so startup waits a moment (see
 //! [`super::preflight`]). A lock on the directory makes the check and the replacement atomic for
 //! processes that start at the same time.
 

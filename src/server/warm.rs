@@ -3,9 +3,8 @@
 //!
 //! Before the cores start, the header of the previous process's file decides
 //! ([`MemoryHeader::judge`]) whether the items stay in place, are copied into a new file
-//! (`reinserting`), or are `unusable`. Then each core checks its own part (`core`); the shard
-//! decides whether a part is usable. `holder` keeps the file between processes, and `marks` detects
-//! a stale file.
+//! (`reinserting`), or are `unusable`. Then each core checks whether its own shard in the file is
+//! usable (`core`). `holder` keeps the file between processes, and `marks` detects a stale file.
 //!
 //! Rejected alternative: a file per core, since some files could be older than others.
 

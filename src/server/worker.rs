@@ -1,6 +1,8 @@
-//! A core's event loop on io_uring: runs one turn after another, and sleeps when idle.
+//! A core's event loop on io_uring: runs one iteration (*turn*) after another, and sleeps when
+//! idle.
 //!
-//! The operations of a turn are submitted with one system call, which also waits for the next.
+//! The operations of a turn are submitted with one system call, which also waits for the next
+//! completions.
 
 use std::mem;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Samples the statistics for the console's plots and for the cluster-wide totals.
+//! Samples the node's statistics every few seconds, for the web console's plots and for the
+//! cluster-wide totals.
 
 use super::Admin;
 use crate::server::control_mesh::StatsRequest;

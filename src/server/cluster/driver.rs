@@ -1,10 +1,11 @@
-//! The cluster driver on the control executor: runs gossip, dials and accepts peer connections, and
-//! drives the cluster manager.
+//! The cluster driver, the I/O side of cluster membership: runs gossip, dials and accepts peer
+//! connections, and drives the cluster manager (the membership logic). The driver runs on the
+//! control executor, the thread for work outside the cores.
 //!
-//! Several tasks, each waiting for one thing (a datagram, a connection, the nearest deadline, the
-//! doorbell), share one state that is borrowed only between two awaits. The cluster manager's
-//! effects are executed at once. A datagram that does not fit into the socket buffer is dropped, as
-//! on the network.
+//! Several tasks, each waiting for one thing (a datagram, a connection, the nearest deadline, a
+//! wake-up from a core), share one state that is borrowed only between two awaits. The actions that
+//! the cluster manager requests are executed at once. A datagram that does not fit into the socket
+//! buffer is dropped, as on the network.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;

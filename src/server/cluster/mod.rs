@@ -8,8 +8,9 @@
 //!   node links  frames         <-> cluster manager <--- events: lost links, what is settled
 //! ```
 //!
-//! The control executor establishes connections and runs the handshakes, since waiting there delays
-//! no client. An established connection then moves to the net ring of its core.
+//! The control executor (the thread for work outside the cores) establishes connections and runs
+//! the handshakes, since waiting there delays no client. An established connection then moves to
+//! the io_uring of its core.
 
 pub(super) mod driver;
 pub(super) mod handshake_io;

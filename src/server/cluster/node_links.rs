@@ -1,4 +1,5 @@
-//! Links between control executors, for messages between nodes rather than cores.
+//! TCP connections between the cluster managers (the membership logic) of two nodes, for messages
+//! that address a whole node rather than one of its cores.
 //!
 //! These links carry little traffic, so each is a pair of plain tasks over a glommio socket: one
 //! task reads, the other writes from a bounded queue. A message is dropped if there is no link or

@@ -1,4 +1,5 @@
-//! The sockets on which other nodes reach this one.
+//! Opens and configures the cluster's sockets: the TCP listener for other nodes, and the UDP socket
+//! for gossip.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! A transport layer for tests, which exercises every feature of a layer but provides no secrecy.
+//! A stand-in for TLS in tests, which exercises every feature of the transport layer interface but
+//! provides no secrecy.
 //!
 //! All bytes are flipped and travel in records of odd lengths: length, kind, payload. The handshake
 //! is two hellos in each direction, each an expensive step for the server. The server occasionally

@@ -1,7 +1,7 @@
-//! A core's side of taking a snapshot: serializes items into batches of records, a slice per turn,
-//! while the snapshot writer has capacity.
+//! A core's side of taking a snapshot: serializes a few items per event-loop iteration into batches
+//! of records, while the thread that writes the snapshot has capacity.
 //!
-//! A core that is serving never waits for the writer. The other direction is in `loading`.
+//! A core that is serving never waits for that thread. The `loading` submodule loads snapshots.
 
 use std::mem;
 use std::sync::mpsc::{self, Receiver, Sender};

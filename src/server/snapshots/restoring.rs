@@ -1,7 +1,7 @@
-//! Sequences a start from disk: loads the snapshot, replays the write-ahead log, checks for missing
-//! data, and only then writes.
+//! Orders the steps of a start from disk: loads the snapshot, replays the write-ahead log, checks
+//! for missing data, and only then writes to the data directories.
 //!
-//! A refused start therefore changes no stored data.
+//! A node that refuses to start therefore changes no stored data.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! Decides which snapshots may be deleted.
 //!
 //! Only snapshots that the node has loaded or written completely, and their readable predecessors,
-//! count toward `--snapshot-keep`. Any other snapshot is set aside first.
+//! count toward `--snapshot-keep`. Any other snapshot is preserved in `set-aside/` for the operator
+//! before it is deleted.
 
 use std::path::Path;
 

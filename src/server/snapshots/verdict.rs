@@ -1,8 +1,11 @@
-//! Decides whether a node starts after loading only part of its stored data.
+//! Decides whether a node may start although part of its stored data could not be loaded.
 //!
-//! A node is *durable* if it has a write-ahead log or its policy protects items from eviction. A
-//! durable node refuses to start, unless it is a cluster node whose settings are not at fault. Any
-//! other node sets the files aside and continues.
+//! A node is *durable* if it has a write-ahead log or its eviction policy protects items. The node
+//! refuses to start if another release wrote the data, if it is durable and its limits were
+//! lowered, if it is durable and standalone and a file is damaged, or if it is standalone and
+//! protected items do not fit. Otherwise the node preserves the files for the operator and
+//! continues. `--allow-partial-load` overrides these refusals; `--snapshot-strict` refuses in more
+//! cases.
 
 use crate::server::stored_data::OVERRIDE;
 use ringlane_config::Config;

@@ -1,5 +1,6 @@
-//! A core's side of a warm restart: each core takes over its part of the memory, and all cores
-//! agree on the outcome before any of them serves.
+//! A core's side of a warm restart: each core takes over its shard from the previous process's
+//! memory file. Unless all cores succeed, none keeps its items, so the cores agree on the outcome
+//! before any of them serves.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;

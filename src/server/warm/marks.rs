@@ -1,7 +1,9 @@
-//! Detects stale warm-restart memory through marks in the snapshot and log directories.
+//! Detects that the memory file of a warm restart is stale, through marker files in the snapshot
+//! and log directories.
 //!
-//! Every process writes its mark there, even a process without persistent memory. So the next
-//! process can detect that another process has served since the memory was last used.
+//! Every server process writes a *mark* that identifies it there, even with warm restarts disabled.
+//! So the next process can detect that another process has served since the memory file was last
+//! used.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;

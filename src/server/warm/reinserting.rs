@@ -1,5 +1,5 @@
-//! Converts warm-restart memory to a new layout: a thread reads the old items and sends each to the
-//! core that currently owns its key.
+//! Copies the items of a warm restart into a new memory file when the old file's layout no longer
+//! applies: a thread reads the old items and sends each to the core that currently owns its key.
 //!
 //! The thread returns each page to the kernel after reading it, so that the two memory files
 //! together take little more than one. Only long values and large collections exist twice for a

@@ -1,8 +1,9 @@
-//! Handles warm-restart memory that the node cannot take over completely.
+//! Decides what happens when a warm restart cannot take over all of the previous process's memory
+//! file: the node discards the file, preserves it for the operator, or refuses to start.
 //!
-//! Memory that is set aside occupies RAM, so the node sets it aside only with
-//! `--allow-partial-load`. Otherwise the node refuses to start, unless the items are also on disk,
-//! or they are stale and the eviction policy may evict any key.
+//! A preserved file occupies RAM, so the node preserves it only with `--allow-partial-load`.
+//! Otherwise the node refuses to start, unless the items are also on disk, or they are stale and
+//! the eviction policy may evict any key.
 
 use super::holder::Holder;
 use super::marks;

@@ -1,4 +1,4 @@
-//! Advances a snapshot by one slice after each event-loop iteration.
+//! Does a bounded amount of snapshot saving or loading after each event-loop iteration.
 
 use super::Worker;
 use crate::server::snapshots::CoreSnapshots;

@@ -1,5 +1,5 @@
-//! Drives a node's departure from the cluster: the node gives up its ranges and reports progress
-//! while other nodes copy its items.
+//! Drives a node's departure from the cluster: the node gives up its ranges of the hash ring and
+//! reports progress while other nodes copy its items.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;

@@ -1,3 +1,5 @@
+//! Tests the handshake between nodes over real sockets, including mismatched, replayed and silent
+//! peers.
 use std::net::SocketAddr;
 
 use futures_lite::future::zip;

@@ -2,7 +2,7 @@
 //!
 //! At first the core does nothing else, and connections wait in the listen backlog, so clients do
 //! not notice a short load. If loading takes longer, the core starts its event loop, loads one
-//! batch per turn, and replies to clients that it is loading. Other nodes send no requests
+//! batch per iteration, and replies to clients that it is loading. Other nodes send no requests
 //! meanwhile: a node joins its cluster only when everything is loaded.
 
 use std::sync::atomic::Ordering::Relaxed;
