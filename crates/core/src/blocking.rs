@@ -1,11 +1,11 @@
 //! Blocking commands: BLPOP and the other commands that wait for elements.
 //!
-//! The client's core, its *home*, tries to pop from each key in a *round*. If no key has an
-//! element, the client is registered with the cores that own the keys; in a cluster, with the nodes
-//! that coordinate their writes. When a key gets elements, its owner wakes the longest-waiting
-//! client, whose home runs another round. So elements are popped only for a client that is still
-//! connected, and by an ordinary request: no wait queue holds an element, and no element is lost
-//! with a node.
+//! The client's core (its *home*) tries to pop from each key; one such pass is a *round*. If no key
+//! has an element, the client is registered with the cores that own the keys or, in a cluster, with
+//! the nodes that coordinate their writes. When a key gets elements, its owner wakes the
+//! longest-waiting client, whose home runs another round. So elements are popped only for a client
+//! that is still connected, and by an ordinary request: no wait queue holds an element, and no
+//! element is lost with a node.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The client connections of one core, with their memory account and output buffers.
+//! The client connections of one core, with their memory accounting and reusable output buffers.
 
 use std::mem;
 use std::os::fd::OwnedFd;

@@ -1,7 +1,7 @@
-//! A core's share of the cluster I/O: commands from the control executor, and the core's links to
-//! other nodes.
+//! A core's side of cluster I/O: serves the core's TCP connections to other nodes (*links*), and
+//! applies updates from the control executor, the thread that runs membership and gossip.
 //!
-//! In each turn the core first applies the control executor's updates, then passes link events to
+//! In each event-loop iteration the core first applies those updates, then passes link events to
 //! [`LinkTable::handle`] as they arrive, and ends with [`CoreCluster::flush`]. The core's
 //! coordinator (its replication logic) receives the updates and the frames, and collects outgoing
 //! messages in [`LinkTable::buffer_for`].

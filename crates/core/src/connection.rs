@@ -1,4 +1,5 @@
-//! One client connection: its input, its output, and whether it can continue.
+//! One client connection: its buffered input, its pending output, and the conditions under which
+//! its requests may execute.
 
 use std::io;
 use std::mem;

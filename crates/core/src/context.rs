@@ -1,4 +1,5 @@
-//! The parts of a core that a command needs in order to read data and reply to its client.
+//! `CoreContext`: the state that a command handler borrows in order to read data and reply, namely
+//! the core's engine and clients, the node's shared state and the current time.
 
 use crate::clients::Clients;
 use crate::core_message::ReplyTo;

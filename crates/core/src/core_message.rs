@@ -1,5 +1,5 @@
 //! The messages, other than item requests, that cores exchange with each other and with the control
-//! executor.
+//! executor (the thread that serves the admin port and runs gossip).
 //!
 //! A node command (a command about the whole node, such as INFO) is executed by its client's core.
 //! That core queries every core including itself, collects the results, and replies once all have

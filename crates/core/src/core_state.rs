@@ -1,9 +1,10 @@
-//! The parts of a core that a client's request can reach, and the order in which they act.
+//! `CoreState`: owns the components of a core that serve client requests, such as the engine, the
+//! connections and the scheduler, and calls them in order.
 //!
-//! Each part owns its state and gets its neighbours as arguments. The modules below connect the
-//! parts: `events` takes received bytes, `input` feeds them to the engine, `commands` dispatches
-//! node commands, `resume` continues stalled connections, and `phases` has the other steps of a
-//! turn.
+//! Each component owns its state and gets the others as arguments. The submodules connect the
+//! components: `events` takes received bytes, `input` feeds them to the engine, `commands`
+//! dispatches commands about the whole node, `resume` continues waiting connections, `uploads`
+//! finds memory for long values, and `phases` has the other steps of an event-loop iteration.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Executes a flush on a full disk, where the write-ahead log cannot record it.
+//! Lets FLUSHALL or FLUSHDB succeed on a full disk, where the write-ahead log cannot record the
+//! flush.
 //!
 //! A flush that leaves no items makes all earlier data obsolete. The core that receives such a
 //! flush records the log's position and executes the flush. The snapshot thread then deletes the

@@ -1,7 +1,8 @@
-//! Holds sends until the write-ahead log is synced, under `--fsync always`.
+//! Delays output to clients and other nodes until the write-ahead log is synced, under
+//! `--fsync always`.
 //!
-//! A held send counts as in flight. So a connection or link has at most one send here, and its
-//! limits on in-flight and buffered output apply as on a slow network.
+//! A delayed send counts as in flight. So a connection has at most one send here, and its limits on
+//! in-flight and buffered output apply as on a slow network.
 
 use std::collections::VecDeque;
 

@@ -1,10 +1,10 @@
 //! One core of a node, without I/O: its connections, blocked clients, subscriptions and quotas, its
 //! queues to other cores and its links to other nodes.
 //!
-//! A back end drives a [`Core`] turn by turn: it reports completions with [`Core::handle`], takes
-//! new operations from [`Core::poll_output`], and sleeps no longer than [`Core::next_deadline`].
-//! `ringlane-io` defines those types. The server's back end uses io_uring; the simulation's uses
-//! memory, and so runs whole nodes deterministically.
+//! An I/O back end drives a [`Core`], one event-loop iteration (*turn*) at a time: the back end
+//! reports completions with [`Core::handle`], takes new operations from [`Core::poll_output`], and
+//! sleeps no longer than [`Core::next_deadline`]. `ringlane-io` defines those types. The server's
+//! back end uses io_uring; the simulation's uses memory, and so runs whole nodes deterministically.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 

@@ -1,15 +1,15 @@
 //! A core's links: TCP connections to the cores of other nodes, on the same back end as its
 //! clients.
 //!
-//! A turn's messages for a peer are collected in one buffer and sent as one frame; the next frame
-//! is collected while that send is in flight. Long messages are sent in pieces alongside, as
-//! scheduled by [`flow`](ringlane_cluster::flow). Frames that arrive whole in a receive buffer are
-//! opened in place; others are reassembled first. After warm-up, short messages cause no
-//! allocation: two buffers are swapped.
+//! The messages of one event-loop iteration for a peer are collected in one buffer and sent as one
+//! frame; the next frame is collected while that send is in flight. Long messages are sent in
+//! pieces alongside, as scheduled by [`flow`](ringlane_cluster::flow). Frames that arrive whole in
+//! a receive buffer are decoded in place; others are reassembled first. After warm-up, short
+//! messages cause no allocation: two buffers are swapped.
 //!
 //! The bytes queued for a peer are bounded. At the limit the link accepts no requests, and the
 //! caller holds them until [`LinkTable::next_nonfull`] returns the peer. A failed link is reported
-//! and dropped; the dialler re-establishes it.
+//! and dropped; the thread that dials peers re-establishes it.
 
 use std::collections::{HashMap, VecDeque};
 use std::mem;

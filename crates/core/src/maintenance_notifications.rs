@@ -5,9 +5,9 @@
 //! slots move to another node.
 //!
 //! Notifications are rare and connections are many, so there is no list of listeners: a core scans
-//! its connections, some in each turn. A connection that cannot take a push at that moment, because
-//! it is in the middle of a reply or its output is full, is retried at the next heartbeat and gets
-//! the latest notification then.
+//! its connections, some in each event-loop iteration. A connection that cannot take a push at that
+//! moment, because it is in the middle of a reply or its output is full, is retried at the core's
+//! next periodic tick and gets the latest notification then.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

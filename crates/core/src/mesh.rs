@@ -2,19 +2,20 @@
 //! batches.
 //!
 //! A core collects messages for each other core in a buffer and passes the whole buffer once per
-//! turn. So each message is written once and read in place, and the cost of atomics and cache line
-//! transfers is paid per turn. Buffers are returned and reused. Rejected alternative: a byte ring,
-//! which copies each message twice more, and needs a special case for messages larger than the
-//! ring.
+//! turn (event-loop iteration). So each message is written once and read in place, and the cost of
+//! atomics and cache line transfers is paid per turn. Buffers are returned and reused. Rejected
+//! alternative: a byte ring, which copies each message twice more, and needs a special case for
+//! messages larger than the ring.
 //!
 //! Requests and responses travel separately, so that two cores full of requests for each other can
 //! still respond. Responses are always accepted; a request is accepted only if there is capacity
 //! for its response.
 //!
-//! A core that publishes to a sleeping core wakes it with a message from net ring to net ring,
-//! which is submitted with the turn's sends and costs no extra system call; a running core is never
-//! disturbed. The control executor exchanges messages too, but has no net ring: it rings the core's
-//! doorbell, an eventfd that the core's ring watches, and is woken by a doorbell of its own.
+//! A core that publishes to a sleeping core wakes it with a message from its own io_uring to that
+//! core's, which is submitted with the turn's sends and costs no extra system call; a running core
+//! is never disturbed. The control executor (the thread for the admin port and gossip) exchanges
+//! messages too, but has no such io_uring: it signals the core's *doorbell*, an eventfd that the
+//! core's io_uring watches, and is woken by a doorbell of its own.
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;

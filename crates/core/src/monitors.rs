@@ -1,5 +1,5 @@
-//! `watch` and MONITOR: sends the engine's monitor lines to the watchers on all cores, and writes
-//! them out to this core's watchers.
+//! Redis' MONITOR and memcached's `watch`: passes the lines that this core produces to the
+//! monitoring clients on all cores, and sends queued lines to this core's own monitoring clients.
 
 use std::io::Write;
 use std::mem;

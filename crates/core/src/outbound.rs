@@ -1,4 +1,5 @@
-//! A core's outgoing paths: the mesh to other cores, and the links to other nodes.
+//! The two destinations of a core's outgoing messages: the queues to other cores (the mesh), and
+//! the TCP connections to other nodes (the links).
 
 use super::connection::memory::{Charge, ConnectionMemory, UNCOUNTED_BYTES};
 use super::core_message::{CoreMessage, ReplyTo};

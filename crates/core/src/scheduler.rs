@@ -1,9 +1,9 @@
 //! Shares a core's time and memory among its connections: the budget of one event-loop iteration,
 //! pauses, and the queues of connections that wait for memory.
 //!
-//! A thousand clients may have sent a request and fallen silent, and each keeps its connection
-//! memory for a second before it is closed. A new client must not queue after all of them.
-//! [`capacity_queue`] decides the order.
+//! The queues are not first in, first out. A client that sends a request and never reads the reply
+//! keeps its memory for a second before it is disconnected, and a new client must not wait behind a
+//! thousand such clients. [`capacity_queue`] decides the order.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! The state of the write-ahead log that the cores share with its writer thread.
 //!
-//! A core hands over the records of each turn through a lane of its own, without taking a lock or
-//! touching the disk. The writer takes all queued records, writes them with one call and syncs them
-//! with another, so the longer a sync takes, the more writes share it (group commit). The writer's
-//! side is in the server's `journal.rs`, a core's side in `turn/journaling.rs`, and the replay in
-//! `snapshots/replaying.rs`.
+//! A core hands over the records of each event-loop iteration through a queue of its own, without
+//! taking a lock or touching the disk. The writer takes all queued records, writes them with one
+//! call and syncs them with another, so the longer a sync takes, the more writes share it (group
+//! commit). A core's side is in `turn/journaling.rs`, the writer's side in `src/server/journal.rs`,
+//! and the replay in `src/server/snapshots/replaying.rs`.
 //!
 //! Neither side waits for the other. A thread that is about to sleep announces it and checks once
 //! more, and the other side wakes it.

@@ -1,4 +1,5 @@
-//! The statistics that a core keeps besides the counters of its engine and its clients.
+//! A core's statistics for INFO and `stats` that are not plain counters of its engine or clients:
+//! recent history, peaks and latency samples.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Builds the topology of this node and its cluster for the compact protocol's HELLO reply.
+//! Describes the cluster's nodes and cores in the reply to HELLO in Ringlane's compact binary
+//! protocol, so that clients can route each key to its owner.
 
 use super::node::SharedNode;
 use ringlane_cluster::link::ClientEndpoint;

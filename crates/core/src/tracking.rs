@@ -2,9 +2,9 @@
 //!
 //! Each core records the changes in its shard and sends them to the cores that have interested
 //! clients. Extra invalidations are harmless, so a core that cannot keep up invalidates all keys.
-//! Subscribers must receive every change, so the requests of all clients wait for the delivery, as
-//! they do while Redis writes its notifications. If notifications are lost all the same, their
-//! subscribers are disconnected.
+//! Notification subscribers must receive every change, so the requests of all clients wait for the
+//! delivery, as they do in Redis. If notifications are lost nevertheless, their subscribers are
+//! disconnected.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,7 @@
-//! Carries transactions between cores, and returns their results to the requesting connection.
+//! Moves transactions (MULTI/EXEC, scripts and multi-key commands) between the cores that own their
+//! keys, and returns their results to the requesting connection.
 //!
-//! The engine executes them.
+//! The engine executes the transactions.
 
 use crate::blocking::BlockedPops;
 use crate::context::CoreContext;

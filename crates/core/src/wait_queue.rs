@@ -1,4 +1,4 @@
-//! A queue of waiting clients, each with an optional time at which it needs attention.
+//! A queue of waiting clients, each with an optional deadline for a timeout or retry.
 //!
 //! Blocking commands, WAIT and rate limits keep their clients in such a queue.
 

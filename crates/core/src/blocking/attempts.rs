@@ -1,5 +1,5 @@
-//! A blocked client's attempts to pop elements: when its command arrives, and each time the client
-//! is woken.
+//! Tries to pop elements for a blocking command such as BLPOP: when the command arrives, and each
+//! time the client is woken.
 
 use super::{BlockedPops, SHORT, Taking, WRONG_TYPE};
 use crate::clients::Clients;

@@ -1,5 +1,5 @@
-//! Carries messages (*notes*) between a blocked client's core and the cores that have the client in
-//! their wait queues, on this node or another.
+//! Carries the messages (*notes*) of blocking commands such as BLPOP between a blocked client's
+//! core and the cores that have the client in their wait queues, on this node or another.
 
 use super::BlockedPops;
 use crate::context::CoreContext;

@@ -1,8 +1,8 @@
 //! The WAIT command: blocks a client until enough replicas hold its writes.
 //!
-//! The client's core asks the owner of each written key for an [ack count](AckCount), and asks
-//! again, at growing intervals, for keys with too few replicas. The reply is the smallest count
-//! minus one, since Redis does not count the master.
+//! The client's core asks the owner of each written key for an [ack count](AckCount), the number of
+//! replicas that hold the write, and asks again, at growing intervals, for keys with too few
+//! replicas. The reply is the smallest count minus one, since Redis does not count the master.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The ready lists: the connections on which a core has work to do, by kind of work.
 //!
-//! A turn never visits all connections. Each event lists its connection, once, and the end of the
-//! turn processes the lists.
+//! An event-loop iteration never visits all connections. Each event adds its connection to a list,
+//! at most once, and the lists are processed at the end of the iteration.
 
 use std::collections::VecDeque;
 use std::mem;

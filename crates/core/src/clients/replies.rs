@@ -1,4 +1,5 @@
-//! Writes replies that were not ready at once into their slots in the clients' pipelines.
+//! Completes pipelined requests whose results arrive later, such as those from another core or
+//! node: writes each reply into the place that its connection has reserved for it.
 
 use super::Clients;
 use crate::connection::Connection;

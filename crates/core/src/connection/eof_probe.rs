@@ -1,4 +1,4 @@
-//! Detects closed connections whose end of stream the multishot receive has missed.
+//! Detects closed connections whose end of stream io_uring's multishot receive has missed.
 //!
 //! A multishot receive waits until its socket wakes it. If the last bytes and the end of the stream
 //! are both present when the kernel arms the receive, they form one event: the bytes are received,
@@ -10,8 +10,8 @@
 //! and the next receive finds the end. Rejected alternative: a second operation per connection that
 //! waits for the end, which would cost every connection.
 //!
-//! A held-back connection has no receive, and is probed for as long as it waits: if its client has
-//! left, it must not keep its slot and its place in a queue.
+//! A connection under backpressure has no receive, and is probed for as long as it waits: if the
+//! client has left, the connection must not keep its slot and its place in a queue.
 
 use std::collections::VecDeque;
 use std::time::Duration;

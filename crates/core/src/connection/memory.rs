@@ -12,7 +12,8 @@
 //! completely. A connection that had the exemption must queue for it again. Input that clients sent
 //! before they were held back arrives regardless, and may take as much as the share again; beyond
 //! that, clients are disconnected. The more is held, the less each connection may hold: see
-//! [`ConnectionMemory::pressure_level`]. As a last resort, `stalled` selects connections to close.
+//! [`ConnectionMemory::pressure_level`]. As a last resort, `limits::stalled` selects connections to
+//! close.
 //!
 //! Each use is limited to a fraction of the share: see [`part`]. Large transfers cannot block small
 //! ones. While long replies wait, uploads keep to their own fraction, and vice versa, so that

@@ -1,4 +1,5 @@
-//! The output of a connection: bytes, and long values that are sent from their items.
+//! The output buffer of a connection: copied bytes, and long values that are sent from item memory
+//! without a copy.
 
 use std::mem;
 use std::rc::Rc;

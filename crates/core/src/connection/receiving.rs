@@ -1,5 +1,5 @@
-//! Chooses how a connection receives: into the back end's buffers or, for a long value,
-//! directly into its item.
+//! Chooses where a connection's bytes are received: in the I/O back end's shared buffers or, for a
+//! long value, directly in the item's memory.
 
 use std::ops::RangeInclusive;
 

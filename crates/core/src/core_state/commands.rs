@@ -1,5 +1,5 @@
-//! Dispatches commands about the whole node, and the queries of other cores, to the parts that
-//! execute them.
+//! Dispatches commands about the whole node, such as INFO, and the queries of other cores, to the
+//! components of this core that execute them.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The steps of an event-loop iteration, and of the heartbeat, that involve several parts.
+//! The steps of a core's event loop that involve several of its components, such as reading the
+//! clock, applying changed settings, advancing transactions and periodic maintenance.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Resumes connections that wait for their turn, for connection memory, or for shard memory.
+//! Resumes connections that were suspended for fairness, or for lack of connection memory or item
+//! memory.
 //!
-//! Each turn resumes as many connections as it has time for; the others come first in the next
-//! turn. The [`Scheduler`](crate::scheduler::Scheduler) keeps the queues.
+//! Each event-loop iteration resumes as many connections as it has time for; the others come first
+//! in the next iteration. The [`Scheduler`](crate::scheduler::Scheduler) keeps the queues.
 
 use super::CoreState;
 use super::input::LONG_LINE_BYTES;

@@ -1,4 +1,5 @@
-//! Finds connection memory for a long value by refusing stalled uploads.
+//! Frees connection memory for a new *upload*, a long value that is buffered for another core or
+//! node, by refusing uploads whose clients have stalled.
 //!
 //! [`crate::limits::uploads`] describes the policy.
 

@@ -1,5 +1,5 @@
-//! Passes received bytes through a transport layer, such as TLS, and limits the layers' expensive
-//! steps per turn.
+//! Passes received bytes through a transport layer, such as TLS, and limits the time that one
+//! event-loop iteration spends on expensive handshake steps.
 
 use std::collections::VecDeque;
 use std::mem;

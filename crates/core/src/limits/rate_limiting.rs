@@ -1,7 +1,8 @@
 //! Enforces the per-address and per-user quotas on connections.
 //!
 //! Requests beyond a quota are delayed, not refused, since every client copes with a delay, in
-//! every protocol. The meters are stored outside the connections, most of which have none.
+//! every protocol. The usage counters are stored outside the connections, since most connections
+//! have no quota.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

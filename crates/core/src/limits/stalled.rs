@@ -6,7 +6,8 @@
 //! closed, longest stalled first, until a little memory is free again. Progress is too slow if the
 //! pace of one second would not finish the transfer within ten.
 //!
-//! The same applies to the share of the shard that values may pin while they are sent.
+//! The same policy applies when values that are being sent directly from their items have pinned as
+//! much item memory as they may.
 
 use std::collections::HashMap;
 use std::time::Duration;

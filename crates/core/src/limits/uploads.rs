@@ -1,9 +1,9 @@
 //! Limits the memory of uploads: long values that a connection buffers for another core or node.
 //!
 //! An upload counts against connection memory in full from its start. When that memory is
-//! exhausted, a stalled upload is refused, as if its core were out of memory, in favour of an
-//! upload that makes progress. If no upload is stalled, the new upload waits. One upload at a time
-//! may exceed the limit, so that even the longest value gets through.
+//! exhausted, a stalled upload is refused, with an out-of-memory error, in favour of an upload that
+//! makes progress. If no upload is stalled, the new upload waits. One upload at a time may exceed
+//! the limit, so that even the longest value gets through.
 
 use std::collections::VecDeque;
 use std::time::Duration;

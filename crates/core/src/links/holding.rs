@@ -1,5 +1,5 @@
-//! Couples links to the write-ahead log: frames wait for the log's syncs, and nothing is received
-//! while the log's queue is full.
+//! Applies the write-ahead log's backpressure to the connections between nodes: outgoing frames
+//! wait until the log is synced, and nothing is received while the log's queue is full.
 
 use std::os::fd::AsRawFd;
 

@@ -1,4 +1,5 @@
-//! Implements the engine's `PeerOutbox` on the links: buffers for messages to other nodes.
+//! Gives the engine the send buffers of the connections to other nodes, by implementing
+//! `PeerOutbox`.
 
 use super::LinkTable;
 use ringlane_cluster::flow::Class;

@@ -1,3 +1,5 @@
+//! Tests the connections between the cores of different nodes: framing, backpressure, memory limits
+//! and failures.
 use std::sync::Arc;
 
 use super::*;

@@ -1,4 +1,5 @@
-//! Deprecated aliases of [`Mesh`]'s methods, which released programs may call.
+//! Deprecated aliases of [`Mesh`]'s methods, kept for code that was written against earlier
+//! releases.
 
 use ringlane_pubsub::ChangedKey;
 use ringlane_types::request::Response;

@@ -1,7 +1,8 @@
 //! A per-core bitmap of the pub/sub channels that the core has subscribers for, readable by all
 //! cores.
 //!
-//! There is one bit for each slot of [`ringlane_pubsub::slot_of`]. A core sets its bits before it
+//! A publisher forwards a message only to cores whose bit for the channel is set;
+//! [`ringlane_pubsub::slot_of`] hashes a channel to its bit. A core sets its bits before it
 //! confirms a subscription, so any later publisher sees them.
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,10 +1,10 @@
-//! A two-way queue for messages between two executors.
+//! A two-way queue between two threads, for messages other than item requests.
 //!
 //! Messages that do not fit wait at the sender, in order. That backlog needs no limit of its own,
 //! since the senders bound each kind of message. A connection is handed over once, and has at most
-//! one node command or transaction in flight. A client has a bounded number of publications in
-//! flight, and publications from other nodes are dropped if too many wait. Links and notices are
-//! bounded by the number of nodes.
+//! one transaction or node-wide command, such as INFO, in flight. A client has a bounded number of
+//! publications in flight, and publications from other nodes are dropped if too many wait. Messages
+//! about other nodes are bounded by the number of nodes.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,8 @@
 //! The node's current settings, and the only way to change them at run time.
 //!
 //! A change replaces the whole [`Config`] and increments a counter. Each core checks the counter
-//! once per turn, and then applies the settings that concern it. So the request path reads no
-//! setting that another thread writes.
+//! once per event-loop iteration, and then applies the settings that concern it. So the request
+//! path reads no setting that another thread writes.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};

@@ -1,5 +1,5 @@
-//! `stats bigkeys` and `stats prefixes`: each core is queried until its scan has finished, a slice
-//! at a time.
+//! `stats bigkeys` and `stats prefixes`, which report the largest keys and the memory per key
+//! prefix: queries each core repeatedly until its incremental key scan has finished.
 
 use super::{Gather, NodeCommands, PendingCommand, write_stat};
 use crate::clients::Clients;

@@ -1,8 +1,8 @@
 //! `FLUSHALL`, `FLUSHDB` and `flush_all` in a cluster.
 //!
-//! The core of the client picks one version for the whole flush. That version is newer than every
-//! acknowledged write, and the reply waits until all cores issue newer versions. A flush runs to
-//! its end even if the client disconnects.
+//! The core of the client picks one version (a hybrid clock timestamp) for the whole flush. That
+//! version is newer than every acknowledged write, and the reply waits until all cores issue newer
+//! versions. A flush runs to its end even if the client disconnects.
 
 use super::{Gather, NodeCommands};
 use crate::context::CoreContext;

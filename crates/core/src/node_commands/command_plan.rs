@@ -1,4 +1,5 @@
-//! The work that a command about the whole node needs before it can reply.
+//! `CommandPlan`: the work that a node-wide command, such as INFO, FLUSHALL or WAIT, needs before
+//! its reply can be written.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! `watch later`, a test-only command that replies after one second.
 //!
-//! Its slot in the pipeline is filled when the reply is ready, and the connection's other requests
-//! are executed in the meantime.
+//! The reply keeps its place in the connection's pipeline, and the connection's other requests are
+//! executed in the meantime.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Plans a command about the whole node: decides whether the reply is immediate or needs a query to
-//! the cores.
+//! Plans a command about the whole node, such as INFO or FLUSHALL: decides whether the reply is
+//! immediate or needs a query to the cores.
 
 use std::time::Duration;
 

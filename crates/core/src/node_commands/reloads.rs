@@ -1,5 +1,5 @@
 //! The `refresh_certs` command: another thread reloads the TLS files, and the client gets the
-//! outcome at the next heartbeat.
+//! outcome at the core's next periodic tick.
 
 use super::NodeCommands;
 use super::command_plan::{CommandPlan, Job};

@@ -1,7 +1,7 @@
 //! SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE.
 //!
 //! Another thread takes the snapshot. Only SAVE waits for it, and replies with the outcome at the
-//! next heartbeat.
+//! core's next periodic tick.
 
 use super::NodeCommands;
 use super::command_plan::{CommandPlan, Job};

@@ -1,9 +1,9 @@
 //! Replies that are collected from all cores: KEYS, SCAN, CLIENT LIST, CLIENT KILL and PUBSUB
 //! CHANNELS.
 //!
-//! The cores are queried one after another, each for a slice at a time. Such a reply begins with
-//! its length, so it is collected first, counted as connection memory, and then sent as the client
-//! reads. Neither phase holds a core for long.
+//! The cores are queried one after another, each for a *slice* (a bounded part of the result) at a
+//! time. Such a reply begins with its length, so it is collected first, counted as connection
+//! memory, and then sent as the client reads. Neither phase holds a core for long.
 //!
 //! Many clients can start at once, each while there is still memory for one slice. So only a few
 //! long slices are in transit to a core at a time, and the memory is checked again when a slice

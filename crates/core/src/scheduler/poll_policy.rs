@@ -1,7 +1,8 @@
-//! Decides how a core waits for work, based on recent activity.
+//! Decides from recent activity whether an idle core busy-polls or sleeps.
 //!
 //! A sleeping core costs nothing but wakes up late. Polling halves the latency of a single
-//! connection and only burns CPU with fifty, so a core polls only while it is likely to pay off.
+//! connection, but only wastes CPU with fifty connections, so a core polls only while polling is
+//! likely to pay off.
 
 use std::time::Duration;
 

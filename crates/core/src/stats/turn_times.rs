@@ -1,4 +1,5 @@
-//! Times a core's event-loop iterations with its [`TurnTimer`], and reports stalls to the node.
+//! Times a core's event-loop iterations with its [`TurnTimer`], and reports unusually long
+//! iterations (stalls) to the node.
 
 use std::time::Duration;
 

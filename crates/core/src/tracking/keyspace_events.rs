@@ -1,4 +1,5 @@
-//! Formats and publishes keyspace notifications and the messages of the change channel.
+//! Formats and publishes Redis' keyspace notifications, and the JSON message that describes each
+//! key change on the channel that `--change-channel` names.
 
 use std::fmt::Write;
 

@@ -1,4 +1,4 @@
-//! Handles the back end's completions: new connections, received bytes and finished sends.
+//! Handles I/O completions: new connections, received bytes and finished sends.
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! The periodic work of a core: timeouts, trimming and reports.
+//! The heartbeat, a core's periodic tick: enforces timeouts, releases unused buffer memory and
+//! publishes statistics.
 
 use std::sync::atomic::Ordering;
 

@@ -1,7 +1,8 @@
 //! Decides how a core without work should wait: by polling, or by sleeping.
 //!
-//! Polling halves the latency of a single connection but only burns CPU with fifty, so a core polls
-//! while few connections are active and most arrivals come before the polling would end.
+//! Polling halves the latency of a single connection but only wastes CPU with fifty connections, so
+//! a core polls while few connections are active and most arrivals come before the polling would
+//! end.
 
 use std::time::Duration;
 

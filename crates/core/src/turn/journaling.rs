@@ -1,14 +1,14 @@
-//! A core's side of the write-ahead log: hands over the records of each turn, and never waits for
-//! the disk.
+//! A core's side of the write-ahead log: hands over the records of each turn (event-loop iteration)
+//! to the writer thread, and never waits for the disk.
 //!
 //! Under `--fsync always`, a turn's output to clients and other nodes is held until all changes so
 //! far, from any core, are synced. The core continues with further requests meanwhile. Messages to
-//! other cores are never held. They are sent after the hand-over, so when a core turns such a
-//! message into a reply, the change is already among the changes so far.
+//! other cores are never held. They are sent after the records are handed over, so a reply that
+//! another core builds from such a message also waits for the sync of those records.
 //!
 //! While the log's queue is full, all cores pause client requests and continue with the rest of
 //! their turns. If the queue grows further, transactions and requests from other cores wait as
-//! well: the writer needs neither to empty the queue.
+//! well: the writer can empty the queue without them.
 //!
 //! Rejected alternative: holding only the replies that reveal an unsynced change. Every read would
 //! have to look up its key among those changes, and every message between cores would have to carry

@@ -1,3 +1,4 @@
+//! Tests the accounting and limits of the memory that connections hold outside the shard.
 use super::*;
 
 const MIB: usize = 1 << 20;

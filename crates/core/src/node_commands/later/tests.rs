@@ -1,4 +1,5 @@
-//! Tests a late reply on two whole cores.
+//! Tests, on a node of two cores, that a delayed reply holds up only the later replies of its own
+//! connection.
 
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
