@@ -1,9 +1,10 @@
 //! Admission: decides whether a command may execute now, on its connection's own core.
 //!
 //! A command is refused while the node loads its data (LOADING), while a script has held its keys
-//! for too long (BUSY), while `maxmemory` is below a node's minimum (OOM), and when its user lacks
-//! a permission (NOPERM). With a realistic memory limit the shard refuses a write instead, when
-//! an allocation fails. A node without users and in none of these states skips admission.
+//! for too long (BUSY), while `maxmemory` is below the minimum that a node needs and the command
+//! may add data (OOM), and when its user lacks a permission (NOPERM). With a realistic memory limit
+//! the shard refuses a write instead, when an allocation fails. A node without users and in none of
+//! these states skips admission.
 
 use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, quantum};
 use ringlane_protocol::pipeline::Completion;

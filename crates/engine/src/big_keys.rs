@@ -1,9 +1,9 @@
 //! Scans a core's keys for the largest keys of each type and the memory per key prefix
 //! (`stats bigkeys`, `stats prefixes`).
 //!
-//! The scan advances only on demand, by one slice per call, and all requesters share one scan. The
-//! result is then cached for about fifty times the scan's working time, so a console that polls
-//! every second costs little however many keys there are.
+//! The scan advances only on demand, by a bounded number of keys per call, and all requesters share
+//! one scan. The result is then cached for about fifty times the scan's working time, so a console
+//! that polls every second costs little however many keys there are.
 //!
 //! Rejected alternatives: maintaining the list on writes, which would slow every store; and
 //! sampling, which misses the one key that matters.

@@ -2,8 +2,8 @@
 //! core's subscribers.
 //!
 //! A message is queued for local subscribers at once, and sent to each other core that may have
-//! subscribers. The receiver counts come back like the partial replies of a multi-key command.
-//! Queued messages are written between replies, as far as the output has space.
+//! subscribers. The cores' receiver counts are summed into the reply to PUBLISH, like the per-key
+//! results of DEL. Queued messages are written between replies, as far as the output has space.
 
 use std::collections::BTreeSet;
 use std::mem;

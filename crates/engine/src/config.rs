@@ -1,4 +1,4 @@
-//! Startup configuration of an engine.
+//! Startup configuration of the engine, which executes the requests of one core.
 
 use std::rc::Rc;
 use std::time::Duration;

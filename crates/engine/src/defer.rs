@@ -1,7 +1,7 @@
-//! Defers a connection's reads whose value exceeds the reply limit, and the requests that must not
-//! overtake those reads.
+//! Applies backpressure to reads: postpones a read whose value exceeds the *reply limit*, the
+//! largest reply that its connection can currently buffer.
 //!
-//! The *reply limit* is the largest reply that the connection can currently take.
+//! Later requests that must not overtake such a read are postponed too.
 
 use super::cluster::ReplicaRequest;
 use super::{BoundedOutput, Engine, Outbox, ParsedRequest, Session};

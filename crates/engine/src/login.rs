@@ -1,4 +1,4 @@
-//! Tracks the authenticated user of a session.
+//! Tracks the authenticated user of a connection.
 
 use std::sync::Arc;
 

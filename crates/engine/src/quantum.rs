@@ -1,5 +1,8 @@
-//! Converts work into request equivalents, the unit of a connection's quantum (its budget per
-//! event-loop turn).
+//! Estimates the cost of work, such as long inputs, long replies and evictions, in units of one
+//! simple request.
+//!
+//! For fairness, each connection may spend only a fixed number of these units, its *quantum*, per
+//! event-loop iteration.
 
 use crate::{ParsedRequest, Session};
 use ringlane_types::request::Operation;

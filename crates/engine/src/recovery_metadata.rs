@@ -1,5 +1,6 @@
-//! Encodes a core's [recovery metadata](ringlane_cluster::recovery_metadata) for snapshots, the
-//! write-ahead log and warm restarts.
+//! Encodes a core's [recovery metadata](ringlane_cluster::recovery_metadata), which says which
+//! cluster the data belongs to and how current it is, for snapshots, the write-ahead log and warm
+//! restarts.
 
 use crate::storage::Storage;
 use ringlane_types::time::Instant;

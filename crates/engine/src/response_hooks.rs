@@ -1,5 +1,5 @@
-//! Post-processes every response: hides disabled CAS tokens, counts key prefixes and notifies
-//! watchers.
+//! Post-processes every response: hides CAS tokens if they are disabled, counts key prefixes for
+//! `stats detail`, and feeds MONITOR and memcached's `watch`.
 
 use crate::PrefixCounters;
 use ringlane_types::call::KeyCommand;

@@ -1,9 +1,10 @@
-//! Maps a key to the core that owns it, by hash tag or by pinned database, and to the database in
-//! which the shard stores it after SWAPDB.
+//! Maps a key to the core that owns it, and a client's database number to the number that the shard
+//! stores, which differs after SWAPDB.
 //!
-//! All keys of a pinned database count as having one hash tag ([`Key::placed_as`]), so they get
-//! every guarantee that keys of one tag have. Parsing ignores pinning, and the owner is corrected
-//! along with the other request adjustments, so a node that pins nothing pays nothing.
+//! The core follows from the hash of the key or of its hash tag. A *pinned* database is kept whole
+//! on one core: all its keys count as having one hash tag ([`Key::placed_as`]), so they get every
+//! guarantee that keys of one tag have. Parsing ignores pinning and the owner is corrected
+//! afterwards, so pinning costs nothing on a node that does not use it.
 //!
 //! A pinned database is never swapped, so clients and shards know it by the same number.
 

@@ -1,8 +1,8 @@
 //! Serves requests for this core's keys that do not come from its own connections, mostly those
 //! that other cores forward.
 //!
-//! The requests arrive encoded by the codec and execute in batches, like a connection's requests:
-//! the data of all keys is prefetched before the first lookup.
+//! The requests arrive in the encoding of `ringlane_types::codec` and execute in batches, like a
+//! connection's requests: the data of all keys is prefetched before the first lookup.
 
 use arrayvec::ArrayVec;
 

@@ -2,8 +2,8 @@
 //! connection, from another core, or were deferred.
 //!
 //! A key whose sole replica is this node, like every key of a standalone node, is served locally.
-//! For any other key the coordinator queries the replicas, and the response comes later. Options
-//! that affect responses are applied here ([`ResponseHooks`]), or for later
+//! For any other key the replication coordinator queries the replicas, and the response comes
+//! later. Options that affect responses are applied here ([`ResponseHooks`]), or for later
 //! responses in [`Engine::take_replies`](crate::Engine::take_replies).
 
 use arrayvec::ArrayVec;

@@ -1,11 +1,13 @@
-//! Receives long values in pieces, without buffering the whole request first.
+//! Receives the long value of a write such as SET in pieces, without buffering the whole request
+//! first.
 //!
-//! The store takes its slot in the pipeline as soon as its line or header has arrived, and the
-//! value goes where it will be needed. A value for this core's shard goes into its item once all
-//! its memory is allocated, which may take several turns; most of the value can be received there
+//! The write takes its place in the connection's pipeline as soon as its command line or header has
+//! arrived. A value for this core's shard goes into its item once all the item's memory is
+//! allocated, which may take several event-loop iterations; most of the value can be received there
 //! directly. A value for another core, or on a cluster node, is collected in a buffer that grows as
-//! bytes arrive, and for which the caller must have memory. Without that memory the store executes
-//! as refused, which removes the old value where a refusal does so, and the data is discarded.
+//! bytes arrive, and for which the caller must have memory. Without that memory the data is
+//! discarded and the write fails like any write that is refused for lack of memory, which for some
+//! commands removes the old value.
 //!
 //! In the Redis protocol, options may follow the value: see `options`.
 

@@ -1,8 +1,10 @@
-//! Reports a connection's commands to the caller, which has a clock and measures their latency.
+//! Reports the commands that a connection has called, for latency statistics. The engine has no
+//! clock, so its caller does the measuring.
 //!
-//! Each distinct command of a batch is reported once, not once per request. The call count of the
-//! first command follows from its counter, so a batch is traversed again only if it mixes commands,
-//! and only until the other commands are found.
+//! Each distinct command in a batch of pipelined requests is reported once, with its number of
+//! calls. For the batch's first command, that number is the growth of the command's call counter.
+//! So a batch is traversed again only if it mixes commands, and only until the other commands are
+//! found.
 
 use arrayvec::ArrayVec;
 

@@ -1,4 +1,5 @@
-//! Counts a core's requests by where they were served.
+//! Counts a core's requests: those of its own connections, those that it forwards to other cores,
+//! and those that it serves for other cores.
 
 /// Requests of this core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

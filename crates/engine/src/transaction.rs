@@ -19,15 +19,16 @@
 //!   and thus only for higher cores. Of the transactions that have not passed, one at a time takes
 //!   locks.
 //! - Reasons to abort (a watched key has changed, the replies are too long) are detected on the way
-//!   up, before any change. A limit that is hit later causes a `rollback`. Cores that have written
+//!   up, before any change. A limit that is hit later causes a rollback. Cores that have written
 //!   therefore keep their locks until the lowest core is done, and unlock on a second way up.
 //!
-//! All work is done in slices, so a long transaction delays only the requests for its keys. A short
-//! transaction on one core's keys fits in one slice and needs no locks.
+//! All work is done in slices, one per event-loop iteration, so a long transaction delays only the
+//! requests for its keys. A short transaction on one core's keys fits in one slice and needs no
+//! locks.
 //!
-//! Commands that depend on values, such as RENAME and EVAL, are programs: see `program`. `flush`
-//! covers FLUSHALL and SWAPDB, `plan` any of these among other commands, `clustered` cluster
-//! mode, and `continuation` long single commands.
+//! Commands that depend on values, such as RENAME and EVAL, run as state machines: see `program`.
+//! `flush` handles FLUSHALL and SWAPDB, `plan` orders all such commands inside MULTI, `rollback`
+//! undoes changes, `clustered` handles cluster mode, and `continuation` runs long single commands.
 //!
 //! Rejected alternatives: always locking whole cores, which is simpler but never lets two
 //! transactions run concurrently; and collecting votes from all cores at once, which deadlocks or

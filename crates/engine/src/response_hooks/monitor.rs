@@ -1,10 +1,10 @@
-//! Produces the output of Redis' MONITOR and memcached's `watch` for this core's clients; the
-//! watchers may be on any core.
+//! Produces the output of Redis' MONITOR and memcached's `watch` for the requests of this core's
+//! clients. The *watchers*, the clients that receive this output, may be on any core.
 //!
 //! A request is reported on its connection's core, because only that core knows the protocol, the
 //! user and the responses of other nodes. A core has a [`Monitor`] only while there are watchers,
-//! with one [`Tap`] per watcher. Filters apply first, and a full tap only counts lines, so a
-//! watcher that does not read costs less than one that does.
+//! with one buffer of lines, a [`Tap`], per watcher. Filters apply first, and a full tap only
+//! counts the lines that it drops, so a watcher that does not read costs less than one that does.
 //!
 //! Rejected alternative: making requests wait for a slow watcher.
 

@@ -1,4 +1,4 @@
-//! Tests of the shard as a replica store, one rule per test.
+//! Tests the shard as a `ReplicaStore`, the storage interface of replication, one rule per test.
 
 use ringlane_types::hash::HashSecret;
 use std::rc::Rc;

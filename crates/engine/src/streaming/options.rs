@@ -1,8 +1,9 @@
 //! Applies the options that follow a long value, as in `SET key value EX 60`.
 //!
 //! Most options only set the expiry time or a condition, and leave the value where it was received.
-//! Options that need the old item turn the store into a key command. That command gets a copy of
-//! the value and is issued like a deferred read, since its reply may be long.
+//! Options that need the old item turn the write into a `KeyCommand`, which the shard executes by
+//! name. That command gets a copy of the value and, since its reply may be long, waits like a read
+//! until the connection can buffer the reply.
 
 use super::{OWN, StreamingBody, Target};
 use crate::defer::encoded;

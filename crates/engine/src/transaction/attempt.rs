@@ -1,8 +1,8 @@
 //! Runs an *attempt* of a blocked client (as in BLPOP): the non-blocking form of its command, as a
 //! transaction of its own.
 //!
-//! An attempt is therefore atomic, runs in slices if it is long, and in a cluster runs on a quorum
-//! of replicas.
+//! An attempt is therefore atomic, spans several event-loop iterations if it is long, and in a
+//! cluster runs on a quorum of replicas.
 
 use super::Planner;
 use super::{OWN, Transaction, Verdict};

@@ -1,8 +1,9 @@
-//! Runs a continuation (a long command that spans several turns) in a cluster.
+//! Runs a *continuation*, a command on a large collection that spans several event-loop iterations,
+//! in a cluster.
 //!
-//! Nothing is locked: the request is sent to the coordinator again, with a reply limit that allows
-//! execution in slices. An empty partial reply means that the command is still running. This module
-//! then polls again, so the connection receives nothing until there is a reply.
+//! Nothing is locked: the request is sent to the replication coordinator again, marked as allowed
+//! to execute incrementally. An empty partial reply means that the command is still running. This
+//! module then polls again, so the connection receives nothing until there is a reply.
 
 use super::Participant;
 use super::fan_out::Halt;

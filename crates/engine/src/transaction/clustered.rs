@@ -1,10 +1,10 @@
-//! Transactions in a cluster: the core that owns the keys passes the transaction to its coordinator
-//! as one request.
+//! Transactions in a cluster: the core that owns the keys passes the transaction to its replication
+//! coordinator as one request.
 //!
 //! The keys must share a hash tag, so that they have the same replicas. With
 //! `--split-transactions`, a transaction on several tags is split: each tag's commands are atomic,
-//! and run concurrently with those of the other tags. A program, such as RENAME or a script, is one step, which
-//! the coordinator runs.
+//! and run concurrently with those of the other tags. A multi-key command such as RENAME, or a
+//! script, is one step of the transaction, and the coordinator runs that step.
 //!
 //! Rejected alternative: locks on other nodes, which may die while holding them.
 

@@ -1,5 +1,5 @@
 //! Runs a long command on a collection as a *continuation*: a transaction of its own that locks the
-//! key, so that the command can execute in slices and still be atomic.
+//! key, so that the command can execute over several event-loop iterations and still be atomic.
 //!
 //! Only the shard can detect that a command is long, and it hands the request back. The request
 //! then waits until it is the oldest of its connection, so a connection has at most one

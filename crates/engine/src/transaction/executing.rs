@@ -1,4 +1,5 @@
-//! Executes a transaction's requests on one core, as many as the turn's budget allows.
+//! Executes a transaction's requests on one core, as many as the work budget of one event-loop
+//! iteration allows.
 
 use std::mem;
 

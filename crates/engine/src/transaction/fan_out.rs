@@ -1,9 +1,9 @@
 //! Runs a read-only multi-key command in a cluster as separate reads, if its keys span hash tags or
 //! it is too large for a coordinator.
 //!
-//! The program stays on its client's node, and each request is an ordinary read, issued by the core
-//! that owns the key. Nothing is locked: like MGET, the command may see one key before a change and
-//! another key after it.
+//! The command runs on its client's node, and each of its requests is an ordinary read, issued by
+//! the core that owns the key. Nothing is locked: like MGET, the command may see one key before a
+//! change and another key after it.
 
 use super::Participant;
 use super::Planner;

@@ -1,10 +1,10 @@
 //! Transactions on all keys of the node: flushes (FLUSHALL, FLUSHDB, `flush_all`) and SWAPDB.
 //!
-//! Such a transaction travels like any other, over all cores. On the way up it waits at each core
-//! until no transaction holds locks there, and closes the core to further transactions. On the way
-//! down each core is flushed and reopened. Any other transaction therefore finishes everywhere
-//! before the first core is flushed, or starts on a core that has been flushed. The same holds for
-//! SWAPDB.
+//! Such a transaction visits all cores in ascending order (the *way up*), and then in descending
+//! order (the *way down*). On the way up it waits at each core until no transaction holds locks
+//! there, and closes the core to further transactions. On the way down each core is flushed and
+//! reopened. Any other transaction therefore finishes everywhere before the first core is flushed,
+//! or starts on a core that has been flushed. The same holds for SWAPDB.
 //!
 //! There is no deadlock, because cores are visited in the same order as by all transactions. Plain
 //! requests do not wait, and may find one core flushed before another. A client sees all keys of

@@ -1,13 +1,14 @@
-//! Reports to the journal (the write-ahead log) when a transaction is only partly logged, and how
-//! flushes and SWAPDB have changed the databases.
+//! Keeps transactions atomic in the write-ahead log (the journal): reports when a transaction is
+//! only partly logged, and how flushes and SWAPDB have changed the databases.
 //!
 //! Replay ends at a position where no transaction is partly logged. To make such positions occur, a
-//! caller that waits for one can hold back the transactions that are taking locks; all other
+//! caller that waits for one can hold back the transactions that are still taking locks; all other
 //! transactions wait for nothing and finish. A transaction therefore never counts as partly logged
-//! on its way up, where it can only cause the expiry of a key, which is an independent change.
+//! while it takes locks. In that phase it can only cause the expiry of a key, which is an
+//! independent change.
 //!
-//! While the journal cannot be written, a writing transaction is rejected on its way up, before any
-//! change. A transaction that is past that point executes to its end.
+//! While the log cannot be written, a writing transaction is rejected while it takes locks, before
+//! any change. A transaction that is past that point executes to its end.
 
 use super::Participant;
 use super::messages::encoded;

@@ -1,8 +1,10 @@
-//! The [`Keyspace`] of a standalone node: executes a program's requests on this core's shard.
+//! The [`Keyspace`] of a standalone node: executes the requests of MULTI/EXEC, multi-key commands
+//! and scripts on this core's shard.
 //!
-//! The commands of MULTI, multi-key commands and scripts all execute here. A program either holds the locks of its keys, or runs inline: alone on its core, and only until
-//! its budget is spent. An inline program that stops takes the lock and continues with the same
-//! executor.
+//! Each of these runs as a *program*, a state machine that issues single-key requests. A program
+//! either holds the locks of its keys, or runs *inline*: without locks, alone on its core, and only
+//! until its work budget is spent. An inline program that has not finished by then takes the lock
+//! and continues where it stopped.
 
 use super::Participant;
 use super::step::{Step, StepContext};

@@ -1,4 +1,4 @@
-//! A list of codec-encoded requests or responses, stored back to back in one buffer.
+//! The encoded requests or responses of a transaction, stored back to back in one buffer.
 
 use ringlane_types::codec;
 use ringlane_types::data::{DataWriter, EncodedResp};

@@ -1,13 +1,13 @@
 //! Orders the execution of transactions whose commands depend on earlier results on other cores, as
 //! with RENAME or FLUSHALL inside MULTI.
 //!
-//! Such a transaction locks its keys on the way up like any other. It then follows its *plan* from
-//! core to core in command order, and only afterwards unlocks.
-//! The transaction waits for no other in the meantime, so no new deadlock is
-//! possible. Independent commands form a *stage*, which visits each core once.
+//! Such a transaction locks its keys in ascending core order, like any other. It then moves from
+//! core to core in command order, which is its *plan*, and only afterwards unlocks. The transaction
+//! waits for no other in the meantime, so no new deadlock is possible. Independent commands form a
+//! *stage*, which visits each core once.
 //!
 //! A transaction with a command on all keys locks all cores entirely. Databases are swapped last,
-//! on the way down; until then, requests use the database numbers from the start of the
+//! as the cores are unlocked; until then, requests use the database numbers from the start of the
 //! transaction.
 //!
 //! Rejected alternative: dispatching the stages from the connection, which may have to wait for its

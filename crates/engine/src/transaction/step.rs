@@ -1,5 +1,5 @@
-//! Executes one request of a transaction or script on the shard, with its undo record, keyspace
-//! event and continuation.
+//! Executes one request of a transaction or script on the shard: saves the old value for rollback,
+//! records the keyspace notification, and pauses the request if it runs long.
 
 use crate::storage::Storage;
 use ringlane_cluster::coordinator::ClientRef;

@@ -1,5 +1,5 @@
-//! Tests that commands which are held back, by earlier replies or by a slow reader, behave the same
-//! once they execute.
+//! Tests that a command which has to wait, for earlier replies or for a slow client, behaves as if
+//! it had executed at once.
 
 use ringlane_engine::BoundedOutput;
 use ringlane_testing::node::{HASH_SEED, NodeSettings, TestNode};

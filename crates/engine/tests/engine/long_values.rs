@@ -1,4 +1,5 @@
-//! Tests that Redis stores whose value is received in pieces behave like stores that arrive whole.
+//! Tests that Redis writes such as SET behave the same whether their value arrives in pieces or
+//! whole.
 
 use ringlane_protocol::Limits;
 use ringlane_seeded::prelude::*;

@@ -1,5 +1,5 @@
-//! Tests long searches and removals: how a collection appears to other requests while its elements
-//! lag behind its version.
+//! Tests list searches and removals that a replica executes over several event-loop iterations:
+//! other requests must see a consistent list while such work (the *backlog*) is pending.
 
 use super::*;
 use ringlane_cluster::delta::SentDelta;

@@ -1,10 +1,10 @@
-//! Plans the commands between MULTI and EXEC that are not plain single-key
-//! requests.
+//! Plans the commands between MULTI and EXEC that are not plain single-key requests.
 //!
-//! Commands that depend on values become programs, and commands on all keys become steps of a
-//! [plan](super::super::plan). Other node-level commands (INFO,
-//! CONFIG, KEYS) execute when their reply is due, after the commands on keys. No write may follow
-//! such a command if it reads keys, because the command would see that later write.
+//! Commands that depend on values, such as RENAME, become programs (state machines that issue
+//! single-key requests), and commands on all keys, such as FLUSHALL, become steps of a
+//! [plan](super::super::plan). Other node-level commands (INFO, CONFIG, KEYS) execute when their
+//! reply is due, after the commands on keys. No write may follow such a command if it reads keys,
+//! because the command would see that later write.
 
 use super::super::plan::PlanStep;
 use super::super::{Planner, Transaction};

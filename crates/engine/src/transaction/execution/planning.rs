@@ -1,5 +1,5 @@
-//! Translates a connection's commands into the requests of a transaction, as many as the turn's
-//! budget allows.
+//! Translates a connection's commands into the requests of a transaction, as many as the work
+//! budget of one event-loop iteration allows.
 
 use super::super::{Transaction, Verdict};
 use super::dependent::{Dependent, check_write};

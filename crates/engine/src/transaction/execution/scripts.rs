@@ -1,7 +1,7 @@
 //! Decides where a Lua script (EVAL, FCALL) runs and what it locks, and writes its reply.
 //!
 //! A script may access all keys of the cores that own its declared keys, or all keys of the node if
-//! it declares none. The script is therefore a program that locks those cores entirely.
+//! it declares none. The script therefore locks those cores entirely.
 //!
 //! Most scripts use one core's keys and finish within microseconds. If that core is the
 //! connection's own, the script starts immediately, without a transaction or a lock. Only a script

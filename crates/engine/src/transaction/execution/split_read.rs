@@ -1,4 +1,7 @@
-//! Runs a read-only program on the responses that a transaction on several hash tags has collected.
+//! Computes the reply to a read-only multi-key command, such as LCS, in a cluster transaction whose
+//! keys have different hash tags (`--split-transactions`).
+//!
+//! The keys are read separately, tag by tag, and the command then runs on the collected responses.
 
 use std::collections::VecDeque;
 

@@ -5,11 +5,12 @@
 //! is self-contained:
 //!
 //! ```text
-//! command  version  default TTL  rights  seed  text  digest or function  NUMKEYS  keys and arguments
+//! command | RESP version | default TTL | ACL rules | seed | source | digest or function
+//! | NUMKEYS | keys and arguments
 //! ```
 //!
-//! The seed makes every run draw the same random numbers, so randomly named keys are the same as in
-//! the trial run.
+//! The coordinator may run a script more than once, first as a trial that discovers its keys. The
+//! seed makes every run draw the same random numbers, so randomly named keys stay the same.
 
 use std::sync::Arc;
 use std::time::Duration;
