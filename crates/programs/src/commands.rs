@@ -1,4 +1,5 @@
-//! The single-key commands of a transaction (MULTI/EXEC), as a program.
+//! Runs the single-key commands of a transaction (MULTI/EXEC) as a *program*, a state machine that
+//! issues one request at a time.
 //!
 //! No command depends on the reply of another, so the program is a queue of requests. A
 //! transaction alternates between such queues and the programs of its multi-key commands.

@@ -1,9 +1,10 @@
-//! The executor: drives any [`Program`] against a [`Keyspace`].
+//! Runs a [`Program`], the state machine of a multi-key command or script, by executing its
+//! single-key requests on a [`Keyspace`].
 //!
 //! The executor turns each step of a program into a request, applies the default TTL, and passes
 //! the response back. The keyspace decides where and when a request executes: on this core, after a
-//! move to another core, in slices, or at a key's replicas. When the keyspace stops a request, the
-//! executor keeps that request and offers it again on the next run.
+//! move to another core, over several event-loop iterations, or at a key's replicas. When the
+//! keyspace stops a request, the executor keeps that request and offers it again on the next run.
 
 use crate::commands::{CommandQueue, Commands};
 use ringlane_types::codec;

@@ -3,7 +3,7 @@
 //!
 //! Programs use only single-key commands, so they know nothing of the memory layout of collections.
 //! Large inputs and results are read and stored in batches. Only a reply, and the elements that
-//! SORT orders, are held whole, within the capacity that the driver grants.
+//! SORT orders, are held whole, within the memory that the caller grants.
 //!
 //! Rejected alternative: copying all keys to one core, which doubles their memory.
 //!

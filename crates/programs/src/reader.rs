@@ -1,4 +1,5 @@
-//! Reads the elements of a collection in batches.
+//! Reads the elements of a list, set or sorted set in batches, for commands such as SORT and
+//! SINTER.
 
 use std::ops::Range;
 

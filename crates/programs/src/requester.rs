@@ -1,4 +1,5 @@
-//! The interface through which a program's steps issue single-key requests.
+//! The interface through which a multi-key command, written as a state machine, issues single-key
+//! requests from its steps.
 //!
 //! [`Requester::call`] and similar methods are called twice per request: the first call records the
 //! request and stops the step, and the second returns the reply. A step thus reads like blocking

@@ -1,4 +1,5 @@
-//! The life cycle that the commands share: start, restart and completion.
+//! The life cycle that all multi-key commands share: starts a command's state machine, restarts it
+//! if a key vanishes or its memory runs out, and completes it.
 
 use std::mem;
 

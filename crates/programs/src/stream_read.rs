@@ -1,8 +1,8 @@
 //! XREAD: reads the entries after a given id from each of several streams.
 //!
-//! As [`XAwait`](ringlane_types::program::ProgramKind::XAwait), the program is one attempt of a
-//! blocked client. An attempt that finds nothing replies with a string: the arguments for the next
-//! attempt, with each `$` resolved to an id.
+//! As [`XAwait`](ringlane_types::program::ProgramKind::XAwait), the command is one attempt of a
+//! client that is blocked in XREAD BLOCK. An attempt that finds nothing replies with a string: the
+//! arguments for the next attempt, with each `$` resolved to an id.
 
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;

@@ -1,4 +1,4 @@
-//! Writes a command's result to its destination key in batches.
+//! Writes the result of a command such as SUNIONSTORE to its destination key in batches.
 //!
 //! The old value is deleted when the first batch arrives. If that value is still being read, the
 //! batches are collected under a [staging key](ProgramCall::staging), in item memory, and copied at

@@ -1,4 +1,4 @@
-//! A test driver that runs programs on one shard.
+//! A test driver that runs multi-key commands on one shard.
 
 use std::rc::Rc;
 

@@ -1,5 +1,5 @@
-//! Tests programs on a real shard against a model of in-memory maps. A small capacity forces the
-//! code paths of large collections.
+//! Tests multi-key commands on a real shard against a model of in-memory maps. A small memory limit
+//! for each command forces the code paths of large collections.
 
 mod bench;
 
