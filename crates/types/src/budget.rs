@@ -1,8 +1,8 @@
 //! The work budget that keeps one event-loop iteration short.
 //!
-//! A core, each connection, transactions, the coordinator's slices and the shard's background tasks
-//! all count their work in this type. The unit is about the cost of one simple request. Work is
-//! charged after it is done, so a budget may be overdrawn.
+//! A core, each connection, transactions, replication and the shard's background tasks all count
+//! their work in this type. The unit is about the cost of one simple request. Work is charged after
+//! it is done, so a budget may be overdrawn.
 
 /// The work that may still be done before other work gets its turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! The consistency level of a request.
+//! The consistency level of a request: how many replicas (one, a quorum or all) must agree before
+//! the reply is sent.
 
 /// How many replicas must agree before the reply is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

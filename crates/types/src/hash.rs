@@ -9,13 +9,13 @@
 //!
 //! The *secret* hash, [`KeyHash`], hashes the key's bytes again with secret keys that never leave
 //! the node's memory ([`HashSecret`]). It selects the index's bucket and tag, and the slots in the
-//! tables of the eviction policy and the coordinator. The algorithm is pair-multiply-shift
-//! (Dietzfelbinger 1996; Thorup, *High speed hashing for integers and strings*), in arithmetic
-//! modulo 2^128:
+//! tables of the eviction policy and the replication coordinator. The algorithm is
+//! pair-multiply-shift (Dietzfelbinger 1996; Thorup, *High speed hashing for integers and
+//! strings*), in arithmetic modulo 2^128:
 //!
 //! ```text
 //! sum  = start + (k0 + w1 + 2^64 |key|)(k1 + w0) + (k2 + w3)(k3 + w2) + ...        w: 64-bit words
-//! hash = mix(sum >> 72), of 60 bits                                  start, every k: 128 secret bits
+//! hash = mix(sum >> 72), of 60 bits                  start, every k: 128 secret bits
 //! ```
 //!
 //! `sum >> 72` is strongly universal: over the choice of the secret, the values of any two keys are
@@ -24,7 +24,7 @@
 //! knows the secret. `mix` is a bijection and preserves this property; it ensures that sequences,
 //! which a linear function maps to sequences, also spread like random keys under a fixed secret.
 //! The remaining attack is to time single requests to the nanosecond; bucket chains are bounded to
-//! counter that attack (see `shard/index`).
+//! counter that attack (see `crates/shard/src/index.rs`).
 //!
 //! Keys above 256 bytes are hashed in parts of that length. The hashes of the parts are the
 //! coefficients of a polynomial modulo the prime 2^61 - 1, whose value at a secret point is hashed

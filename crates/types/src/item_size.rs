@@ -1,4 +1,4 @@
-//! Checks the item size limit as memcached counts it.
+//! Checks the item size limit as memcached counts it: key, value and item header together.
 //!
 //! The Redis protocol, and therefore a shard, limits only the value.
 

@@ -1,6 +1,6 @@
 //! The types that Ringlane's crates share: requests, responses, time and key hashes.
 //!
-//! All other crates use this crate, and it depends on none of them.
+//! Nearly all other crates use this crate, and it depends on none of them.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 

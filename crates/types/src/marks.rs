@@ -1,5 +1,5 @@
-//! Item status flags, such as fetched, stale and won in memcached's meta protocol, as stored and as
-//! reported by a read.
+//! The status bits of an item, as stored and as reported by a read: mostly those of memcached's
+//! meta protocol, such as fetched before, stale (`X`) and the right to recache (`W`, `Z`).
 
 /// Item flags that a read reports, as of before the request where that matters. Each flag is one
 /// bit, because most responses carry the flags and few need any.

@@ -1,4 +1,5 @@
-//! The memory pressure levels of a shard that cannot evict.
+//! Memory pressure levels, which say which writes a shard must refuse when it is full and cannot
+//! evict.
 
 /// Which writes a shard has no memory for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

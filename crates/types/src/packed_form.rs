@@ -1,4 +1,5 @@
-//! The encodings of a small collection that is packed into a single value.
+//! The encodings of a small collection that is packed into a single value, like Redis' listpack and
+//! intset.
 
 /// What the highest four bits of the first two bytes, little-endian, say of the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

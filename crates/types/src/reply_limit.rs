@@ -1,4 +1,7 @@
-//! The reply limit: the longest value that a requester can take now.
+//! The reply limit: the longest value that a read may return, given the memory that its connection
+//! has for replies.
+//!
+//! A longer value stays in its shard, and the read is repeated later.
 
 /// Maximum bytes of a value that may be returned now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,4 @@
-//! Stream entry ids.
+//! The ids of Redis stream entries: `MILLISECONDS-SEQUENCE`.
 
 use std::fmt;
 

@@ -5,7 +5,8 @@
 //! [`hash_tag`](crate::key::hash_tag), and therefore the same replicas and cores.
 //!
 //! ```text
-//! steps    length u32 | role u8 | CAS token u64? | deadline u64? | request as encoded by the codec | ...
+//! steps    length u32 | role u8 | CAS token u64? | deadline u64?
+//!          | request as encoded by the codec | ...
 //! replies  length u32 | response as encoded by the codec | ...
 //! ```
 

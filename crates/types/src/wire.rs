@@ -1,4 +1,4 @@
-//! Encodes and decodes the numbers and byte strings of messages.
+//! Encodes and decodes the numbers and byte strings in Ringlane's internal binary formats.
 //!
 //! Numbers are little-endian and strings are length-prefixed. Readers accept any bytes and never
 //! read past the end.

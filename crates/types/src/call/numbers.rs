@@ -1,4 +1,4 @@
-//! Parses integer arguments.
+//! Parses integer arguments as Redis does: no `+`, blanks or leading zeros.
 
 /// A whole number as Redis reads it: no sign but `-`, no blanks, no leading zeros.
 #[inline]

@@ -1,3 +1,4 @@
+//! Tests the encoding of command arguments, integer parsing and the codes of single-key commands.
 use super::*;
 use ringlane_seeded::prelude::*;
 

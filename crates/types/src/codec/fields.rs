@@ -1,4 +1,5 @@
-//! Encodes the optional fields of requests and responses, whose presence is marked by a bit.
+//! Encodes the optional fields of the requests and responses that cores and nodes exchange. One bit
+//! marks the presence of each field.
 
 use super::CodecError;
 use super::reply;

@@ -1,9 +1,10 @@
-//! The binary encoding of a request to the core that owns its key, and of the response.
+//! The binary encoding of single-key requests and their responses, for transfer between cores and
+//! between nodes.
 //!
-//! A message has no length field: its carrier (a mesh slot, or a frame between nodes) already knows
-//! the length, so a value is the remainder after the fixed part and the key. The length is computed
-//! first and the caller passes a slice of exactly that length, so a message is written once,
-//! directly into its slot.
+//! A message has no length field: its carrier (a slot in a queue between cores, or a frame between
+//! nodes) already knows the length, so a value is the remainder after the fixed part and the key.
+//! The length is computed first and the caller passes a slice of exactly that length, so a message
+//! is written once, directly into its slot.
 //!
 //! ```text
 //! request    tag u8 | key length u8 | hash u64 | options u16 | optional fields | key | value

@@ -1,4 +1,4 @@
-//! The tag byte of an encoded response.
+//! The tag byte of a response that is encoded for another core or node.
 //!
 //! The lower four bits give the kind. For a hit or a number, the upper four mark the optional
 //! fields that are present.
