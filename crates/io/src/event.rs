@@ -1,4 +1,4 @@
-//! The completions that an I/O back end reports to a core.
+//! The I/O completions that a back end (io_uring, or memory in the simulation) reports to a core.
 
 use std::os::fd::OwnedFd;
 

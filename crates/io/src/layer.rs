@@ -2,8 +2,9 @@
 //!
 //! A layer is a state machine over bytes. It may reply to received bytes by itself, for as many
 //! round trips as its handshake needs, and may produce output at any time. Expensive steps are
-//! budgeted: a turn runs only a few, so that a burst of handshakes does not delay established
-//! connections. The other handshakes wait in order, and their connections are not read meanwhile.
+//! budgeted: an event-loop iteration runs only a few, so that a burst of handshakes does not delay
+//! established connections. The other handshakes wait in order, and their connections are not read
+//! meanwhile.
 
 use std::fmt::Debug;
 

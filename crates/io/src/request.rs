@@ -1,4 +1,5 @@
-//! The operations that a core requests from its I/O back end.
+//! The I/O operations that a core requests from its back end (io_uring, or memory in the
+//! simulation).
 
 use std::collections::VecDeque;
 use std::ops::Range;
