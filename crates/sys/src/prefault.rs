@@ -1,6 +1,6 @@
 //! Prefaults the next piece of a shard's memory before the shard needs it.
 //!
-//! The kernel allocates and zeroes memory on first touch. For a huge page that took 5 ms on a
+//! The kernel allocates and zeroes memory on first touch. For a huge page, the fault took 5 ms on a
 //! virtual machine whose host had to provide the page first (0.1 ms otherwise), and the faulting
 //! core serves no request meanwhile: one request in a hundred waited while a node filled up. So an
 //! unpinned thread touches memory slightly ahead of each growing shard. Needlessly touched memory

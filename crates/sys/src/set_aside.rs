@@ -1,4 +1,5 @@
-//! Preserves stored data that a node could not use, for the operator to inspect.
+//! Preserves snapshots and write-ahead logs that a node could not load, in numbered *sets* of files
+//! for the operator to inspect.
 //!
 //! ```text
 //! set-aside/0000000001/    the files under their original names, and `reason`

@@ -1,11 +1,12 @@
 //! Manages the snapshot directory.
 //!
 //! ```text
-//! lock                          locked by the node that uses the directory
-//! seed                          seed of the hash that assigns keys to cores
-//! limits                        the memory, item size and databases with which the data was written
-//! snapshot-0000000007/          a complete snapshot: manifest, core-0, core-1, ...; the highest number is the newest
-//! unfinished/                   a snapshot that is being written or removed
+//! lock                   locked by the node that uses the directory
+//! seed                   seed of the hash that assigns keys to cores
+//! limits                 the memory, item size and databases with which the data was written
+//! snapshot-0000000007/   a complete snapshot: manifest, core-0, core-1, ...;
+//!                        the highest number is the newest
+//! unfinished/            a snapshot that is being written or removed
 //! ```
 //!
 //! A snapshot gets its numbered name after all its files are on disk, and loses the name before the

@@ -1,4 +1,5 @@
-//! Receive buffers that the ring lends to the kernel to fill.
+//! The receive buffers that all connections of a core share, provided to the kernel through an
+//! io_uring buffer ring.
 #![allow(unsafe_code)]
 
 use std::alloc::Layout;

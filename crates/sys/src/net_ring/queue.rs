@@ -1,4 +1,5 @@
-//! The submission and completion queues of a net ring, and the wait for completions.
+//! The submission and completion queues of a core's io_uring for sockets, and the wait for
+//! completions.
 //!
 //! If the completion queue overflows, the kernel keeps the completions and sets a flag; they are
 //! reaped before more is submitted, to avoid a deadlock.

@@ -1,4 +1,4 @@
-//! Tests the net ring against local sockets.
+//! Tests a core's io_uring for sockets (the net ring) against local sockets.
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! The user data that the net ring attaches to each io_uring operation and gets back with its
+//! The user data that is attached to each io_uring socket operation and returned with its
 //! completion.
 //!
 //! The value holds a kind, a slot and the slot's generation, in 8, 24 and 32 bits. A slot is reused

@@ -1,4 +1,4 @@
-//! Tests completion queue overflow, and completions that match no operation.
+//! Tests io_uring completion queue overflow, and completions that match no operation.
 #![allow(unsafe_code)]
 
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
