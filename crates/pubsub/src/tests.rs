@@ -1,3 +1,4 @@
+//! Tests Pub/Sub subscriptions, message queues and their limits.
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
