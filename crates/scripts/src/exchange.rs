@@ -1,5 +1,5 @@
-//! The state that a Lua interpreter shares with its owner, and the per-script state of the Lua
-//! libraries.
+//! The state through which a Lua interpreter and the `ScriptRun` that drives it exchange jobs,
+//! commands and replies, and the per-script state of the Lua libraries.
 //!
 //! All state is in cells whose contents are taken out and put back, since a script may be paused at
 //! any moment.

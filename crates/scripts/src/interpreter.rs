@@ -1,5 +1,5 @@
-//! The interpreter's main loop on its fiber: runs job after job, and reuses the Lua state as long
-//! as that stays small.
+//! The main loop of a Lua interpreter, on its own stack (a fiber): compiles and runs one script
+//! after another, and reuses the Lua state as long as that state stays small.
 
 use ringlane_types::call::Arguments;
 

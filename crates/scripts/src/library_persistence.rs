@@ -1,5 +1,5 @@
-//! Tracks which changes to the function libraries are on disk. The node's *library writer* saves
-//! all libraries at once, as a dump.
+//! Tracks which changes to the FUNCTION libraries are on disk. A background thread, the *library
+//! writer*, saves all libraries at once, as a dump.
 //!
 //! Rejected alternative: records in the write-ahead log, which is replayed core by core and
 //! truncated at each snapshot.

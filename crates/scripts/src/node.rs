@@ -1,5 +1,7 @@
-//! The scripting state that all cores of a node share. A short script that its core has cached
-//! reads only one counter here.
+//! The Lua scripting state that all cores of a node share: the limits, the loaded scripts and
+//! libraries, and the list of long-running scripts.
+//!
+//! A short script that its core has already cached reads only one shared counter.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};

@@ -1,4 +1,4 @@
-//! Formats numbers as text the way C does.
+//! Formats Lua numbers as text, matching C's `%g`.
 
 /// What `%.{digits}g` prints.
 pub(crate) fn general(number: f64, digits: usize) -> String {

@@ -1,3 +1,5 @@
+//! Tests Lua scripts and functions without a server: value conversion, pausing, the script cache,
+//! function libraries and SCRIPT KILL.
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Replacements for Lua standard functions whose originals overflow, loop without reaching a hook,
-//! or share state between scripts.
+//! Replacements for Lua standard functions whose originals overflow, loop without reaching the
+//! debug hook that enforces limits, or share state between scripts.
 
 use std::ffi::CString;
 

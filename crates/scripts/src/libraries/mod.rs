@@ -1,7 +1,8 @@
 //! The libraries that are available to Lua scripts.
 //!
 //! `sandbox.lua` keeps the harmless parts of Lua's standard libraries. The rest is implemented
-//! here, in safe Rust that counts its steps.
+//! here, in safe Rust that counts its steps, so that a script's limits apply inside library calls
+//! too.
 
 mod arguments;
 mod basics;

@@ -1,5 +1,5 @@
 //! Replacements for the Lua `string` functions whose originals can run indefinitely without
-//! reaching a hook.
+//! reaching the debug hook that enforces limits.
 
 use std::ops::Range;
 

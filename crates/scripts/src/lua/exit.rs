@@ -1,4 +1,4 @@
-//! Suspends a fiber from any call depth.
+//! Suspends the fiber (stackful coroutine) on which Lua runs, from any call depth.
 
 #![allow(unsafe_code)]
 

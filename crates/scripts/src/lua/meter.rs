@@ -3,7 +3,7 @@
 //! All time-consuming work passes a *checkpoint* regularly: instructions through Lua's hook, the
 //! compiler through its reader, the garbage collector through the allocator, hash collision chains
 //! through `metering.h`, and the Rust libraries by counting their steps. A checkpoint reads the
-//! clock, and pauses the fiber if its slice is over.
+//! clock, and pauses the script if its time slice is over.
 
 #![allow(unsafe_code)]
 

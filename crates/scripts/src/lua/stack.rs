@@ -3,8 +3,8 @@
 //!
 //! The safety comments omit two facts that hold for all of them. The caller of [`Lua::of`]
 //! guarantees that the thread is valid. No operation fails for lack of memory: `trampoline` and
-//! `protected` keep the meter native whenever a [`Lua`] is in use, and `allocate` denies nothing in
-//! that mode.
+//! `protected` set the memory meter's `is_native` flag whenever a [`Lua`] is in use, and `allocate`
+//! denies nothing while that flag is set.
 
 #![allow(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! Tests sandbox escapes and ways around the limits, including all that Redis has had.
+//! Tests that Lua scripts cannot escape the sandbox or evade its limits, including by the exploits
+//! known from Redis.
 
 use std::time::Duration;
 
