@@ -5,7 +5,8 @@
 //! between the two servers:
 //!
 //! ```text
-//! "HYLL" | 0 dense, 1 sparse | 3 zeros | last count, little-endian; its top bit: outdated | 16,384 registers
+//! "HYLL" | 0 dense, 1 sparse | 3 zeros | last count, little-endian; its top bit: outdated
+//!        | 16,384 registers
 //! dense    six bits for each, from the lowest bit on
 //! sparse   00xxxxxx: x + 1 zeros    01xxxxxx xxxxxxxx: x + 1 zeros    1vvvvvxx: x + 1 times v + 1
 //! ```

@@ -1,5 +1,5 @@
-//! Implements the key commands that compute on a single value: strings, counters, bitmaps,
-//! HyperLogLog and expiry.
+//! Implements the single-key Redis commands that compute on a single value: strings, counters,
+//! bitmaps, HyperLogLog and expiry.
 //!
 //! A command receives the item under its key, if any, and returns the change to make and the reply.
 //! Commands know nothing of memory or replicas: the shard applies the change, as do the naive model

@@ -1,5 +1,5 @@
-//! Tests of the key commands, one Redis 7 rule each; `tests/server/redis_protocol.rs` checks
-//! against Redis itself.
+//! Tests the commands that compute on one value, one Redis 7 rule per test.
+//! `tests/server/redis_protocol.rs` compares replies with those of Redis itself.
 
 use super::*;
 use ringlane_types::call::{Arguments, BitOperation};
