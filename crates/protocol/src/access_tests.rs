@@ -1,4 +1,5 @@
-//! Tests that the command tables agree with the decoders.
+//! Tests that the permissions and access kinds in the command tables agree with the requests that
+//! the decoders produce.
 //!
 //! The tests generate a plain request for every row of every protocol, and further requests with
 //! the options that need more permissions.

@@ -1,10 +1,10 @@
 //! Commands that address the whole node rather than a key (`flush_all`, `stats`, `shutdown` and
 //! others), and their outcomes.
 //!
-//! memcached lets clients set many knobs. Knobs without a counterpart here (the LRU crawler, slab
-//! automoving, segmented LRU lists) are still accepted, validated and reported by `stats settings`,
-//! so that tools that set them keep working: [`MemcachedKnobs`] stores them. Rejected alternative:
-//! a fixed `OK` reply, since such tools read the settings back.
+//! memcached lets clients set many tuning parameters. Those without a counterpart here (the LRU
+//! crawler, slab automoving, segmented LRU lists) are still accepted, validated and reported by
+//! `stats settings`, so that tools that set them keep working: [`MemcachedKnobs`] stores them.
+//! Rejected alternative: a fixed `OK` reply, since such tools read the settings back.
 
 use crate::node_query::RespQuery;
 use crate::numbers::strict_u32;

@@ -1,9 +1,9 @@
 //! Conditional and range reads over HTTP: `If-Match`, `If-None-Match`, `Range` and `If-Range` (RFC
 //! 9110, sections 13 and 14).
 //!
-//! The conditions are evaluated once the item is found, so they travel in the tail of the reply
-//! context. A range is cut from the response to a plain read, and so has the same token, TTL and
-//! consistency.
+//! The conditions are evaluated once the item is found, so they are stored in the request's
+//! `ReplyContext`. A range is cut from the response to a plain read, and so has the same CAS token,
+//! TTL and consistency.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
-//! Parses the request line and the relevant headers of a request to either HTTP port, and finds
-//! where they end.
+//! Parses the request line and the relevant headers of a request to the HTTP cache port or the
+//! admin port, and finds where they end.
 //!
 //! Any input that could make a proxy and this node disagree about the end of a request is rejected,
 //! and closes the connection (RFC 9112, section 6.3).

@@ -1,3 +1,4 @@
+//! Tests the HTTP decoder: routing, request framing, JSON bodies, credentials and split input.
 use bumpalo::Bump;
 use ringlane_seeded::prelude::*;
 

@@ -1,5 +1,5 @@
-//! The results that complete a waiting request in a connection's pipeline, including the parts of a
-//! long reply.
+//! The results, such as responses from other cores or nodes, that complete a waiting request in a
+//! connection's pipeline, including the parts of a long reply.
 
 use super::Pipeline;
 use crate::command_stats::Failure;

@@ -1,8 +1,8 @@
 //! Determines which pipelined requests of a connection must not overtake one another.
 //!
-//! A request is *loose* while it may still execute after later requests. Keys are compared by a tag
-//! of their hash. Two requests for the same key conflict only if at least one is a write, since
-//! reads may be reordered.
+//! A request is *loose* while it may still execute after later requests. Keys are compared by a few
+//! bits of their hash. Two requests for the same key conflict only if at least one is a write,
+//! since reads may be reordered.
 
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::Request;

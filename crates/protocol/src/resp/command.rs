@@ -1,9 +1,9 @@
 //! The single table of Redis commands.
 //!
 //! To add a command, add its row here. A single-key command without its own operation runs as a key
-//! command, see
-//! [`ringlane_types::call`]: a row that ends in `=> NAME` passes the arguments unchanged to that `KeyCommand`. The
-//! other commands have a match arm in `decode`.
+//! command, which the shard executes by name (see [`ringlane_types::call`]): a row that ends in
+//! `=> NAME` passes the arguments unchanged to that `KeyCommand`. The other commands have a match
+//! arm in `decode`.
 //!
 //! A subcommand such as `CLIENT|KILL` has its own row, since its keys, arity and required
 //! permissions differ from those of its siblings. The row of the parent command only records that

@@ -1,15 +1,15 @@
 //! Decodes Redis commands, as RESP arrays or inline, into `Step`s.
 //!
-//! A command is decoded once it has arrived completely; only the long value of a store is received
-//! separately (`long_values`). A command's categories and keys in the command table select the
-//! module that decodes it:
+//! A command is decoded once it has arrived completely; only the long value of a write such as SET
+//! is received separately (`long_values`). A command's categories and keys in the command table
+//! select the module that decodes it:
 //!
 //! | commands | module |
 //! | --- | --- |
 //! | Pub/Sub | `channels` |
 //! | transactions | `transaction` |
 //! | scripting, and commands that scripts issue | `scripts` |
-//! | that store a result computed from other keys' values | `transfer` |
+//! | on the whole values of several keys, such as RENAME | `whole_values` |
 //! | on several collections | `program` |
 //! | blocking | `waiting` |
 //! | on several keys | `multi_key` |

@@ -1,7 +1,8 @@
 //! The flags in the last column of the Redis command table.
 //!
-//! A command on keys needs none: it is allowed in MULTI and in scripts, and a write is refused when
-//! memory is full. Any other command is allowed there only if its row says so.
+//! A command on keys needs no flag: it is allowed in MULTI and in scripts, and a write is refused
+//! when memory is full. Any other command is allowed in MULTI or in scripts only if its row says
+//! so.
 
 /// The next word names a subcommand.
 pub(crate) const SUBCOMMANDS: u16 = 1 << 0;

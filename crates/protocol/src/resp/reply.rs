@@ -1,4 +1,5 @@
-//! Parses whole RESP2 and RESP3 replies, for the client library, the command line and the admin port.
+//! Parses whole RESP2 and RESP3 replies, for the client library, the command line and the admin
+//! port.
 
 /// The deepest nesting that is accepted. The replies of interest have at most four levels.
 const DEPTH_MAX: usize = 8;

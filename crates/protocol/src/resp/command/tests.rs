@@ -1,3 +1,4 @@
+//! Tests the Redis command table: lookup by name, and the consistency of keys and permissions.
 use super::*;
 use crate::resp::flags;
 

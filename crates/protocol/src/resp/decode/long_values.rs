@@ -1,8 +1,8 @@
-//! Decodes Redis stores whose long value is received separately, directly into the item.
+//! Decodes Redis writes whose long value is received separately, directly into the item.
 //!
 //! `SETEX`, `APPEND` and similar commands end with their value. `SET` may have options after the
 //! value, so it begins as a plain `SET`, and [`RespDecoder::options_of_value`] applies the options
-//! once the value has arrived. If the store is rejected earlier, that method is never called and
+//! once the value has arrived. If the write is rejected earlier, that method is never called and
 //! the options are dropped.
 
 use super::arrival::{Words, is_set_value, word_end};

@@ -1,3 +1,4 @@
+//! Tests the decoding of memcached's administrative text commands, such as `flush_all` and `stats`.
 use super::*;
 use crate::admin_command::{Classes, MemcachedKnobs};
 use crate::{ImmediateReply, Limits};
