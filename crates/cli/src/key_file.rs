@@ -1,4 +1,4 @@
-//! Reads the cluster key from its file (`--cluster-key-file`).
+//! Reads the cluster key, the secret that all nodes share, from its file (`--cluster-key-file`).
 
 use std::path::Path;
 use std::str::FromStr;

@@ -1,5 +1,5 @@
-//! The setting values from one source (flags or configuration file), and the flags derived from the
-//! settings table.
+//! Holds the parsed setting values of one source (the command line or the configuration file), and
+//! generates the command-line flags from the settings table in `ringlane-config`.
 
 use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;

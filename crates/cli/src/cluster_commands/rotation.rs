@@ -1,4 +1,5 @@
-//! `ringlane cluster rotate-key`: takes all nodes through the rounds of a cluster key rotation.
+//! `ringlane cluster rotate-key`: replaces the cluster key, the secret that all nodes share. The
+//! rotation has several rounds, each of which is applied to all nodes before the next begins.
 //!
 //! The new key is never sent over the network: each node reads the key from its own key file, which
 //! the node also reads after a restart. Every round can be repeated, so running the command again
