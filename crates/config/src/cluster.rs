@@ -1,8 +1,8 @@
 //! The configuration of a cluster member.
 //!
-//! It uses the `cluster` crate's own types (replication, ring hash, key), which are valid by
-//! construction, so that nothing is translated or checked twice. Settings that all nodes must share
-//! go into [`ClusterConfig::terms`]; a node with different terms is refused.
+//! The fields have the `cluster` crate's own types (replication, ring hash, key), which are valid
+//! by construction, so that nothing is translated or checked twice. [`ClusterConfig::terms`]
+//! returns the settings that all nodes must share; the cluster refuses a node on which they differ.
 
 use ringlane_types::hash::HashSecret;
 use std::net::{IpAddr, SocketAddr};

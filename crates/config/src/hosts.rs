@@ -1,4 +1,7 @@
-//! The host names that the HTTP ports serve.
+//! Chooses the `Host` header values that the HTTP ports accept, as a defence against DNS rebinding.
+//!
+//! The names are restricted only on a loopback port of a node without a users file, because nothing
+//! else keeps a web page from using such a port.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,5 @@
-//! Client listeners: their addresses, and what each kind of listener offers.
+//! Settings of the client listeners: the address of each, its protocols, and whether it requires
+//! TLS or authentication.
 
 use std::net::SocketAddr;
 

@@ -1,5 +1,5 @@
-//! The size thresholds up to which collections stay in their packed encoding, under Redis' setting
-//! names.
+//! The size thresholds up to which a collection keeps its packed encoding, the counterpart of
+//! Redis' listpack. The settings have Redis' names, such as `hash-max-listpack-entries`.
 
 use ringlane_shard::Thresholds;
 

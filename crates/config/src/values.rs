@@ -1,8 +1,8 @@
 //! Parsers for the kinds of values that can be set at run time, with the same syntax as in flags
 //! and the configuration file.
 //!
-//! An error is the rest of a sentence that begins with the setting and the value; [`complaint`]
-//! assembles the sentence.
+//! A parser's error is a sentence fragment, to which [`complaint`] prepends the setting and the
+//! value.
 
 use std::str::FromStr;
 use std::time::Duration;

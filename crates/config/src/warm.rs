@@ -1,4 +1,5 @@
-//! Warm restart settings: where a node keeps the persistent memory that outlives its process.
+//! Settings of warm restart, in which a new process takes over the items in its predecessor's
+//! memory: where that memory is kept between the processes, and for how long it stays usable.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Settings that have no field of their own in `Config`, because they take effect only in
-//! combination.
+//! Holds the settings that have no field of their own in `Config`, such as `--listen` and `--port`.
+//! The `cli` crate combines them with each other and with the host's properties to build a
+//! `Config`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;

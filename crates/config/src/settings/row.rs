@@ -1,4 +1,5 @@
-//! The notation in which the rows of the settings table are declared.
+//! The builder methods and macros that declare a row of the settings table: how a setting is
+//! parsed, where its value is stored and how the value is read back.
 
 use super::redis::{Parameter, Set};
 use super::value::{AnySyntax, Syntax};

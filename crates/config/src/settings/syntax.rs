@@ -1,5 +1,7 @@
-//! The syntaxes of setting values, each shared by all settings of its kind and by flags, the
-//! configuration file and run-time changes.
+//! The value types of settings, such as switches, counts, sizes and durations, each with its
+//! parser.
+//!
+//! Flags, the configuration file and run-time changes share these parsers.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

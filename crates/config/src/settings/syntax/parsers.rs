@@ -1,6 +1,6 @@
-//! Parsers of setting values that are too long for one line in `syntax.rs`.
+//! The longer parsing functions of the setting value types that `syntax.rs` declares.
 //!
-//! An error is the rest of a sentence that begins with the setting and the value.
+//! A parser's error is a sentence fragment, to which the caller prepends the setting and the value.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
