@@ -1,12 +1,12 @@
 //! Measures request latency, from the arrival of a request's bytes until its reply is passed to the
 //! kernel.
 //!
-//! Each core has a [`Stopwatch`] for the calls of its own connections, wherever the calls execute.
-//! The stopwatch gets the time twice per turn (event-loop iteration): at the start, which counts as
-//! the arrival time of the turn's input, and when the replies are sent. Calls of one command that
-//! arrive and leave together are recorded together. Rejected alternatives: reading the clock per
-//! request, which takes longer than an item lookup; and sampling, since an operator looks for the
-//! one slow call.
+//! Each core has a [`Stopwatch`] for the command calls of its own connections, on whichever core or
+//! node they execute. The stopwatch gets the time twice per turn (event-loop iteration): at the
+//! start, which counts as the arrival time of the turn's input, and when the replies are sent.
+//! Calls of one command that arrive and leave together are recorded together. Rejected
+//! alternatives: reading the clock per request, which takes longer than an item lookup; and
+//! sampling, since an operator looks for the one slow call.
 
 mod histogram;
 mod slow_log;

@@ -1,10 +1,10 @@
 //! Measures a core's event loop: the duration of each turn (iteration), timer lag, and the causes
 //! of stalls.
 //!
-//! Most turns are timed as a whole. A turn is timed in parts if it is the first of its millisecond
-//! (when deadlines come due), if the previous turn left work, or once it does something rare. The
-//! remaining turns only serve requests. Rejected alternative: timing the parts of every turn, which
-//! would slow an unpipelined `get` by several percent.
+//! Most turns only serve requests and are timed as a whole. The steps of a turn are timed
+//! separately if the turn is the first of its millisecond (when deadlines come due), if the
+//! previous turn left work, or once the turn does something rare. Rejected alternative: timing the
+//! steps of every turn, which would slow an unpipelined `get` by several percent.
 
 use super::LatencyHistogram;
 use super::stalls::{STALL_MICROS, Stall, StallCause};

@@ -1,8 +1,8 @@
 //! Sliding latency windows over all commands: the last ten seconds, minute and five minutes.
 //!
-//! Calls are recorded in a histogram for the current second, which is then added to a tenth of each
-//! window. A window consists of ten complete tenths plus the current tenth, so it covers up to 10%
-//! more than its nominal length.
+//! Each window is a ring of ten complete intervals, each a tenth of its length, plus the current
+//! interval, so a window covers up to 10% more than its nominal length. Latencies are recorded in a
+//! histogram for the current second, which is then added to the current interval of each window.
 
 use super::histogram::LatencyHistogram;
 

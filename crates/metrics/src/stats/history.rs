@@ -1,4 +1,5 @@
-//! The `/history` endpoint: the last few minutes of the statistics that the console plots.
+//! The admin port's `/history` endpoint: five minutes of sampled statistics, which the web console
+//! plots.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! `stats hotkeys`: the keys that this node's clients request very often, wherever the keys are
 //! stored.
 //!
-//! Each core samples the requests of its own connections, and counts exactly the requests that it
-//! forwards to other nodes for connections of any core. If a key has both counts, the greater is
-//! the more accurate.
+//! A key can have two request counts. One is an estimate: each core samples the requests of its own
+//! connections. The other is exact, but covers only the requests that a core forwards to other
+//! nodes, for the connections of any core. The greater count is the more accurate.
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 

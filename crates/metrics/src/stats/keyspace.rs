@@ -1,5 +1,5 @@
-//! `stats bigkeys`, `stats prefixes` and the endpoints of the same names: the results of the
-//! big-keys scan.
+//! `stats bigkeys`, `stats prefixes` and the admin endpoints of the same names: report the largest
+//! keys of each type (like `redis-cli --bigkeys`), and the memory and hit ratio by key prefix.
 
 use std::cmp::Reverse;
 

@@ -6,8 +6,8 @@
 //! is declared dead.
 //!
 //! Redis clients treat a node either as a master of some slots or as a replica of one master, and
-//! some clients drop their connections to a node whose role changes. Every Ringlane node is both,
-//! so the map lists each node as a master and lists no replicas.
+//! some clients drop their connections to a node whose role changes. Every Ringlane node has both
+//! roles, so the map lists each node as a master and lists no replicas.
 //!
 //! The replies are long and thousands of clients request them repeatedly, so they are rendered once
 //! per change and shared.
