@@ -1,5 +1,5 @@
-//! The TLS configuration built from one load of the files: the certificates presented to clients,
-//! and client verification.
+//! Builds the rustls server configuration from the certificate files: selects the server's
+//! certificate by SNI, and verifies client certificates. Each reload builds a new configuration.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The server side of one TLS connection, as a [`Layer`].
+//! The server side of one TLS connection: a [`Layer`] that decrypts and encrypts the bytes between
+//! the socket and the cache protocol.
 //!
 //! rustls is given one record at a time, so that work can be postponed between any two records. Its
 //! unbuffered interface leaves the buffers to this module, so their memory is accounted for and an
