@@ -1,4 +1,5 @@
-//! An I/O back end in memory: carries out one core's [`IoRequest`]s on a [`MemoryNet`].
+//! An in-memory replacement for io_uring in simulations: executes one core's socket operations
+//! ([`IoRequest`]s) on a simulated network ([`MemoryNet`]).
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Model test that runs arbitrary bytes as list, set, hash and sorted-set commands on a shard and
 //! on naive collections.
 //!
-//! The bytes also choose the thresholds, whether commands run in slices, how time passes and when
-//! expired fields are swept. At the end, the shard's write-ahead log is replayed into another
-//! shard, much later and with different thresholds and hashes, and so is a snapshot. Both must
-//! yield the same contents.
+//! The bytes also choose the size thresholds of the packed encoding, whether long commands run
+//! incrementally, how time passes and when expired hash fields are removed. At the end, the shard's
+//! write-ahead log is replayed into another shard, much later and with different thresholds and
+//! hash functions. A snapshot is loaded in the same way. Both must yield the original contents.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! A virtual clock and TCP-like sockets in memory, behind the [`Platform`] of simulated nodes.
 //!
-//! A socket's descriptor is only its name: no byte passes through the kernel.
+//! A socket's file descriptor only identifies the socket: no byte passes through the kernel.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;

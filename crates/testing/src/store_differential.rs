@@ -1,5 +1,5 @@
-//! Differential test in which a shard and the naive replica store get the same calls and must agree
-//! on every response and record.
+//! Differential test of replica storage: a shard and a naive map (`MapStore`) get the same
+//! `ReplicaStore` calls, and must agree on every response and versioned record.
 //!
 //! With ample memory the shard drops only expired tombstones. Otherwise the shard may have evicted
 //! records that the map still has, but every record that it returns must match the map. Both

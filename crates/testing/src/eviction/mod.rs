@@ -1,4 +1,5 @@
-//! Compares the hit ratios of the eviction policies with each other and with their exact versions.
+//! Compares the hit ratios of the shard's eviction policies with each other, and with reference
+//! caches that implement a policy exactly, such as true LRU.
 
 mod contest;
 mod exact;

@@ -1,4 +1,5 @@
-//! Compares the eviction policies with their exact versions on Zipf traces.
+//! Compares the hit ratios of the shard's approximate eviction policies with those of exact
+//! implementations, such as true LRU, on Zipf traces.
 //!
 //! The exact cache gets the shard's observed capacity in items. Both then serve the same trace
 //! (read, and store on a miss), and hit ratios cover its second half.

@@ -1,4 +1,5 @@
-//! Compares eviction with exact caches of the same size, for values of 50 B to 50 KB.
+//! Compares the shard's hit ratios with those of exact LRU and GreedyDual-Size-Frequency caches
+//! that have the same memory, for values of 50 B to 50 KB.
 
 use super::exact::{Exact, Order};
 use super::table::assert_documented;

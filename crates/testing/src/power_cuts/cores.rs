@@ -1,4 +1,5 @@
-//! The engines of one simulated process: their items, command execution and recovery from disk.
+//! The simulated server process of the power-cut tests: executes commands on one engine per core,
+//! lists the items, and recovers them from the simulated disk.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

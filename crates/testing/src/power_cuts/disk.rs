@@ -1,5 +1,6 @@
-//! A simulated worst-case disk: of unsynced data, a power cut keeps any sectors, in any order, and
-//! any length.
+//! A simulated worst-case disk for crash tests of the write-ahead log. After a power cut, any
+//! subset of a file's unsynced sectors may survive, and the file may have any length that includes
+//! its synced data.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
