@@ -1,4 +1,5 @@
-//! Lets a test set the system clock that a server sees. See `shifted_clock.c`.
+//! Lets a test set the system clock that a server sees, through the `LD_PRELOAD` library in
+//! `shifted_clock.c`.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
