@@ -1,4 +1,5 @@
-//! Identifies a node with the compact protocol's HELLO, on a separate connection.
+//! Sends HELLO, the request of Ringlane's compact binary protocol to which a node replies with its
+//! identity and the cluster's topology. Each request opens its own connection.
 
 use std::io::{Read, Write};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Commands and whole replies in RESP2 or RESP3, for occasional requests.
+//! Minimal RESP2 and RESP3 support for occasional requests such as `CLUSTER SLOTS`: encodes
+//! commands, and re-exports the parser of whole replies.
 
 #[doc(inline)]
 pub use ringlane_protocol::resp::{RespValue, Unread};

@@ -1,6 +1,7 @@
-//! Maps a key to its endpoint: the only server, a node of a ring, or a core's own port.
+//! Client-side routing: maps a key to its endpoint, which is a standalone server, a node of the
+//! consistent-hash ring, or the port of the core that owns the key.
 //!
-//! A client that knows the ring saves the hop between nodes, and a client that knows the shard
+//! A client that knows the ring saves the hop between nodes, and a client that knows the per-core
 //! ports saves the hop between cores. Each connection then talks to a single endpoint and sends
 //! only that endpoint's keys. The topology from the nodes (see `discovery`) or the command line is
 //! first stored as a [`Layout`], which can be compared with the previous layout; the ring is
