@@ -1,5 +1,5 @@
-//! Drives one thread's connections without reading the clock: issues due requests, reads replies
-//! and reconnects.
+//! Drives the connections of one load thread: issues the requests that are due, reads replies and
+//! reconnects. The caller supplies the current time.
 
 use std::collections::VecDeque;
 use std::ops::Range;

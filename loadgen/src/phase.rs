@@ -1,4 +1,5 @@
-//! Runs one phase of a load run on all threads and merges their results.
+//! Runs one phase of a load test, such as populating the keys or the timed measurement, on all load
+//! threads and merges their results.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Barrier, Mutex, mpsc};

@@ -1,4 +1,5 @@
-//! State shared by the threads of a phase, and the reports of each thread.
+//! The state that the load threads share during one phase of a load test, such as the start barrier
+//! and the stop flag, and the results that each thread reports.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Barrier, Mutex};

@@ -1,4 +1,5 @@
-//! The plan of one phase of a run, which is the same for all of its threads.
+//! The parameters of one phase of a load test, such as which requests are sent and whether the loop
+//! is open or closed. All load threads use the same parameters.
 
 use std::sync::Arc;
 use std::time::Duration;

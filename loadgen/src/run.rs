@@ -1,5 +1,5 @@
-//! The `run` command, and the code that turns flags into a measured phase, which other commands
-//! share.
+//! `ringload run`: measures a server under one workload. The other subcommands share the code that
+//! turns flags into a measurement.
 
 use std::io::IsTerminal;
 use std::sync::Arc;

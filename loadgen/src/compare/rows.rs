@@ -1,4 +1,5 @@
-//! Reads the rows of a comparison table from flags or from a file.
+//! Reads the workloads of `ringload compare`, one for each row of its result table, from flags or
+//! from a file.
 //!
 //! A line of the file holds a quoted name and flags of `run`, plus these additional flags:
 //! `--unix`, `--peak-of SERVER`, `--against-protocol PROTOCOL`, `--against-mix MIX` and

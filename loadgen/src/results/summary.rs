@@ -1,4 +1,4 @@
-//! The result of one measured phase as plain data.
+//! The statistics of one load measurement, as plain data for the JSON file and the reports.
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};

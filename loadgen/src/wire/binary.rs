@@ -1,8 +1,8 @@
-//! Client side of the compact binary protocol.
+//! Client side of Ringlane's compact binary protocol.
 //!
-//! The opaque of a request is the lower half of its (first) key's number, which exposes a reply
-//! that belongs to another request. Multigets are quiet: missing keys get no reply, as in the text
-//! protocol.
+//! A request's `opaque` field, which the reply echoes, holds the lower half of its (first) key's
+//! number, so a reply that belongs to another request is detected. Multigets are quiet: missing
+//! keys get no reply, as in the text protocol.
 
 use ringlane_protocol::compact::client::{EntryWriter, Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags;

@@ -1,4 +1,5 @@
-//! The first request of a connection to a server that requires authentication or is to speak RESP3.
+//! The login handshake of a load connection: encodes the request that authenticates or selects
+//! RESP3, and checks the reply.
 
 use super::{Protocol, Trouble};
 use crate::workload::values::shown;
