@@ -1,4 +1,5 @@
-//! A buffer for messages between two cores on one thread, stored back to back as in the mesh.
+//! A benchmark stand-in for the mesh, the queues between cores: a buffer that stores encoded
+//! messages back to back, for two cores that run on one thread.
 
 use ringlane_cluster::link::Peer;
 use ringlane_engine::Outbox;
