@@ -1,4 +1,5 @@
-//! Decodes fuzzer input into a sequence of choices, which are zero once the input is exhausted.
+//! Decodes fuzzer input into the numbers, flags and byte strings that drive a test. Exhausted input
+//! reads as zeros.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Checks on a socketless node of one or two cores that a client's replies do not depend on how its
 //! input is split.
 //!
-//! The split does affect batching, hops to the other core, queued replies and the path of a long
-//! value.
+//! The split changes how requests are batched and forwarded to the other core, which replies are
+//! queued, and which code path handles a long value.
 
 use ringlane_protocol::{Decoder, Limits};
 use ringlane_shard::{Eviction, ShardConfig};

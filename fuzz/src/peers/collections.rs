@@ -1,4 +1,5 @@
-//! Generates peer messages about collections: their records in each form, and catch-up messages.
+//! Generates fuzzed replication messages for collections: records that hold a whole value, only a
+//! version or a delta, and the messages with which a stale replica fetches a large collection.
 
 use ringlane_cluster::delta::SentDelta;
 use ringlane_cluster::message::CollectionMessage;

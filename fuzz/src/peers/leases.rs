@@ -1,4 +1,5 @@
-//! Generates peer messages about leases.
+//! Generates fuzzed messages between nodes that request, grant, revoke and release read leases,
+//! under which a node serves a hot key from a local copy.
 
 use super::*;
 
