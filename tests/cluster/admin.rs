@@ -1,4 +1,5 @@
-//! Tests the reports and changes of `ringlane cluster` on real nodes.
+//! Tests the `ringlane cluster` subcommands on real nodes: the status reports, and the commands
+//! that promote, drain, forget and reweight a node.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader};

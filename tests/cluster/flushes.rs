@@ -1,4 +1,5 @@
-//! Tests the order of a flush and the writes around it, on nodes with two cores.
+//! Tests that a cluster-wide flush removes all earlier writes and no later write, on nodes with two
+//! cores.
 
 use ringlane_harness::cluster::Cluster;
 use ringlane_harness::{Client, resp, wait_for};

@@ -1,5 +1,5 @@
-//! Tests replies, searches and removals that are too long for one turn or one message, through any
-//! node.
+//! Tests commands on large collections through any node: reads, searches and removals that exceed
+//! one event-loop iteration or one message between nodes.
 
 use std::io::Read;
 

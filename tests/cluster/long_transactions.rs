@@ -1,5 +1,5 @@
-//! Tests transactions, multi-collection commands and scripts that take many turns, at their
-//! coordinator and at the replicas.
+//! Tests transactions, multi-collection commands and Lua scripts that run for many event-loop
+//! iterations: their effects must be atomic at the coordinator and at the replicas.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

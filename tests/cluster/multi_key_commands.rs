@@ -1,4 +1,5 @@
-//! Tests commands on several collections, each of which is replicated.
+//! Tests multi-key commands on replicated collections, with keys that share a hash tag and with
+//! keys that do not.
 
 use ringlane_harness::cluster::Cluster;
 use ringlane_harness::{Client, wait_for};

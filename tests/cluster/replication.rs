@@ -1,5 +1,5 @@
-//! Tests that with single-replica reads, every node finds a key that still has a copy, whichever
-//! node dies, returns, joins or leaves.
+//! Tests availability with a read quorum of one: every node finds a key as long as some replica
+//! holds the key, whichever node dies, returns, joins or leaves.
 
 use std::time::{Duration, Instant};
 

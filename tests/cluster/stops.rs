@@ -1,4 +1,5 @@
-//! Tests graceful stops during range transfers, `cluster forget`, and the results of the probes.
+//! Tests graceful shutdown while key ranges move between nodes, `ringlane cluster forget`, and the
+//! replies of `/health`, `/ready` and `/live` while nodes are down.
 
 use std::net::TcpStream;
 

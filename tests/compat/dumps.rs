@@ -1,4 +1,5 @@
-//! Restores the payloads of `DUMP` and `FUNCTION DUMP` that releases returned.
+//! Tests that `RESTORE` and `FUNCTION RESTORE` accept the `DUMP` and `FUNCTION DUMP` payloads of
+//! earlier releases.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! A program written against 180dc55 that embeds a server and uses `ringlane-client`.
+//! Tests the stability of the Rust API with a program that embeds a server and uses
+//! `ringlane-client`. The program was written against release 0.1.0 (commit 180dc55).
 //!
 //! `serve_and_query` stands for a user's code: a change that requires editing it breaks that user.
 

@@ -1,4 +1,5 @@
-//! Reads all client-visible data of a server as a list of facts.
+//! Lists all client-visible data of a server as lines of text ("facts"), so that the data can be
+//! compared with the listing that an earlier release produced.
 
 use std::collections::BTreeSet;
 

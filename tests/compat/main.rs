@@ -1,7 +1,7 @@
 //! Tests the two compatibility promises: stored data opens completely in every later release, and
 //! programs written against a release keep working.
 //!
-//! `docs/internals/compatibility.md` describes the records.
+//! `docs/internals/compatibility.md` describes the fixtures that are recorded for each release.
 
 mod command_line;
 mod dumps;

@@ -1,4 +1,5 @@
-//! The directory of one release in `tests/data/compat`: its inputs, fixtures and recorded facts.
+//! Reads and writes one release's directory in `tests/data/compat`: the test inputs, the files that
+//! the release wrote, and its recorded behaviour ("facts"), which later releases must keep.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};

@@ -1,4 +1,5 @@
-//! Reads the configuration files and user files of releases.
+//! Tests that the configuration files and user files of earlier releases still yield the same
+//! settings, logins and permissions.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Checks of the repository that start no server: source rules, generated pages, the golden frames
+//! Checks of the repository that start no server: source rules, generated pages, the test vectors
 //! of the protocol documentation, and the files in `tuning/`.
 
 mod commands_page;

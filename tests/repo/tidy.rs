@@ -1,8 +1,9 @@
-//! The repository's rules as a test. Each breach is reported as `file:line: what is wrong`.
+//! Lints the repository's sources and documents. Each violation is reported as
+//! `file:line: what is wrong`.
 //!
-//! The rules cover what the compiler cannot check: only the shell does I/O, unsafe code stays in
-//! named files, modules have no import cycles, retired words stay out, and the documents name
-//! files that exist.
+//! The rules cover what the compiler cannot check: I/O stays in the listed directories, unsafe code
+//! stays in named files, modules have no import cycles, retired words stay out, and the documents
+//! name files that exist.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,7 @@
 //! Tests the compact binary protocol against live servers with one and two cores.
 //!
-//! These cases need a shard, a mesh or streamed values, so the golden frames cannot cover them.
+//! These cases need a shard, several cores or streamed values, so the test vectors of the
+//! protocol's specification cannot cover them.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};

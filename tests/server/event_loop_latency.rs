@@ -1,5 +1,5 @@
-//! Tests that no request holds a core for long, by measuring the longest turn of each command at
-//! its largest.
+//! Tests that no request blocks a core's event loop for long: each command runs with its worst-case
+//! input, and the longest loop iteration is measured.
 //!
 //! The measurement is the CPU time of the core's thread. The minimum of a few tries is used, since
 //! other work on the machine evicts the CPU caches. The bounds are for a test build, which is

@@ -1,4 +1,5 @@
-//! Tests that acknowledged items stay present and unchanged while the server manages its memory.
+//! Tests that acknowledged items stay present and unchanged while the server returns unused memory
+//! to the kernel.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Tests that the keys of pinned databases are found after a restart, whichever databases were
-//! pinned when the keys were saved.
+//! Tests `--pinned-databases`, which keeps all keys of a numbered database on one shard.
+//!
+//! Keys must be found after a restart, whichever databases were pinned when the keys were saved.
 
 use ringlane_harness::{Server, free_port};
 

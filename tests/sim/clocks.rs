@@ -1,4 +1,5 @@
-//! The system clock and the cluster time of a simulated node.
+//! The two clocks of a simulated node: its skewed system clock, and the cluster time, the common
+//! clock by which all members expire keys.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! The persistent state of a real shard in simulations with collections.
+//! Simulates persistence for the nodes that store collections in a real shard instead of a naive
+//! map.
 //!
-//! The state consists of the shard's own write-ahead log, snapshots that are taken in slices while
-//! the shard is in use, and warm-restart memory.
+//! The saved state consists of the shard's own write-ahead log, snapshots that are taken
+//! incrementally while the shard is in use, and warm-restart memory.
 
 use std::cell::RefCell;
 use std::fmt;

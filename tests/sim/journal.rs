@@ -1,7 +1,8 @@
-//! The simulated disk contents of a core: all changes to its store, and periodic recovery metadata.
+//! The simulated write-ahead log of a core: all changes to its store, and periodic recovery
+//! metadata (the cluster, members and times that are saved with the data).
 //!
-//! Truncated at any point, the journal represents a snapshot of any age with a torn write-ahead
-//! log.
+//! A test can truncate the log to model a restart from a snapshot of any age with a torn
+//! write-ahead log.
 
 use std::collections::BTreeMap;
 

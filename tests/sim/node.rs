@@ -1,4 +1,5 @@
-//! One simulated node: its cluster manager, its cores, and the effects that they request.
+//! One node of the cluster simulation: its membership logic (the cluster manager), the replication
+//! coordinator and store of each core, and the messages and replies that these produce.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;

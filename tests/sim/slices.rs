@@ -1,5 +1,5 @@
-//! Simulates transactions that take many turns, between which anything may happen: other requests,
-//! flushes, view changes and node deaths.
+//! Simulates long transactions, which execute in slices over many event-loop iterations. Anything
+//! may happen between two slices: other requests, flushes, membership changes and node deaths.
 //!
 //! Slices are a few requests long here. Transactions on collections get extra steps that should
 //! change nothing: a script renames a key to a made-up name and back, or the key is copied away and

@@ -1,5 +1,5 @@
-//! The stores of the simulated nodes: naive stores or real shards, either of which may break a rule
-//! on purpose.
+//! The storage of a simulated replica: a naive map or a real shard. Either can be given a
+//! deliberate bug, to prove that the simulation's checks detect that bug.
 
 use ringlane_cluster::delta::SentDelta;
 use ringlane_cluster::map_store::MapStore;

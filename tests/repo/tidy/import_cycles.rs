@@ -1,8 +1,8 @@
-//! Modules of a crate that import each other in a circle, by their `use` lines.
+//! Detects import cycles between the modules of a crate, from their `use` lines.
 //!
-//! Modules are compared with their siblings, each with all that is below it: what `text/line.rs` imports
-//! counts for `text`. A module and those below it may import each other: a whole knows its parts, and they
-//! know what they are parts of. Tests may import anything.
+//! Only sibling modules are compared, and each includes its submodules: an import in `text/line.rs`
+//! counts as an import of `text`. A module and its own submodules may import each other. Tests may
+//! import anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Randomized tests take their seeds from `ringlane-seeded`.
+//! Checks that every property test takes its seed from `ringlane-seeded`, so that a failure can be
+//! reproduced.
 
 use super::{SEEDED, Source, has_word};
 

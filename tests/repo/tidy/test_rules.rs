@@ -1,4 +1,5 @@
-//! Rules for the layout of modules and for skipped tests.
+//! Rejects `#[path]` attributes on modules, and tests that print a skip message instead of skipping
+//! through the harness. Test runners hide the output of a passing test.
 
 use super::{HARNESS, Source, has_path};
 

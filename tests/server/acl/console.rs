@@ -1,4 +1,4 @@
-//! Tests the console's login and key browser with the requests that the page sends.
+//! Tests the web console's login and key browser with the requests that the page sends.
 //!
 //! `tests/clients/console.js` tests them in a browser.
 

@@ -1,4 +1,4 @@
-//! Tests the console's files and the JSON endpoints on nodes without users.
+//! Tests the web console's files and the JSON endpoints on nodes without users.
 //!
 //! `tests/server/acl/console.rs` has the tests with users.
 

@@ -1,4 +1,4 @@
-//! Helpers with which the attacks send and read.
+//! Socket functions that the attack tests share, to send floods of bytes and discard the replies.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;

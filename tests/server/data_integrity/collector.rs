@@ -1,5 +1,5 @@
-//! A client that maintains lists and hashes, whose blocks share slab pages with the strings of all
-//! other clients.
+//! A client of the data integrity test that changes and verifies lists and hashes, whose memory
+//! shares slab pages with the string values of all other clients.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;

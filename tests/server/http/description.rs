@@ -1,5 +1,5 @@
-//! Checks the served API description against the server: every response is described, and
-//! everything described is served.
+//! Checks the OpenAPI description (`/openapi.json`) against the server: every response is
+//! described, and everything described is served.
 
 use std::collections::BTreeSet;
 

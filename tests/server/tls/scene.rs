@@ -1,4 +1,5 @@
-//! A real server with a TLS port beside its plain one, and clients of that port.
+//! The fixture of the TLS tests: a real server with a TLS port and a plaintext port, and TLS
+//! clients.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,7 @@
-//! Tests which transactions the write-ahead log must hold back, and which it must not.
+//! Tests transactions on a node with a write-ahead log.
+//!
+//! A cross-core RENAME of an expired key must not stall the log. When a slow disk fills the log's
+//! queue, transactions and requests from other cores must wait, so that the queue stays bounded.
 
 use ringlane_harness::free_port;
 

@@ -1,5 +1,5 @@
-//! The control executors of a simulated cluster: carries out the cluster managers' effects, and
-//! establishes links with the real dialler and handshake.
+//! Simulates each node's control executor, which runs the membership logic (the cluster manager):
+//! delivers the manager's messages, and connects nodes with the real dialler and handshake.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

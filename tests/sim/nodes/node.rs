@@ -1,4 +1,5 @@
-//! One simulated process: its cores with their back ends.
+//! One server process of the whole-node simulation: real cores, each with an in-memory replacement
+//! for io_uring.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;

@@ -1,11 +1,12 @@
-//! What the clients of whole nodes send, and what they may rely on.
+//! The client workload of the whole-node simulation, and the guarantees that the clients check.
 //!
 //! - **Queues.** No job is delivered twice, none is lost unless a pop had an unknown outcome, a
 //!   blocked client is woken, and no timeout ends early.
 //! - **Transactions.** `MULTI`, `WATCH`, scripts and multi-key commands keep totals constant.
 //! - **`WAIT`** reports no more replicas than hold the write.
 //! - **Tracking.** A cached value is invalidated once it is stale.
-//! - **Pub/sub.** Messages and keyspace notifications arrive in order, on a standalone node without gaps.
+//! - **Pub/sub.** Messages and keyspace notifications arrive in order, and without gaps on a
+//!   standalone node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

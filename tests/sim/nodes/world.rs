@@ -1,5 +1,5 @@
-//! The scheduler of the whole-node simulation: runs cores, control executors and clients in a
-//! seeded order, and injects faults.
+//! The scheduler of the whole-node simulation: runs cores, membership logic and clients in a seeded
+//! order, and injects faults.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;

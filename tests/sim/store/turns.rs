@@ -1,4 +1,6 @@
-//! Simulates the work of a real shard with collections between requests and across restarts.
+//! Drives the real shard of a simulated replica: runs its background work on large collections
+//! after an event-loop iteration, writes its changes to the simulated disk, and reloads it after a
+//! restart.
 
 use std::cell::RefCell;
 use std::rc::Rc;

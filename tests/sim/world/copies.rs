@@ -1,5 +1,5 @@
-//! Scenarios in which one replica serves a read: every node must find a key as long as the key has
-//! a copy.
+//! Scenarios with a read quorum of one: every node must find a key as long as some replica holds
+//! the key.
 //!
 //! The copies of a dead node must also be re-replicated before the next node dies.
 

@@ -1,4 +1,6 @@
-//! Scenarios with partitions that outlast `--forget-after`, while any subset of the nodes restarts.
+//! Scenarios with network partitions that outlast `--forget-after`, the time after which a dead
+//! member is removed, while any subset of the nodes restarts. The minority must acknowledge no
+//! write, and no acknowledged write may be lost.
 
 use std::ops::Range;
 use std::time::Duration;

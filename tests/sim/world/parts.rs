@@ -1,5 +1,5 @@
-//! Handles replies that arrive in parts or are deferred: the simulated client requests each part
-//! after a delay, like a slow reader.
+//! Reassembles the long replies that a simulated node defers or returns in parts. The simulated
+//! client requests each part after a delay, like a slow reader.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A scenario with two clusters that have the same name and settings on one network.
+//! A scenario in which two clusters with the same name and settings must stay separate, although a
+//! node of one restarts at the address of a dead node of the other.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Inspects the simulated world: its health, its remaining inconsistencies and its statistics.
+//! Inspects the simulated cluster: whether its members are healthy, where its replicas still
+//! differ, and its statistics.
 
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::store::ReplicaStore;

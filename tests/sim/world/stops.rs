@@ -1,4 +1,5 @@
-//! Scenarios with graceful stops during range transfers, and with `cluster forget`.
+//! Scenarios in which nodes shut down gracefully while key ranges move between nodes, or are
+//! removed with `ringlane cluster forget`. Every key must stay readable.
 
 use std::time::Duration;
 
