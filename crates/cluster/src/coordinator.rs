@@ -149,7 +149,7 @@ const HISTORY_MAX: usize = 16;
 
 const _: () = assert!(HISTORY_MAX >= 2, "what a view assigns is known from the one before");
 
-/// What the coordinator needs done outside.
+/// The coordinator's side effects, which its caller implements.
 pub trait Effects {
     /// Returns the outgoing buffer for `to`, or `None` if there is no link. Its contents are sent
     /// regardless of the queue's length: the buffer is for replies, which a peer is waiting for.
@@ -172,13 +172,13 @@ pub trait Effects {
         true
     }
 
-    /// The time at this very moment. That of the turn, `now`, is too old for a lease if the process was stopped
-    /// since.
+    /// Returns the current time. The turn's `now` is too old for a lease check if the process has
+    /// been suspended since.
     fn present_time(&self, now: Instant) -> Instant {
         now
     }
 
-    /// The program that these arguments of a script's step stand for. `None` if this node does not run it.
+    /// Returns the program for a script step's arguments, or `None` if this node does not run it.
     fn script(&mut self, _step: Arguments<'_>, _database: Database) -> Option<Box<dyn Program>> {
         None
     }
@@ -197,16 +197,16 @@ pub trait Effects {
         self.reply(requester, &codec::decode_response(response).expect("whole"));
     }
 
-    /// A client of another node has published a message, for subscribers of this one.
+    /// Delivers a message that was published on another node to this node's subscribers.
     fn publish(&mut self, _kind: ChannelKind, _channel: &[u8], _message: &[u8]) {}
 
-    /// Clients that keep the value of `key`, or without one any value, are to forget it.
+    /// Invalidates the client-side caches of `key`, or of all keys if it is `None`.
     fn invalidate(&mut self, _key: Option<Key<'_>>) {}
 
     /// Handles another node's note about a client that is blocked waiting for elements.
     fn record_wait(&mut self, _note: super::message::WaitNote) {}
 
-    /// Everything this core gained up to the roster of this epoch has been copied.
+    /// Reports that this core has copied all ranges that it gained up to the roster of `epoch`.
     fn ranges_complete(&mut self, epoch: u64);
 }
 
@@ -216,11 +216,11 @@ pub struct Turn<'t, S, O> {
     pub now: Instant,
     /// The core's store.
     pub store: &'t mut S,
-    /// The world outside.
+    /// The receiver of side effects, such as replies and messages.
     pub effects: &'t mut O,
 }
 
-/// One core's part in the cluster.
+/// The replication logic of one core.
 #[derive(Debug)]
 pub struct Coordinator {
     settings: CoordinatorSettings,
@@ -416,7 +416,7 @@ impl Coordinator {
         self.begin_queued(turn);
     }
 
-    /// When an operation that starts now is given up.
+    /// The deadline of an operation that starts now.
     fn until(&self, now: Instant) -> Instant {
         now.after(self.settings.retention.operation)
     }
@@ -440,7 +440,7 @@ impl Coordinator {
         }
     }
 
-    /// Handles a message from another node's core. It may be anything.
+    /// Handles a message from another node's core. `bytes` may be malformed.
     pub fn message<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -481,7 +481,7 @@ impl Coordinator {
         self.begin_queued(turn);
     }
 
-    /// Does what is due. To be called when the deadline has passed; harmless at any time.
+    /// Runs the timers that are due. Call it after the deadline; extra calls are harmless.
     pub fn tick<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         self.barriers.tick(&mut shared!(self), turn.now, turn.effects);
         self.run_hedges(turn);

@@ -36,7 +36,7 @@ impl AckCount {
         bytes
     }
 
-    /// Another node may say anything.
+    /// Decodes an ack count. Malformed input from another node yields the default.
     fn from_bytes(bytes: &[u8]) -> Self {
         match bytes.split_first_chunk() {
             Some((floor, &[replicas])) if usize::from(replicas) <= REPLICAS_MAX => {
@@ -63,8 +63,8 @@ impl AckCount {
     }
 }
 
-/// The versions of the latest writes of this node's clients, by the hash of their key. A later one takes the
-/// place of an earlier one.
+/// The versions of the latest writes of this node's clients, by the hash of their key. A later
+/// write overwrites an earlier one in the same slot.
 #[derive(Debug, Default)]
 pub(super) struct LatestWrites(Vec<(u64, Version)>);
 

@@ -31,7 +31,7 @@ use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, Writer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Segments of the circle.
+/// Segments of the hash ring.
 const SEGMENTS: usize = 64;
 const SEGMENT_SHIFT: u32 = 32 - SEGMENTS.trailing_zeros();
 /// Writes younger than this are left out.
@@ -78,7 +78,7 @@ struct Round {
 enum Phase {
     /// Sums digests.
     Adding { cursor: u64, segments: Box<[u64; SEGMENTS]> },
-    /// The other side has the digests.
+    /// The digests have been sent; waits for the peer's reply.
     Waiting,
     /// Compares with the other side's listing.
     Reconciling { cursor: u64, listed: Listed },
@@ -105,23 +105,23 @@ struct ReplyRound {
     until: Instant,
 }
 
-/// What is being compared.
+/// The anti-entropy state of one core.
 #[derive(Debug, Default)]
 pub(super) struct AntiEntropy {
     round: Option<Round>,
     replies: Vec<ReplyRound>,
     rounds: u64,
-    /// Whom the last round was with, to continue with the next.
+    /// The peer of the last round, for round-robin selection.
     last: Option<Peer>,
     next_at: Instant,
     step_at: Instant,
-    /// Deletions before this are at all replicas, which are about to drop them.
+    /// Tombstones before this version are on all replicas, which are about to drop them.
     released: Version,
 }
 
 /// What a record adds to the digest of its segment.
 fn digest(key: Key<'_>, version: Version) -> u64 {
-    // The uppermost bits of a version are those of a far future.
+    // The top bits of a version are free: they are set only in the far future.
     let database = u64::from(key.database.number()) << 60;
     xxh3_64_with_seed(key.bytes, version.0 ^ database)
 }
@@ -131,7 +131,7 @@ fn segment(point: Point) -> usize {
 }
 
 impl AntiEntropy {
-    /// When something is to be done next.
+    /// The time of the next step or timeout.
     fn next_deadline(&self) -> Instant {
         let adds = |round: &Round| !matches!(round.phase, Phase::Waiting);
         if !self.replies.is_empty() || self.round.as_ref().is_some_and(adds) {
@@ -283,7 +283,7 @@ impl AntiEntropy {
         self.round = Some(round);
     }
 
-    /// Another core wants to compare.
+    /// Handles a peer's request to compare digests.
     fn on_compare(
         &mut self,
         from: Peer,
@@ -318,7 +318,7 @@ impl AntiEntropy {
         });
     }
 
-    /// The other side has listed what it holds in the differing segments.
+    /// Handles the peer's listing of its records in the differing segments.
     fn on_listing(&mut self, from: Peer, message: &NodeMessage<'_>, shared: &Shared<'_>) {
         let NodeMessage::Listing { round, segments, complete, entries } = *message else { return };
         let expected = |ours: &&mut Round| ours.number == round && ours.scope.with == from;
@@ -337,7 +337,7 @@ impl AntiEntropy {
         ours.phase = Phase::Reconciling { cursor: 0, listed };
     }
 
-    /// Both sides hold the same records.
+    /// Ends the round, because both sides hold the same records.
     fn on_compared(&mut self, from: Peer, round: u64) {
         self.round.take_if(|ours| ours.number == round && ours.scope.with == from);
     }
@@ -436,7 +436,7 @@ fn common_point(scope: &Scope, key: Key<'_>, topology: &Topology) -> Option<Poin
     both.then_some(point)
 }
 
-/// Sends what is newer here, step by step, and requests the rest at the end.
+/// Sends the records that are newer here, in steps, and requests the rest at the end.
 fn reconcile<S: ReplicaStore, O: Effects>(
     scope: &Scope,
     cursor: u64,
@@ -475,7 +475,7 @@ fn reconcile<S: ReplicaStore, O: Effects>(
     if next.is_none() && !listed.versions.is_empty() {
         let mut keys = Vec::new();
         for (key, _) in listed.versions.iter() {
-            // A full store would only exchange one loss for another.
+            // A full store would have to evict one key to gain another.
             if turn.store.has_capacity() || turn.held(key).is_some() {
                 keys.put_key(key);
             }
@@ -487,7 +487,7 @@ fn reconcile<S: ReplicaStore, O: Effects>(
     next
 }
 
-/// The other side lacks these, or has older versions.
+/// Sends the records of `keys`, which the peer lacks or holds in older versions.
 fn send_wanted<S: ReplicaStore, O: Effects>(
     from: Peer,
     keys: &[u8],
@@ -505,7 +505,7 @@ fn send_wanted<S: ReplicaStore, O: Effects>(
     }
 }
 
-/// Whether a record takes part: it is settled, and not a deletion about to be forgotten.
+/// Whether a record is compared: it is old enough, and not a tombstone about to expire.
 fn is_compared(scope: &Scope, scanned: &Scanned<'_>, now: Instant) -> bool {
     let version = scanned.record.version;
     version <= scope.cutoff && (version >= scope.horizon || scanned.record.visible(now).is_some())

@@ -47,17 +47,17 @@ const URGENT_MAX: usize = 16;
 const WAITING_MAX: usize = 4096;
 /// A request is resent after this long without a reply.
 pub(super) const ASK_AGAIN_AFTER: Duration = Duration::from_millis(250);
-/// A silent source is given up after this.
+/// A catch-up is abandoned if its source is silent for this long.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// That another core has a newer version of a key.
+/// A newer version of a key, and the core that has it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CatchUpTarget {
     pub source: Peer,
     pub version: Version,
-    /// The ticket of the source's hint that says so; 0 for none.
+    /// The ticket of the source's hint that announced the version; 0 for none.
     pub hint: u64,
-    /// Whether a request waits for it.
+    /// Whether a request is waiting for this version.
     pub is_urgent: bool,
 }
 
@@ -67,7 +67,7 @@ impl CatchUpTarget {
         Self { source, version, hint: 0, is_urgent: false }
     }
 
-    /// One that a request waits for.
+    /// A target that a request is waiting for.
     pub(super) fn urgent(source: Peer, version: Version) -> Self {
         Self { is_urgent: true, ..Self::of(source, version) }
     }
@@ -78,11 +78,11 @@ impl CatchUpTarget {
 struct CatchUp {
     key: KeyBuf,
     lead: CatchUpTarget,
-    /// The version that the source was known to have before the present question.
+    /// The version that the source was known to have before the current request.
     asked_for: Version,
-    /// Of the present question; 0 before the first.
+    /// The ticket of the current request; 0 before the first.
     ticket: u64,
-    /// The piece that it asks for, and the store's import of those before.
+    /// The piece being requested, and the store's import of the earlier pieces.
     piece: u32,
     import: Option<u64>,
     /// Deltas cannot be applied to the local record, so a full copy is needed.
@@ -96,9 +96,9 @@ struct CatchUp {
 /// Why a copy is staged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Staging {
-    /// It is a result of the undecided transaction with this version.
+    /// The copy is a result of the undecided transaction with this version.
     Result(Version),
-    /// It will replace the record of an aborted intent.
+    /// The copy will replace the record of an aborted intent.
     Base,
 }
 
@@ -126,7 +126,7 @@ pub(super) struct CatchUps {
     bases: BTreeMap<KeyBuf, StagedCopy>,
     waiting: KeyMap<CatchUpTarget>,
     order: VecDeque<KeyBuf>,
-    /// Keys that are left alone, and until when.
+    /// Keys that are not fetched again until the given time.
     resting: VecDeque<(KeyBuf, Instant)>,
     /// The collections that other cores are copying from this one.
     exports: Vec<Export>,
@@ -151,12 +151,12 @@ impl CatchUps {
         self.running.iter().any(|catch_up| catch_up.key.get() == key)
     }
 
-    /// Whether `key` has found no memory lately.
+    /// Whether catch-ups of `key` are paused because it could not be stored recently.
     pub(super) fn is_resting(&self, key: Key<'_>, now: Instant) -> bool {
         self.resting.iter().any(|(other, until)| other.get() == key && *until > now)
     }
 
-    /// How many are under way or wait.
+    /// The number of running and queued catch-ups.
     pub(super) fn len(&self) -> usize {
         self.running.len() + self.waiting.len()
     }
@@ -182,7 +182,7 @@ impl CatchUps {
         Some(merged)
     }
 
-    /// What it means for a write that its record was `merged` so.
+    /// Converts the result of merging a write's record into the outcome of the write.
     #[inline]
     pub(super) fn outcome_of_merge(
         &mut self,
@@ -212,7 +212,7 @@ impl CatchUps {
         }
     }
 
-    /// Has a newer version of a key fetched.
+    /// Schedules a catch-up that fetches a newer version of `key`.
     #[cold]
     pub(super) fn request(
         &mut self,
@@ -260,7 +260,7 @@ impl CatchUps {
         }
     }
 
-    /// Follows a lead from the next tick on, which the caller brings about.
+    /// Starts or queues a catch-up to `lead`. The caller must schedule the tick that runs it.
     fn follow(&mut self, key: Key<'_>, lead: CatchUpTarget, now: Instant) {
         if let Some(running) = self.running.iter_mut().find(|it| it.key.get() == key) {
             running.lead.is_urgent |= lead.is_urgent;

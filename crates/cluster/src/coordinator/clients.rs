@@ -58,7 +58,7 @@ impl Clients {
             || self.key_queues.enter(queue, requester.sequence, id)
     }
 
-    /// The next operation whose turn has come.
+    /// Returns the next queued operation that may start.
     #[inline]
     pub(super) fn take_ready(&mut self) -> Option<OperationId> {
         self.key_queues.take_ready()

@@ -45,8 +45,8 @@ impl Coordinator {
         topology.peer(*node, key)
     }
 
-    /// Whether a message of so many `bytes` would be missed by a node that is present, as too much
-    /// is queued for it.
+    /// Whether a published message of `bytes` bytes would be dropped for a reachable node, because
+    /// its link queue is full.
     pub fn would_drop(&self, channel: &[u8], bytes: usize, effects: &mut impl Effects) -> bool {
         self.topology.linked().any(|(node, facts)| {
             let to = Peer { node, core: facts.core_of(channel) };
@@ -85,7 +85,7 @@ impl Coordinator {
         self.clock.pass(version);
     }
 
-    /// Everything up to `flushed` is gone, by the word of this node or one that it believes.
+    /// Removes all records up to `flushed`, for a flush by this node or by a node that it trusts.
     pub fn flush<S: ReplicaStore, O: Effects>(
         &mut self,
         flushed: &Flushed,
@@ -137,7 +137,7 @@ impl Coordinator {
         self.read_cache.ask_for_changes(&self.topology, now, effects);
     }
 
-    /// A record has changed here, or without a `key` any may have.
+    /// Notifies the tracking nodes that `key` has changed here. `None` means that any key may have.
     pub fn notify_change(
         &mut self,
         key: Option<Key<'_>>,

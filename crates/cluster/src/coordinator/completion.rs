@@ -16,7 +16,7 @@ use ringlane_types::codec;
 use ringlane_types::request::Response;
 
 impl Coordinator {
-    /// An operation has timed out.
+    /// Handles an operation that has timed out.
     pub(super) fn give_up<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -42,7 +42,7 @@ impl Coordinator {
                 if self.topology.peers.is_silent(*with, began) {
                     self.topology.peers.failed(with.node, turn.now);
                 }
-                // If it was started here before its link was found full, replicas may hold it.
+                // If the write was started here before the link filled up, replicas may hold it.
                 let tried = task.version != Version::NONE
                     || matches!(task.versioning, Versioning::Repeated(_));
                 return Step::End(if tried { Ending::Uncertain } else { Ending::Busy });
@@ -100,7 +100,7 @@ impl Coordinator {
             Ending::Executed => self.reply(task, turn),
             Ending::Short { needed, reached } => {
                 self.counters.quorum_failures += 1;
-                // What a peer reports may be anything.
+                // The value may come from a peer, so it may be invalid.
                 let needed = needed.max(1);
                 let response = Response::QuorumNotReached { needed, reached };
                 let outcome = ForwardOutcome::QuorumNotReached { needed, reached };

@@ -36,7 +36,7 @@ pub(super) enum Sent {
     Yes,
     /// The operation waits, and retries when the link has capacity.
     Later,
-    /// It cannot be sent.
+    /// The message cannot be sent.
     No,
 }
 
@@ -73,15 +73,15 @@ pub(super) fn is_long_here<S: ReplicaStore, O: Effects>(
     held.is_some_and(|held| held.value_bytes > settings.long_bytes)
 }
 
-/// How long a peer must have been silent.
+/// How long a peer may be silent before that counts as a failure.
 pub(super) fn silent_after(settings: &CoordinatorSettings) -> Duration {
     SILENT_AFTER.max(settings.retention.operation / SILENT_PART)
 }
 
-/// Checks the replicas that an operation waits for. It does without those that are away. Slow
-/// ones are waited for until the operation timeout; they are asked again in case the message
-/// was lost, unless it is long, which would slow them down further. Returns whether one is to be
-/// asked again; `writing`: it is sent a record.
+/// Checks the replicas that an operation waits for, and stops waiting for unreachable ones. Slow
+/// replicas get until the operation timeout. Their message is resent in case it was lost, unless it
+/// is long, which would slow them down further. Returns whether any replica must be asked again.
+/// `writing` is set if the message carries a record.
 pub(super) fn check_replicas<A: Copy, S: ReplicaStore, O: Effects>(
     task: &Task,
     replicas: &mut Replicas<A>,
@@ -121,8 +121,8 @@ pub(super) fn check_replicas<A: Copy, S: ReplicaStore, O: Effects>(
     again
 }
 
-/// The next state of a replica that was asked at `since`, long ago; `long`: by a long message.
-/// `None` if nothing is known of its node.
+/// Returns the next state of a replica that has not replied to a request sent at `since`, or `None`
+/// if its node is unknown. `long` is set if the request was a long message.
 fn check_silent<A: Copy, S: ReplicaStore, O: Effects>(
     task: &Task,
     replica: &Replica<A>,

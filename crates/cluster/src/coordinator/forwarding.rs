@@ -31,13 +31,13 @@ use ringlane_types::data::EncodedResp;
 use ringlane_types::request::{Delete, Operation as Command, Response};
 use ringlane_types::time::Instant;
 
-/// A delete is repeated after this long. Sooner would often be against one that is merely slow, and their promises
-/// can leave both without an outcome.
+/// A delete is retried after this long. An earlier retry would often race with an attempt that is
+/// merely slow, and their promises can leave both without an outcome.
 const DELETE_PATIENCE: Duration = Duration::from_millis(250);
 
 /// Where a request was sent.
 enum Recipient {
-    /// To this core.
+    /// Sent to the given core.
     Sent(Peer),
     /// Not sent yet: the link with this core is full.
     Congested(Peer),
@@ -79,7 +79,7 @@ impl Coordinator {
         self.await_recipient(operation, recipient, hot, turn.now)
     }
 
-    /// A write of a key with several replicas is about to be forwarded. A short set or delete gets its version.
+    /// Prepares to forward a write of a replicated key. A short set or delete gets its version.
     fn prepare_write(&mut self, task: &mut Task, now: Instant) {
         if !self.settings.replication.is_strict() {
             self.replica_selector.record_write(task.asked.point, now);
@@ -94,8 +94,8 @@ impl Coordinator {
         }
     }
 
-    /// Sends the request to the first of `members` that takes it, stalled ones last. If `first` has it
-    /// already, to another one that is not stalled.
+    /// Sends the request to the first of `members` that takes it, trying stalled replicas last. If
+    /// `first` already has the request, sends it to another replica that is not stalled.
     #[inline]
     fn send_forward<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -192,8 +192,8 @@ impl Coordinator {
         }
     }
 
-    /// Sends a delete to a second coordinator, if there is one. Returns whether the first is still waited for: not
-    /// if it is gone, nor if this node can do without any other.
+    /// Sends a delete to a second coordinator, if there is one. Returns whether to keep waiting for
+    /// the first: false if that is gone, or if this node can execute the delete alone.
     fn delete_also<S: ReplicaStore, O: Effects>(
         &mut self,
         forwarded: &mut Forwarded,
@@ -213,7 +213,7 @@ impl Coordinator {
         self.settings.replication.larger_quorum() > 1 || !self.topology.is_among(&members)
     }
 
-    /// How a delete ends that finds a record which is not older than its bound.
+    /// Returns the ending of a delete if the stored record is not older than its version bound.
     pub(super) fn beyond_bound<S: ReplicaStore, O: Effects>(
         task: &Task,
         turn: &mut Turn<'_, S, O>,
@@ -435,14 +435,14 @@ impl Coordinator {
     }
 }
 
-/// Whether it deletes whatever is there, with the quorums of the cluster.
+/// Whether `task` is an unconditional delete with the configured consistency.
 fn is_plain_delete(task: &Task) -> bool {
     let operation = codec::decode_request(&task.request).map(|request| request.operation);
     task.asked.consistency.is_configured()
         && matches!(operation, Ok(Command::Delete(delete)) if delete == Delete::default())
 }
 
-/// The encoded response with a part that has come from `holder`, and says so.
+/// Encodes a response with a part of a long reply, and records `holder` in it as the source.
 #[cold]
 fn held_by(holder: Peer, part: EncodedResp<'_>) -> Vec<u8> {
     let mut response = Vec::new();

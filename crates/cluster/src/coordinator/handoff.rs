@@ -21,14 +21,14 @@ use arrayvec::ArrayVec;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
-/// How often hints are looked through for those that are too old.
+/// How often hints are checked for expiry.
 const EXPIRE_EVERY: Duration = Duration::from_secs(10);
 
 /// The hints of one core.
 #[derive(Debug)]
 pub(super) struct HintedHandoff {
     hints: Hints,
-    /// When a write that was coordinated here last missed a replica for good.
+    /// When a write that was coordinated here last missed a replica permanently.
     missed_replica_at: Instant,
 }
 
@@ -65,7 +65,7 @@ impl HintedHandoff {
         }
     }
 
-    /// The same for all that an operation has written.
+    /// Like `keep_hint`, for every key that an operation has written.
     pub(super) fn hint_write<S: ReplicaStore, O: Effects>(
         &mut self,
         node: NodeKey,
@@ -79,8 +79,8 @@ impl HintedHandoff {
         }
     }
 
-    /// Replicas that refused or missed a guarded write still hold something older; they are sent it
-    /// without the condition.
+    /// Keeps hints for the replicas that refused or missed a guarded write and so still hold an
+    /// older record. A hint is delivered without the guard.
     #[inline]
     pub(super) fn hint_refusers<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -118,9 +118,9 @@ impl HintedHandoff {
         });
         for replica in write.replicas.iter().filter(|_| !is_harmless) {
             match replica.state {
-                // The latter two have a hint.
+                // `Conflict` and `Unreached` already have a hint.
                 State::Replied(Ack::Applied | Ack::Conflict | Ack::Unreached) if task.replied => {}
-                // Perhaps by a promise alone, to a write that will never come.
+                // The cause may be only a promise, for a write that will never arrive.
                 State::Replied(Ack::Superseded) if task.replied => {
                     self.hint_write(replica.node, task, shared, turn)
                 }
@@ -134,7 +134,7 @@ impl HintedHandoff {
         Replicated { since: self.missed_replica_at, until: self.hints.oldest().unwrap_or(now) }
     }
 
-    /// Does something to the hints, and notes if any is lost by it.
+    /// Applies `change` to the hints, and records the time if that drops any.
     fn change_hints(&mut self, now: Instant, change: impl FnOnce(&mut Hints)) {
         let dropped = |hints: &Hints| {
             hints.counters().dropped_for_capacity + hints.counters().dropped_for_age
@@ -189,7 +189,7 @@ impl HintedHandoff {
         });
     }
 
-    /// A replica has stored what it was sent under `ticket`, or holds something newer.
+    /// Handles a replica's confirmation that it holds the hint `ticket`, or a newer record.
     pub(super) fn on_merged<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,

@@ -49,21 +49,21 @@ pub(super) struct Intent {
     pub coordinator: NodeKey,
     /// The operation that waits for the decision, at the coordinator.
     pub operation: Option<OperationId>,
-    /// The other replicas that may have applied it.
+    /// The other replicas that may have applied the transaction.
     pub witnesses: Members,
     /// Each written key, with the version that the write replaced.
     pub keys: Vec<(KeyBuf, Version)>,
     /// The former record of each key on this core. Empty if a restart has lost them.
     pub undo: Vec<UndoRecord>,
-    /// The intents whose results it has read. It can commit only with them.
+    /// The intents whose results this transaction has read. It can commit only with them.
     pub predecessors: Vec<Version>,
     /// Replicas must copy a large collection as this transaction left it.
     pub needs_staging: bool,
-    /// Its coordinator, this core, has ruled against it. The rollback may wait for other intents.
+    /// This core, as coordinator, has aborted the intent. The rollback may wait for other intents.
     pub is_discarded: bool,
     /// When recovery starts, unless an operation starts it.
     pub deadline: Option<Instant>,
-    /// The number of items that hold it in the store.
+    /// The number of items that persist the intent in the store.
     pub stored_parts: u32,
 }
 
@@ -83,7 +83,7 @@ impl Intent {
         }
     }
 
-    /// Leaves a decision with its operation, unless that is running or has ended.
+    /// Passes a decision to the intent's operation, unless that is running or has ended.
     pub(super) fn record_decision(&self, decision: Decision, operations: &mut Operations) {
         if let Some(operation) = self.operation.and_then(|id| operations.get_mut(id)) {
             operation.decide(self.version, decision);
@@ -128,7 +128,7 @@ pub(super) struct TagIntents {
     intents: VecDeque<Intent>,
     bytes: usize,
     waiters: Vec<IntentWaiter>,
-    /// Only recovery can decide them.
+    /// Whether only recovery can decide these intents.
     pub is_in_doubt: bool,
 }
 
@@ -235,7 +235,7 @@ impl Intents {
         self.restart_recoveries(timers);
     }
 
-    /// Takes over the intents of a store that has just been loaded.
+    /// Restores the intents from a store that has just been loaded.
     pub(super) fn restore(
         &mut self,
         parts: IntentParts,

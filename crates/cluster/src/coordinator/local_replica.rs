@@ -25,8 +25,8 @@ mod execution;
 mod full_replicas;
 mod old_data;
 
-/// The history has this part of the memory for operations. During an export it has all of it,
-/// because the receiver will need every delta that is written meanwhile.
+/// The history may use this fraction of the operation memory. During an export it may use all of
+/// it, because the receiver will need every delta that is written meanwhile.
 const HISTORY_PART: usize = 8;
 /// The first link version with [`NodeMessage::PromiseFloor`].
 const FLOOR_LINK_VERSION: u16 = 18;
@@ -64,7 +64,7 @@ impl LocalReplica {
         KeyHash::of_key(key, &self.secret)
     }
 
-    /// The guarded writes that no other replica has confirmed. Records leave the core through them.
+    /// The guarded writes that no other replica has confirmed. Outgoing records are read from here.
     #[inline]
     pub(super) fn attempts(&mut self) -> &mut UnconfirmedWrites {
         &mut self.attempts
@@ -132,7 +132,7 @@ impl LocalReplica {
         self.history.add(key, record, settings.operation_bytes_max / part);
     }
 
-    /// If another node asks for it, promises to accept no write older than its own.
+    /// Promises another node to accept no write older than `version`, unless that is `NONE`.
     pub(super) fn promise<S: ReplicaStore, O: Effects>(
         &mut self,
         key: Key<'_>,
@@ -152,7 +152,7 @@ impl LocalReplica {
         Ok(())
     }
 
-    /// Gives the operation the version of its write, and promises that to itself.
+    /// Assigns the version of the operation's write, and makes the promise for it on this replica.
     pub(super) fn promise_own<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &mut Task,
@@ -213,12 +213,12 @@ impl LocalReplica {
         }
     }
 
-    /// The version by which a key forbids the transaction of `version`, if it does.
+    /// Returns the version that makes a key conflict with the transaction of `version`, if any.
     ///
-    /// A newer record does not: it is a blind write, which simply comes after the transaction. One
-    /// that was computed without the transaction has left a promise with some replica of every
-    /// write quorum. But promises do not outlast their view, so this holds only if the transaction
-    /// `is_promised` in the present one.
+    /// A newer record is no conflict: it is a blind write, which is ordered after the transaction.
+    /// A write computed without the transaction has left a promise with some replica of every write
+    /// quorum. But promises do not outlast their view, so this holds only if the transaction
+    /// `is_promised` in the current view.
     pub(super) fn conflict_of<S: ReplicaStore, O: Effects>(
         &self,
         &Entry { key, known, record }: &Entry<'_>,

@@ -8,10 +8,10 @@ use crate::manager_notice::Attendance;
 use crate::quorum::Replication;
 use ringlane_types::time::Instant;
 
-/// The consequences of such a shortfall.
+/// The restrictions on a node that cannot reach a majority or a write quorum.
 #[derive(Debug, Default)]
 pub(super) struct Minority {
-    /// How every write ends, because the other members may go on without this node.
+    /// The error for every write, set if the other members may continue without this node.
     pub write_refusal: Option<Ending>,
     /// Tombstones of this time are held until the absent members have caught up.
     pub since: Option<Instant>,
@@ -24,7 +24,7 @@ impl Minority {
         replication: Replication,
         now: Instant,
     ) {
-        // Exactly half may write, since the other half cannot remove it.
+        // Exactly half of the members may write, since the other half cannot remove them.
         let outvoted = shortfall.filter(|it| replication.is_strict() && 2 * it.alive < it.members);
         self.write_refusal = outvoted.map(|it| Ending::Short {
             needed: it.members.div_ceil(2).min(255) as u8,

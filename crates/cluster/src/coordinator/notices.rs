@@ -71,7 +71,7 @@ impl Coordinator {
         }
     }
 
-    /// A new view is in effect. Views come in order, including all earlier ones since this node
+    /// Applies a new view. Views arrive in order, including all earlier ones since this node
     /// joined.
     pub(super) fn view_changed<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -81,10 +81,10 @@ impl Coordinator {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
         self.resolve_tag_lock(turn);
         self.read_cache.lose_track(None, &mut self.operations, turn.effects);
-        // Former holders of a range hear of no more deletions, and are copied from for as long as it takes. So is
-        // the data that a member has brought.
+        // Former holders of a range receive no more deletions, and copying from them may take any
+        // time. The same applies to the data that a member has restored.
         turn.store.hold_tombstones(self.topology.minority.since.or(Some(turn.now)));
-        // Without quorums, a key that is not found may be with a node that is away.
+        // Without strict quorums, a key that is not found may be on an unreachable node.
         let may_return = view.roster().members().iter().any(|it| it.data != MemberData::Volatile);
         if may_return && !self.settings.replication.is_strict() {
             turn.store.bury_missing_keys();
@@ -106,7 +106,7 @@ impl Coordinator {
         self.begin_queued(turn);
     }
 
-    /// Gossip says that this boot of a node is alive, or dead.
+    /// Handles gossip's report that this boot of a node is alive or dead.
     pub(super) fn liveness<S: ReplicaStore, O: Effects>(
         &mut self,
         node: NodeKey,
@@ -124,7 +124,7 @@ impl Coordinator {
         }
     }
 
-    /// This node's time has stepped forward by `step`.
+    /// Handles a forward jump of this node's clock by `step`.
     pub fn clock_skipped(&mut self, step: Duration) {
         // The clocks of the lease holders may not have stepped.
         self.read_cache.extend_grants(step);
@@ -139,7 +139,7 @@ impl Coordinator {
         }
     }
 
-    /// A link was opened or closed.
+    /// Handles a link that has opened or closed.
     pub fn link<S: ReplicaStore, O: Effects>(
         &mut self,
         event: LinkEvent,
@@ -207,8 +207,8 @@ impl Coordinator {
         }
     }
 
-    /// Takes from `settings` what can change: the rate of transfers, and what is done about hot
-    /// keys.
+    /// Applies the settings that can change at run time: the transfer rate and the hot-key
+    /// settings.
     pub fn reconfigure(&mut self, settings: &CoordinatorSettings) {
         assert!(settings.fill_bytes_per_second > 0, "a transfer ends");
         self.settings.fill_bytes_per_second = settings.fill_bytes_per_second;
@@ -230,8 +230,8 @@ impl Coordinator {
         self.intents.restore(parts, &mut self.timers, turn.store);
     }
 
-    /// Something arrived from a core of another node; `in_part` if it was a part of a long message,
-    /// or if that core has taken one.
+    /// Records activity from a core of another node. `in_part` means that the core has sent or
+    /// accepted a part of a long message.
     #[inline]
     pub fn heard(&mut self, from: Peer, in_part: bool, now: Instant) {
         self.topology.peers.heard(from, in_part, now);

@@ -24,7 +24,7 @@ use crate::view::Source;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
-/// Keys of a transaction that begin to be fetched each time it is looked at.
+/// Maximum number of a transaction's keys whose fetch starts at each check.
 const FETCHED_AHEAD_MAX: usize = 64;
 
 impl Coordinator {
@@ -50,8 +50,8 @@ impl Coordinator {
                 .any(|key| transfers.must_fetch_key(key, point, after..before, topology, turn))
     }
 
-    /// Begins to fetch those `keys` of a transaction that are not complete here. Returns whether there are any: then
-    /// it has to be tried again later.
+    /// Starts to fetch those `keys` of a transaction that are not complete here. Returns whether
+    /// there are any, in which case the transaction must be retried later.
     pub(super) fn fetch_ahead<'k, S: ReplicaStore, O: Effects>(
         &mut self,
         keys: impl Iterator<Item = Key<'k>>,
@@ -158,7 +158,7 @@ impl Coordinator {
         Step::Fetch
     }
 
-    /// Everything that the former holders had is here.
+    /// Ends the fetch once the records of all former holders have been merged.
     fn end_fetch(&mut self, task: &Task) -> Step {
         if self.topology.pending_transfer(task.asked.point, 0).is_some() {
             self.transfers.record_fetched(task.key.get());

@@ -41,21 +41,21 @@ pub(super) enum Origin {
 pub(super) enum Kind {
     /// Reads only the value, so a cached copy can serve the request.
     PlainGet,
-    /// Reads more than that, and changes nothing.
+    /// Any other read that changes nothing.
     Read,
     /// A meta get that changes the item only if the item is stale and no client has the lease yet.
     /// The request counts as a read until the newest record shows otherwise, since a read can be
     /// retried on any node.
     LeaseRead,
-    /// A step through a collection, whose cursor means something on one replica only: the first that is there.
+    /// A scan step in a collection. Its cursor is valid only on the first reachable replica.
     Scan,
     /// Requests the next part of a long reply, which only one node holds.
     ContinueReply,
     /// Asks how many replicas hold the record.
     AckCount,
-    /// Replaces the record, whatever it was: a plain set.
+    /// Replaces the record unconditionally: a plain set.
     Overwrite,
-    /// Its result depends on the current record.
+    /// A write whose result depends on the current record.
     Change,
 }
 
@@ -89,7 +89,7 @@ impl Kind {
     }
 }
 
-/// What an operation is to do, and for whom.
+/// The requester, kind, consistency and deadline of an operation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestInfo {
     pub origin: Origin,
@@ -97,7 +97,7 @@ pub(super) struct RequestInfo {
     pub consistency: Consistency,
     /// Where its key is on the ring.
     pub point: Point,
-    /// When it is given up: the operation timeout counts from its arrival, not from its turn.
+    /// The deadline. The operation timeout counts from arrival, including any time in a queue.
     pub until: Instant,
 }
 
@@ -105,13 +105,13 @@ pub(super) struct RequestInfo {
 /// is a bound: the delete removes only older records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Versioning {
-    /// The node that forwards it may.
+    /// The forwarding node may still assign a version.
     Open,
-    /// That node has given this one, and no other may be used.
+    /// The forwarding node has assigned this version, and no other may be used.
     Fixed(Version),
-    /// The same on that node, which has given up on a coordinator: the write may have taken place.
+    /// Like `Fixed`, after the forwarding node gave up on a coordinator that may have executed it.
     Repeated(Version),
-    /// Its coordinator does, since a fixed one was too old.
+    /// The coordinator assigns the version, since the fixed one was too old.
     ByCoordinator,
 }
 
@@ -125,7 +125,7 @@ impl Versioning {
     }
 }
 
-/// Memory that one operation leaves to the next.
+/// Buffers that the next operation reuses.
 #[derive(Debug, Default)]
 struct Buffers {
     key: KeyBuf,
@@ -134,25 +134,25 @@ struct Buffers {
     prior: RecordBuf,
 }
 
-/// What an operation has in all its phases.
+/// The state that an operation keeps through all phases.
 #[derive(Debug)]
 pub(super) struct Task {
     pub id: OperationId,
-    /// How often it has begun to ask replicas something else.
+    /// The number of request rounds sent to replicas.
     round: u32,
     pub asked: RequestInfo,
     /// The requester has its reply; any remaining work is replication.
     pub replied: bool,
-    /// It is listed among those that wait for a hold.
+    /// Whether the operation is queued until a tag hold ends.
     pub is_parked: bool,
-    /// It has changed nothing on top of an intent, so it must run again after the decision.
+    /// The request changed nothing on top of an intent, so it must rerun after the decision.
     pub needs_decided_keys: bool,
-    /// The newest version issued for it. Replicas may hold a write under it.
+    /// The newest version issued for the operation. Replicas may hold a write under it.
     pub version: Version,
     pub versioning: Versioning,
-    /// The node to whose load it counts.
+    /// The node in whose load the operation is counted.
     pub counted: Option<NodeKey>,
-    /// Its key has been fetched for all range transfers up to this epoch.
+    /// The key has been fetched for all range transfers up to this epoch.
     pub fetched_epoch: u64,
     pub key: KeyBuf,
     /// The request as encoded by the codec, or the message that waits.
@@ -161,7 +161,7 @@ pub(super) struct Task {
     pub response: Vec<u8>,
     /// The record that a guarded write replaced here.
     pub prior: RecordBuf,
-    /// All keys, if it is a transaction.
+    /// All keys, if the request is a transaction.
     pub transaction: Option<Box<Transaction>>,
 }
 
@@ -190,7 +190,7 @@ impl Task {
         }
     }
 
-    /// Notes what `request` is about. False if it is a malformed transaction.
+    /// Records the keys of `request`. Returns false for a malformed transaction.
     #[inline]
     pub(super) fn set_keys(&mut self, request: &Request<'_>, pinned: Databases) -> bool {
         self.key.set(request.full_key());
@@ -199,7 +199,7 @@ impl Task {
         self.transaction.is_some()
     }
 
-    /// The state of its intent.
+    /// The state of the task's intent.
     #[inline]
     pub(super) fn decision(&self) -> Decision {
         self.transaction.as_ref().map_or(Decision::Unneeded, |it| it.decision)
@@ -211,13 +211,13 @@ impl Task {
         self.transaction.iter_mut().for_each(|it| it.decision = Decision::Unneeded);
     }
 
-    /// Its key, or all keys of a transaction.
+    /// The task's key, or all keys of a transaction.
     #[inline]
     pub(super) fn keys(&self) -> impl Iterator<Item = Key<'_>> {
         self.keys_or_written(false)
     }
 
-    /// Those of them that its write has changed.
+    /// The keys that the task's write has changed.
     #[inline]
     pub(super) fn written_keys(&self) -> impl Iterator<Item = Key<'_>> {
         self.keys_or_written(true)
@@ -230,18 +230,18 @@ impl Task {
         std::iter::from_fn(move || several.as_mut().map_or_else(|| only.take(), Iterator::next))
     }
 
-    /// Replicas are about to be asked something else. A late reply to what they were asked before must not count:
-    /// it has promised, or applied, another version.
+    /// Starts a new round of requests to replicas. A late reply from an earlier round must not
+    /// count, because it has promised or applied another version.
     pub(super) fn begin_round(&mut self) {
         self.round = self.round.wrapping_add(1);
     }
 
-    /// Whether replicas have been asked anything for it.
+    /// Whether a round of requests to replicas has begun.
     pub(super) fn has_begun_round(&self) -> bool {
         self.round > 0
     }
 
-    /// Whether it is a delete that another node has given a bound.
+    /// Whether the task is a delete with a version bound that another node has assigned.
     pub(super) fn is_bounded_for_another_node(&self) -> bool {
         self.asked.kind == Kind::Change
             && matches!(
@@ -250,12 +250,12 @@ impl Task {
             )
     }
 
-    /// Its id in questions to replicas, and in the replies that count.
+    /// The id in the current round's requests. Only replies with this id count.
     pub(super) fn round_id(&self) -> OperationId {
         OperationId(self.id.0 | u64::from(self.round << OperationId::SLOT_BITS))
     }
 
-    /// It has ended and holds nothing but some capacity for the next one.
+    /// Clears an ended task, keeping only some buffer capacity for reuse.
     pub(super) fn clear(&mut self) {
         self.release();
         self.transaction = None;
@@ -265,7 +265,7 @@ impl Task {
         assert!(self.held_bytes() == 0, "what is over holds nothing");
     }
 
-    /// Its buffers, emptied.
+    /// Clears the task and returns its buffers.
     fn take_buffers(&mut self) -> Buffers {
         self.clear();
         Buffers {
@@ -282,7 +282,7 @@ impl Task {
         self.replied = true;
     }
 
-    /// How long a value the requester can take.
+    /// The length of the longest value that the requester can accept.
     pub(super) fn reply_limit(&self) -> ReplyLimit {
         let request = codec::decode_request(&self.request).ok();
         let reply_limit = request.and_then(|mut request| request.operation.reply_limit().copied());
@@ -307,23 +307,23 @@ impl Task {
     }
 }
 
-/// What follows for an operation.
+/// The next step of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(super) enum Step {
     /// The operation waits for a reply, for link capacity or for its next check.
     Wait,
-    /// It starts, or starts again, under the view in effect.
+    /// Starts or restarts the operation under the current view.
     Route,
-    /// All former holders of one view have been asked: those of the next, if there is one.
+    /// Fetches the key from the former holders of the next view, if there is one.
     Fetch,
-    /// Its key is complete here: this core coordinates it.
+    /// The key is complete here, so this core coordinates the operation.
     Coordinate,
-    /// It asks replicas what they hold, and what they promise.
+    /// Asks replicas for their records and promises.
     Read,
     /// The local record is the newest, so the request is executed on it.
     Execute,
-    /// It ends.
+    /// Ends the operation.
     End(Ending),
 }
 
@@ -340,9 +340,9 @@ pub(super) enum Ending {
     Uncertain,
     /// The request was not executed: it would hold too much memory, or its link had no capacity.
     Busy,
-    /// It was not begun: the asking node has to decide again where it belongs.
+    /// The request was not started: the forwarding node must route it again.
     NotBegun,
-    /// The version that the asking node has fixed is not the newest.
+    /// The version that the forwarding node assigned is not the newest.
     Outdated,
 }
 
@@ -361,13 +361,13 @@ pub(super) struct Operation {
 }
 
 impl Operation {
-    /// An operation in new memory.
+    /// Creates an operation with new buffers.
     pub(super) fn new(id: OperationId, asked: RequestInfo) -> Self {
         Self { task: Task::new(id, asked, Buffers::default()), phase: Phase::Waiting }
     }
 
-    /// Becomes another operation, which has nothing of this one but the capacity of its buffers.
-    /// Both fields are replaced as a whole; one by one, since a phase is large and most are small.
+    /// Reuses this operation's memory for a new one, keeping only its buffers' capacity. The two
+    /// fields are replaced separately, since `Phase` is large and most variants are small.
     pub(super) fn renew(&mut self, id: OperationId, asked: RequestInfo) {
         self.task = Task::new(id, asked, self.task.take_buffers());
         self.phase = Phase::Waiting;
@@ -380,7 +380,7 @@ impl Operation {
         }
     }
 
-    /// Whether it waits for something from `node`.
+    /// Whether the operation is waiting for `node`.
     pub(super) fn waits_for(&self, node: NodeKey) -> bool {
         match &self.phase {
             Phase::Forwarded(forwarded) => forwarded.is_asked(node),
@@ -412,7 +412,7 @@ impl Operation {
         }
     }
 
-    /// The same for all replicas.
+    /// Like `end_congestion`, for all replicas.
     pub(super) fn end_congestions(&mut self) {
         match &mut self.phase {
             Phase::Fetching(fetch) => fetch.holders.end_congestions(),

@@ -31,18 +31,18 @@ pub(super) struct Operations {
     limit: usize,
     /// The use count of a new slot.
     first_use: u32,
-    /// How many are out of their slots.
+    /// The number of operations that are out of their slots.
     lent: usize,
-    /// Bytes of keys, requests, responses and former values that they hold.
+    /// Bytes of keys, requests, responses and former values that the operations hold.
     held_bytes: usize,
-    /// Bytes of those that other nodes forwarded.
+    /// The part of `held_bytes` for requests that other nodes forwarded.
     forwarded_bytes: usize,
 }
 
 #[derive(Debug, Default)]
 struct Slot {
     times: u32,
-    /// `None` while it is free, or its operation lent.
+    /// `None` while the slot is free or its operation is lent.
     operation: Option<Box<Operation>>,
     /// Bytes that the operation held when it was returned last.
     held_bytes: usize,
@@ -76,17 +76,17 @@ impl Operations {
         self.free.is_empty() && self.slots.len() >= self.limit
     }
 
-    /// How many are in progress.
+    /// The number of operations in progress.
     pub(super) fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
-    /// Bytes of keys, requests, responses and former values that they hold.
+    /// Bytes of keys, requests, responses and former values that the operations hold.
     pub(super) fn held_bytes(&self) -> usize {
         self.held_bytes
     }
 
-    /// Bytes of those that other nodes forwarded.
+    /// The part of `held_bytes` for requests that other nodes forwarded.
     pub(super) fn forwarded_bytes(&self) -> usize {
         self.forwarded_bytes
     }
@@ -145,7 +145,7 @@ impl Operations {
         Some(operation)
     }
 
-    /// How many are lent: none, between two turns.
+    /// The number of lent operations, which is 0 between turns.
     pub(super) fn lent(&self) -> usize {
         self.lent
     }
@@ -187,7 +187,7 @@ impl Operations {
         }
     }
 
-    /// Whether what is counted is what the operations hold. Looks at all of them.
+    /// Whether the byte counters match what the operations hold. Scans all operations.
     pub(super) fn is_counted_right(&self) -> bool {
         let operations = || self.slots.iter().filter_map(|slot| slot.operation.as_deref());
         let is_forwarded =
@@ -204,7 +204,7 @@ impl Operations {
         slot.operation.as_deref_mut().filter(|_| slot.times == times_of(id))
     }
 
-    /// What operations in progress have read may be gone: no copies of it are kept.
+    /// Prevents caching the replies to reads in progress, because their values may be gone.
     pub(super) fn keep_no_copies(&mut self) {
         for operation in self.slots.iter_mut().filter_map(|slot| slot.operation.as_deref_mut()) {
             if let Phase::Forwarded(forwarded) = &mut operation.phase {
@@ -213,7 +213,7 @@ impl Operations {
         }
     }
 
-    /// The ids of those selected by `wanted`.
+    /// The ids of the operations that `wanted` selects.
     pub(super) fn ids(&self, wanted: impl Fn(&Operation) -> bool) -> Vec<OperationId> {
         let lies_here = |slot: &Slot| slot.operation.as_deref().is_some_and(&wanted);
         let picked = self.slots.iter().enumerate().filter(|(_, slot)| lies_here(slot));

@@ -22,13 +22,13 @@ pub(super) enum Phase {
     Congested(Congested),
     /// Asks the former holders of the key for their records.
     Fetching(Fetch),
-    /// Asks replicas what they know.
+    /// Asks replicas for their records.
     Reading(Read),
-    /// It is a transaction between two slices of its steps, and holds its tag.
+    /// The operation is a transaction between two slices, and holds its tag.
     Executing,
     /// Has changed the key here and sends the write to the replicas.
     Writing(Write),
-    /// Another node's core works on it.
+    /// Another node's core executes the request.
     Forwarded(Forwarded),
 }
 
@@ -53,27 +53,27 @@ pub(super) struct Congested {
     pub stamp: u64,
 }
 
-/// Another node's core works on the request.
+/// The state of a request that has been forwarded to another node's core.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Forwarded {
     pub to: Peer,
-    /// When it was sent there.
+    /// When the request was sent.
     pub sent_at: Instant,
-    /// Another node that works on it, too, since the first one is late.
+    /// A second node that was sent the request because the first is late.
     pub hedge: Option<Peer>,
-    /// Whether there has been one.
+    /// Whether the request has been hedged.
     pub is_hedged: bool,
     /// Whether the key was hot when the request was sent, so that the reply is worth caching.
     pub hot: bool,
 }
 
 impl Forwarded {
-    /// It has just been sent to `to`.
+    /// The state of a request that has just been sent to `to`.
     pub(super) fn to(to: Peer, hot: bool, now: Instant) -> Self {
         Self { to, sent_at: now, hedge: None, is_hedged: false, hot }
     }
 
-    /// Whether `node` works on it.
+    /// Whether a reply from `node` is awaited.
     pub(super) fn is_asked(&self, node: NodeKey) -> bool {
         self.to.node == node || self.hedge.is_some_and(|hedge| hedge.node == node)
     }
@@ -90,12 +90,12 @@ impl Forwarded {
     }
 }
 
-/// The former holders of a key are asked for their records.
+/// The state of fetching a key from its former holders.
 #[derive(Debug)]
 pub(super) struct Fetch {
-    /// Digest of the view in effect when it began.
+    /// Digest of the view in effect when the fetch began.
     pub stamp: u64,
-    /// The transfer whose holders they are.
+    /// The epoch of the range transfer that `holders` belong to.
     pub epoch: u64,
     /// The number of holders that must reply.
     pub needed: u8,
@@ -119,14 +119,14 @@ impl Fetch {
     }
 }
 
-/// Replicas are asked what they hold.
+/// The state of a quorum read.
 #[derive(Debug)]
 pub(super) struct Read {
     /// Digest of the view of `replicas`.
     pub stamp: u64,
     /// The number of replicas that must reply.
     pub needed: u8,
-    /// The version held here when it began, which the request names.
+    /// The local version when the read began, which the request carries.
     pub known: Version,
     /// The version that the replicas are asked to promise; [`Version::NONE`] if no write is
     /// computed from their replies.
@@ -154,8 +154,8 @@ impl Read {
     /// Whether the read must be repeated although enough replicas have replied. `held` is the local
     /// version.
     pub(super) fn is_outdated(&self, held: Version) -> bool {
-        // A write was undone here, and replicas were asked only for anything newer than it; or one
-        // of them has promised another node a newer version.
+        // A write was undone here, and replicas were asked only for newer records; or a replica has
+        // promised another node a newer version.
         let newer = |state: &State<Version>| matches!(state, State::Replied(v) if *v > held);
         // A record that arrived in between was not requested for this write.
         let passed = self.promise != Version::NONE && held >= self.promise;
@@ -166,13 +166,13 @@ impl Read {
 /// A replica's reply to a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ack {
-    /// It holds the write, or something computed from it.
+    /// The replica holds the write, or a record computed from it.
     Applied,
-    /// It holds a newer write that was not computed from this one.
+    /// The replica holds a newer write that was not computed from this one.
     Superseded,
-    /// It holds a write that this one was not computed from.
+    /// The replica holds a write that this one was not computed from.
     Conflict,
-    /// It is away and was not sent a guarded write. It gets a hint unless that is undone.
+    /// The replica was unreachable for a guarded write. It gets a hint unless the write is undone.
     Unreached,
 }
 
@@ -183,20 +183,20 @@ pub(super) struct Write {
     /// Digest of the view of `replicas`.
     pub stamp: u64,
     pub version: Version,
-    /// What it was computed from: replicas must not hold anything newer. `None` for a blind write.
+    /// The write's base version: replicas must not hold anything newer. `None` for a blind write.
     pub base: Option<Version>,
-    /// How many replicas must have applied it.
+    /// How many replicas must apply the write.
     pub needed: u8,
     pub replicas: Replicas<Ack>,
-    /// It was sent to a replica more than once, so what that holds now says nothing about what it
-    /// held in between.
+    /// Whether a replica was sent the write more than once. Its current record then says nothing
+    /// about what it held in between.
     pub sent_again: bool,
 }
 
-/// What follows from the acknowledgements of a write.
+/// The conclusion from the acknowledgements of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Others may still acknowledge it.
+    /// More replicas may still acknowledge the write.
     Wait,
     /// All replicas have replied or are unreachable, and the requester already has its reply.
     Done,
@@ -205,17 +205,17 @@ pub(super) enum Verdict {
     /// Every other replica that was sent the guarded write refused it. The write is undone if it
     /// has not been observed.
     Undo,
-    /// Too few will acknowledge it.
+    /// Too few replicas will acknowledge the write.
     Short,
 }
 
 impl Write {
-    /// How many replicas hold it.
+    /// The number of replicas that have applied the write.
     pub(super) fn applied(&self) -> usize {
         self.count(Ack::Applied)
     }
 
-    /// Whether a replica has refused it for another write.
+    /// Whether a replica has refused the write because of a conflicting one.
     pub(super) fn has_conflicts(&self) -> bool {
         self.count(Ack::Conflict) > 0
     }
@@ -247,7 +247,7 @@ impl Write {
         if conflicts > 0 && alone && !self.sent_again {
             Verdict::Undo
         } else if open > 0 {
-            // Some may still apply it; the requester should not wait for that.
+            // Some replicas may still apply the write; the requester should not wait for that.
             Verdict::Wait
         } else {
             Verdict::Short

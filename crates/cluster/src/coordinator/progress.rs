@@ -21,7 +21,7 @@ use ringlane_types::time::Instant;
 const STEPS_MAX: u32 = 1000;
 
 impl Coordinator {
-    /// Starts an operation, by `first`, and has it checked from now on while it waits.
+    /// Starts an operation by running `first`, and schedules its checks if it has to wait.
     pub(super) fn start<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: Box<Operation>,
@@ -34,7 +34,7 @@ impl Coordinator {
         }
     }
 
-    /// Schedules the next look at a waiting operation: soon if it `hedges`, otherwise at its check.
+    /// Schedules the next check of a waiting operation, which is sooner if it `hedges`.
     #[inline]
     pub(super) fn look_again(&mut self, id: OperationId, hedges: bool, now: Instant) {
         match hedges {
@@ -149,7 +149,7 @@ impl Coordinator {
         }
     }
 
-    /// Operations that wait for `node` need not wait any longer.
+    /// Rechecks the operations and intents that wait for `node`, which has become unreachable.
     pub(super) fn node_went<S: ReplicaStore, O: Effects>(
         &mut self,
         node: NodeKey,
@@ -219,8 +219,8 @@ impl Coordinator {
         Step::Wait
     }
 
-    /// Like [`Coordinator::with`] for a lent operation, during a hold or after one has kept it
-    /// waiting.
+    /// Like [`Coordinator::with`] for a lent operation, during a tag hold or after one has parked
+    /// the operation.
     #[cold]
     pub(super) fn run_beside_hold<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -232,7 +232,7 @@ impl Coordinator {
             self.operations.give_back(operation, Progress::Waits);
             return Progress::Waits;
         }
-        // It has slept through a change of the view: no reply of the former one may count.
+        // The view changed while the operation was parked: replies of the old view must not count.
         let stamp = operation.phase.stamp().filter(|_| operation.task.is_parked);
         if stamp.is_some_and(|stamp| stamp != self.topology.stamp()) {
             return self.run(operation, turn, Self::check);
@@ -241,7 +241,7 @@ impl Coordinator {
     }
 }
 
-/// The replicas of an operation, which are asked once more.
+/// Returns the replicas of an operation's current phase, to ask them again.
 fn members_of(phase: &Phase) -> Members {
     match phase {
         Phase::Reading(read) => read.replicas.members().collect(),

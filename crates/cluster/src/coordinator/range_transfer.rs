@@ -47,7 +47,7 @@ const PASS_SHIFT: u32 = 49;
 const AHEAD_MAX: Duration = Duration::from_millis(50);
 /// A part that has not arrived after this is requested again.
 const PULL_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// Gossip shows a living member within this time of the view that names it.
+/// Gossip reports a live member within this time of the view that adds it.
 const SHOWN_WITHIN: Duration = Duration::from_secs(3);
 /// Keys remembered as fetched while a range is being copied; beyond that they are fetched again.
 const FETCHED_MAX: usize = 1 << 16;
@@ -58,7 +58,7 @@ const _: () = {
     assert!(PULL_BYTES > 0 && SWEEP_STEP > 0);
 };
 
-/// What is being copied.
+/// The range transfer state of one core.
 #[derive(Debug)]
 pub(super) struct RangeTransfers {
     secret: Rc<HashSecret>,
@@ -77,11 +77,11 @@ pub(super) struct RangeTransfers {
     sweep: Option<u64>,
     /// The members that were dead when the sweep began, and so may not have copied their ranges.
     unsettled: Vec<NodeKey>,
-    /// When the latest view took effect. It may name members that gossip has not shown yet.
+    /// When the latest view took effect. It may name members that gossip has not reported yet.
     view_since: Instant,
     /// This node is stopping with most others, which will return with their data.
     is_cluster_stopping: bool,
-    /// Which records other nodes are sent first.
+    /// The cutoff times that decide which records are sent to other nodes first.
     divisions: Divisions,
     /// The progress of this core, once it is stopping.
     leaving: Option<Box<Leaving>>,
@@ -101,7 +101,7 @@ struct Pull {
     under_way: bool,
     /// About how many bytes are still to come.
     bytes_left: u64,
-    /// What is missing of the last part, and where the one behind it begins.
+    /// The collections still missing from the last part, and the cursor of the next part.
     awaited: large::Awaited,
     next: Option<u64>,
 }
@@ -112,7 +112,7 @@ impl Pull {
         self.epoch | u64::from(self.pass) << PASS_SHIFT
     }
 
-    /// Whether `transfer` still waits for its holder.
+    /// Whether `transfer` still waits for the holder that this pull copies from.
     fn is_for(&self, transfer: &RangeTransfer) -> bool {
         let members = transfer.before.roster().members().iter().zip(&transfer.sources);
         let mut missing = members.filter(|(_, source)| **source == Source::Missing);
@@ -125,7 +125,7 @@ impl Pull {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Part<'b> {
     pub epoch: u64,
-    /// Where it began in the holder's store.
+    /// The start of the part in the holder's store.
     pub cursor: u64,
     /// Where the next part begins; `None` after the last.
     pub next: Option<u64>,
@@ -134,7 +134,7 @@ pub(super) struct Part<'b> {
     pub merges: &'b [u8],
 }
 
-/// How much of the rate all holders together have used.
+/// The rate limiter that the transfers from all holders share.
 #[derive(Debug, Default)]
 struct TokenBucket {
     /// The time at which the rate would have allowed everything that has arrived.
@@ -156,7 +156,7 @@ impl TokenBucket {
 }
 
 impl RangeTransfers {
-    /// Nothing is copied.
+    /// Creates the state with no transfer in progress.
     pub(super) fn new(secret: Rc<HashSecret>) -> Self {
         Self {
             pulls: Vec::new(),
@@ -175,13 +175,13 @@ impl RangeTransfers {
         }
     }
 
-    /// From how many nodes ranges are being copied, and about how many bytes are left.
+    /// Returns the number of nodes being copied from, and the approximate bytes left.
     pub(super) fn left(&self) -> (usize, u64) {
         let bytes = self.pulls.iter().map(|pull| pull.bytes_left);
         (self.pulls.len(), bytes.fold(0, u64::saturating_add))
     }
 
-    /// Whether gossip says that this boot of a node is dead, or should have shown it by now.
+    /// Whether gossip reports this boot of a node as dead, or should have reported it alive by now.
     pub(super) fn is_dead(
         &self,
         (node, boot): (NodeKey, Boot),
@@ -223,7 +223,7 @@ impl RangeTransfers {
 
     /// Records that `key` has been fetched from enough of its former holders.
     pub(super) fn record_fetched(&mut self, key: Key<'_>) {
-        // The latest are kept: a transaction waits until all its keys are among them.
+        // Keep the latest keys: a transaction waits until all of its keys are in the set.
         if self.fetched.len() == FETCHED_MAX {
             self.fetched.clear();
         }
@@ -231,8 +231,8 @@ impl RangeTransfers {
         assert!(self.fetched.len() <= FETCHED_MAX);
     }
 
-    /// A new view is in effect: what it assigns to this node is to be copied, and others copy from
-    /// here what this node no longer owns.
+    /// Starts to copy the ranges that a new view assigns to this node. Stops the sweep, because
+    /// other nodes must first copy the ranges that this node has lost.
     pub(super) fn on_view<S: ReplicaStore, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
@@ -247,7 +247,7 @@ impl RangeTransfers {
         self.finish(shared, turn);
     }
 
-    /// A node is alive, or dead.
+    /// Updates the transfers after a node's liveness has changed.
     pub(super) fn on_liveness<S: ReplicaStore, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
@@ -257,8 +257,8 @@ impl RangeTransfers {
         self.finish(shared, turn);
     }
 
-    /// Every live member has all data assigned to it: what this node no longer owns may be dropped.
-    /// If it owns nothing because it is replaced, it has returned and is about to have its keys back.
+    /// Starts to drop the records that this node no longer owns, once every live member has its
+    /// data. A replaced node keeps its records: it has returned and is about to get its keys back.
     pub(super) fn begin_sweep(&mut self, shared: &mut Shared<'_>) {
         let Topology { me, boot, .. } = *shared.topology;
         let view = shared.topology.view().expect("its data has been copied");
@@ -270,11 +270,11 @@ impl RangeTransfers {
         let is_dead = |it: &&RosterMember| !shared.topology.peers.is_alive(it.key, it.boot);
         self.unsettled = view.roster().members().iter().filter(is_dead).map(|it| it.key).collect();
         self.sweep = Some(0);
-        // A sweep goes on in every call; there is always one soon.
+        // The sweep continues in every tick, so its timer is always due.
         shared.timers.set(Timer::Sweep, Some(Instant::default()));
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub(super) fn tick<S: ReplicaStore, O: Effects>(
         &mut self,
         catch_ups: &mut CatchUps,
@@ -338,7 +338,7 @@ impl RangeTransfers {
         }
     }
 
-    /// Drops completed transfers, and reports what that settles.
+    /// Drops completed transfers, and reports the epoch up to which all ranges are copied.
     fn finish<S: ReplicaStore, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
@@ -443,7 +443,7 @@ impl RangeTransfers {
         let mut others = Vec::new();
         let next = turn.store.scan(cursor, SWEEP_STEP, turn.now, &mut |scanned: Scanned<'_>| {
             let point = view.ring().point_of(topology.placed_as(scanned.key));
-            // A key that this node stands in for is kept while its own nodes are away.
+            // Keep a key held for a sloppy quorum while its own replicas are unreachable.
             let theirs = !view.holds(topology.me, topology.boot, point)
                 && view.ring().replicas(point).iter().all(|node| {
                     let member = view.member(*node);
@@ -461,7 +461,7 @@ impl RangeTransfers {
         shared.timers.set(Timer::Sweep, next.map(|_| Instant::default()));
     }
 
-    /// A part has arrived.
+    /// Merges a part that has arrived from a former holder.
     pub(super) fn on_part<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -513,7 +513,7 @@ impl RangeTransfers {
         self.pull(shared, turn);
     }
 
-    /// All of the last part of a pull is here.
+    /// Advances a pull whose latest part has arrived completely.
     fn advance<S: ReplicaStore, O: Effects>(
         &mut self,
         at: usize,
@@ -531,7 +531,7 @@ impl RangeTransfers {
         }
     }
 
-    /// Everything has been copied from one holder.
+    /// Records that everything has been copied from one holder.
     pub(super) fn on_copied<S: ReplicaStore, O: Effects>(
         &mut self,
         node: NodeKey,

@@ -37,7 +37,7 @@ use ringlane_types::key::Key;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
-/// How long a miss waits for a replica that could have a copy, and sends nothing.
+/// How long a miss waits for a silent replica that could have a copy.
 const SEARCH_PATIENCE: Duration = Duration::from_millis(250);
 
 impl Coordinator {
@@ -202,13 +202,13 @@ impl Coordinator {
             peer.is_some_and(|peer| self.topology.peers.is_moving(peer, before))
         };
         let peers = &self.topology.peers;
-        // Others have waited for it for as long.
+        // Other requests have already waited that long for the replica.
         let was_awaited = |node| {
             let peer = self.topology.peer(node, key);
             peer.is_some_and(|peer| peers.is_stalled_for(peer, SEARCH_PATIENCE, now))
         };
         read.replicas.iter().any(|&Replica { node, boot, state }| {
-            // One that has just been heard of will have a link in a moment.
+            // A replica that has just been reported alive will have a link soon.
             !matches!(state, State::Replied(_) | State::Failed)
                 && peers.is_alive(node, boot)
                 && peers.breaker(node, now) != Some(BreakerState::Open)
@@ -234,8 +234,7 @@ impl Coordinator {
                 Phase::Reading(read) if read.replicas.has_asked(from.node) => {
                     let state = this.take_over(from, key, read.known, outcome, turn);
                     read.replicas.on_reply(from.node, state);
-                    // If it is to be asked again, that happens at the next check, when views may
-                    // agree.
+                    // A retry waits for the next check, when the views may agree.
                     match state {
                         State::Unasked | State::Arriving(_) => Step::Wait,
                         _ => this.read(operation, 0, turn),
@@ -332,7 +331,7 @@ impl Coordinator {
         };
         let asked = AckCount::asked_by(task);
         let has_met = !self.settings.replication.may_miss_writes(read.replicas.replied() as u8);
-        // What is remembered may be newer than all records: the request changed nothing, or its
+        // The remembered version may be newer than all records: the request changed nothing, or its
         // item is gone.
         let floor = match (asked.floor, has_met) {
             (Version::NONE, true) => Some(held),

@@ -90,7 +90,7 @@ impl Coordinator {
         }
         let shared = &mut shared!(self);
         match *message {
-            // It asks again.
+            // The sender will retry.
             NodeMessage::Pull { .. } if is_leased => {}
             NodeMessage::Pull { epoch, cursor, bytes_max } => {
                 self.transfers.on_pull(from, epoch, cursor, bytes_max, shared, turn);
@@ -269,7 +269,7 @@ impl Coordinator {
             return false;
         }
         if self.catch_ups.has(key) {
-            // That may take seconds, in which a busy key would fill the table of operations.
+            // A catch-up may take seconds, in which a busy key would fill the table of operations.
             refuse(from, bytes, ReadOutcome::NotReady, WriteOutcome::Behind, turn);
             return true;
         }

@@ -15,12 +15,12 @@ use super::Members;
 use ringlane_ring::Point;
 use ringlane_types::time::Instant;
 
-/// Places in each table. Nodes or keys that share one only make a choice less apt.
+/// Slots in each table. A collision of nodes or keys only makes a choice less accurate.
 const SLOTS: usize = 256;
-/// For this long after a write, reads of its key follow it.
+/// For this long after a write, reads of its key go to the same replica.
 const FOLLOW_WRITES_FOR: Duration = Duration::from_secs(1);
 
-/// What one core knows of distance and load.
+/// One core's estimate of the distance and load of other nodes.
 #[derive(Debug)]
 pub(super) struct ReplicaSelector {
     me: NodeKey,
@@ -53,7 +53,7 @@ impl ReplicaSelector {
         self.near.extend(near.map(|member| member.key));
     }
 
-    /// An operation that `counted` for one node, or none, now waits for `awaited`.
+    /// Moves an operation's load from the node in `counted` to `awaited`. Either may be `None`.
     #[inline]
     pub(super) fn recount(&mut self, counted: &mut Option<NodeKey>, awaited: Option<NodeKey>) {
         if let Some(node) = std::mem::replace(counted, awaited) {
@@ -65,8 +65,8 @@ impl ReplicaSelector {
         }
     }
 
-    /// A write goes to the first replica of `point`. Where quorums need not meet, another one may not have it yet
-    /// when its client reads the key.
+    /// Records a write, which goes to the first replica of `point`. If quorums need not intersect,
+    /// another replica may not have the write yet when its client reads the key.
     pub(super) fn record_write(&mut self, point: Point, now: Instant) {
         self.written[slot_of(point)] = (point, now);
     }
@@ -95,13 +95,13 @@ impl ReplicaSelector {
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        // Knuth's generator, whose upper bits are the good ones.
+        // Knuth's linear congruential generator, whose upper bits are the most random.
         self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (((self.random >> 32) * bound as u64) >> 32) as usize
     }
 }
 
-/// By the upper bits: the points of Redis' slots have no others.
+/// Uses the upper bits, because the points of Redis hash slots differ only in those.
 fn slot_of(point: Point) -> usize {
     (point.0 >> 24) as usize % SLOTS
 }

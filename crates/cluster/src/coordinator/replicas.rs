@@ -20,11 +20,11 @@ pub(super) enum State<A> {
     /// The replica returned a version of a large collection. The reply counts once that version has
     /// been fetched.
     Arriving(A),
-    /// It cannot take part: it is away, or out of memory.
+    /// The replica cannot take part: it is unreachable, or out of memory.
     Failed,
 }
 
-/// One of them.
+/// One replica and its state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Replica<A> {
     pub node: NodeKey,
@@ -51,7 +51,7 @@ impl<A> FromIterator<Replica<A>> for Replicas<A> {
 }
 
 impl<A: Copy> Replicas<A> {
-    /// These nodes, in the states that `state` says.
+    /// Creates the list of `members`, each in the state that `state` returns.
     pub(super) fn new(
         members: impl IntoIterator<Item = (NodeKey, Boot)>,
         state: impl Fn(NodeKey) -> State<A>,
@@ -86,7 +86,7 @@ impl<A: Copy> Replicas<A> {
         self.list.iter_mut()
     }
 
-    /// How many are in a state.
+    /// Counts the replicas whose state passes `is`.
     pub(super) fn count(&self, is: impl Fn(&State<A>) -> bool) -> usize {
         self.list.iter().filter(|replica| is(&replica.state)).count()
     }
@@ -110,7 +110,7 @@ impl<A: Copy> Replicas<A> {
         self.count(|state| matches!(state, State::Asked(_)))
     }
 
-    /// The first of them.
+    /// Returns the first replica that has been asked and has not replied.
     pub(super) fn first_asked(&self) -> Option<NodeKey> {
         let asked = self.list.iter().find(|replica| matches!(replica.state, State::Asked(_)));
         asked.map(|replica| replica.node)

@@ -10,7 +10,8 @@ use crate::recovery_metadata::RecoveryMetadata;
 use ringlane_types::time::Instant;
 
 impl Coordinator {
-    /// How much of the circle is being copied, from 0 to 1, from how many nodes, and about how many bytes are left.
+    /// Returns the share of the ring being copied (0 to 1), the number of source nodes, and the
+    /// approximate bytes left.
     pub fn transfer_progress(&self) -> (f64, usize, u64) {
         let Topology { me, boot, placement, .. } = &self.topology;
         let transfers = placement.iter().flat_map(|placement| &placement.transfers);
@@ -30,7 +31,7 @@ impl Coordinator {
         (self.handoff.hints().counters(), count, bytes)
     }
 
-    /// When the oldest write was made that an absent replica still lacks; `None` if there is none.
+    /// The time of the oldest write that an absent replica still lacks; `None` if there is none.
     pub fn oldest_hint(&self) -> Option<Instant> {
         self.handoff.hints().oldest()
     }
@@ -41,26 +42,26 @@ impl Coordinator {
         (self.catch_ups.len(), self.replica.history().bytes())
     }
 
-    /// Whether [`Coordinator::tick`] is due in the very next turn, for a transaction that takes
-    /// several.
+    /// Whether [`Coordinator::tick`] is due in the next turn, for a transaction that runs in
+    /// slices.
     #[inline]
     pub fn has_slices(&self) -> bool {
         self.timers.is_due(Timer::Slices, Instant::default())
     }
 
-    /// Whether such a transaction has begun. If none has, the next one waits until the store admits
-    /// it.
+    /// Whether a sliced transaction is in progress. If not, the next one waits until the store
+    /// admits it.
     pub fn holds_tag(&self) -> bool {
         self.tag_lock.is_active()
     }
 
-    /// Most bytes of a transaction's requests.
+    /// The maximum size of a transaction's requests, in bytes.
     pub fn transaction_bytes_max(&self) -> usize {
         self.settings.transaction_bytes_max
     }
 
-    /// What is to be saved with the records of a store that lacks tombstones before `horizon`.
-    /// `None` if this node keeps no data, or has none.
+    /// The metadata to save with the records of a store that lacks tombstones before `horizon`.
+    /// `None` if this node does not persist data, or has none.
     pub fn recovery_metadata(&self, horizon: Instant) -> Option<RecoveryMetadata> {
         self.replica.recovery_metadata(horizon, &self.clock)
     }
@@ -75,8 +76,8 @@ impl Coordinator {
         self.transfers.released_epoch(&self.topology)
     }
 
-    /// The time in which all writes that this core coordinated have reached all their replicas, if
-    /// only by a hint.
+    /// The period in which every write that this core coordinated has reached all of its replicas,
+    /// if only by a hint.
     pub fn replicated(&self, now: Instant) -> Replicated {
         self.handoff.replicated(now)
     }

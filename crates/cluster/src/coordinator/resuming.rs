@@ -111,7 +111,7 @@ impl Coordinator {
         }
     }
 
-    /// Starts the operations again whose keys are no longer busy.
+    /// Restarts the operations whose keys are no longer busy.
     pub(super) fn look_at_backlogs<S: ReplicaStore, O: Effects>(
         &mut self,
         turn: &mut Turn<'_, S, O>,
@@ -141,7 +141,7 @@ impl Coordinator {
         }
     }
 
-    /// Does the next slice of the hold, or ends one that has had its last.
+    /// Runs the next slice of the hold, or ends a hold whose job has finished.
     pub(super) fn continue_hold<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         match self.tag_lock.take_job() {
             Some(job) => self.run_job(job, Pace::Slice, turn),
@@ -149,8 +149,8 @@ impl Coordinator {
         }
     }
 
-    /// Makes the store whole at once, before something that cannot wait: a flush, or another view.
-    /// Steps are undone and begin again later; what is already decided is completed.
+    /// Makes the store consistent at once, before a flush or a view change, which cannot wait.
+    /// Steps are undone and restart later; work that is already decided is completed.
     pub(super) fn resolve_tag_lock<S: ReplicaStore, O: Effects>(
         &mut self,
         turn: &mut Turn<'_, S, O>,
@@ -178,7 +178,7 @@ impl Coordinator {
         }
     }
 
-    /// Goes on with what has waited. Any of it may begin the next hold; the rest keeps its order.
+    /// Resumes deferred and parked work. If any of it starts a hold, the rest keeps its order.
     pub(super) fn resume_held<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         if !self.has_slices() || self.tag_lock.is_active() {
             return;

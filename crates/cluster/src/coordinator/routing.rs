@@ -7,7 +7,7 @@ use super::{Coordinator, Effects, Members, Turn};
 use crate::store::ReplicaStore;
 
 impl Coordinator {
-    /// Starts a client's request whose turn has come.
+    /// Starts a client's request that no earlier request blocks.
     #[inline]
     pub(super) fn begin<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -87,7 +87,7 @@ impl Coordinator {
             }
         }
         if !self.topology.is_among(members) {
-            // It stood in for nodes that have returned while it fetched the key.
+            // This node substituted for replicas that returned while it fetched the key.
             return Step::Route;
         }
         debug_assert!(
@@ -110,7 +110,7 @@ impl Coordinator {
             let members = self.replica_selector.order(members, task.asked.point, turn.now);
             return self.begin_read(operation, &members, reads, turn);
         }
-        // A delete that is repeated has been to the first replica.
+        // A retried delete has already been sent to the first replica.
         let may_forward = matches!(task.asked.origin, Origin::Client(_))
             && !matches!(task.versioning, Versioning::Repeated(_));
         let is_guarded = self.settings.is_guarded(kind);

@@ -18,7 +18,7 @@ use ringlane_types::time::Instant;
 
 pub(super) mod hedging;
 
-/// How often it is looked whether a backlog has ended for which operations wait.
+/// How often to check whether a busy key that operations wait for has become free.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// The operations of one core that wait for a time or a resource. An operation that has ended stays
@@ -78,7 +78,7 @@ impl Scheduler {
         self.checks.pop(now, Timer::Checks, timers)
     }
 
-    /// Schedules a look at a read after [`HEDGE_AFTER_MIN`].
+    /// Schedules a hedge check of a read after [`HEDGE_AFTER_MIN`].
     #[inline]
     pub(super) fn hedge_later(&mut self, id: OperationId, timers: &mut Timers, now: Instant) {
         self.hedges.push(id, now.after(HEDGE_AFTER_MIN), Timer::Hedges, timers);
@@ -102,8 +102,8 @@ impl Scheduler {
         }
     }
 
-    /// Links that operations wait for are gone: the operations look for another way at their next
-    /// check.
+    /// Releases the operations that wait for links that are `gone`. They are routed again at their
+    /// next check.
     pub(super) fn on_links_gone(
         &mut self,
         gone: impl Fn(Peer) -> bool,
@@ -124,7 +124,7 @@ impl Scheduler {
         }
     }
 
-    /// Has an operation start again when none of its keys is busy any more. False if none is.
+    /// Makes an operation wait until none of its keys is busy. Returns false if none is busy now.
     #[cold]
     pub(super) fn waits_for_backlog<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -145,7 +145,7 @@ impl Scheduler {
         true
     }
 
-    /// Removes the keys that are no longer busy, if a look at them is due.
+    /// Removes the keys that are no longer busy, if a check is due.
     pub(super) fn take_free_keys<S: ReplicaStore, O: Effects>(
         &mut self,
         timers: &mut Timers,
@@ -169,7 +169,7 @@ impl Scheduler {
     ) {
         let waiting = self.congested.entry(peer).or_default();
         if waiting.len() > 64 + 2 * operations.len() {
-            // Drop those that have ended.
+            // Drop the operations that have ended.
             waiting.retain(|id| operations.get(*id).is_some());
         }
         waiting.push_back(id);

@@ -13,7 +13,7 @@ use ringlane_types::request::{Body, Operation as Command, Request, Store};
 use ringlane_types::transaction::{TransactionStep, steps_of};
 
 impl Coordinator {
-    /// Another node forwards a request.
+    /// Handles a request that another node has forwarded.
     pub(super) fn forwarded_here<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -66,7 +66,7 @@ impl Coordinator {
         if forward.is_fixed {
             operation.task.versioning = Versioning::Fixed(forward.after);
         }
-        // Only a single write has a version of the asking node.
+        // Only a single write may carry a version from the forwarding node.
         let is_whole = operation.task.set_keys(request, self.settings.pinned)
             && !(forward.is_fixed && operation.task.transaction.is_some());
         operation.task.request.extend_from_slice(forward.request);
@@ -128,7 +128,7 @@ fn reply_not_begun<S: ReplicaStore, O: Effects>(
     reply_forward(peer, asked, ForwardOutcome::NotBegun, Version::NONE, b"", turn);
 }
 
-/// Whether the only replica needs no operation for it.
+/// Whether a sole replica can execute `command` without an operation.
 fn replies_at_once(command: &Command<'_>) -> bool {
     !matches!(command, Command::Call(call) if call.reply_limit.has_time() || steps_of(command).is_some())
 }
@@ -137,7 +137,7 @@ fn replies_at_once(command: &Command<'_>) -> bool {
 fn is_sendable(command: &Command<'_>) -> bool {
     match command {
         Command::Store(Store { value: Body::Staged(_), .. }) => false,
-        // The blocks of a copy are believed as they are.
+        // The blocks of a copy are trusted without validation.
         Command::Call(call) if call.function == KeyCommand::CopyIn => false,
         _ => steps_of(command).is_none_or(|steps| {
             TransactionStep::read_all(steps).flatten().all(|it| is_sendable(&it.request.operation))

@@ -19,7 +19,7 @@ use ringlane_types::key::{Databases, Key};
 pub struct CoordinatorSettings {
     /// Copies and quorums.
     pub replication: Replication,
-    /// How long traces of a write may turn up.
+    /// How long hints, tombstones and messages of a write may still exist.
     pub retention: RetentionTimes,
     /// Maximum number of operations in progress. A further request fails as if no replica were
     /// reachable.
@@ -34,25 +34,25 @@ pub struct CoordinatorSettings {
     pub transaction_bytes_max: usize,
     /// The maximum length of all replies of a transaction.
     pub reply_bytes_max: usize,
-    /// Bytes of what replicas are sent of one: it must fit into one message.
+    /// Maximum bytes of a transaction's write to the replicas, which must fit into one message.
     pub effect_bytes_max: usize,
-    /// How much of a transaction one turn does, in keys that are looked at; a request counts as four. At least 1.
+    /// The work of a transaction per turn, in keys visited; a request counts as four. At least 1.
     pub slice_work: usize,
     /// Bounds of the hints.
     pub hints: HintSettings,
-    /// When a key is hot. Where quorums promise more than a copy can keep, it is leased instead.
+    /// When a key counts as hot. A strict cluster leases hot keys instead of caching copies.
     pub hot_keys: HotKeySettings,
     /// Leases of hot keys.
     pub leases: LeaseSettings,
     /// Whether all reads that name no consistency accept a stale value.
     pub stale_reads: bool,
-    /// When a peer is no longer asked.
+    /// Settings of the circuit breakers, which stop requests to a failing peer.
     pub breaker: BreakerSettings,
     /// A node that has been dead for this long will not return with its data.
     pub forget_after: Duration,
     /// Bytes per second of range transfers to each core; at least 1.
     pub fill_bytes_per_second: u64,
-    /// How long a core pauses between two comparisons with others.
+    /// How long a core pauses between two anti-entropy rounds.
     pub compare_every: Duration,
     /// This core's number.
     pub core: u16,
@@ -65,7 +65,7 @@ pub struct CoordinatorSettings {
 }
 
 impl CoordinatorSettings {
-    /// The defaults for a cluster that replicates like this, in a process with this secret.
+    /// Returns the default settings for the given replication and hash secret.
     pub fn new(replication: Replication, hash_secret: Rc<HashSecret>) -> Self {
         Self {
             replication,
@@ -109,15 +109,15 @@ impl CoordinatorSettings {
 /// Settings of read leases.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseSettings {
-    /// How long one lasts, and so how long a holder that has stopped delays writes. Zero: none is
-    /// asked for.
+    /// The duration of a lease, and so how long a stopped holder delays writes. Zero disables
+    /// leases.
     pub duration: Duration,
-    /// Reads of a hot key within half of that time that make it worth a lease.
+    /// Reads of a hot key within half of `duration` that make it worth a lease.
     pub reads_min: u32,
 }
 
 impl Default for LeaseSettings {
-    /// Short enough for a write to outwait a dead holder by its first check.
+    /// The default lease is short enough that a dead holder's has expired by a write's first check.
     fn default() -> Self {
         Self { duration: Duration::from_millis(40), reads_min: 4 }
     }
@@ -134,7 +134,7 @@ pub struct CoordinatorCounters {
     pub leases: u64,
     /// Reads served from leases.
     pub leased_reads: u64,
-    /// Times that a write had holders drop their leases.
+    /// Times that a write revoked the leases of its key.
     pub leases_revoked: u64,
     /// Reads served without a quorum.
     pub stale_reads: u64,
@@ -159,19 +159,19 @@ pub struct CoordinatorCounters {
     pub malformed: u64,
     /// Versions of other nodes that were too far ahead of this node's clock.
     pub versions_refused: u64,
-    /// Messages of channels sent to other nodes, once for each.
+    /// Published messages sent to other nodes, counted once per node.
     pub messages_published: u64,
-    /// Those that a node has missed because too much was queued for it.
+    /// Published messages that a node missed because its link queue was full.
     pub messages_dropped: u64,
     /// Records received because this node gained a range.
     pub filled_records: u64,
-    /// Bytes of those.
+    /// Bytes of the records in `filled_records`.
     pub filled_bytes: u64,
     /// Records sent because another node gained a range.
     pub handed_records: u64,
-    /// Bytes of those.
+    /// Bytes of the records in `handed_records`.
     pub handed_bytes: u64,
-    /// Records sent because a comparison found them newer here.
+    /// Records sent because anti-entropy found them newer here.
     pub compared_records: u64,
     /// Transactions, and messages about their keys, that took several turns.
     pub sliced: u64,

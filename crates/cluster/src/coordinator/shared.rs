@@ -12,7 +12,7 @@ use crate::store::ReplicaStore;
 use crate::version::VersionClock;
 use ringlane_types::key::Key;
 
-/// The neighbours of a part that exchanges records with other nodes.
+/// The coordinator's fields that are lent to a submodule that exchanges records with other nodes.
 pub(super) struct Shared<'c> {
     pub settings: &'c CoordinatorSettings,
     pub topology: &'c mut Topology,

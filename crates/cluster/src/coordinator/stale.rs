@@ -16,7 +16,7 @@ use ringlane_types::codec;
 use ringlane_types::request::{Consistency, Marks, Operation as Command, Response};
 use ringlane_types::time::Instant;
 
-/// Such a read waits no longer than this for replicas that are silent, but not known to be dead yet.
+/// How long a stale read waits for replicas that are silent, but not yet known to be dead.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 /// Whether a read that accepts a stale value has waited long enough for its quorum.

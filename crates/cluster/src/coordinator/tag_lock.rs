@@ -33,7 +33,7 @@ use crate::store::ReplicaStore;
 use ringlane_ring::Point;
 use ringlane_types::time::Instant;
 
-/// What a deferred message counts as besides its bytes.
+/// The overhead that is counted for each deferred message.
 const MESSAGE_BYTES: usize = 256;
 /// Deferred messages that are handled in one turn.
 const RESUMED_MAX: usize = 512;
@@ -41,14 +41,14 @@ const RESUMED_MAX: usize = 512;
 /// The hold of one core, and what waits for it.
 #[derive(Debug, Default)]
 pub(super) struct TagLock {
-    /// Where the held tag is on the ring. It stays for a turn behind the last slice, in which the store is whole: a
-    /// snapshot goes on then, however many holds follow.
+    /// The ring position of the held tag. It stays set for one turn after the last slice, in which
+    /// the store is consistent, so a snapshot makes progress however many holds follow.
     point: Option<Point>,
     job: Option<Job>,
     reserved: Vec<(Point, OperationId)>,
-    /// In the order in which they go on. Some may have ended.
+    /// The parked operations, in the order in which they resume. Some may have ended.
     parked: VecDeque<OperationId>,
-    /// Whether something that they wait for has ended.
+    /// Whether a hold or reservation that parked operations wait for has ended.
     may_go_on: bool,
     deferred: VecDeque<(Peer, Box<[u8]>)>,
     deferred_bytes: usize,
@@ -76,7 +76,7 @@ impl TagLock {
         self.point == Some(point)
     }
 
-    /// Whether `task` would write to a tag that another one has reserved.
+    /// Whether `task` would write to a tag that another operation has reserved.
     #[inline]
     pub(super) fn is_reserved_against(&self, task: &Task) -> bool {
         let forbids = |(point, id): &(Point, _)| *point == task.asked.point && *id != task.id;
@@ -117,7 +117,7 @@ impl TagLock {
         }
     }
 
-    /// Bytes of the messages that it keeps.
+    /// Bytes of the deferred messages and of the message in progress.
     pub(super) fn bytes(&self) -> usize {
         match &self.job {
             Some(Job::Replica(work)) => self.deferred_bytes + work.bytes(),
@@ -125,7 +125,7 @@ impl TagLock {
         }
     }
 
-    /// Holds and reserves the tag of `task`, whose `run` goes on in the next turn.
+    /// Holds and reserves the tag of `task`, whose `run` continues in the next turn.
     pub(super) fn hold_for_steps(
         &mut self,
         task: &Task,
@@ -139,7 +139,7 @@ impl TagLock {
         self.hold(task.asked.point, Job::Steps(task.id, Box::new(run)), timers, counters);
     }
 
-    /// Holds the tag of a message that goes on in the next turn.
+    /// Holds the tag of a message whose handling continues in the next turn.
     pub(super) fn hold_as_replica(
         &mut self,
         work: Box<ReplicaWork>,
@@ -182,14 +182,14 @@ impl TagLock {
         timers.set(Timer::Slices, Some(Instant::default()));
     }
 
-    /// Has an operation begin again when a hold or a reservation has ended.
+    /// Parks an operation, which restarts when a hold or a reservation ends.
     pub(super) fn park(&mut self, operation: &mut Operation) -> Step {
         operation.phase = Phase::Waiting;
         self.enqueue(&mut operation.task);
         Step::Wait
     }
 
-    /// Has an operation begin again in the next turn in which no tag is held.
+    /// Parks an operation, which restarts in the next turn in which no tag is held.
     pub(super) fn park_for_a_turn(
         &mut self,
         operation: &mut Operation,
@@ -211,7 +211,7 @@ impl TagLock {
         }
     }
 
-    /// Whether a message may have to do with the held tag. So may any of which nothing else is known.
+    /// Whether a message may concern the held tag. True if its keys are unknown.
     #[cold]
     pub(super) fn concerns(
         &self,

@@ -1,6 +1,6 @@
 //! The timers that schedule a coordinator's timeouts, retries and background work.
 
-/// Why a core has to be called again. `Hints` is the last.
+/// The reasons for a tick. `Hints` must be the last variant.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Timer {
     /// An operation is to be checked.
@@ -17,9 +17,9 @@ pub(super) enum Timer {
     Leaving,
     /// The search for records that this node no longer owns continues.
     Sweep,
-    /// A comparison is to be continued, given up or started.
+    /// An anti-entropy round is to be continued, abandoned or started.
     AntiEntropy,
-    /// A large collection is to be asked for, or has not been for long.
+    /// A catch-up request is due, or an export has been idle for too long.
     CatchUps,
     /// A key for which operations wait may no longer be busy.
     Backlogs,

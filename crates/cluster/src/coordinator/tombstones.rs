@@ -11,7 +11,7 @@ use crate::manager_notice::Replicated;
 use crate::store::ReplicaStore;
 use crate::version::Version;
 
-/// All writes of the cluster from `since` to `until` have reached all of their replicas.
+/// Drops tombstones early, given that all writes from `since` to `until` reached all replicas.
 pub(super) fn release_tombstones<S: ReplicaStore, O: Effects>(
     Replicated { since, until }: Replicated,
     settings: &CoordinatorSettings,
@@ -23,10 +23,10 @@ pub(super) fn release_tombstones<S: ReplicaStore, O: Effects>(
         return;
     };
     let grace = retention.tombstone - retention.hint;
-    // Replicas drop them at different moments, and would send them back and forth.
+    // Replicas drop tombstones at different times, and would send them back and forth.
     anti_entropy.skip_deletions_before(Version::at(until.before(grace / 2)));
-    // They also learn of the calm at different moments, a few reports apart: all must skip before
-    // any drops.
+    // Replicas also learn of the replicated period at different times, a few reports apart: all
+    // must skip the tombstones before any drops them.
     if beyond >= retention.drift {
         turn.store.release_tombstones(until.before(grace));
     }

@@ -45,9 +45,9 @@ pub(super) struct Topology {
 /// What a new link says about the node it reaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meeting {
-    /// It is as it was.
+    /// The node is unchanged.
     Known,
-    /// It was not linked before.
+    /// The node was not linked before.
     New,
     /// The node has restarted: requests sent to its previous boot will get no reply.
     Restarted,
@@ -95,7 +95,7 @@ impl Topology {
         self.view().map_or(0, |view| view.stamp())
     }
 
-    /// A new view is in effect. What it assigns to this node has to be copied.
+    /// Applies a new view, and adds a transfer for the ranges that it assigns to this node.
     pub(super) fn set_view(&mut self, view: Arc<View>) {
         if let Some(former) = self.history.back() {
             assert!(view.epoch() > former.epoch(), "views come in order");
@@ -131,7 +131,7 @@ impl Topology {
         Some((&self.history[before], &self.history[after]))
     }
 
-    /// If the roster of `epoch` has added `node` with old data: since when that may have missed deletions.
+    /// If `node` joined in `epoch` with restored data: since when that may have missed deletions.
     pub(super) fn restored_with(&self, epoch: u64, node: NodeKey) -> Option<Instant> {
         let (before, after) = self.change_of(epoch)?;
         let member = after.roster().member(node)?;
@@ -139,8 +139,8 @@ impl Topology {
         (!before.roster().has(node, member.boot)).then_some(since)
     }
 
-    /// Whether the data that `node` has brought in `epoch` is older than a store whose tombstones begin at `horizon`.
-    /// Nothing is exchanged with it then: it will soon hear of that horizon, and drop its data.
+    /// Whether the data that `node` restored in `epoch` predates the store's tombstone `horizon`.
+    /// If so, nothing is exchanged: the node will soon learn of that horizon and drop its data.
     pub(super) fn has_outlived(&self, epoch: u64, node: NodeKey, horizon: Instant) -> bool {
         self.restored_with(epoch, node).is_some_and(|since| since < horizon)
     }
@@ -165,8 +165,8 @@ impl Topology {
         member.key == self.me && member.boot == self.boot
     }
 
-    /// The nodes that hold the keys at `point`. If availability comes before strictness, the next
-    /// ones on the circle stand in for those that are away.
+    /// The nodes that hold the keys at `point`. Without strict quorums, the next nodes on the ring
+    /// substitute for unreachable ones (sloppy quorum).
     pub(super) fn members(&self, point: Point) -> Members {
         let Some(placement) = &self.placement else { return Members::new() };
         let view = &placement.view;
@@ -194,9 +194,9 @@ impl Topology {
         members.contains(&(self.me, self.boot))
     }
 
-    /// Whether another node is the first of `members` that can be reached. If two nodes compute
-    /// from the same record, one of them is refused and has to retry; so all such requests go to
-    /// the same one.
+    /// Whether another node is the first reachable one of `members`. If two nodes compute a write
+    /// from the same record, one is refused and must retry, so all such requests go to the same
+    /// node.
     pub(super) fn is_first_elsewhere(&self, members: &Members) -> bool {
         let me = (self.me, self.boot);
         let here =
@@ -227,7 +227,7 @@ impl Topology {
         self.reach.iter().map(|(node, reach)| (*node, &reach.facts))
     }
 
-    /// All cores of those nodes.
+    /// All cores of the nodes that have been linked.
     pub(super) fn linked_cores(&self) -> impl Iterator<Item = Peer> {
         self.linked()
             .flat_map(|(node, facts)| (0..facts.core_count).map(move |core| Peer { node, core }))
@@ -250,7 +250,7 @@ impl Topology {
         Some(Peer { node, core: self.facts(node)?.core_of(self.placed_as(key)) })
     }
 
-    /// What decides the nodes and the cores of `key`.
+    /// The bytes of `key` that determine its nodes and cores.
     #[inline]
     pub(super) fn placed_as<'k>(&self, key: Key<'k>) -> &'k [u8] {
         key.placed_as(self.pinned)
@@ -268,7 +268,7 @@ impl Topology {
         self.peers.has_stalled(now) && self.peer(node, key).is_some_and(is_stalled)
     }
 
-    /// A link with a core of `node` is there, if [`Topology::link_up`] is called next.
+    /// Records the `facts` of `node` from a new link. [`Topology::link_up`] must be called next.
     pub(super) fn meet(&mut self, node: NodeKey, facts: PeerFacts) -> Meeting {
         let known = self.facts(node).copied();
         if known == Some(facts) {
@@ -287,8 +287,8 @@ impl Topology {
         assert!(reach.links > 0);
     }
 
-    /// A link with a core of this boot of `node` is gone. Returns how many are left; `None` if it
-    /// was one of another boot: those may close after the first link of the next one has opened.
+    /// Records a closed link with this boot of `node`, and returns how many remain. `None` for a
+    /// link of another boot, which may close after the first link of the next boot has opened.
     pub(super) fn link_down(&mut self, node: NodeKey, boot: Boot) -> Option<u16> {
         let reach = self.reach.get_mut(&node).filter(|reach| reach.facts.boot == boot)?;
         reach.links = reach.links.saturating_sub(1);

@@ -45,7 +45,7 @@ pub(super) use work::Pace;
 /// A replica that still lacks a small record after this many repairs has no memory for it.
 const REPAIRS_MAX: u8 = 4;
 
-/// The parts that the steps of a transaction read and change on its coordinator.
+/// The coordinator's fields that the steps of a transaction read and change.
 struct StepRunner<'c> {
     settings: &'c CoordinatorSettings,
     topology: &'c Topology,
@@ -58,7 +58,7 @@ struct StepRunner<'c> {
 }
 
 impl Coordinator {
-    /// A replica has promised, and sent records that are newer than those known here.
+    /// Handles a replica's promise, which comes with the records that are newer than those here.
     fn records_arrived<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -123,7 +123,7 @@ impl Coordinator {
             let state = match (are_taken, is_complete) {
                 (false, _) => State::Failed,
                 (true, true) => State::Replied(Version::NONE),
-                // Newer than all that is here, so that the rest is asked for.
+                // A version newer than any here makes the read repeat, to request the rest.
                 (true, false) => State::Replied(read.promise),
             };
             read.replicas.on_reply(from.node, state);
@@ -149,7 +149,7 @@ impl Coordinator {
         self.run_slice(operation, Run::new(members.clone(), turn.now), Pace::Slice, turn)
     }
 
-    /// Does the next slice of the transaction that holds its tag.
+    /// Runs the next slice of the transaction that holds its tag.
     pub(super) fn continue_transaction<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -162,7 +162,7 @@ impl Coordinator {
         self.run_slice(operation, run, pace, turn)
     }
 
-    /// Does a slice that has begun, and what follows if it was the last.
+    /// Runs a slice that has begun. After the last slice, replicates the result or ends the run.
     fn run_slice<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -251,7 +251,7 @@ impl Coordinator {
         }
     }
 
-    /// Does the next slice of a message.
+    /// Runs the next slice of another coordinator's message.
     pub(super) fn continue_as_replica<S: ReplicaStore, O: Effects>(
         &mut self,
         mut work: Box<ReplicaWork>,

@@ -25,34 +25,34 @@ pub(super) enum Decision {
     Unneeded,
     Pending,
     Committed,
-    /// It had no effect, and can be executed again.
+    /// The transaction had no effect, and can be executed again.
     Aborted,
-    /// Its records are gone, but it may have committed before later writes replaced them.
+    /// The transaction's records are gone, but it may have committed before they were replaced.
     Unknown,
 }
 
 /// The keys of a transaction, and what it has done to them.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    /// Those that steps name come first.
+    /// The keys that steps name come first, then the discovered keys.
     pub keys: Vec<KeyState>,
-    /// Their places, in the ascending order of the keys.
+    /// Indexes into `keys`, in ascending key order.
     order: Vec<u32>,
     /// Bytes of the keys themselves, and of their former values and drafts.
     key_bytes: usize,
     pub undo_bytes: usize,
-    /// Bytes that are kept for it elsewhere, between two slices.
+    /// Bytes that the store and the steps hold for the transaction between two slices.
     pub run_bytes: usize,
-    /// How many of its runs have changed nothing.
+    /// The number of runs that were refused or undone.
     pub failed_runs: u8,
-    /// Whether an earlier run has just seen the versions that its keys have here.
+    /// Whether an earlier run has just read the local versions of the keys.
     knows_versions: bool,
     /// What replicas are sent in the present phase: a list of [`Entry`].
     pub entries: Vec<u8>,
-    /// The view under which its version was promised.
+    /// The view under which the transaction's version was promised.
     promised_in: u64,
     pub decision: Decision,
-    /// It stands for a single-key command that has built on an intent.
+    /// Whether the transaction wraps a single-key command that has built on an intent.
     pub is_single_write: bool,
     /// How often replicas were sent records that they lacked.
     pub repairs: u8,
@@ -60,20 +60,20 @@ pub(super) struct Transaction {
     pub frees_first: Option<bool>,
 }
 
-/// One of them.
+/// The state of one key of a transaction.
 #[derive(Debug)]
 pub(super) struct KeyState {
     pub key: KeyBuf,
-    /// The newest version that was held here or by a replica while they were read.
+    /// The newest version that this core or a replica held during the read phase.
     pub known: Version,
     /// The record before the first step that may change it.
     pub prior: Option<RecordBuf>,
-    /// The same for an intent, which takes it over.
+    /// The replaced record as undo data, which an intent takes over.
     pub undo: Option<UndoRecord>,
-    /// What those steps have done, if it is a collection.
+    /// The changes that the steps have made, if the key is a collection.
     pub draft: Option<Draft>,
     pub is_written: bool,
-    /// Whether no step names it: a program has asked for it.
+    /// Whether a program accessed the key without any step naming it.
     pub is_discovered: bool,
     /// Whether the last attempt has executed a request on the key.
     pub is_used: bool,
@@ -94,20 +94,20 @@ impl KeyState {
         }
     }
 
-    /// Bytes of its former value and its draft.
+    /// Bytes of the key's former value and its draft.
     pub(super) fn undo_bytes(&self) -> usize {
         self.prior.as_ref().map_or(0, RecordBuf::value_bytes)
             + self.draft.as_ref().map_or(0, Draft::bytes)
     }
 
-    /// Removes what steps have made of it under `version`.
+    /// Removes the record that the steps have written under `version`.
     pub(super) fn remove<S: ReplicaStore, O>(&self, version: Version, turn: &mut Turn<'_, S, O>) {
         if self.prior.is_some() {
             turn.store.roll_back(self.key.get(), version, None, turn.now);
         }
     }
 
-    /// Gives it back what they have replaced.
+    /// Restores the record that the steps have replaced.
     pub(super) fn restore<S: ReplicaStore, O>(&self, turn: &mut Turn<'_, S, O>) {
         if let Some(prior) = self.prior.as_ref().filter(|prior| prior.version() != Version::NONE) {
             turn.store.merge_beyond_limit(self.key.get(), &prior.get(), turn.now);
@@ -116,7 +116,8 @@ impl KeyState {
 }
 
 impl Transaction {
-    /// The keys of these `steps` of `request`; `None` if they are malformed, too many, or not all of its tag.
+    /// Collects the keys of the `steps` of `request`. Returns `None` if they are malformed, too
+    /// many, or not all of the request's tag.
     pub(super) fn of(request: &Request<'_>, steps: &[u8], pinned: Databases) -> Option<Box<Self>> {
         let mut keys = vec![KeyBuf::from(request.full_key())];
         for step in TransactionStep::read_all(steps) {
@@ -170,7 +171,7 @@ impl Transaction {
         count <= KEYS_MAX && count * ENTRY_BYTES + self.key_bytes + key.len() <= bytes_max
     }
 
-    /// Adds a key that a program has asked for, at this `rank` in their order. Returns its place.
+    /// Adds a key that a program has accessed, at `rank` in key order. Returns its index.
     pub(super) fn discover(&mut self, rank: usize, key: Key<'_>, known: Version) -> usize {
         let state = KeyState::new(key.into());
         self.order.insert(rank, self.keys.len() as u32);
@@ -179,14 +180,15 @@ impl Transaction {
         self.keys.len() - 1
     }
 
-    /// Forgets what steps have done to the key at a place.
+    /// Forgets the changes of the steps to the key at index `at`.
     pub(super) fn reset(&mut self, at: usize) {
         let state = &mut self.keys[at];
         self.undo_bytes -= state.undo_bytes();
         (state.prior, state.draft, state.is_written) = (None, None, false);
     }
 
-    /// A run has changed nothing. If it `has_executed` steps, keys go that only earlier runs have come upon.
+    /// Ends a run that has changed nothing. If it `has_executed` steps, drops the keys that only
+    /// earlier runs have discovered.
     pub(super) fn end_run(&mut self, has_executed: bool) {
         self.knows_versions = true;
         self.failed_runs = self.failed_runs.saturating_add(1);
@@ -202,18 +204,18 @@ impl Transaction {
         self.key_bytes = self.keys.iter().map(|state| state.key.bytes.len()).sum();
     }
 
-    /// All its keys, or only those that it has changed.
+    /// Returns all keys, or only the written ones.
     pub(super) fn keys(&self, only_written: bool) -> impl Iterator<Item = Key<'_>> {
         let wanted = self.keys.iter().filter(move |state| state.is_written || !only_written);
         wanted.map(|state| state.key.get())
     }
 
-    /// What is known of one of its keys.
+    /// Returns the state of `key`, if it belongs to the transaction.
     pub(super) fn state_of(&mut self, key: Key<'_>) -> Option<&mut KeyState> {
         self.place_of(key).ok().map(|at| &mut self.keys[at])
     }
 
-    /// The place of a key among its keys, or else the rank that it would have in their order.
+    /// Returns the index of `key`, or else the rank at which it would be inserted in key order.
     pub(super) fn place_of(&self, key: Key<'_>) -> Result<usize, usize> {
         let rank = self.order.binary_search_by(|at| {
             let other = &self.keys[*at as usize].key;
@@ -227,17 +229,17 @@ impl Transaction {
         self.entries.len()
     }
 
-    /// Bytes of that, of its keys, and of what a run keeps.
+    /// Bytes of the message, the keys and the data that a run keeps.
     pub(super) fn held_bytes(&self) -> usize {
         let keys = self.keys.len() * size_of::<KeyState>() + self.key_bytes;
         self.entries.len() + keys + self.undo_bytes + self.run_bytes
     }
 
-    /// Notes what is held here, before replicas are asked for anything newer under the view `stamp`.
+    /// Records the local versions, before replicas are asked for newer records in the view `stamp`.
     pub(super) fn begin_read<S: ReplicaStore, O>(&mut self, stamp: u64, turn: &mut Turn<'_, S, O>) {
         self.promised_in = stamp;
         self.entries.clear();
-        // If they have changed since, replicas send more than is needed, or the next run notices.
+        // If the versions have changed, replicas send more than needed, or the next run notices.
         let knows_versions = std::mem::take(&mut self.knows_versions);
         for KeyState { key, known, .. } in &mut self.keys {
             if !knows_versions {
@@ -247,7 +249,7 @@ impl Transaction {
         }
     }
 
-    /// What asks a replica to promise a version.
+    /// Returns the message that asks a replica to promise a version.
     pub(super) fn read_message(
         &self,
         operation: OperationId,
@@ -261,7 +263,7 @@ impl Transaction {
         }
     }
 
-    /// What has a replica apply it.
+    /// Returns the message that makes a replica apply the transaction.
     pub(super) fn write_message(
         &self,
         operation: OperationId,

@@ -52,7 +52,7 @@ impl UnconfirmedWrites {
         self.by_hash.is_empty()
     }
 
-    /// A guarded write of `key`, computed from `base`, is in progress.
+    /// Records a guarded write of `key`, computed from `base`, that is now in progress.
     pub(super) fn begin(&mut self, key: Key<'_>, base: Version, version: Version) {
         assert!(version > base, "what is computed is newer than what it was computed from");
         let hash = self.hash(key);
@@ -125,7 +125,7 @@ impl UnconfirmedWrites {
     }
 }
 
-/// What is held of a key, as far as it may be looked at without disclosing the record.
+/// The metadata of a stored record, which may be read without disclosing the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Held {
     pub version: Version,
@@ -134,12 +134,12 @@ pub(super) struct Held {
     /// the lease yet.
     pub offers_lease: bool,
     pub is_collection: bool,
-    /// Whether it is a large one, of which `value_bytes` says nothing.
+    /// Whether the record is a large collection, for which `value_bytes` is meaningless.
     pub is_large: bool,
 }
 
 impl<S: ReplicaStore, O> Turn<'_, S, O> {
-    /// What is held of `key`, for this core's own decisions.
+    /// Returns the metadata of the record of `key`, for this core's own decisions.
     pub(super) fn held(&mut self, key: Key<'_>) -> Option<Held> {
         let held = |record: Record<'_>| Held {
             version: record.version,

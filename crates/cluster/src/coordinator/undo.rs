@@ -12,7 +12,7 @@ use ringlane_types::time::Instant;
 
 /// The part of a large collection that a rollback copies in one turn.
 const PIECE_BYTES: usize = 64 << 10;
-/// What an export is counted as: its tables and a few changed blocks.
+/// The bytes counted for an export: its tables and a few changed blocks.
 const EXPORT_BYTES: usize = 4 << 10;
 
 /// The former record of one key. It must end in [`UndoRecord::release`] or [`UndoRecord::restore`].
@@ -38,7 +38,7 @@ impl UndoRecord {
         Self { record: RecordBuf::copied(record), export: None, import: None }
     }
 
-    /// The version that it can restore. `None` if the value is lost.
+    /// The version that can be restored. `None` if the value is lost.
     pub(super) fn version(&self) -> Option<Version> {
         let is_whole = !self.record.get().is_large() || self.export.or(self.import).is_some();
         is_whole.then(|| self.record.version())
@@ -78,7 +78,7 @@ impl UndoRecord {
         }
     }
 
-    /// Frees what it holds in the store.
+    /// Frees the export and the import in the store.
     pub(super) fn release(&mut self, store: &mut impl ReplicaStore) {
         self.export.take().into_iter().chain(self.import.take()).for_each(|it| store.abandon(it));
     }

@@ -34,7 +34,7 @@ use ringlane_types::time::Instant;
 
 /// What replicas are sent.
 enum Payload<'p> {
-    /// The record held here. It may be newer than a guarded write, but then it was computed from that.
+    /// The local record. It may be newer than a guarded write, but only if computed from it.
     Record(Record<'p>),
     /// The records as a transaction has left them.
     Transaction(&'p Transaction),
@@ -58,7 +58,7 @@ impl Coordinator {
         assert!(!task.replied, "what nobody waits for is not performed");
         assert!(self.topology.is_among(members), "only a replica performs");
         assert!(!matches!(task.asked.origin, Origin::Message(_)), "a message is resumed");
-        // A blind write that is repeated has been sent already.
+        // A retried blind write has been sent already.
         if self.tag_lock.is_reserved_against(task) && !matches!(operation.phase, Phase::Writing(_))
         {
             return self.tag_lock.park(operation);
@@ -344,7 +344,7 @@ impl Coordinator {
             Verdict::Short if task.decision() == Decision::Pending => {
                 self.intents.await_recovery(task, write, &mut self.timers)
             }
-            // The next check sends it again, as committed.
+            // The next check resends the transaction, marked as committed.
             Verdict::Undo | Verdict::Short
                 if task.decision() == Decision::Committed && write.has_conflicts() =>
             {
@@ -409,7 +409,7 @@ impl Coordinator {
                         _ => Ack::Superseded,
                     })
                 }
-                // No newer version could be issued, however often it is repeated.
+                // No newer version could be issued, however often the write is retried.
                 WriteOutcome::Superseded(_) | WriteOutcome::Conflict(_) => State::Failed,
                 // The requester has its reply, so the write does not wait for the replica to catch
                 // up.
@@ -449,7 +449,7 @@ impl Coordinator {
         self.write(operation, turn)
     }
 
-    /// The view has changed while the write was being sent: the replicas of the new one count.
+    /// Continues a write after a view change. Only the replicas of the new view count.
     fn write_under_new_view<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
@@ -462,8 +462,7 @@ impl Coordinator {
         let here = self.topology.is_among(&members);
         if !here || self.must_fetch(task, turn) {
             self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
-            // The new replicas must now decide whether it holds; only a blind write can be
-            // restarted.
+            // The new replicas now decide the write's outcome; only a blind write can restart.
             return match (task.replied, write.base) {
                 (true, _) => Step::End(Ending::Replied),
                 (false, Some(_)) => Step::End(Ending::Uncertain),
@@ -481,7 +480,7 @@ impl Coordinator {
         self.write(operation, turn)
     }
 
-    /// A write has timed out: replicas that did not apply it get a hint.
+    /// Handles a write that has timed out. Replicas that did not apply it get a hint.
     pub(super) fn give_up_write<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,

@@ -26,10 +26,10 @@ type Requester = (Peer, u64);
 pub(super) struct Export {
     requester: Requester,
     key: KeyBuf,
-    /// The store's number for it.
+    /// The store's id for the export.
     number: u64,
     record: RecordBuf,
-    /// How many pieces have been made, and the last one, which may be asked for again.
+    /// The number of pieces so far, and the last piece, which may be requested again.
     pieces: u32,
     content: Vec<u8>,
     asked_at: Instant,
@@ -120,7 +120,7 @@ impl CatchUps {
                     return self.begin_export(requester, key, record, shared, turn);
                 };
                 for (count, delta) in deltas.enumerate() {
-                    // As a short message it is not overtaken by the writes that follow it.
+                    // Keep the message short, so that later writes do not overtake it.
                     let bytes = records.len() + delta.value_bytes();
                     has_more = count == DELTAS_MAX
                         || shared.intents.is_undecided(point, delta.version)

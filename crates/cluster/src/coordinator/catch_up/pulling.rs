@@ -15,9 +15,9 @@ use crate::store::{Merged, ReplicaStore};
 use crate::version::{Version, VersionClock};
 use ringlane_types::key::KeyBuf;
 
-/// A source that has sent no piece yet is given up sooner.
+/// The shorter timeout for a source that has sent no piece yet.
 const FIRST_PATIENCE: Duration = Duration::from_secs(1);
-/// A collection that has found no memory is left alone for this long.
+/// The pause before a collection that did not fit in memory is fetched again.
 const REST: Duration = Duration::from_secs(10);
 
 /// The effect of a reply on the work that waits for its collection.
@@ -37,7 +37,7 @@ enum Next {
     Postpone,
     /// The source has nothing more.
     Done,
-    /// It cannot be stored.
+    /// The record cannot be stored, so catch-ups of its key pause.
     Rest,
 }
 
@@ -128,7 +128,7 @@ impl CatchUps {
         }
         match turn.store.merge_imported(key, import, record, turn.now) {
             Merged::Stored | Merged::Same => Next::StartOver,
-            // It is flushed here, which the source does not know yet.
+            // The record has been flushed here, which the source does not know yet.
             Merged::Older(_) if record.version >= catch_up.lead.version => Next::Done,
             Merged::Older(_) => Next::StartOver,
             Merged::TooLarge | Merged::NoMemory | Merged::Behind => Next::Rest,
@@ -215,7 +215,7 @@ impl CatchUps {
         Received { key, ended: is_stored.then_some(lead), resumes_requests }
     }
 
-    /// Begins catch-ups, asks again, and gives up those whose other side is silent.
+    /// Starts queued catch-ups, resends requests, and abandons catch-ups whose source is silent.
     pub(crate) fn tick<S: ReplicaStore, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,

@@ -96,7 +96,7 @@ impl CatchUps {
         Some(self.staged.swap_remove(at).merge(turn))
     }
 
-    /// The transaction has committed without this replica, so its copies become ordinary ones.
+    /// Unstages the copies of a transaction that has committed without this replica.
     pub(crate) fn commit_staged<S: ReplicaStore, O>(
         &mut self,
         point: Point,
@@ -115,7 +115,7 @@ impl CatchUps {
         }
     }
 
-    /// Requests `version` of a key from `node`. True if it is staged, or finds no memory.
+    /// Requests `version` of a key from `node`. True if it is staged, or does not fit in memory.
     pub(crate) fn fetch_base<S: ReplicaStore, O>(
         &mut self,
         key: &KeyBuf,
@@ -150,7 +150,7 @@ impl CatchUps {
         }
     }
 
-    /// Drops the copies of transactions that have timed out. Returns when the next one will have.
+    /// Drops the copies of transactions that have timed out. Returns the next expiry time.
     pub(super) fn expire_staged<S: ReplicaStore, O>(
         &mut self,
         turn: &mut Turn<'_, S, O>,

@@ -42,7 +42,7 @@ struct Queue {
 #[derive(Debug)]
 pub(super) struct KeyQueues {
     queues: HashMap<QueueKey, Queue, ahash::RandomState>,
-    /// Operations whose turn has come.
+    /// Queued operations that may now start.
     ready: VecDeque<OperationId>,
 }
 
@@ -58,7 +58,7 @@ impl KeyQueues {
         self.queues.is_empty()
     }
 
-    /// Joins the queue of a key. True if it is this operation's turn at once; otherwise
+    /// Joins the queue of a key. True if the operation may start at once; otherwise
     /// [`KeyQueues::take_ready`] returns it later.
     pub(super) fn enter(&mut self, key: QueueKey, sequence: u32, id: OperationId) -> bool {
         match self.queues.entry(key) {
@@ -100,7 +100,7 @@ impl KeyQueues {
         }
     }
 
-    /// The next operation whose turn has come.
+    /// Returns the next queued operation that may start.
     #[inline]
     pub(super) fn take_ready(&mut self) -> Option<OperationId> {
         self.ready.pop_front()

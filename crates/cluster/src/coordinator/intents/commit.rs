@@ -28,11 +28,11 @@ use crate::version::Version;
 use ringlane_ring::Point;
 use ringlane_types::key::Key;
 
-/// What becomes of a message that may meet an intent.
+/// How to handle a message whose keys may have an intent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Clearance {
     Proceed,
-    /// It has been queued until the decision.
+    /// The message has been queued until the decision.
     Queued,
     /// The decision may take long, so the sender should ask again.
     Refuse,

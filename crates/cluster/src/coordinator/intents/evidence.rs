@@ -35,7 +35,7 @@ impl Evidence {
         KeyHash::of_key(key, &self.secret).to_bits()
     }
 
-    /// Notes that `holder` has `version` of a key; without a holder, that the version has committed.
+    /// Records that `holder` has `version` of a key or, with no holder, that it has committed.
     pub(super) fn record(&mut self, key: Key<'_>, version: Version, holder: Option<NodeKey>) {
         if self.sightings.len() == SIGHTINGS_MAX {
             self.sightings.pop_front();

@@ -17,11 +17,11 @@ use ringlane_ring::Point;
 use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::time::Instant;
 
-/// The questions about one tag, and the reports so far.
+/// The recovery query about one tag, and the reports so far.
 #[derive(Debug)]
 pub(crate) struct Inquiry {
     pub ticket: u64,
-    /// The keys of the intents in ascending order, and the same as the entries of an inquiry.
+    /// The keys of the intents in ascending order, and their encoding as inquiry entries.
     pub keys: Vec<KeyBuf>,
     pub entries: Vec<u8>,
     /// The latest report of each node, and the incarnation that sent it.
@@ -30,7 +30,7 @@ pub(crate) struct Inquiry {
     /// The rounds that began with the reports of all nodes.
     pub complete_rounds: u32,
     pub next_round: Instant,
-    /// Something has arrived since the reports were last evaluated.
+    /// Whether a report or record has arrived since the reports were last evaluated.
     pub has_news: bool,
 }
 
@@ -126,7 +126,7 @@ impl Intents {
         }
     }
 
-    /// A report or a record has arrived that the recovery of the tag of `key` may wait for.
+    /// Wakes the recovery of the tag of `key`, after a report or a record has arrived.
     pub(crate) fn wake_recovery(&mut self, key: Key<'_>, timers: &mut Timers) {
         if let Some(inquiry) = self.inquiries.get_mut(&self.point_of(key)) {
             inquiry.has_news = true;
@@ -181,7 +181,7 @@ impl Intents {
         self.tag(point).iter().flat_map(|tag| tag.iter()).map(Intent::outline).collect()
     }
 
-    /// Notes that `holder` has a version of `key` whose write may not have reached this core.
+    /// Records that `holder` has a version of `key` whose write may not have reached this core.
     #[cold]
     pub(crate) fn record_sighting(&mut self, key: Key<'_>, version: Version, holder: Peer) {
         if self.has_atomic_commit() {

@@ -109,7 +109,7 @@ impl LocalReplica {
         version: Version,
         turn: &mut Turn<'_, S, O>,
     ) {
-        // In place: moving it right after it was written would stall on store forwarding.
+        // Decode in place: moving the request just after writing it would stall store forwarding.
         let mut decoded = codec::decode_request(&task.request);
         let request = decoded.as_mut().expect("checked at first");
         task.response.clear();
@@ -129,13 +129,13 @@ impl LocalReplica {
         let start = responses.len();
         turn.store.execute(request, version, turn.now, responses);
         if version != Version::NONE && is_refused_set(&request.operation, &responses[start..]) {
-            // The old value is gone here, so the others must not keep it.
+            // The old value is gone here, so the other replicas must not keep it.
             let gone = Record::deleted(version);
             turn.store.merge(request.full_key(), &gone, turn.now);
         }
     }
 
-    /// The version of a blind write, or how it ends without one.
+    /// Returns the version for a blind write, or the operation's ending if none can be used.
     #[inline]
     pub(crate) fn blind_version<S: ReplicaStore, O: Effects>(
         &self,
@@ -169,8 +169,8 @@ impl LocalReplica {
             && self.promise_against(key, version).is_none()
     }
 
-    /// Whether `version` includes the write: it is that write, or was computed here from it. `held`
-    /// is here now.
+    /// Whether `version` includes `write`: it is that write, or was computed here from it. `held`
+    /// is the version that is stored now.
     pub(crate) fn follows(
         &self,
         [version, held]: [Version; 2],
@@ -194,7 +194,7 @@ impl LocalReplica {
     }
 }
 
-/// Whether a set was refused in a way that also removes what was there.
+/// Whether a set was refused in a way that also removes the old value.
 fn is_refused_set(command: &Command<'_>, response: &[u8]) -> bool {
     let removes = matches!(command, Command::Store(store) if store.refusal_removes);
     let refused =

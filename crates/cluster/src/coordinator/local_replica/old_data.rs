@@ -16,12 +16,12 @@ use ringlane_types::time::Instant;
 /// The number of records that one step of the scan after a restart visits.
 const SCAN_STEP: usize = 4096;
 
-/// What a core knows of the origin of its records.
+/// A core's record of how current its data is.
 #[derive(Debug, Default)]
 pub(super) struct FreshnessWatermark {
     /// The latest metadata from the cluster manager, or the metadata loaded with the data.
     recovery_metadata: Option<Arc<RecoveryMetadata>>,
-    /// The cluster manager learns of flushes later than the cores do.
+    /// The flushes applied here. The cluster manager learns of them later than the cores do.
     flushed: Flushed,
 }
 
@@ -61,7 +61,7 @@ impl LocalReplica {
         self.watermark.recovery_metadata.is_some()
     }
 
-    /// Discards all records, and what is known of their origin.
+    /// Discards all records and their recovery metadata.
     pub(crate) fn clear(&mut self, store: &mut impl ReplicaStore) {
         store.clear();
         self.watermark = FreshnessWatermark::default();

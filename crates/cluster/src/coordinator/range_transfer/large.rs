@@ -20,7 +20,7 @@ pub(super) type Awaited = Vec<(KeyBuf, Version)>;
 pub(crate) struct Arrival<'k> {
     pub key: Key<'k>,
     pub bytes: usize,
-    /// What it has followed, if nothing more can be had of that.
+    /// The target of the catch-up, if the catch-up has ended.
     pub ended: Option<CatchUpTarget>,
 }
 
@@ -31,7 +31,7 @@ impl Pull {
 }
 
 impl RangeTransfers {
-    /// Something has arrived of a large collection. If a pull waits for it, it counts for the rate.
+    /// Handles data of a large collection. If a pull awaits it, it counts for the rate limit.
     pub(crate) fn on_arrival<S: ReplicaStore, O: Effects>(
         &mut self,
         Arrival { key, bytes, ended }: Arrival<'_>,
@@ -52,7 +52,7 @@ impl RangeTransfers {
         self.set_timer(shared);
     }
 
-    /// Looks after the collections that due pulls wait for: a catch-up may have been given up, or not begun.
+    /// Requests the collections of due pulls again: a catch-up may be abandoned or not yet started.
     pub(super) fn await_again<S: ReplicaStore, O: Effects>(
         &mut self,
         catch_ups: &mut CatchUps,
@@ -76,7 +76,7 @@ impl RangeTransfers {
         });
     }
 
-    /// No pull waits any more for what `is_settled`. Those that wait for nothing else go on.
+    /// Stops waiting for the collections that pass `is_settled`, and advances the unblocked pulls.
     fn stop_awaiting<S: ReplicaStore, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
@@ -92,7 +92,7 @@ impl RangeTransfers {
                 ready.push((pull.epoch, pull.node));
             }
         }
-        // One that ends may end others.
+        // A pull that ends may remove other pulls.
         for named in ready {
             if let Some(at) = self.pulls.iter().position(|it| (it.epoch, it.node) == named) {
                 self.advance(at, shared, turn);

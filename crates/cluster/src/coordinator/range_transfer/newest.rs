@@ -19,20 +19,20 @@ use ringlane_types::time::Instant;
 
 /// Set in the cursors of the second scan. The store's own cursors are below.
 const SECOND: u64 = 1 << 63;
-/// How far the store's report of the time of a use may be off.
+/// The maximum error of the store's access times.
 const COARSENESS: Duration = Duration::from_secs(1);
 
-/// Where the store is divided, by the epoch of the roster for which it is scanned.
+/// The cutoffs between the two scans, by the epoch of the roster that they are for.
 #[derive(Debug, Default)]
 pub(super) struct Divisions {
     known: VecDeque<Division>,
 }
 
-/// What is included in which scan.
+/// The times that decide which scan includes a record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Division {
     epoch: u64,
-    /// What was used since then comes first.
+    /// Records used since this time are in the first scan.
     since: Instant,
     /// When the first scan of this epoch began.
     begun: Instant,
@@ -41,7 +41,7 @@ pub(super) struct Division {
 /// The progress of a pair of scans.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Position {
-    /// Where the store continues.
+    /// The store's scan cursor.
     pub cursor: u64,
     second: bool,
     division: Option<Division>,

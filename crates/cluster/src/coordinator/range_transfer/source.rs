@@ -21,7 +21,7 @@ const SAMPLE: usize = 256;
 const _: () = assert!(SCAN_RECORDS_MAX.is_multiple_of(LOOK_STEP) && SAMPLE <= SCAN_RECORDS_MAX);
 
 impl RangeTransfers {
-    /// Another node copies from this core what it gained with the roster of the epoch in `tag`.
+    /// Serves another node's pull of the ranges that it gained in the epoch in `tag`.
     pub(crate) fn on_pull<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -94,7 +94,7 @@ impl RangeTransfers {
     }
 }
 
-/// About how many bytes the records take on a link that another node `wants`, by a sample.
+/// Estimates from a sample the bytes on a link of the records that another node `wants`.
 fn estimate(store: &mut impl ReplicaStore, now: Instant, wants: impl Fn(Key<'_>) -> bool) -> u64 {
     const AROUND_BYTES: usize = 24;
     let (mut seen, mut bytes) = (0, 0);

@@ -34,9 +34,9 @@ const GRANTS_MAX: usize = 256;
 #[derive(Debug)]
 pub(super) struct Grants {
     by_key: KeyMap<Grant>,
-    /// When the last of them runs out.
+    /// When the last grant expires.
     until: Instant,
-    /// The same for those of former views.
+    /// When the last grant of former views expires.
     former_until: Instant,
 }
 
@@ -46,7 +46,7 @@ struct Grant {
     holders: Vec<(Peer, Instant)>,
     /// The ticket of the revocation sent to the holders. No lease is granted meanwhile.
     revocation: Option<u64>,
-    /// Writes that wait for that.
+    /// The writes that wait for the revocation.
     writes: Vec<OperationId>,
 }
 
@@ -122,7 +122,7 @@ impl ReadCache {
         self.grants.former_until = self.grants.until;
     }
 
-    /// Whether `key`, or without one any key, must not be handed to a new replica yet.
+    /// Whether `key`, or any key if `None`, must not be handed to a new replica yet.
     pub(crate) fn delay_transfer(&mut self, key: Option<Key<'_>>, now: Instant) -> bool {
         now < self.grants.former_until && key.is_none_or(|key| self.grants.live(key, now).is_some())
     }
@@ -179,7 +179,7 @@ impl ReadCache {
         }
     }
 
-    /// The operation `id` has changed `key` here: all copies of it have to go.
+    /// Revokes all leases of `key`, which the operation `id` has changed here.
     #[inline]
     pub(crate) fn revoke_leases<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -205,7 +205,7 @@ impl ReadCache {
         }
     }
 
-    /// A holder has dropped its copy. Writes that wait in vain for this go on at their next check.
+    /// Handles a holder's release of its lease. If none arrives, writes resume at their next check.
     fn released(
         &mut self,
         holder: Peer,

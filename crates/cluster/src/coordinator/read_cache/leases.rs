@@ -50,13 +50,13 @@ pub(super) struct Leases {
 struct Lease {
     /// The newest record of all replicas.
     record: RecordBuf,
-    /// Up to when that is so.
+    /// When the lease expires.
     until: Instant,
-    /// When it was last considered, or revoked.
+    /// When a renewal was last considered, or the lease was revoked.
     since: Instant,
     /// Reads of the key since then.
     reads: u32,
-    /// The request of that moment, until all have granted it.
+    /// The lease request sent at `since`, until all replicas have granted it.
     request: Option<LeaseRequest>,
 }
 
@@ -67,7 +67,7 @@ struct LeaseRequest {
     missing: ArrayVec<NodeKey, REPLICAS_MAX>,
     /// The newest of the records that differ from the copy.
     newest: RecordBuf,
-    /// Whether any replica holds the same as the copy.
+    /// Whether any replica holds the same version as the copy.
     is_confirmed: bool,
 }
 
@@ -87,7 +87,7 @@ impl Leases {
         }
     }
 
-    /// The same for all keys.
+    /// Like `end`, for all keys.
     pub(super) fn end_all(&mut self) {
         self.by_key.clear();
     }
@@ -136,7 +136,7 @@ impl ReadCache {
         let idle_since = now.before(2 * settings.duration);
         let Some(lease) = self.leases.of(key, idle_since) else { return false };
         lease.reads = lease.reads.saturating_add(1);
-        // Renewed when half of it is over, so that there is no gap.
+        // Renew when half of the lease is over, so that there is no gap.
         let period = settings.duration / if lease.request.is_some() { 1 } else { 2 };
         if now.since(lease.since) >= period {
             let is_worth_it = lease.reads >= settings.reads_min && lease.since >= idle_since;
@@ -204,7 +204,7 @@ impl ReadCache {
         lease.request = Some(LeaseRequest { ticket, missing, newest, is_confirmed: false });
     }
 
-    /// A replica grants a lease. It sends its `record` unless that is the same as the copy.
+    /// Handles a replica's grant of a lease. `record` is `None` if it equals the copy.
     pub(super) fn lease_granted(
         &mut self,
         from: Peer,
@@ -249,7 +249,7 @@ fn suits_meta_get(task: &Task, response: &mut Response<'_>) -> bool {
     Get { lease: false, omits_value: false, ..get }.is_plain()
 }
 
-/// What a plain read finds in `record`.
+/// Returns the response to a plain read of `record`.
 fn response_of<'r>(record: &Record<'r>, key: Key<'r>, now: Instant) -> Response<'r> {
     let Some(live) = record.visible(now) else { return Response::Miss };
     assert!(record.version != Version::NONE, "a value was written");
@@ -262,7 +262,7 @@ fn response_of<'r>(record: &Record<'r>, key: Key<'r>, now: Instant) -> Response<
         cas: live.token.unwrap_or(record.version.0),
         deadline: live.deadline,
         deadline_before: live.deadline,
-        // It is hot.
+        // A hot key has been read before.
         marks: Marks::stored(live.marks).with(Marks::FETCHED, true),
         idle_seconds: 0,
         class: 0,

@@ -22,9 +22,9 @@ use crate::message::NodeMessage;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
-/// How often a core whose clients keep values says so.
+/// How often a core whose clients cache values renews its subscription.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// For how long it is believed.
+/// How long a subscription lasts.
 const REPORTED_FOR: Duration = Duration::from_secs(30);
 
 /// Tracks subscriptions to key changes between this core and other nodes.
@@ -33,7 +33,7 @@ pub(super) struct Trackers {
     /// The subscribed nodes that have missed no change, each with the expiry time of its
     /// subscription.
     others: BTreeMap<NodeKey, Instant>,
-    /// When this core asks next.
+    /// When this core next renews its subscription.
     ask_at: Instant,
 }
 
@@ -64,7 +64,7 @@ impl ReadCache {
         }
     }
 
-    /// Reports a change of `key`, or without one of any key, to the subscribed nodes.
+    /// Reports a change of `key`, or of any key if `None`, to the subscribed nodes.
     pub(crate) fn notify_change(
         &mut self,
         key: Option<Key<'_>>,
@@ -90,7 +90,7 @@ impl ReadCache {
         });
     }
 
-    /// Another node wants to hear of changes.
+    /// Handles another node's subscription to changes.
     pub(crate) fn track(&mut self, from: Peer, now: Instant, effects: &mut impl Effects) {
         let was_reported =
             self.trackers.others.insert(from.node, now.after(REPORTED_FOR)).is_some();
@@ -117,7 +117,7 @@ impl ReadCache {
         effects.invalidate(key);
     }
 
-    /// Changes may have gone unheard: a link with `node` has come or gone, or keys have other replicas now.
+    /// Invalidates all copies after a link with `node` or the view changed: changes may be missed.
     pub(crate) fn lose_track(
         &mut self,
         node: Option<NodeKey>,

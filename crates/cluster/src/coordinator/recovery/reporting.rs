@@ -11,7 +11,7 @@ use crate::store::ReplicaStore;
 use crate::view::Source;
 use ringlane_ring::Point;
 
-/// Replies to an inquiry, in whichever view this core is.
+/// Replies to an inquiry, regardless of this core's view.
 pub(crate) fn send_report<S: ReplicaStore, O: Effects>(
     to: Peer,
     ticket: u64,

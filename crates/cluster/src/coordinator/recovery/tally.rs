@@ -12,7 +12,7 @@ use ringlane_types::key::KeyBuf;
 /// If no replica has reported a record for this many rounds, the record was never acknowledged or
 /// has been evicted, and an older one replaces it.
 const SOURCE_ROUNDS: u32 = 2;
-/// The same for a record under another replica's intent, whose rollback may wait for this one.
+/// The limit for a record under another replica's intent, whose rollback may wait for this one.
 const HIDDEN_SOURCE_ROUNDS: u32 = 40;
 
 /// What replaces the record of a discarded intent.
@@ -30,7 +30,7 @@ pub(super) struct Respondent<'r> {
     pub node: NodeKey,
     /// Its incarnation in the view, if it is a replica now.
     pub replica: Option<Boot>,
-    /// It has left the ring and cannot be reached, so no report is expected.
+    /// The node has left the ring and is unreachable, so no report is expected.
     pub is_gone: bool,
     /// Its report, and the incarnation that sent it.
     pub report: Option<(Boot, &'r ReplicaReport)>,
@@ -99,7 +99,7 @@ impl Tally<'_> {
             .any(|it| it.holder.is_none_or(is_outsider))
     }
 
-    /// Whether all nodes have reported that still can.
+    /// Whether every node that can still report has done so.
     pub(super) fn is_complete(&self) -> bool {
         self.respondents.iter().all(|it| it.report.is_some() || it.is_gone)
     }
@@ -221,8 +221,8 @@ impl Tally<'_> {
         newest.map_or((None, Version::NONE), |(node, state)| (Some(node), state.decided))
     }
 
-    /// Where the replacement of `key` comes from, which the intents have written since version
-    /// `oldest`. `None` while it is worth waiting for a better one, after so many complete `rounds`.
+    /// Chooses the replacement of `key`, which the intents have written since version `oldest`.
+    /// Returns `None` to wait for a better source, which depends on the complete `rounds` so far.
     pub(super) fn replacement(
         &self,
         key: &KeyBuf,
@@ -251,7 +251,7 @@ impl Tally<'_> {
 }
 
 impl Respondent<'_> {
-    /// Whether it is gone without a report, so that a rollback must supersede its records.
+    /// Whether the node is gone without a report, so that a rollback must supersede its records.
     fn is_absent(&self) -> bool {
         self.is_gone && self.report.is_none()
     }

@@ -27,16 +27,16 @@ use ringlane_types::time::Instant;
 
 /// One hedge is allowed for this many requests.
 const REQUESTS_PER_HEDGE: u64 = 20;
-/// Hedges that are allowed besides in each window: requests in progress when a node stops.
+/// Extra hedges allowed in each window, for the requests in progress when a node stops.
 const HEDGES_MIN: u64 = 1000;
-/// How long requests and hedges are counted together.
+/// The window over which requests and hedges are counted.
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// What is left of the hedges of a window.
+/// The hedge budget of the current window.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     since: Instant,
-    /// Requests until then.
+    /// The request count at the start of the window.
     requests: u64,
     hedges: u64,
 }
@@ -64,7 +64,7 @@ impl Scheduler {
     }
 }
 
-/// Whether an operation that waits is looked at for a hedge first.
+/// Whether a waiting operation gets a hedge check before its first regular check.
 pub(crate) fn may_be_hedged(task: &Task, settings: &CoordinatorSettings) -> bool {
     let asked = task.asked;
     settings.replication.replicas() > 1

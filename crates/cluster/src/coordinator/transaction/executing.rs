@@ -17,10 +17,11 @@ use ringlane_types::{MemoryPressure, codec};
 
 mod programs;
 
-/// The commands that make a new collection are sent up to this part of a transaction's bytes. A copy costs no more.
+/// A new collection is replicated as commands up to this fraction of a transaction's maximum size.
+/// A copy costs no more.
 const FRESH_PART: usize = 4;
 
-/// How far the steps have come.
+/// The progress of a transaction's steps.
 #[derive(Debug, Default)]
 pub(super) struct Steps {
     /// The offset of the current step in the step list.
@@ -33,16 +34,16 @@ pub(super) struct Steps {
     executor: Executor,
     later: programs::LongRequest,
     pub has_begun: bool,
-    /// They have used a key of which other nodes may have a newer record.
+    /// Whether the steps have used a key of which other nodes may have a newer record.
     pub is_trial: bool,
-    /// They include a program or a reply that is longer than any estimate.
+    /// Whether the steps include a program, or a reply that is longer than any estimate.
     may_exceed_estimate: bool,
     /// The reply for [`Refusal::Limit`].
     pub limit_error: Vec<u8>,
 }
 
 impl Steps {
-    /// Bytes that they hold, or may.
+    /// The bytes that the steps hold or may hold.
     pub(super) fn bytes(&self) -> usize {
         self.replies.len() + self.program.as_ref().map_or(0, |it| it.capacity)
     }
@@ -75,7 +76,7 @@ impl Steps {
 }
 
 impl StepRunner<'_> {
-    /// Finds what can be known before anything is done, so that little has to be undone.
+    /// Checks conditions and reply sizes before any step executes, so that little has to be undone.
     pub(super) fn check_steps<S: ReplicaStore, O: Effects>(
         &mut self,
         list: &[u8],
@@ -113,7 +114,7 @@ impl StepRunner<'_> {
         }
     }
 
-    /// Goes on with the steps of `list` until the slice is over. True if none is left.
+    /// Executes the steps of `list` until the slice is over. Returns true if none is left.
     pub(super) fn execute_steps<S: ReplicaStore, O: Effects>(
         &mut self,
         steps: &mut Steps,
@@ -233,13 +234,13 @@ impl StepRunner<'_> {
         Ok(())
     }
 
-    /// Most bytes of a transaction's keys, of what replicas are to be sent, and of what is kept to undo it.
+    /// Maximum bytes of a transaction's keys, write message and undo data.
     pub(super) fn run_bytes_max(&self) -> usize {
         (self.settings.operation_bytes_max / 2).max(2 * self.settings.effect_bytes_max)
     }
 
-    /// Adds a key to those of a transaction, and returns its place. The run goes on with what is held here, to find
-    /// further ones, but counts only if no other node can know better.
+    /// Adds a key to a transaction, and returns its index. The run continues on the local record,
+    /// to find further keys, but its result counts only if no other node can have a newer record.
     fn discover<S: ReplicaStore, O: Effects>(
         &mut self,
         is_trial: &mut bool,
@@ -264,8 +265,8 @@ impl StepRunner<'_> {
     }
 }
 
-/// Why a transaction ends whose step has failed half way through the large collection of `key`. If that has expired as
-/// the transaction found it, the next run finds none. Else memory was short.
+/// Returns the refusal for a step that failed midway through the large collection of `key`. If the
+/// original collection has expired, the transaction reruns without it. Else memory ran out.
 fn refusal_for_loss<S: ReplicaStore, O>(
     key: Key<'_>,
     Work { transaction, .. }: &Work<'_>,
@@ -286,7 +287,7 @@ fn push_reply(replies: &mut Vec<u8>, response: &Response<'_>) {
     codec::append_response(response, replies);
 }
 
-/// What a request counts as, besides what the store counts.
+/// The work units of a request, in addition to those that the store counts.
 fn work_of(request: &Request<'_>) -> usize {
     match request.operation {
         Command::Call(call) => REQUEST_WORK + call.arguments.0.len() / ARGUMENT_BYTES_PER_WORK,

@@ -31,16 +31,16 @@ use ringlane_types::key::{Key, KeyBuf};
 /// A replica that has not learnt the decision after this time starts recovery.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A message that is gone through in slices.
+/// A transaction message that is processed in slices.
 #[derive(Debug)]
 pub(in crate::coordinator) struct ReplicaWork {
-    /// Where its keys are on the ring.
+    /// The ring position of the message's keys.
     pub point: Point,
     entries: Vec<u8>,
     pass: Pass,
 }
 
-/// How far a replica has come with the entries of a message.
+/// A replica's progress through the entries of a message.
 #[derive(Debug)]
 pub(super) struct Pass {
     from: Peer,
@@ -54,9 +54,9 @@ pub(super) struct Pass {
 
 #[derive(Debug)]
 enum Stage {
-    /// Promises, and collects the records that are newer than the reader knows, as many as one message takes.
+    /// Makes the promises, and collects records newer than the reader's, up to one message's size.
     Promising { records: Vec<u8>, is_complete: bool },
-    /// Looks whether a key forbids a write, or cannot be made of what is here.
+    /// Checks whether a key conflicts with the write, or needs a catch-up first.
     Judging { is_promised: bool, state: CommitState, is_behind: bool },
     /// Stores the records. If the next record is a delta, `repeated` bytes of its commands have
     /// been replayed.
@@ -107,7 +107,7 @@ impl ReplicaWork {
         Box::new(Self { point, entries: entries.to_vec(), pass })
     }
 
-    /// Bytes that it holds.
+    /// Bytes of the message and of the reply so far.
     pub(in crate::coordinator) fn bytes(&self) -> usize {
         match &self.pass.stage {
             Stage::Promising { records, .. } => self.entries.len() + records.len(),
@@ -115,13 +115,13 @@ impl ReplicaWork {
         }
     }
 
-    /// It is completed without a reply if that would go to `node`.
+    /// Cancels the reply if it would go to `node`. The message is still processed.
     pub(in crate::coordinator) fn forget(&mut self, node: NodeKey) {
         self.pass.operation.take_if(|_| self.pass.from.node == node);
     }
 }
 
-/// What it counts as to go through an entry.
+/// The work units for processing an entry.
 pub(super) fn work_of(entry: &Entry<'_>) -> usize {
     match &entry.record {
         None => LOOK_WORK,
@@ -132,7 +132,7 @@ pub(super) fn work_of(entry: &Entry<'_>) -> usize {
     }
 }
 
-/// The parts that a replica reads and changes for another coordinator's transaction.
+/// The fields that a replica reads and changes for another coordinator's transaction.
 pub(super) struct Participant<'c> {
     pub shared: Shared<'c>,
     pub catch_ups: &'c mut CatchUps,
@@ -168,7 +168,7 @@ impl Participant<'_> {
         if is_refused { Clearance::Refuse } else { Clearance::Proceed }
     }
 
-    /// Does the next slice of a message. Returns true if the message is complete.
+    /// Runs the next slice of a message. Returns true if the message is complete.
     pub(super) fn run_slice<S: ReplicaStore, O: Effects>(
         &mut self,
         work: &mut ReplicaWork,
@@ -355,7 +355,8 @@ impl Participant<'_> {
         fits
     }
 
-    /// Begins to catch up if an entry is a large collection that cannot be made of the one here. Returns whether it is.
+    /// Starts a catch-up if an entry is a large collection that cannot be derived from the local
+    /// record. Returns whether the write has to wait for it.
     fn catches_up_with<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -391,7 +392,7 @@ impl Participant<'_> {
         turn: &mut Turn<'_, S, O>,
     ) -> Option<WriteOutcome> {
         let (is_first, mut bytes) = (*repeated == 0, Vec::new());
-        // A slice has several, since a short command may take long.
+        // A slice has several parts, since a short command may take long.
         let part_bytes = self.shared.settings.slice_work * ARGUMENT_BYTES_PER_WORK / 8;
         let (part, next) = SentDelta::part_of(record, *repeated, part_bytes, &mut bytes);
         slice.spend(work_of(&Entry { key, known: Version::NONE, record: Some(part) }));
@@ -407,7 +408,7 @@ impl Participant<'_> {
                 None
             }
             (Merged::Behind, _) if !is_first => {
-                // What is here must not pass for the whole of its version.
+                // A partly applied record must not be mistaken for the complete version.
                 turn.store.forget(key, record.version);
                 Some(WriteOutcome::NoMemory)
             }

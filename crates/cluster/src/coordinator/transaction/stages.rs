@@ -23,12 +23,12 @@ use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{MIXED_VERSIONS, TOO_LARGE, TransactionOutcome, steps_of};
 
-/// This part of the operation timeout is left to the replicas, or to the way back of a refusal.
+/// This fraction of the operation timeout is reserved for replication or for returning a refusal.
 const SPARED_PART: u32 = 4;
-/// One that has spent its time waiting may still run for this part.
+/// A transaction that has spent its time waiting may still run for this fraction of the timeout.
 const GRACE_PART: u32 = 16;
-/// So often it begins again at once; later in the next turn. Where a read quorum is this node alone nothing else makes
-/// it wait, and a script may come upon other keys in every run.
+/// Maximum immediate reruns; further ones wait for the next turn. If this node alone is a read
+/// quorum, nothing else makes a transaction wait, and a script may use new keys in every run.
 const PROMPT_RERUNS_MAX: u8 = 2;
 
 const OTHER_TAG: &[u8] =
@@ -36,21 +36,21 @@ const OTHER_TAG: &[u8] =
 const TOO_SLOW: &[u8] =
     b"-ERR it takes longer than --operation-timeout allows: nothing was performed\r\n";
 
-/// What is being done. All but `Executing` go through the keys.
+/// The stage of a run. All stages except `Executing` iterate over the keys.
 #[derive(Clone, Copy, Debug)]
 enum Stage {
-    /// Looks whether anything has happened to them since replicas have promised its version.
+    /// Checks whether the keys have changed since replicas promised the transaction's version.
     Preparing,
     Executing,
-    /// Makes what replicas are sent.
+    /// Builds the write message for the replicas.
     Collecting,
     Committing,
-    /// All new records go first, since the former ones may need their memory.
+    /// Removes all new records first, since the former ones may need their memory.
     Removing(Refusal),
     Restoring(Refusal),
 }
 
-/// How far a transaction has come.
+/// The progress of one run of a transaction.
 #[derive(Debug)]
 pub(in crate::coordinator) struct Run {
     stage: Stage,
@@ -59,13 +59,13 @@ pub(in crate::coordinator) struct Run {
     pub members: Members,
     began: Instant,
     is_overtaken: bool,
-    /// Bytes of the values that its keys have.
+    /// Bytes of the values of the transaction's keys.
     value_bytes: usize,
     steps: Steps,
 }
 
 impl Run {
-    /// One that begins `now`, for these replicas.
+    /// Creates a run that begins `now`, for the replicas `members`.
     pub(super) fn new(members: Members, now: Instant) -> Self {
         Self {
             stage: Stage::Preparing,
@@ -82,8 +82,8 @@ impl Run {
         (self.stage, self.at) = (stage, 0);
     }
 
-    /// Prepares a further slice. The run is undone if the store must be whole at once, or if too
-    /// little of the operation's `timeout` is left `until` it ends.
+    /// Prepares a further slice. The run is undone if the store must be consistent at once, or if
+    /// too little of the operation's `timeout` is left before the deadline `until`.
     pub(super) fn resume<S: ReplicaStore, O>(
         &mut self,
         pace: Pace,
@@ -100,10 +100,10 @@ impl Run {
         }
     }
 
-    /// Begins to undo it, unless its outcome is decided.
+    /// Starts to undo the run, unless its outcome is decided.
     fn refuse<S: ReplicaStore, O>(&mut self, refusal: Refusal, turn: &mut Turn<'_, S, O>) {
         match self.stage {
-            // What its keys say of an earlier run has been undone already.
+            // Skip the keys: any changes that they record from an earlier run are already undone.
             Stage::Preparing => (self.stage, self.at) = (Stage::Restoring(refusal), usize::MAX),
             Stage::Executing | Stage::Collecting => {
                 turn.store.end_checkpoints(true, turn.now);
@@ -128,7 +128,7 @@ pub(super) enum SliceEnd {
 }
 
 impl StepRunner<'_> {
-    /// Does a slice that has begun. The last slice leaves the response in `task`.
+    /// Runs a slice that has begun. The last slice leaves the response in `task`.
     pub(super) fn run_slice<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &mut Task,
@@ -199,7 +199,7 @@ impl StepRunner<'_> {
         }
     }
 
-    /// Does a little. Returns the outcome once the store is whole.
+    /// Advances the run by one step. Returns the outcome once the store is consistent.
     fn advance<S: ReplicaStore, O: Effects>(
         &mut self,
         run: &mut Run,
@@ -306,7 +306,7 @@ impl StepRunner<'_> {
         Ok(())
     }
 
-    /// Adds a key to what replicas are sent, if that stays within one message.
+    /// Adds a key to the write message for the replicas, if that stays within the size limit.
     fn collect_key<S: ReplicaStore, O: Effects>(
         &mut self,
         work: &mut Work<'_>,
@@ -319,7 +319,7 @@ impl StepRunner<'_> {
         let (key, known, before) = (key.get(), *known, entries.len());
         let mut record = None;
         if *is_written {
-            // It may have been evicted since.
+            // The record may have been evicted since it was written.
             let written = self.replica.attempts().replicate(key, turn.store, turn.now);
             let written =
                 written.filter(|it| it.version == work.version).ok_or(Refusal::NoMemory)?;
@@ -332,7 +332,7 @@ impl StepRunner<'_> {
         if entries.len() > self.settings.effect_bytes_max { Err(Refusal::TooLarge) } else { Ok(()) }
     }
 
-    /// Does for a key what follows from a write that is about to be sent.
+    /// Revokes the leases of a written key and records the unconfirmed write, before it is sent.
     fn commit_key<S: ReplicaStore, O: Effects>(
         &mut self,
         work: &mut Work<'_>,
@@ -354,7 +354,7 @@ impl StepRunner<'_> {
         }
         self.replica.attempts().begin(key, *known, work.version);
         if prior.as_ref().is_some_and(|prior| prior.get().is_large()) {
-            // Its checkpoint has ended.
+            // The collection's checkpoint has ended, so the write cannot be undone.
             self.replica.attempts().expose(key);
         }
     }

@@ -7,7 +7,7 @@ use ringlane_types::Budget;
 /// The work units charged for examining a key, and for executing a request or storing a record.
 pub(super) const LOOK_WORK: usize = 1;
 pub(super) const REQUEST_WORK: usize = 4;
-/// Bytes that count as one: of the arguments of a command on a collection, and of what is merely copied.
+/// Bytes per work unit: for arguments of a collection command, and for data that is only copied.
 pub(super) const ARGUMENT_BYTES_PER_WORK: usize = 16;
 pub(super) const COPIED_BYTES_PER_WORK: usize = 512;
 
@@ -16,7 +16,7 @@ pub(super) const COPIED_BYTES_PER_WORK: usize = 512;
 pub(in crate::coordinator) enum Pace {
     /// One slice.
     Slice,
-    /// To where the store is whole, by the shortest way.
+    /// Until the store is consistent, by the shortest way.
     Settle,
 }
 
@@ -34,7 +34,7 @@ pub(super) enum Refusal {
     OtherTag,
     /// An older node has sent a step that this release no longer executes.
     Obsolete,
-    /// It has to begin again: replicas have not promised all its keys, or something newer has come.
+    /// The transaction must restart: replicas have not promised all its keys, or one is newer now.
     Overtaken,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Work<'t> {
     pub transaction: &'t mut Transaction,
     pub version: Version,
     pub slice: Slice,
-    /// It may become an intent.
+    /// Whether the transaction may become an intent.
     pub needs_undo: bool,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Slice {
 }
 
 impl Slice {
-    /// One for a slice of `work`, if that is the `pace`.
+    /// Creates a budget of `work` units, or an unlimited one for `Pace::Settle`.
     pub(super) fn new<S: ReplicaStore, O>(pace: Pace, work: usize, turn: &Turn<'_, S, O>) -> Self {
         let units =
             if pace == Pace::Slice { work.try_into().unwrap_or(u32::MAX) } else { u32::MAX };
@@ -66,7 +66,7 @@ impl Slice {
         self.budget.spend(work.try_into().unwrap_or(u32::MAX));
     }
 
-    /// Whether the slice is over, with what the store has done for it.
+    /// Whether the budget is spent, counting the store's work during the slice.
     pub(super) fn is_spent<S: ReplicaStore, O>(&self, turn: &Turn<'_, S, O>) -> bool {
         turn.store.work().wrapping_sub(self.work_before) >= self.budget.left()
     }

@@ -208,7 +208,7 @@ pub(super) fn needed_entries<S: ReplicaStore, O>(
     let (mut reader, mut needed) = (Reader::new(entries), Vec::new());
     while reader.left() > 0 {
         let (key, version) = read_entry(&mut reader)?;
-        // A newer record stands in for the offered one, so it must not be rolled back.
+        // A newer record takes the place of the offered one, so it must not be rolled back.
         attempts.expose(key);
         needed.push(u8::from(turn.held_version(key) < version));
     }

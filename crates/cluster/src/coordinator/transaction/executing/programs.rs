@@ -40,7 +40,7 @@ struct StepQueue<'q> {
     list: &'q [u8],
     at: &'q mut usize,
     replies: &'q mut Vec<u8>,
-    /// The queue ends early when the replies are longer.
+    /// The queue ends early once the replies exceed this length.
     reply_bytes_max: usize,
 }
 
