@@ -21,7 +21,7 @@ use ringlane_types::program::{
 use ringlane_types::request::{Delete, Get, Operation, ReplyLimit, Response, Store};
 use ringlane_types::time::Deadline;
 
-/// Strings of a dump that are added by one request, and the bytes from which on they are fewer.
+/// Maximum strings of a dump that one request adds, and the size at which a piece ends sooner.
 const PIECE_STRINGS: usize = 256;
 const PIECE_BYTES: usize = 16 << 10;
 
@@ -35,7 +35,7 @@ const BAD_DUMP: &[u8] = b"-ERR Bad data format\r\n";
 const NO_DUMP: &[u8] = b"-ERR DUMP payload version or checksum are wrong\r\n";
 const LONG_ELEMENT: &[u8] = limit_errors::LONG_DUMP_ELEMENT;
 
-/// What is asked for next.
+/// The next request of the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// The source's value, if it is a string.
@@ -53,7 +53,7 @@ enum Stage {
     StoreWhole,
     /// The next piece of a dump, whose longest string so far has this many bytes.
     Check(usize),
-    /// Whether the longest of all fits.
+    /// Whether the longest string of the dump fits in a collection.
     Measure(usize),
     Clear,
     Read,
@@ -96,12 +96,12 @@ pub(crate) struct Copying {
     /// The whole value, or the elements of a piece, of which `added_bytes` have been added.
     strings: Vec<u8>,
     added_bytes: usize,
-    /// The index of the source's next piece, unless it has none.
+    /// The index of the source's next piece; `None` after the last.
     next: Option<usize>,
     /// Elements that the target should have.
     count: usize,
     arguments: Vec<u8>,
-    /// The response of the command, as the codec writes it.
+    /// The response of the command, encoded by the codec.
     reply: Vec<u8>,
 }
 
@@ -205,14 +205,14 @@ impl Copying {
         Operation::Store(Store { flags, deadline: self.deadline, ..store })
     }
 
-    /// The target is whole.
+    /// Sets the reply once the target is complete, and returns the next stage.
     fn stored(&mut self) -> Stage {
         let says_ok = self.source.is_none() || self.moves && self.replaces;
         let done = self.end(if says_ok { OK } else { b":1\r\n" });
         if self.moves { Stage::RemoveSource } else { done }
     }
 
-    /// The next strings to be added: whole elements, and a field with its deadline. Also their number.
+    /// The next strings to add, and their number. Elements, and fields with a TTL, stay whole.
     fn piece(&self) -> (&[u8], usize) {
         let all = &self.strings[self.added_bytes..];
         let (mut rest, mut count, mut name) = (Arguments(all), 0, None);
@@ -229,7 +229,7 @@ impl Copying {
         }
     }
 
-    /// Checks the next piece of a dump. Returns for how many requests that counts.
+    /// Checks the next piece of a dump. Returns the cost, in requests.
     fn check(&mut self, longest: usize) -> u32 {
         let (piece, strings) = self.piece();
         let found = longest_dumped(self.value_type, Arguments(piece));
@@ -293,7 +293,7 @@ impl Copying {
             (Stage::Add, Some(DataItem::Integer(added))) => self.added(added),
             (Stage::Add, Some(DataItem::Error([b'O', ..]))) => evicted(self),
             (Stage::Count, _) if data.nth(1) == Some(DataItem::Integer(self.count as i64)) => {
-                // One that is restored without a TTL keeps the default.
+                // A key that is restored without a TTL keeps the default TTL.
                 if self.deadline.is_never() && self.source.is_none() {
                     self.stored()
                 } else {

@@ -18,7 +18,7 @@ pub(crate) struct SearchStore {
     search: KeyCommand,
     arguments: Vec<u8>,
     target: Target,
-    /// What was found, and how many bytes of that are still to be stored.
+    /// The search result, and how many of its bytes are still to be stored.
     found: Option<(Vec<u8>, usize)>,
     batch: Vec<Element>,
 }

@@ -9,14 +9,14 @@ use ringlane_types::request::ReplyLimit;
 /// Reply size at which the remaining streams are left for the next command.
 const REPLY_BYTES: usize = 128 << 10;
 
-/// XREADGROUP at work.
+/// The state of an XREADGROUP command.
 #[derive(Debug, Default)]
 pub(crate) struct GroupRead {
     group: Vec<u8>,
     consumer: Vec<u8>,
     count: usize,
     skips_acks: bool,
-    /// Each key with `>`, or the id behind which its pending entries are read again.
+    /// Each key with `>`, or with the id after which its pending entries are read again.
     streams: Vec<(Vec<u8>, Vec<u8>)>,
     /// How many streams are known to have the group, and how many have been read.
     checked: usize,
@@ -40,7 +40,7 @@ impl GroupRead {
             count: count.unwrap_or(u32::MAX.into()) as usize,
             skips_acks,
             streams: streams.collect(),
-            // Nothing has been delivered yet when the first one is refused.
+            // The first stream needs no check: if its read is refused, nothing has been delivered.
             checked: 1,
             ..Self::default()
         })
@@ -88,7 +88,7 @@ impl Work for GroupRead {
             }));
         }
         let entries = match self.ask(requester, self.read, self.count) {
-            // What earlier streams have delivered must reach the client.
+            // Entries that earlier streams have delivered must reach the client.
             Err(Stop::Failed(_)) if self.found > 0 => {
                 self.read = self.streams.len();
                 return Ok(());

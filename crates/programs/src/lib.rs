@@ -61,7 +61,7 @@ pub fn start(call: ProgramCall<'_>, database: Database) -> Box<dyn Program> {
     Box::new(running::Running::new(call, begin))
 }
 
-/// What must be known of that program before it runs.
+/// Returns the keys and the memory that the program for `call` needs, before it runs.
 pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
     use ProgramKind::*;
     /// Expansion factors of a one-byte element: in a table, and in a reply with its score.
@@ -76,7 +76,7 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
         Sort | SortRo if { call.arguments }.any(|word| options::is(word, "GET")) => usize::MAX,
         _ => REPLIED_TIMES,
     };
-    // What gets a score grows by that; what patterns bring is not known.
+    // An element grows if it gains a score; the size of values from patterns is unknown.
     let gain = match call.kind {
         _ if has_patterns => usize::MAX,
         ZInterStore | ZUnionStore | ZDiffStore => 9,

@@ -8,14 +8,14 @@ use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::hash::core_of;
 use ringlane_types::key::KEY_BYTES_MAX;
 
-/// What follows BY or GET.
+/// The pattern of a BY or GET option.
 #[derive(Debug)]
 pub(crate) enum Pattern {
     /// `#`: the element.
     Itself,
-    /// One without `*` stands for nothing.
+    /// A pattern without `*`, which yields no value.
     Constant,
-    /// The key with the element between these parts; perhaps a field of that.
+    /// The key formed by putting the element between these parts, or a hash field of that key.
     Key { before: Vec<u8>, behind: Vec<u8>, field: Option<Vec<u8>> },
 }
 
@@ -52,7 +52,7 @@ impl Cell {
     }
 }
 
-/// Values that are wanted, in order.
+/// The values to look up, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Lookups {
     cells: VecDeque<Cell>,
@@ -68,7 +68,7 @@ impl Lookups {
         self.cells.len() >= BATCH || self.bytes > BATCH_BYTES / 2
     }
 
-    /// Adds what a pattern stands for with this element.
+    /// Queues the lookup of `pattern` for `element`.
     pub(crate) fn push(&mut self, requester: &Requester, pattern: &Pattern, element: &[u8]) {
         let cell = match pattern {
             Pattern::Itself => Cell::Known(Some(element.to_vec())),
@@ -85,7 +85,7 @@ impl Lookups {
         self.cells.push_back(cell);
     }
 
-    /// Takes the first values: all, unless they are long. What is missing or of another type is `None`.
+    /// Looks up the first values: all, unless they are long. `None` if missing or of another type.
     pub(crate) fn take(&mut self, requester: &mut Requester) -> Step<Vec<Option<Vec<u8>>>> {
         while let Some(at) = self.next_wanted() {
             let Cell::Wanted { key, field, .. } = &self.cells[at] else { unreachable!("it is") };

@@ -11,12 +11,12 @@ use crate::requester::{BATCH, BATCH_BYTES, Requester, Step, Stop};
 use ringlane_collections::{score_order, written_score};
 use ringlane_types::data::DataWriter;
 
-/// What a member takes in a tree beside its bytes.
+/// The overhead of a member in a tree, in bytes.
 const MEMBER_BYTES: usize = 80;
 /// The minimum overhead of a member in a reply.
 const REPLIED_BYTES: usize = 6;
 
-/// How the scores of one member in several sets become one.
+/// How the scores of one member in several sets are combined.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Aggregate {
     Sum,
@@ -35,7 +35,7 @@ impl Aggregate {
     }
 }
 
-/// Redis' convention for infinities that cancel out, or that weigh nothing.
+/// Maps `NaN` to 0, as Redis does for infinities that cancel out or have a weight of 0.
 pub(crate) fn or_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
@@ -54,7 +54,7 @@ pub(crate) struct Members {
     by_name: BTreeMap<Vec<u8>, f64>,
     /// The members that have been sorted by score for the reply.
     by_score: BTreeMap<(u64, Vec<u8>), f64>,
-    /// Bytes of their names.
+    /// The total length of the members' names.
     name_bytes: usize,
     reply: Vec<u8>,
 }
@@ -68,7 +68,7 @@ impl Members {
         self.by_name.len() + self.by_score.len()
     }
 
-    /// Bytes that they take.
+    /// The memory that the members use, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.name_bytes + MEMBER_BYTES * self.count()
     }
@@ -89,7 +89,7 @@ impl Members {
         }
     }
 
-    /// Takes a batch of them; those that are ranked only when there are no others.
+    /// Removes a batch of members: from `by_name`, or from `by_score` once that is empty.
     pub(crate) fn take(&mut self) -> Vec<Element> {
         let (mut batch, before) = (Vec::new(), self.name_bytes);
         let are_ranked = self.by_name.is_empty();

@@ -113,7 +113,7 @@ impl Work for SetMove {
 /// LMPOP, ZMPOP, BLPOP, BRPOP, BZPOPMIN, BZPOPMAX.
 #[derive(Debug)]
 pub(crate) struct FirstPop {
-    /// The keys that have not been tried, the next one last.
+    /// The keys that have not been tried, in reverse order.
     keys: Vec<Vec<u8>>,
     pop: KeyCommand,
     /// `None` for the commands that have no COUNT, whose reply is flat.

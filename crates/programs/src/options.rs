@@ -8,28 +8,28 @@ pub(crate) const NOT_AN_INTEGER: Stop =
     Stop::refused("ERR value is not an integer or out of range");
 pub(crate) const NO_KEYS: Stop = Stop::refused("ERR numkeys should be greater than 0");
 
-/// Whether a word is this option, in whatever case.
+/// Whether `word` is `option`, ignoring case.
 pub(crate) fn is(word: &[u8], option: &str) -> bool {
     word.eq_ignore_ascii_case(option.as_bytes())
 }
 
-/// The next argument, which must be there.
+/// Returns the next argument, or a syntax error if there is none.
 pub(crate) fn word<'b>(arguments: &mut Arguments<'b>) -> Step<&'b [u8]> {
     arguments.next().ok_or(SYNTAX)
 }
 
-/// The same as a whole number.
+/// Parses the next argument as an integer.
 pub(crate) fn number(arguments: &mut Arguments<'_>) -> Step<i64> {
     integer(word(arguments)?).ok_or(NOT_AN_INTEGER)
 }
 
-/// The same as a number that is at least `least`; anything else is refused with `refusal`.
+/// Parses the next argument as an integer of at least `least`, or else fails with `refusal`.
 pub(crate) fn at_least(arguments: &mut Arguments<'_>, least: i64, refusal: Stop) -> Step<usize> {
     let number = integer(word(arguments)?).filter(|number| *number >= least);
     number.map(|number| number as usize).ok_or(refusal)
 }
 
-/// What the next argument chooses among these options.
+/// Returns the value of the option that the next argument names.
 pub(crate) fn choice<T: Copy>(arguments: &mut Arguments<'_>, options: &[(&str, T)]) -> Step<T> {
     let word = word(arguments)?;
     options.iter().find(|(name, _)| is(word, name)).map(|(_, chosen)| *chosen).ok_or(SYNTAX)

@@ -7,13 +7,13 @@ use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::{EventOverride, ProgramCall};
 use ringlane_types::request::ReplyLimit;
 
-/// What going through all registers counts, in requests.
+/// The cost of a pass over all registers, in requests.
 const REGISTERS_WORK: usize = 256;
 
 /// The union of HyperLogLogs.
 #[derive(Debug)]
 pub(crate) struct Merge {
-    /// Those that are still to be read, the target among them.
+    /// The keys that are still to be read, including the target.
     keys: Vec<Vec<u8>>,
     target: Option<Vec<u8>>,
     union: HyperLogLog,

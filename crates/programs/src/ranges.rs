@@ -21,7 +21,7 @@ const LIMIT_OF_RANKS: Stop = Stop::refused(
 #[derive(Debug)]
 pub(crate) struct RangeStore {
     source: Vec<u8>,
-    /// Scores and names with the lower one first; ranks as they were given.
+    /// The bounds of the range: scores and names with the lower first, ranks as given.
     ends: [Vec<u8>; 2],
     /// The functions that count and return members between scores or names.
     by: Option<(KeyCommand, KeyCommand)>,
@@ -34,9 +34,9 @@ pub(crate) struct RangeStore {
 #[derive(Debug)]
 enum Due {
     Count,
-    /// The first of this many members.
+    /// Reads the first member of the range, which has this many members.
     First(usize),
-    /// The rank of that.
+    /// Reads the rank of that first member.
     Rank(usize, Vec<u8>),
     Copy,
 }
@@ -71,7 +71,7 @@ impl RangeStore {
         Ok(Self { source, ends, by, is_reversed, limit, due: Due::Count, copying })
     }
 
-    /// Goes on to copy the part of `all` that `part` is if it is counted in the order that was asked for.
+    /// Starts to copy `part` of the ranks `all`. With REV, `part` counts from the end.
     fn choose(&mut self, all: Range<usize>, part: Range<usize>) {
         let ranks = match self.is_reversed {
             true => all.end - part.end..all.end - part.start,

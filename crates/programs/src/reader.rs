@@ -11,7 +11,7 @@ use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::program::EventOverride;
 use ringlane_types::request::ReplyLimit;
 
-/// An element of a list, or a member of a set, whose score is 1, or of a sorted set.
+/// An element of a list, set or sorted set. The score is 1 unless it is from a sorted set.
 #[derive(Clone, Debug)]
 pub(crate) struct Element {
     pub(crate) name: Vec<u8>,
@@ -34,7 +34,7 @@ pub(crate) struct Measuring {
 }
 
 impl Measuring {
-    /// A missing key has the first of the `types`. Afterwards it is ready for another key.
+    /// Returns the type and size of `key`, and resets. A missing key has the first of `types`.
     pub(crate) fn measure(
         &mut self,
         requester: &mut Requester,
@@ -59,7 +59,7 @@ impl Measuring {
 pub(crate) struct Reader {
     key: Vec<u8>,
     left: Left,
-    /// Elements that it asks for at a time: fewer if they are long.
+    /// Elements per request; fewer if they are long.
     width: usize,
     is_reversed: bool,
 }
@@ -71,12 +71,12 @@ enum Left {
     Nothing,
     Indexes(Range<usize>),
     Ranks(Range<usize>),
-    /// Of a set: where its scan goes on.
+    /// The cursor at which the scan of a set continues.
     Cursor(Vec<u8>),
 }
 
 impl Reader {
-    /// One for the elements at these positions. Of a set it reads all.
+    /// Creates a reader for the positions in `range`. A set is always read in full.
     pub(crate) fn new(key: &[u8], value_type: ValueType, range: Range<usize>) -> Self {
         let left = match value_type {
             _ if range.is_empty() => Left::Nothing,
@@ -87,7 +87,7 @@ impl Reader {
         Self { key: key.to_vec(), left, width: BATCH, is_reversed: false }
     }
 
-    /// The same from the last to the first, if it `is_reversed`.
+    /// Makes the reader go from the last element to the first, if `is_reversed`.
     pub(crate) fn reversed(self, is_reversed: bool) -> Self {
         Self { is_reversed, ..self }
     }
@@ -96,7 +96,7 @@ impl Reader {
         matches!(self.left, Left::Nothing)
     }
 
-    /// The next elements, which may be none although more follow.
+    /// Reads the next batch, which may be empty although more elements follow.
     pub(crate) fn read(&mut self, requester: &mut Requester) -> Step<Vec<Element>> {
         let (function, range) = match &mut self.left {
             Left::Nothing => return Ok(Vec::new()),

@@ -24,7 +24,7 @@ pub(crate) const MALFORMED: Stop = Stop::refused("ERR a key has been answered fo
 
 /// Elements that are read, looked up or stored by one request.
 pub(crate) const BATCH: usize = 128;
-/// Bytes from which on a batch has fewer.
+/// The size in bytes at which a batch ends early.
 pub(crate) const BATCH_BYTES: usize = 64 << 10;
 
 /// The outcome of a step, or of a part of one.
@@ -32,10 +32,10 @@ pub(crate) type Step<T = ()> = Result<T, Stop>;
 
 /// What a command does, in small steps.
 pub(crate) trait Work: Debug + Send {
-    /// Does the next step. It is called again unless it stops for good.
+    /// Runs the next step. Called repeatedly until a step ends the command.
     fn step(&mut self, requester: &mut Requester) -> Step;
 
-    /// Frees a batch of what it holds, before it is dropped. False if there was nothing.
+    /// Frees a batch of the command's data before it is dropped. False if nothing was left.
     fn shed(&mut self) -> bool {
         false
     }
@@ -44,13 +44,13 @@ pub(crate) trait Work: Debug + Send {
 /// Why a step ends early.
 #[derive(Clone, Debug)]
 pub(crate) enum Stop {
-    /// It waits for a reply.
+    /// The step waits for a reply.
     Asked,
     /// The command finishes with this reply.
     Reply(Vec<u8>),
-    /// The same of an error.
+    /// The command finishes with this error.
     Refused(Cow<'static, str>),
-    /// The same of a response, as the codec writes it.
+    /// The command finishes with this response, encoded by the codec.
     Failed(Vec<u8>),
     /// The command restarts with more capacity.
     NeedsCapacity,
@@ -80,7 +80,7 @@ impl Stop {
     }
 }
 
-/// What a request has brought, unless it has failed.
+/// The result of a request that has not failed.
 #[derive(Debug)]
 pub(crate) enum Reply {
     /// The reply of a key command, or a value.
@@ -101,7 +101,7 @@ impl Reply {
         }
     }
 
-    /// The same if that is a count.
+    /// Returns the reply of a key command as a count.
     pub(crate) fn count(self) -> Step<usize> {
         match EncodedResp(&self.data()?).next() {
             Some(DataItem::Integer(count @ 0..)) => Ok(count as usize),
@@ -118,7 +118,7 @@ enum Wish {
     Delete,
 }
 
-/// The request that is under way, and what a command may use.
+/// The request in progress, and the resources that a command may use.
 #[derive(Debug)]
 pub(crate) struct Requester {
     pub(crate) context: ProgramContext,
@@ -129,11 +129,11 @@ pub(crate) struct Requester {
     reply: Option<Step<Reply>>,
     /// Something has been changed, so the keys must stay locked.
     pub(crate) has_changed: bool,
-    /// What it asks for from now on counts as one change with what it has changed.
+    /// Whether further requests count as one change with the previous write.
     pub(crate) completes_change: bool,
-    /// Keys that are removed when the command ends: what they have is no whole result.
+    /// Keys that hold an incomplete result, and are removed when the command ends.
     pub(crate) unfinished: Vec<Vec<u8>>,
-    /// For how many requests it has computed since it last said so.
+    /// The work since the last report to the executor, in requests.
     pub(crate) work: usize,
 }
 
@@ -179,7 +179,7 @@ impl Requester {
         if !fits && self.may_grow() { Err(Stop::NeedsCapacity) } else { Ok(fits) }
     }
 
-    /// The same of bytes that it cannot do without.
+    /// Like `fits`, but fails with an error if `bytes` cannot fit.
     pub(crate) fn hold(&self, bytes: usize) -> Step {
         if self.fits(bytes)? { Ok(()) } else { Err(NO_SPACE) }
     }
@@ -209,7 +209,7 @@ impl Requester {
         self.call_with(key, function, |list| words.iter().for_each(|word| _ = list.push(word)))
     }
 
-    /// The same with the arguments that `write` writes.
+    /// Like `call`, with the arguments that `write` appends.
     pub(crate) fn call_with(
         &mut self,
         key: &[u8],
@@ -277,7 +277,7 @@ impl Requester {
         Err(Stop::Asked)
     }
 
-    /// The request that was asked for.
+    /// Returns the pending request.
     pub(crate) fn request(&self) -> Ask<'_> {
         let operation = match self.wish {
             Wish::Call(function, reply_limit) => Operation::Call(Call {
@@ -295,7 +295,7 @@ impl Requester {
         Ask { key: &self.key, database: None, operation, reported, completes_change }
     }
 
-    /// Takes its response.
+    /// Stores the response to the pending request.
     pub(crate) fn take(&mut self, response: &Response<'_>) {
         self.reply = Some(match response {
             Response::Data(data) if !data.is_error() => Ok(Reply::Bytes(data.0.to_vec())),

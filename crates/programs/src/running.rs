@@ -14,7 +14,7 @@ use ringlane_types::request::Response;
 
 /// Factor by which a program grows its capacity when it has too little.
 const GROWTH: usize = 16;
-/// Work, in requests, from which on the driver hears of it.
+/// The work, in requests, at which it is reported to the executor.
 const REPORTED_WORK: usize = 32;
 /// Number of restarts before a program gives up on keys that keep vanishing.
 const BEGINNINGS_MAX: u32 = 16;
@@ -23,7 +23,7 @@ const VANISHING: Stop = Stop::refused("TRYAGAIN keys have vanished whenever they
 /// Reads the arguments of a command.
 type Begin = fn(ProgramCall<'_>) -> Step<Box<dyn Work>>;
 
-/// A command at work.
+/// A running command.
 #[derive(Debug)]
 pub(crate) struct Running {
     kind: ProgramKind,
@@ -32,7 +32,7 @@ pub(crate) struct Running {
     beginnings: u32,
     work: Option<Box<dyn Work>>,
     requester: Option<Requester>,
-    /// Why its work has stopped.
+    /// Why the command has stopped.
     end: Option<Stop>,
 }
 
@@ -42,7 +42,7 @@ impl Running {
         Self { kind, arguments, begin, beginnings: 0, work: None, requester: None, end: None }
     }
 
-    /// Does a step of its work, or of what is left to do behind that. False once there is none.
+    /// Runs one step of the command, or of the cleanup after it. Returns false once none is left.
     fn step(&mut self) -> Step<bool> {
         let requester = self.requester.as_mut().expect("it has been given a context");
         requester.work += 1;

@@ -10,19 +10,19 @@ use std::collections::BTreeSet;
 
 use crate::requester::{Requester, Step};
 
-/// What an entry takes in the tree beside its bytes.
+/// The overhead of an entry in the tree, in bytes.
 const ENTRY_BYTES: usize = 128;
 
-/// What an element is sorted by, before its own bytes.
+/// The sort key of an element. Ties are broken by the element's bytes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Weight {
     None,
-    /// In the order of scores.
+    /// A number, encoded so that it sorts like a score.
     Number(u64),
     Text(Vec<u8>),
 }
 
-/// A weight, its element, and where that was found: no two are equal.
+/// A weight, its element, and the element's position in the pass, which makes entries unique.
 type Weighed = (Weight, Vec<u8>, usize);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,12 +45,12 @@ pub(crate) struct Selection {
     pub(crate) is_descending: bool,
     entries: BTreeSet<Entry>,
     bytes: usize,
-    /// How many this pass keeps at most, and how many it has been offered.
+    /// The maximum number of elements that this pass keeps, and the number offered so far.
     wanted: usize,
     pub(crate) offered: usize,
-    /// The last one that earlier passes have taken.
+    /// The last entry that earlier passes have returned.
     taken: Option<Entry>,
-    /// The first one that this pass has left to later ones.
+    /// The first entry that this pass has left to later passes.
     left: Option<Entry>,
 }
 
@@ -64,7 +64,7 @@ impl Selection {
         self.entries.len()
     }
 
-    /// Whether the last pass has left any to later ones.
+    /// Whether the last pass has left any element to later passes.
     pub(crate) fn has_left_any(&self) -> bool {
         self.left.is_some()
     }
@@ -73,7 +73,7 @@ impl Selection {
         self.bytes
     }
 
-    /// Looks at the next element of a pass.
+    /// Offers the next element of a pass, which is kept if it is among the first in order.
     pub(crate) fn offer(
         &mut self,
         requester: &mut Requester,

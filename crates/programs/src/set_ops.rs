@@ -19,7 +19,7 @@ use ringlane_types::call::Arguments;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::{ProgramCall, ProgramKind};
 
-/// Bytes of members from which on they are gathered in the target.
+/// The size of the members, in bytes, above which they are accumulated in the target key.
 const GATHERED_BYTES_MAX: usize = 256 << 10;
 const AGGREGATES: [(&str, Aggregate); 3] =
     [("SUM", Aggregate::Sum), ("MIN", Aggregate::Min), ("MAX", Aggregate::Max)];
@@ -31,11 +31,11 @@ enum Operator {
     Difference,
 }
 
-/// What becomes of the members.
+/// What is done with the resulting members.
 #[derive(Debug)]
 enum Use {
     Replied(Shown),
-    /// How many there are so far, and at which number to stop.
+    /// The count so far, and the limit at which to stop.
     Counted(usize, usize),
     Stored(Target),
 }
@@ -48,20 +48,20 @@ struct Source {
     count: usize,
 }
 
-/// What is done next; the numbers are those of sources.
+/// The next step. The numbers are indexes of sources.
 #[derive(Clone, Copy, Debug)]
 enum Due {
     Measure(usize),
     Read,
     LookUp(usize),
-    /// What is gathered goes to the target, and then the reading goes on.
+    /// Writes the accumulated members to the target, and then continues reading.
     Spill,
-    /// Whether it is still there: if not, only a part of it may have been seen.
+    /// Checks that the source still exists: if not, only a part of it may have been read.
     Verify(usize),
     Deliver,
 }
 
-/// SINTER, ZUNIONSTORE and their like.
+/// The state of a set operation such as SINTER or ZUNIONSTORE.
 #[derive(Debug)]
 pub(crate) struct Algebra {
     operator: Operator,
@@ -79,7 +79,7 @@ pub(crate) struct Algebra {
     batch: Vec<Element>,
     members: Members,
     has_spilled: bool,
-    /// The batch has the scores that the target had for its members.
+    /// Whether the batch includes the scores that the target had for its members.
     is_merged: bool,
 }
 
@@ -161,7 +161,7 @@ impl Algebra {
         if at + 1 < self.sources.len() {
             return Ok(Due::Measure(at + 1));
         }
-        // Also the order in which Redis adds up scores, which shows in their last digits.
+        // Redis also adds up scores in this order, which affects their last digits.
         if self.operator != Operator::Difference {
             self.sources.sort_by_key(|source| source.count);
         }
@@ -223,14 +223,14 @@ impl Algebra {
         if let Use::Replied(_) = self.purpose {
             return self.members.check_capacity(requester).map(|()| Due::Read);
         }
-        // From then on batch by batch, so that scores are added up in the same order.
+        // After the first spill every batch spills, so that scores are added in the same order.
         let bytes = self.members.bytes();
         self.has_spilled =
             self.has_spilled || bytes > GATHERED_BYTES_MAX || !requester.fits(bytes)?;
         Ok(if self.has_spilled { Due::Spill } else { Due::Read })
     }
 
-    /// Stores a batch of what is gathered. False if there is none.
+    /// Stores a batch of the accumulated members. Returns false if there are none.
     fn store(&mut self, requester: &mut Requester, all_is_read: bool) -> Step<bool> {
         let Use::Stored(target) = &mut self.purpose else { unreachable!("it has a target") };
         if self.batch.is_empty() {
@@ -262,7 +262,7 @@ impl Algebra {
     }
 }
 
-/// The keys with which the arguments of a command go on behind its target.
+/// Parses the source keys, which follow the target in the arguments.
 fn source_keys(
     kind: ProgramKind,
     has_scores: bool,

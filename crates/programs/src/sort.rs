@@ -31,9 +31,9 @@ enum Due {
     Measure,
     /// A pass over all elements.
     Weigh,
-    /// What is wanted of the next elements in order is looked up,
+    /// Looks up the output values of the next elements in order.
     Fetch,
-    /// and added to the result.
+    /// Adds those values to the target.
     Deliver,
     Finish,
 }
@@ -58,10 +58,10 @@ pub(crate) struct Sort {
     read: VecDeque<Vec<u8>>,
     lookups: Lookups,
     selection: Selection,
-    /// The places in order that are wanted, and the one that is next.
+    /// The range of sorted positions to return, and the next position.
     places: Range<usize>,
     place: usize,
-    /// The element whose values are being looked up, and how many of them are.
+    /// The element whose values are being looked up, and how many of its lookups are queued.
     row: Option<(Vec<u8>, usize)>,
     values: Vec<Element>,
     reply: Vec<u8>,
@@ -111,7 +111,7 @@ impl Sort {
             DataWriter(&mut self.reply).list(values);
         }
         if self.keeps_order && value_type == Set {
-            // It has no order, and what is stored must not depend on the seed of a hash.
+            // A set has no order, and the stored result must not depend on a hash seed.
             (self.keeps_order, self.is_alphabetic, self.by) = (false, true, None);
         }
         if !self.keeps_order {
@@ -165,7 +165,7 @@ impl Sort {
         Ok(Due::Weigh)
     }
 
-    /// Adds to the lookups what is wanted of the next elements that are at hand.
+    /// Queues the lookups for the output values of the next available elements.
     fn want_values(&mut self, requester: &mut Requester) {
         let mut skipped = 0;
         while !self.lookups.is_full() && skipped < BATCH {
@@ -229,7 +229,7 @@ impl Sort {
     }
 }
 
-/// The number that a value is to SORT: blanks may come first.
+/// Parses a value as a number for SORT, which allows leading whitespace.
 fn numeric(text: &[u8]) -> Step<f64> {
     read_score(text.trim_ascii_start()).ok_or(NO_NUMBER)
 }

@@ -19,20 +19,20 @@ const AWAITED_MAX: u64 = 1000;
 
 const TOO_LONG: &str = limit_errors::LONG_STREAM_REPLY;
 
-/// XREAD at work.
+/// The state of an XREAD command.
 #[derive(Debug, Default)]
 pub(crate) struct StreamRead {
-    /// Each key with the id behind which it is read; `None` for its last one.
+    /// Each key with the id after which it is read; `None` for `$`, its last id.
     streams: Vec<(Vec<u8>, Option<StreamId>)>,
     count: u64,
     waits: bool,
-    /// The stream that is due, and the arguments of the request for it.
+    /// The index of the next stream, and the arguments of the request for it.
     due: usize,
     request: Vec<u8>,
-    /// How many streams have had entries, and their keys with these.
+    /// The number of streams that had entries, and their keys with their entries.
     found: usize,
     reply: Vec<u8>,
-    /// The response that has ended it, encoded.
+    /// The encoded error that has ended the command.
     failure: Vec<u8>,
 }
 

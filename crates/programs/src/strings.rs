@@ -22,7 +22,7 @@ const BYTES_PER_REQUEST: usize = 512;
 pub(crate) struct BitOp {
     operation: BitOperation,
     target: Vec<u8>,
-    /// The keys that have not been read, the next one last.
+    /// The keys that have not been read, in reverse order.
     sources: Vec<Vec<u8>>,
     combined: Option<Vec<u8>>,
     result_bytes: usize,

@@ -24,18 +24,18 @@ pub(crate) struct Target {
     key: Vec<u8>,
     staging: Option<Vec<u8>>,
     value_type: ValueType,
-    /// What clients hear of it.
+    /// The keyspace event that is reported for the result.
     event: KeyEvent,
     /// The key that batches are added to, once it is ready for them.
     open: Option<Vec<u8>>,
     batches: usize,
     count: usize,
-    /// From the staging key to the real one.
+    /// The copy from the staging key to the destination key.
     copying: Option<Box<Copying>>,
 }
 
 impl Target {
-    /// That of a command, if it has one.
+    /// Returns the target of a command, if it has one.
     pub(crate) fn of(
         call: ProgramCall<'_>,
         value_type: ValueType,
@@ -49,7 +49,7 @@ impl Target {
         Self { key, staging, value_type, event, open, batches: 0, count: 0, copying }
     }
 
-    /// The scores that it has for these members; `None` before the first batch.
+    /// Returns the target's scores for the members in `batch`; all `None` before the first batch.
     pub(crate) fn scores(
         &self,
         requester: &mut Requester,
@@ -61,7 +61,7 @@ impl Target {
         }
     }
 
-    /// Adds elements. `all_is_read`: nothing more is read of any key.
+    /// Adds elements. `all_is_read` means that no source will be read again.
     pub(crate) fn add(
         &mut self,
         requester: &mut Requester,
