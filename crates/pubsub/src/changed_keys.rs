@@ -4,7 +4,7 @@
 use ringlane_types::key::{Database, Key};
 use ringlane_types::key_event::KeyChange;
 
-/// Keys of one list, in bytes.
+/// Maximum size of one buffer, in bytes.
 const KEY_BYTES_MAX: usize = 64 << 10;
 
 /// The change of a key.
@@ -18,13 +18,13 @@ pub struct ChangedKey<'k> {
     pub change: Option<KeyChange>,
 }
 
-/// Keys that have changed, or all.
+/// A list of changed keys, or the fact that all keys may have changed.
 #[derive(Debug, Default)]
 pub struct ChangedKeys {
-    /// Each behind its length in two bytes, the client that has changed it in eight, its database, and its
-    /// change in two.
+    /// Each key follows a header: its length (2 bytes), the client that changed it (8), its
+    /// database (1) and the change (2).
     keys: Vec<u8>,
-    /// How far they have been taken.
+    /// The offset of the next key to return.
     at: usize,
     are_all: bool,
 }
@@ -52,12 +52,12 @@ impl ChangedKeys {
         self.keys.extend_from_slice(key.bytes);
     }
 
-    /// Notes that any key may have changed.
+    /// Records that any key may have changed.
     pub fn push_all(&mut self) {
         *self = Self { are_all: true, ..Self::default() };
     }
 
-    /// Whether any key may have changed. Only once, and before the next key.
+    /// Returns and clears the flag that any key may have changed. Call it before `next_key`.
     pub fn take_all(&mut self) -> bool {
         std::mem::take(&mut self.are_all)
     }

@@ -33,7 +33,8 @@ pub fn is_invalidation(frame: &[u8]) -> bool {
     frame.starts_with(b">2")
 }
 
-/// What another client has redirected, for a client of version 3; or else as a message of Redis' channel for that.
+/// Encodes a push that another client has redirected: unchanged for RESP3, or else as a message on
+/// `__redis__:invalidate`.
 pub(crate) fn redirected(push: &[u8], version3: bool) -> Option<Rc<[u8]>> {
     const MESSAGE: &[u8] = b">3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n";
     let parts = match push.strip_prefix(INVALIDATE) {

@@ -10,7 +10,7 @@ use ringlane_types::hash::core_of;
 pub const PATTERNS_SLOT: usize = 1024;
 /// The slot of clients that have tracking enabled.
 pub const TRACKERS_SLOT: usize = PATTERNS_SLOT + 1;
-/// The slot of subscribers that may hear of changed keys.
+/// The slot of subscribers that may receive keyspace notifications.
 pub const LISTENERS_SLOT: usize = TRACKERS_SLOT + 1;
 /// Not a subscription: the core has more key-change notifications for its subscribers than it can
 /// deliver at once.
@@ -30,14 +30,14 @@ pub fn slot_of(channel: &[u8]) -> usize {
 pub(crate) struct Interest {
     /// Empty until the first subscription.
     counts: Vec<u32>,
-    /// Slots that have won their first name or lost their last one.
+    /// Slots that have gained their first name or lost their last one.
     changes: Vec<usize>,
     /// No other core or node reads these slots.
     is_private: bool,
 }
 
 impl Interest {
-    /// One that stays here: nothing is noted.
+    /// Creates a summary that no other core reads, and so records nothing.
     pub(crate) fn private() -> Self {
         Self { is_private: true, ..Self::default() }
     }

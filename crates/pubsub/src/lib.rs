@@ -43,13 +43,13 @@ use table::{Names, Table};
 
 /// Longest name of a channel, and longest pattern, in bytes.
 pub const NAME_BYTES_MAX: usize = 512;
-/// What a message takes in a queue besides its bytes.
+/// The overhead of a message in a queue, in bytes.
 const ENTRY_BYTES: usize = size_of::<Rc<[u8]>>();
 /// The capacity, in messages, that an empty queue keeps.
 const ENTRIES_KEPT: usize = 16;
-/// Subscriptions of an ended connection that are removed at a time.
+/// Maximum number of a closed connection's subscriptions that are removed at a time.
 const REMOVED_AT_ONCE: usize = 1024;
-/// Messages that are taken from queues of ended subscribers at a time.
+/// Maximum number of messages that are dropped at a time from disconnected subscribers' queues.
 const DROPPED_AT_ONCE: usize = 16 << 10;
 
 /// Bounds of one core, each with what happens at the bound.
@@ -60,13 +60,13 @@ pub struct PubSubLimits {
     pub table_bytes_max: usize,
     /// Bytes for the keys that clients cache. At the limit, other tracked keys are invalidated.
     pub tracked_bytes_max: usize,
-    /// Different patterns, each of which every message is compared with, of 64 bytes on average. A further
-    /// one is refused.
+    /// Maximum distinct patterns, of 64 bytes on average. Every message is matched against each of
+    /// them. Further patterns are refused.
     pub patterns_max: usize,
-    /// Bytes that may wait for one subscriber. One that falls further behind is ended.
+    /// Maximum bytes queued for one subscriber. A subscriber that exceeds it is disconnected.
     pub subscriber_bytes_max: usize,
-    /// Bytes that may wait for all subscribers, shared ones counted once. Beyond, those that are
-    /// furthest behind are ended.
+    /// Maximum bytes queued for all subscribers, with shared messages counted once. Beyond it, the
+    /// subscribers with the largest backlogs are disconnected.
     pub waiting_bytes_max: usize,
 }
 
@@ -132,11 +132,11 @@ pub struct PubSub {
     due: VecDeque<u32>,
     /// Connections to close.
     ended: Vec<u32>,
-    /// Those that have left, but whose subscriptions are not all removed yet.
+    /// Subscribers that have left, but whose subscriptions are not all removed yet.
     leaving: Vec<u32>,
-    /// Queues of ended subscribers: many may end by one message, each with a hundred thousand.
+    /// Queues of disconnected subscribers: one message may end many, each with 100,000 entries.
     dropped: Vec<VecDeque<Rc<[u8]>>>,
-    /// What has become of messages.
+    /// Statistics of messages and subscribers.
     pub counters: MessageCounters,
 }
 
@@ -149,18 +149,18 @@ struct Subscriber {
     is_tracking: bool,
     /// Whether any subscription may match keyspace notifications.
     hears_of_keys: bool,
-    /// A client of whose changes it does not hear; 0 for none.
+    /// A client whose changes are not reported to this subscriber (NOLOOP); 0 for none.
     silent_for: u64,
     /// The id of the connection that receives the invalidations instead; 0 for none.
     redirect: i64,
     waiting: VecDeque<Rc<[u8]>>,
     waiting_bytes: usize,
     is_due: bool,
-    /// It gets no more messages: it has left, or was ended.
+    /// Whether the subscriber has left or was disconnected, and so gets no more messages.
     is_gone: bool,
 }
 
-/// What is freed with a message that has left a queue.
+/// The bytes that are freed when a message leaves a queue.
 fn bytes_freed(frame: &Rc<[u8]>) -> usize {
     ENTRY_BYTES + if Rc::strong_count(frame) == 1 { frame.len() } else { 0 }
 }
@@ -191,7 +191,7 @@ impl PubSub {
         }
     }
 
-    /// Makes a connection a subscriber. It ends with [`PubSub::leave`].
+    /// Makes a connection a subscriber, until [`PubSub::leave`] is called.
     pub fn join(&mut self, connection: u32) -> SubscriberId {
         SubscriberId::of(self.subscribers.insert(Subscriber {
             connection,
@@ -208,7 +208,7 @@ impl PubSub {
         }) as u32)
     }
 
-    /// Subscribes to a name. Harmless if it has already.
+    /// Subscribes to a name. Does nothing if the subscription exists.
     pub fn subscribe(
         &mut self,
         id: SubscriberId,
@@ -229,18 +229,18 @@ impl PubSub {
         self.table.remove((id.slot(), &mut self.subscribers[id.slot() as usize].names), kind, name);
     }
 
-    /// How many names of this kind it has subscribed to.
+    /// The number of the subscriber's subscriptions of this kind.
     pub fn count(&self, id: SubscriberId, kind: ChannelKind) -> usize {
         self.subscribers[id.slot() as usize].names.of(kind).len()
     }
 
-    /// One of the names of this kind to which it has subscribed.
+    /// Returns any one name of this kind to which the subscriber has subscribed.
     pub fn any_name(&self, id: SubscriberId, kind: ChannelKind) -> Option<Rc<[u8]>> {
         let channel = self.subscribers[id.slot() as usize].names.of(kind).last()?;
         Some(self.table.name(*channel).clone())
     }
 
-    /// Ends a subscriber. Its id is given to others later.
+    /// Removes a subscriber. Its id is reused later.
     pub fn leave(&mut self, id: SubscriberId) {
         self.end_tracking(id);
         self.end_listening(id);
@@ -249,8 +249,8 @@ impl PubSub {
         self.maintain();
     }
 
-    /// Removes subscriptions and messages of those that have left, this many at a time. True if there are
-    /// more.
+    /// Removes a batch of the subscriptions and messages of subscribers that have left. Returns
+    /// true if more remain.
     pub fn maintain(&mut self) -> bool {
         self.drop_messages();
         let mut left = REMOVED_AT_ONCE;
@@ -266,7 +266,7 @@ impl PubSub {
                 }
             }
             self.leaving.pop();
-            // A stale entry would be taken for one of the next subscriber with this number.
+            // A stale entry would be attributed to the next subscriber with this id.
             if self.subscribers[id as usize].is_due {
                 self.due.retain(|due| *due != id);
             }
@@ -275,14 +275,14 @@ impl PubSub {
         !self.dropped.is_empty()
     }
 
-    /// What a publication counts for the patterns that it is compared with, in requests.
+    /// The cost of matching a published message against all patterns, in requests.
     #[inline]
     pub fn pattern_requests(&self) -> u32 {
         self.table.pattern_requests()
     }
 
-    /// Whether much memory was freed since this was last true: the time to return it to the operating
-    /// system.
+    /// Whether enough memory was freed since this was last true to be worth returning to the
+    /// operating system.
     pub fn should_trim(&mut self) -> bool {
         self.table.should_trim()
     }
@@ -360,7 +360,7 @@ impl PubSub {
         receivers
     }
 
-    /// Ends a subscriber that has fallen too far behind.
+    /// Disconnects a subscriber that has fallen too far behind.
     #[cold]
     fn end(&mut self, id: u32) {
         self.drop_waiting(id);
@@ -378,7 +378,7 @@ impl PubSub {
         }
     }
 
-    /// Drops some messages of ended subscribers.
+    /// Drops a batch of the messages of disconnected subscribers.
     fn drop_messages(&mut self) {
         let mut left = DROPPED_AT_ONCE;
         while let Some(queue) = self.dropped.last_mut() {
@@ -393,7 +393,7 @@ impl PubSub {
         }
     }
 
-    /// Ends those for whom the most waits, until enough is free or about to be.
+    /// Disconnects the subscribers with the largest backlogs, until enough is free or about to be.
     #[cold]
     fn end_the_slowest(&mut self) {
         while self.waiting_bytes > self.limits.waiting_bytes_max && self.dropped.is_empty() {
@@ -408,14 +408,14 @@ impl PubSub {
         }
     }
 
-    /// A connection for which messages have arrived since it was last named here.
+    /// Returns a connection for which messages have arrived since it was last returned.
     #[inline]
     pub fn next_due(&mut self) -> Option<u32> {
         loop {
             let id = self.due.pop_front()?;
             let subscriber = &mut self.subscribers[id as usize];
             subscriber.is_due = false;
-            // The connection of one that has left may be another one by now.
+            // The connection number of a subscriber that has left may have been reused.
             if !subscriber.is_gone {
                 return Some(subscriber.connection);
             }
@@ -433,7 +433,7 @@ impl PubSub {
             && self.table.interest.is_settled()
     }
 
-    /// Whether [`PubSub::next_due`] would name one, or [`PubSub::next_redirected`].
+    /// Whether [`PubSub::next_due`] or [`PubSub::next_redirected`] may return something.
     #[inline]
     pub fn has_due(&self) -> bool {
         !self.due.is_empty() || !self.redirects.is_empty()
@@ -445,14 +445,14 @@ impl PubSub {
         self.ended.pop()
     }
 
-    /// Whether messages wait for it.
+    /// Whether messages are queued for the subscriber.
     #[inline]
     pub fn has_messages(&self, id: SubscriberId) -> bool {
         !self.subscribers[id.slot() as usize].waiting.is_empty()
     }
 
-    /// The next message for a subscriber, as version 3 of the protocol writes it. Version 2 differs in
-    /// the first byte, which is `*` there.
+    /// Returns the next message for a subscriber, encoded as RESP3. RESP2 differs in the first
+    /// byte, which is `*` there.
     pub fn next_message(&mut self, id: SubscriberId) -> Option<Rc<[u8]>> {
         let subscriber = &mut self.subscribers[id.slot() as usize];
         let frame = subscriber.waiting.pop_front()?;
@@ -471,8 +471,8 @@ impl PubSub {
         self.table.interest.next_change()
     }
 
-    /// Calls `visit` for some names of a kind that have subscribers, with the number of these. Returns where
-    /// to go on; 0 is the beginning.
+    /// Calls `visit` with a batch of the names of a kind, each with its number of subscribers.
+    /// `from` is a cursor that starts at 0. Returns the next cursor.
     pub fn some_names(
         &self,
         kind: ChannelKind,

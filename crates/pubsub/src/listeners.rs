@@ -4,7 +4,7 @@ use crate::interest::LISTENERS_SLOT;
 use crate::{PubSub, SubscriberId};
 use ringlane_types::channel::ChannelKind;
 
-/// How the names of Redis' channels about keys begin.
+/// The prefix of Redis' keyspace notification channels.
 const KEY_CHANNELS: &[u8] = b"__key";
 
 impl PubSub {
@@ -13,13 +13,13 @@ impl PubSub {
         self.change_channel = name.map(|name| name.as_bytes().into());
     }
 
-    /// Notes that a subscriber may hear of changed keys, if it does by this name.
+    /// Marks a subscriber as a listener if this subscription may match keyspace notifications.
     pub(crate) fn record_listener(&mut self, id: SubscriberId, kind: ChannelKind, name: &[u8]) {
         let hears = match kind {
             ChannelKind::Channel => {
                 name.starts_with(KEY_CHANNELS) || self.change_channel.as_deref() == Some(name)
             }
-            // Plain text of another beginning matches no such channel, unless there is one of any name.
+            // The pattern's literal prefix must agree with `__key` or the change channel.
             ChannelKind::Pattern => {
                 let end = name.iter().position(|byte| b"*?[\\".contains(byte));
                 let plain = &name[..end.unwrap_or(name.len()).min(KEY_CHANNELS.len())];
@@ -35,7 +35,7 @@ impl PubSub {
         }
     }
 
-    /// The same when it leaves.
+    /// Unmarks a listener that leaves.
     pub(crate) fn end_listening(&mut self, id: SubscriberId) {
         let subscriber = &mut self.subscribers[id.slot() as usize];
         if std::mem::take(&mut subscriber.hears_of_keys) {
@@ -43,8 +43,8 @@ impl PubSub {
         }
     }
 
-    /// Ends all that may hear of changed keys, since some changes were lost. They can read again what they
-    /// need to know.
+    /// Disconnects all subscribers that may receive keyspace notifications, because some were lost.
+    /// The clients can then read the keys again.
     #[cold]
     pub fn end_listeners(&mut self) {
         let hears = |(id, it): (usize, &crate::Subscriber)| {

@@ -13,15 +13,15 @@ const PARTS: usize = 128;
 /// An empty map that has had more entries than this gives its memory back.
 const ENTRIES_KEPT: usize = 4096;
 
-/// A hash map in parts. One that is large holds up its core for milliseconds when it grows: everything
-/// moves at once.
+/// A hash map in parts. A single large map would stall its core for milliseconds when it grows,
+/// because all entries move at once.
 #[derive(Debug)]
 pub(crate) struct PartedMap<K, V> {
-    /// None before the first entry.
+    /// Empty before the first entry.
     parts: Vec<HashMap<K, V, RandomState>>,
     hasher: RandomState,
     len: usize,
-    /// The most entries since it had none.
+    /// The peak number of entries since the map was last empty.
     peak: usize,
 }
 
@@ -36,7 +36,7 @@ impl<K: Eq + Hash, V> PartedMap<K, V> {
         self.len
     }
 
-    /// The part of a key. A part itself goes by other bits of the hash.
+    /// The part that holds a key. The part's own table uses other bits of the hash.
     fn part<Q: Hash + ?Sized>(&self, key: &Q) -> usize {
         (self.hasher.hash_one(key) >> 40) as usize % PARTS
     }
@@ -80,7 +80,7 @@ impl<K: Eq + Hash, V> PartedMap<K, V> {
         Some(value)
     }
 
-    /// The values in part `number`; `None` behind the last one.
+    /// The values in part `number`; `None` after the last part.
     pub(crate) fn part_at(&self, number: usize) -> Option<impl Iterator<Item = &V>> {
         self.parts.get(number).map(HashMap::values)
     }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use crate::{PubSub, SubscriberId, frame};
 
-/// Bytes that may wait. Few, since all of them are looked at when a client leaves.
+/// Maximum bytes queued. The limit is low, since the whole queue is scanned when a client leaves.
 const BYTES_MAX: usize = 1 << 20;
 
 /// A push for another connection.
@@ -17,7 +17,7 @@ const BYTES_MAX: usize = 1 << 20;
 pub struct Redirected {
     /// The connection that has read the key.
     pub from: u32,
-    /// The id of the other one, which may be of any core.
+    /// The id of the target connection, which may be on any core.
     pub to: i64,
     /// The push for the target connection.
     pub push: Rc<[u8]>,
@@ -27,7 +27,7 @@ pub struct Redirected {
 #[derive(Debug, Default)]
 pub(crate) struct Redirects {
     waiting: VecDeque<(u32, Rc<[u8]>)>,
-    /// What their copies will take.
+    /// The bytes that copies of the pushes will use.
     bytes: usize,
 }
 
@@ -53,7 +53,7 @@ impl PubSub {
     pub fn set_redirect(&mut self, id: SubscriberId, to: i64) {
         let former = std::mem::replace(&mut self.subscribers[id.slot() as usize].redirect, to);
         if former != 0 && to == 0 {
-            // Its number may be another client's soon.
+            // The subscriber's id may soon be reused by another client.
             let Redirects { waiting, bytes } = &mut self.redirects;
             waiting.retain(|(other, _)| *other != id.slot());
             *bytes = waiting.iter().map(|(_, push)| bytes_of(push)).sum();
@@ -62,7 +62,7 @@ impl PubSub {
 
     pub(crate) fn redirect(&mut self, clients: &[u32], push: &Rc<[u8]>) {
         clients.iter().for_each(|id| self.redirects.push(*id, push));
-        // Beyond the one for each client that would stay.
+        // Add space for the one push per client that would remain after an overflow.
         let bytes_max = BYTES_MAX.min(self.limits.waiting_bytes_max) + 64 * self.trackers;
         if self.redirects.bytes > bytes_max {
             let lost = std::mem::take(&mut self.redirects).waiting;

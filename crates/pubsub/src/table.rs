@@ -13,24 +13,24 @@ use ringlane_types::channel::ChannelKind;
 use ringlane_types::glob::Pattern;
 use slab::Slab;
 
-/// What a subscription takes, both lists and the map of places together. A map in which entries come and go is
-/// at times only a quarter full: it doubles when the marks of removed ones have filled it.
+/// Bytes per subscription, in both lists and the map of positions. A map with churn is at times
+/// only a quarter full: it doubles when the tombstones of removed entries have filled it.
 const SUBSCRIPTION_BYTES: usize = 88;
-/// What a name takes besides its bytes: its place in such a map and in the slab, and two allocations.
+/// The overhead of a name: its entries in such a map and in the slab, and two allocations.
 const CHANNEL_BYTES: usize = 224;
-/// What a prefix of keys takes at each client that has chosen it, besides its bytes.
+/// The overhead of a tracked key prefix, for each client that tracks it.
 const PREFIX_BYTES: usize = 32;
-/// What a pattern takes besides, taken apart.
+/// The additional bytes of a pattern in its parsed form.
 const PARTS_BYTES: usize = 2 << 10;
 /// The capacity, in channels, that an empty table keeps.
 const CHANNELS_KEPT: usize = 1024;
-/// A table of this size is worth being given back.
+/// The table size above which freed memory is worth returning to the operating system.
 const MUCH_BYTES: usize = 1 << 20;
-/// Names that are listed at a time, and a few more.
+/// The number of names that are listed at a time; a batch may have a few more.
 const NAMES_AT_ONCE: usize = 512;
-/// Average bytes of a pattern up to which there may be as many as the limit says.
+/// The average pattern length, in bytes, up to which `patterns_max` patterns are allowed.
 const PATTERN_BYTES: usize = 64;
-/// Bytes of patterns that take as long to compare with the name of a channel as a request does.
+/// Bytes of patterns whose matching against a channel name costs as much as one request.
 const PATTERN_BYTES_PER_REQUEST: usize = 32;
 
 /// Why a subscription is refused.
@@ -68,12 +68,12 @@ struct Channel {
     subscribers: Vec<u32>,
 }
 
-/// Where a subscription stands.
+/// The position of a subscription in both lists.
 #[derive(Clone, Copy, Debug)]
 struct Place {
-    /// Among the subscribers of its name.
+    /// The index among the subscribers of its name.
     in_channel: u32,
-    /// Among the names of its subscriber.
+    /// The index among the names of its subscriber.
     in_names: u32,
 }
 
@@ -82,21 +82,21 @@ struct Place {
 pub(crate) struct Table {
     ids: [PartedMap<Rc<[u8]>, u32>; 3],
     channels: Slab<Channel>,
-    /// By name and subscriber.
+    /// The position of each subscription, by name and subscriber.
     places: PartedMap<(u32, u32), Place>,
     patterns: Vec<(u32, Pattern)>,
-    /// Their bytes together.
+    /// The total length of the patterns.
     pattern_bytes: usize,
     name_bytes: usize,
     /// Bytes of prefixes of keys, of which each client has a copy.
     prefix_bytes: usize,
-    /// The most bytes since memory was last given back.
+    /// The peak size since memory was last returned to the operating system.
     peak_bytes: usize,
     pub(crate) interest: Interest,
 }
 
 impl Table {
-    /// One whose names concern no other core.
+    /// Creates a table whose names concern no other core.
     pub(crate) fn private() -> Self {
         Self { interest: Interest::private(), ..Self::default() }
     }
@@ -106,7 +106,7 @@ impl Table {
         self.ids[kind as usize].len()
     }
 
-    /// Some channel, another one whenever that has ended.
+    /// Returns an arbitrary channel, if there is one.
     pub(crate) fn any_channel(&self) -> Option<u32> {
         let ids = &self.ids[ChannelKind::Channel as usize];
         (0..).map_while(|part| ids.part_at(part)).flatten().next().copied()
@@ -120,7 +120,7 @@ impl Table {
             + self.patterns.len() * PARTS_BYTES
     }
 
-    /// What a name takes at each of its subscribers.
+    /// The bytes that each subscriber's copy of a name uses.
     fn copy_bytes(&self, kind: ChannelKind, name_bytes: usize) -> usize {
         let is_prefix = kind == ChannelKind::Pattern && self.interest.is_private();
         if is_prefix { name_bytes + PREFIX_BYTES } else { 0 }
@@ -151,7 +151,7 @@ impl Table {
         &mut self.channels[channel as usize].subscribers
     }
 
-    /// What comparing a name with all patterns counts, in requests.
+    /// The cost of matching a name against all patterns, in requests.
     pub(crate) fn pattern_requests(&self) -> u32 {
         (self.pattern_bytes / PATTERN_BYTES_PER_REQUEST) as u32
     }
@@ -239,7 +239,7 @@ impl Table {
         }
     }
 
-    /// Ends a subscription that there is.
+    /// Removes a subscription, which must exist.
     pub(crate) fn remove_at(&mut self, (subscriber, names): (u32, &mut Names), channel: u32) {
         let place = self.places.remove(&(channel, subscriber)).expect("it has subscribed");
         let Channel { kind, name, .. } = &self.channels[channel as usize];
@@ -248,7 +248,7 @@ impl Table {
         let names = &mut names.0[*kind as usize];
         assert_eq!(subscribers.swap_remove(place.in_channel as usize), subscriber);
         assert_eq!(names.swap_remove(place.in_names as usize), channel);
-        // The last of each list has taken the place.
+        // The last entry of each list has moved into the freed position.
         let moved = "it is listed, so it has a place";
         if let Some(&other) = subscribers.get(place.in_channel as usize) {
             self.places.get_mut(&(channel, other)).expect(moved).in_channel = place.in_channel;

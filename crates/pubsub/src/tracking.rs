@@ -24,7 +24,7 @@ impl PubSub {
         }
     }
 
-    /// Ends that. What it has read is removed when it leaves or changes.
+    /// Disables tracking. Tracked keys are removed when they change or the subscriber leaves.
     pub fn end_tracking(&mut self, id: SubscriberId) {
         self.set_redirect(id, 0);
         let subscriber = &mut self.subscribers[id.slot() as usize];
