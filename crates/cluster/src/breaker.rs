@@ -21,9 +21,9 @@ pub struct BreakerSettings {
     pub window: Duration,
     /// A window with fewer requests does not open the breaker.
     pub requests_min: u32,
-    /// This percentage of failures opens it.
+    /// The percentage of failed requests that opens the breaker.
     pub failures_percent: u32,
-    /// How long it stays open.
+    /// How long the breaker stays open.
     pub open_for: Duration,
 }
 
@@ -41,11 +41,11 @@ impl Default for BreakerSettings {
 /// State of a breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BreakerState {
-    /// Everything.
+    /// All requests are sent.
     Closed,
-    /// Nothing.
+    /// No request is sent.
     Open,
-    /// One request, to see.
+    /// One trial request is sent.
     HalfOpen,
 }
 
@@ -132,7 +132,7 @@ impl Breaker {
         }
     }
 
-    /// The peer is known to be back: resets the breaker. Returns whether it was not closed.
+    /// Closes the breaker when the peer is known to be back. Returns whether the state changed.
     pub fn reset(&mut self, now: Instant) -> bool {
         let closes = !matches!(self.state, State::Closed { .. });
         self.state = State::Closed { since: now, requests: 0, failures: 0 };
@@ -140,7 +140,7 @@ impl Breaker {
         closes
     }
 
-    /// When the window began in which requests are counted, and how many there were.
+    /// Returns the start of the current window and its request count.
     pub(crate) fn window(&self) -> (Instant, u32) {
         match self.state {
             State::Closed { since, requests, .. } => (since, requests),
@@ -148,7 +148,7 @@ impl Breaker {
         }
     }
 
-    /// Its current state.
+    /// Returns the current state.
     pub fn state(&self, now: Instant) -> BreakerState {
         match self.state {
             State::Closed { .. } => BreakerState::Closed,

@@ -27,7 +27,7 @@ const CALL_BYTES: usize = 6;
 pub struct SentDelta<'b> {
     /// The version that the key had before.
     pub base: Version,
-    /// They begin with no collection, so they can be repeated whatever a replica holds.
+    /// The commands start from an empty key, so they can be replayed whatever a replica holds.
     pub is_fresh: bool,
     calls: &'b [u8],
 }
@@ -45,12 +45,12 @@ impl<'b> SentDelta<'b> {
         Some(Self { base, is_fresh, calls: reader.rest() })
     }
 
-    /// Whether it can be repeated on this record.
+    /// Whether the delta can be applied to the record `held`.
     pub fn fits(&self, held: Option<&Record<'_>>) -> bool {
         self.is_fresh || held.is_some_and(|held| held.version == self.base && held.is_collection())
     }
 
-    /// Its calls. They end before one that is malformed.
+    /// Iterates over the calls, stopping at the first malformed one.
     pub fn calls(&self) -> impl Iterator<Item = Call<'b>> + use<'b> {
         let mut reader = Reader::new(self.calls);
         std::iter::from_fn(move || {
@@ -90,7 +90,7 @@ impl<'b> SentDelta<'b> {
         (Record { content, ..*record }, next)
     }
 
-    /// Appends a call to one that is being made.
+    /// Appends a call to a delta under construction.
     pub fn add_call(call: &Call<'_>, delta: &mut Vec<u8>) {
         delta.put_u16(call.function as u16);
         delta.put_long(call.arguments.0);
@@ -101,12 +101,12 @@ impl<'b> SentDelta<'b> {
 #[derive(Debug)]
 pub(crate) struct Draft {
     bytes: Vec<u8>,
-    /// Something was done that cannot be repeated: replicas have to copy the collection.
+    /// The write cannot be replayed, so replicas must copy the collection.
     is_spoilt: bool,
 }
 
 impl Draft {
-    /// One that changes nothing of version `base`.
+    /// Creates an empty delta on version `base`.
     pub(crate) fn new(base: Version) -> Self {
         let mut bytes = Vec::with_capacity(128);
         bytes.put_u64(base.0);
@@ -122,7 +122,7 @@ impl Draft {
         had_collection: bool,
         store: &mut impl ReplicaStore,
     ) {
-        // All else removes or replaces a collection, or leaves its elements alone.
+        // Other operations remove or replace a collection, or leave its elements unchanged.
         let Operation::Call(call) = operation else { return };
         let response = codec::decode_response(response);
         if call.function.value_type() == ValueType::String {
@@ -137,8 +137,8 @@ impl Draft {
         }
     }
 
-    /// Has replicas copy the collection instead if it is longer than `bytes_max`, or than `fresh_bytes_max` if it begins
-    /// with none.
+    /// Falls back to a full copy of the collection if the delta exceeds `bytes_max`, or
+    /// `fresh_bytes_max` if it starts from an empty key.
     pub(crate) fn limit(&mut self, bytes_max: usize, fresh_bytes_max: usize) {
         let is_fresh = self.bytes[HEAD_BYTES - 1] == 1;
         if self.bytes.len() > if is_fresh { fresh_bytes_max } else { bytes_max } {
@@ -146,12 +146,12 @@ impl Draft {
         }
     }
 
-    /// Its length.
+    /// The encoded length.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// What replicas are sent of `written`, the record that the write has left.
+    /// Returns the record to send to replicas in place of `written`, the result of the write.
     pub(crate) fn in_place_of<'r>(&'r self, written: Record<'r>) -> Record<'r> {
         match written.content {
             Content::Live(live) if live.form == Form::Large && !self.is_spoilt => {

@@ -15,14 +15,14 @@ use ringlane_types::key::{Key, KeyBuf};
 
 /// Memory overhead of a delta, besides its bytes and its key.
 const OVERHEAD_BYTES: usize = 160;
-/// Most that go for one that comes, so that a lower bound is reached without a long turn.
+/// Maximum deltas dropped per insertion, so that lowering the limit does not stall the core.
 const DROPPED_MAX: usize = 1024;
 
 /// The deltas of one core.
 #[derive(Debug)]
 pub(crate) struct DeltaLog {
     chains: KeyMap<VecDeque<RecordBuf>>,
-    /// All that were added and count for the bound, the oldest first, with their bytes.
+    /// The deltas that count towards the limit, oldest first, with their sizes.
     order: VecDeque<(KeyBuf, Version, usize)>,
     bytes: usize,
 }
@@ -32,7 +32,7 @@ fn base_of(delta: &RecordBuf) -> Version {
 }
 
 impl DeltaLog {
-    /// An empty one.
+    /// Creates an empty log.
     pub(crate) fn new(hasher: ahash::RandomState) -> Self {
         Self { chains: KeyMap::new(hasher), order: VecDeque::new(), bytes: 0 }
     }
@@ -79,7 +79,7 @@ impl DeltaLog {
         Some(chain[chain.binary_search_by_key(&version, RecordBuf::version).ok()?].get())
     }
 
-    /// Whether version `later` of a key was made of `earlier`, and `held` of that.
+    /// Whether the log's deltas lead from version `earlier` of a key through `later` to `held`.
     pub(crate) fn leads(&self, key: Key<'_>, [earlier, later, held]: [Version; 3]) -> bool {
         let is_between = earlier < later && self.get(key, later).is_some();
         is_between && self.between(key, earlier, held).is_some()
@@ -98,7 +98,7 @@ impl DeltaLog {
         (chain.back()?.version() == held).then(|| chain.range(first..).map(RecordBuf::get))
     }
 
-    /// The bytes that it holds.
+    /// The size of the log in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }

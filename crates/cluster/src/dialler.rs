@@ -28,19 +28,19 @@ const STABLE_AFTER: Duration = Duration::from_secs(5);
 
 const _: () = assert!(BACKOFF_MIN.as_millis() < BACKOFF_MAX.as_millis());
 
-/// One end to dial from and one to reach.
+/// The local and remote endpoints of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkId {
-    /// The core here, or [`NODE_CORE`].
+    /// The local core, or [`NODE_CORE`].
     pub core: u16,
-    /// The core there, or [`NODE_CORE`].
+    /// The remote core, or [`NODE_CORE`].
     pub peer: Peer,
 }
 
 /// A connection to establish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dial {
-    /// Its two ends.
+    /// The link's endpoints.
     pub link: LinkId,
     /// Where the other node listens.
     pub address: SocketAddr,
@@ -78,7 +78,7 @@ enum State {
     BackingOff(Instant),
     /// Being dialled.
     Dialled(u64),
-    /// Linked since then.
+    /// Connected since this time.
     Up(u64, Instant),
 }
 
@@ -89,7 +89,7 @@ impl Dialler {
         Self { me, core_count, nodes: BTreeMap::new(), dials_made: 0, random }
     }
 
-    /// Links with `node`, which listens at `address`, are wanted.
+    /// Requests links to `node`, which listens at `address`.
     pub fn want(&mut self, node: NodeKey, address: SocketAddr, now: Instant) {
         if node <= self.me {
             return;
@@ -107,7 +107,7 @@ impl Dialler {
         self.nodes.remove(&node);
     }
 
-    /// When [`Dialler::next`] has something.
+    /// When the next dial is due; see [`Dialler::next`].
     pub fn next_deadline(&self) -> Option<Instant> {
         let targets = self.nodes.values().flat_map(|node| node.targets.values());
         let due = targets.filter_map(|target| match target.state {
@@ -131,7 +131,7 @@ impl Dialler {
         None
     }
 
-    /// The link is established, and its node has `core_count` cores. False if it is no longer wanted.
+    /// Records an established link to a node with `core_count` cores; false if it is unwanted.
     pub fn succeeded(&mut self, dial: &Dial, core_count: u16, now: Instant) -> bool {
         if self.current(dial.link, dial.serial).is_none() {
             return false;

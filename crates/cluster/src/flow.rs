@@ -50,7 +50,7 @@ const SHORT_FRAME_BYTES: usize = 64 << 10;
 const SEND_BYTES: usize = 128 << 10;
 /// Credit is granted again when this much of the window has been consumed.
 const CREDIT_STEP: u64 = WINDOW_BYTES / 4;
-/// The same for what may be sent without admission.
+/// The credit step for bytes that may be sent without admission.
 const UNASKED_STEP: u64 = UNASKED_BYTES / 4;
 /// Capacity that an idle link's buffers may keep.
 const BYTES_KEPT: usize = 64 << 10;
@@ -67,7 +67,7 @@ const _: () = {
     assert!(UNASKED_STEP + PIECE_BYTES as u64 <= UNASKED_BYTES);
 };
 
-/// A kind of messages with credit of its own.
+/// A class of messages with its own flow-control credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
     /// Executed on arrival: replica writes and reads, and messages that get no reply.
@@ -100,18 +100,18 @@ pub enum FrameBody<'b> {
     Messages(&'b [u8]),
     /// A piece of a long message.
     Piece {
-        /// Its class.
+        /// The message's class.
         class: Class,
         /// Length of the whole message.
         total: usize,
-        /// Its next bytes.
+        /// The next bytes of the message.
         bytes: &'b [u8],
     },
-    /// The bytes of pieces that may be sent, counted from the link's beginning.
+    /// Flow-control credit: how many bytes of pieces may be sent.
     Credit {
-        /// Of this class.
+        /// The class that gets the credit.
         class: Class,
-        /// The bytes.
+        /// The limit in bytes, counted from the start of the link.
         up_to: u64,
     },
 }
@@ -121,10 +121,10 @@ pub enum FrameBody<'b> {
 pub struct MalformedFrame;
 
 impl<'b> FrameBody<'b> {
-    /// Decodes `body`, which may be anything.
+    /// Decodes `body`, which is untrusted.
     ///
     /// # Errors
-    /// If it begins like a piece or a credit and is neither.
+    /// If `body` starts with a mark but is no valid piece or credit.
     #[inline]
     pub fn read(body: &'b [u8]) -> Result<Self, MalformedFrame> {
         match body.first_chunk() {
@@ -180,7 +180,7 @@ pub struct Sending {
 #[derive(Debug)]
 struct Long {
     messages: VecDeque<LongMessage>,
-    /// Their unsent bytes.
+    /// Total unsent bytes.
     bytes: usize,
     /// Bytes ever sent, and the limit set by the peer.
     sent: u64,
@@ -191,7 +191,7 @@ struct Long {
 #[derive(Debug)]
 struct LongMessage {
     buffer: Vec<u8>,
-    /// Where its unsent part begins.
+    /// Offset of the unsent part.
     from: usize,
     to: usize,
     total: u32,
@@ -215,7 +215,7 @@ impl Sending {
         }
     }
 
-    /// Where messages are collected; they go out with the next send.
+    /// Returns the buffer in which messages are collected for the next send.
     #[inline]
     pub fn capacity(&mut self) -> &mut Vec<u8> {
         if self.short.is_empty() {
@@ -224,9 +224,9 @@ impl Sending {
         &mut self.short
     }
 
-    /// Whether a message of `class` and `bytes` has to wait. Short ones do not wait for long ones.
-    /// Of long ones, at most about `others_max` bytes are accepted beside those already queued,
-    /// which bounds all links of a core together; but each link may always have one.
+    /// Whether a message of `class` and `bytes` must wait. Short messages do not wait for long
+    /// ones. About `others_max` bytes of long messages are accepted beyond those already queued,
+    /// which bounds all links of a core together; but each link may always queue one.
     #[inline]
     pub fn is_full(&self, class: Class, bytes: usize, others_max: usize) -> bool {
         if bytes <= LONG_BYTES {
@@ -236,7 +236,7 @@ impl Sending {
         own >= self.queue_bytes_max || (self.short.len() >= others_max && own > LONG_BYTES)
     }
 
-    /// Whether anything that had to wait may be retried.
+    /// Whether messages that were held back may be retried.
     pub fn is_nonfull(&self, others_max: usize) -> bool {
         let long = |class| !self.is_full(class, usize::MAX, others_max);
         !self.is_full(Class::Request, 0, others_max) && Class::ALL.into_iter().all(long)
@@ -261,7 +261,7 @@ impl Sending {
         self.in_flight + self.short.len() + self.long_bytes()
     }
 
-    /// The peer allows pieces of `class` up to `up_to` bytes, counted from the beginning.
+    /// Records the peer's credit for `class`: `up_to` bytes, counted from the start of the link.
     pub fn allow(&mut self, class: Class, up_to: u64) {
         let long = &mut self.long[class as usize];
         long.allowed = long.allowed.max(up_to);
@@ -280,8 +280,8 @@ impl Sending {
             || self.long.iter().any(Long::may_send)
     }
 
-    /// Separates long messages from short ones, so that they count as such. To be called when a
-    /// turn's messages have been collected. Returns how many were dropped as too long for the peer.
+    /// Moves long messages to their own queues. Call after collecting a turn's messages. Returns
+    /// how many were dropped as too long for the peer.
     #[inline]
     pub fn separate(&mut self) -> u64 {
         if self.short.len() <= HEAD_BYTES + LONG_BYTES { 0 } else { self.separate_long() }
@@ -303,7 +303,7 @@ impl Sending {
                 self.long[Class::of(&message[4..]) as usize].push(message.to_vec(), 0);
             }
         }
-        // The last one stays where it is; usually it is the only one.
+        // The last long message, usually the only one, keeps the buffer and is not copied.
         let from = last.start.addr() - buffer.as_ptr().addr();
         let bytes = last.end.addr() - last.start.addr();
         if bytes <= self.message_bytes_max {
@@ -346,7 +346,7 @@ impl Sending {
         frames
     }
 
-    /// The buffer returned by [`Sending::take`] has been sent and comes back.
+    /// Takes back the buffer of [`Sending::take`] after it has been sent.
     pub fn sent(&mut self, mut buffer: Vec<u8>) {
         buffer.clear();
         buffer.shrink_to(BYTES_KEPT);
@@ -420,7 +420,7 @@ impl Long {
     }
 }
 
-/// The concatenated messages, each with its length before it.
+/// Splits concatenated messages, keeping each length prefix.
 fn split(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let length = rest.first_chunk::<4>()?;

@@ -29,12 +29,12 @@ impl Flushed {
         self.0[database.index()]
     }
 
-    /// The newest of its versions.
+    /// The newest flush version of any database.
     pub fn newest(&self) -> Version {
         self.0.into_iter().max().expect("there are databases")
     }
 
-    /// What `other` covers is flushed too. Returns whether that is news.
+    /// Merges the flushes of `other`. Returns whether anything changed.
     pub fn add(&mut self, other: &Flushed) -> bool {
         let before = *self;
         for (version, other) in self.0.iter_mut().zip(other.0) {
@@ -55,7 +55,7 @@ impl Flushed {
         self.0.into_iter().enumerate().filter(first).map(with_all)
     }
 
-    /// Appends it to a message: `count u8`, then for each version `databases u16 | version u64`.
+    /// Encodes the flushes: `count u8`, then for each version `databases u16 | version u64`.
     pub fn write(&self, out: &mut impl Writer) {
         out.put_u8(self.iter().count() as u8);
         for (databases, version) in self.iter() {
@@ -64,7 +64,7 @@ impl Flushed {
         }
     }
 
-    /// Reads one from a message.
+    /// Decodes the flushes from a message.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut flushed = Self::NOTHING;
         for _ in 0..reader.u8()? {

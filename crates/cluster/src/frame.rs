@@ -73,7 +73,7 @@ pub struct Sealer {
 }
 
 impl Sealer {
-    /// Frames under `key`, which no other sealer may ever have, or plain ones.
+    /// Encrypts frames with `key`, which no other sealer may ever use; `None` means plaintext.
     pub fn new(key: Option<AuthKey>) -> Self {
         Self { cipher: key.map(Cipher::new), sequence: 0 }
     }
@@ -108,13 +108,13 @@ impl Sealer {
 pub enum LinkFrameError {
     /// The body is longer than [`BODY_BYTES_MAX`].
     TooLong,
-    /// The tag is not this session's.
+    /// The authentication tag is invalid for this session.
     Forged,
     /// This frame was seen before.
     Replayed,
 }
 
-/// The beginning of a connection's input.
+/// The result of decoding the start of a connection's input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Opened<'b> {
     /// No complete frame yet.
@@ -126,7 +126,7 @@ pub enum Opened<'b> {
     Frame {
         /// Bytes consumed.
         consumed: usize,
-        /// Its body.
+        /// The frame's body.
         body: &'b [u8],
     },
 }
@@ -139,7 +139,7 @@ pub struct Opener {
 }
 
 impl Opener {
-    /// Frames under `key`, or plain ones.
+    /// Decrypts frames with `key`; `None` means plaintext.
     pub fn new(key: Option<AuthKey>) -> Self {
         Self { cipher: key.map(Cipher::new), window: ReplayWindow::default() }
     }
@@ -191,7 +191,7 @@ impl Opener {
 pub struct ReplayWindow {
     /// The greatest number seen.
     greatest: u64,
-    /// Bit n % window: whether number n, of those at most a window below the greatest, was seen.
+    /// A bitmap of the numbers seen in the window below `greatest`, indexed by `n % window`.
     seen: [u64; REPLAY_WINDOW as usize / 64],
 }
 
@@ -208,7 +208,7 @@ impl ReplayWindow {
             return false;
         }
         if sequence > self.greatest {
-            // The numbers between were not seen; their bits are still those of a window below.
+            // Clear the bits of the skipped numbers, which still describe the previous window.
             let passed = (sequence - self.greatest).min(REPLAY_WINDOW);
             for number in sequence - passed + 1..=sequence {
                 *self.word(number) &= !bit(number);

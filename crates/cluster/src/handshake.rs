@@ -58,7 +58,7 @@ use facts::{PeerHello, read_facts, write_facts};
 pub use noise::Ephemeral;
 use noise::{Exchange, SessionKeys, Side};
 
-/// Bytes of a message before its length is known.
+/// Length of a handshake message's header.
 pub const HEAD_BYTES: usize = 7;
 
 /// Longest message of a handshake in bytes, head included.
@@ -67,58 +67,58 @@ pub const MESSAGE_BYTES_MAX: usize = 512;
 const WRONG_KEY: HandshakeError = HandshakeError::Refused(HandshakeRefusal::Key);
 const MAGIC: u32 = u32::from_le_bytes(*b"RLh1");
 
-/// The facts of a node for its handshakes.
+/// The parameters that a node uses in its handshakes.
 #[derive(Clone, Debug)]
 pub struct Party {
-    /// Its id.
+    /// The node id.
     pub id: Arc<str>,
-    /// Which start of its process.
+    /// The node's incarnation.
     pub boot: Boot,
-    /// Number of its cores.
+    /// The node's core count.
     pub core_count: u16,
-    /// Seed of its key hashes.
+    /// The seed of the node's key hashes.
     pub hash_seed: u64,
-    /// Longest frame body that it takes, in bytes.
+    /// The longest frame body that the node accepts, in bytes.
     pub frame_bytes_max: u32,
-    /// Where it takes clients.
+    /// Where the node accepts clients.
     pub clients: ClientEndpoint,
-    /// The link version that it proposes when it dials, and the highest that it accepts.
+    /// The link version that the node proposes when dialling, and the highest that it accepts.
     pub link_version: u16,
-    /// Its cluster.
+    /// The node's cluster id.
     pub affiliation: Affiliation,
-    /// What both must have in common.
+    /// The settings on which both nodes must agree.
     pub terms: ClusterFingerprint,
     /// The cluster's key.
     pub key: Option<Keyring>,
-    /// With a static list: the ids that may be met.
+    /// The allowed node ids, if membership is a static list.
     pub listed: Option<Arc<[Box<str>]>>,
 }
 
-/// Why a node is not linked with.
+/// Why a link to a peer is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum HandshakeRefusal {
-    /// It names another cluster.
+    /// The peer has another cluster name.
     Cluster = 1,
-    /// It places or replicates keys differently.
+    /// The peer places or replicates keys differently.
     Parameters = 2,
-    /// It has no key or another one, or has one where none is configured.
+    /// The peer has no key or a different key, or has a key although none is configured.
     Key = 3,
-    /// Its proof is for another handshake.
+    /// The peer's proof is for another handshake.
     Replay = 4,
-    /// Its id is not on the static list.
+    /// The peer's id is not on the static list.
     NotListed = 5,
-    /// It speaks another version.
+    /// The peer speaks an unsupported link version.
     Version = 6,
-    /// It is not the node that was called, or called another one.
+    /// The peer is not the node that was dialled, or has dialled another node.
     Node = 7,
-    /// It wants a core that does not exist.
+    /// The peer requests a core that does not exist.
     Core = 8,
-    /// It has the same id, or a greater key and should wait to be dialled.
+    /// The peer has the same id, or has a greater `NodeKey` and should wait to be dialled.
     Order = 9,
-    /// It is no live member according to gossip, or does not present that member's cookie.
+    /// The peer is not a live member according to gossip, or lacks that member's cookie.
     Unknown = 10,
-    /// Its cluster was bootstrapped separately.
+    /// The peer's cluster was bootstrapped separately.
     ClusterId = 11,
 }
 
@@ -160,32 +160,32 @@ impl HandshakeRefusal {
 /// How a handshake failed. The connection is of no use any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandshakeError {
-    /// What arrived is no handshake, or none of its messages was due.
+    /// The input is not a handshake message, or not the expected one.
     Malformed,
-    /// The other side is refused. Bytes left to send inform it.
+    /// This node refuses the peer. The output buffer holds the refusal to send.
     Refused(HandshakeRefusal),
     /// The other side refuses us.
     RefusedBy(HandshakeRefusal),
 }
 
-/// What came out of a handshake: a link that both sides believe in.
+/// The result of a successful handshake.
 #[derive(Debug)]
 pub struct LinkSession {
     /// The other side.
     pub peer: Peer,
-    /// Its id.
+    /// The peer's node id.
     pub id: Arc<str>,
-    /// What is known of it.
+    /// The peer's boot, core count and hash seed.
     pub facts: PeerFacts,
-    /// Where it takes clients.
+    /// Where the peer accepts clients.
     pub clients: ClientEndpoint,
-    /// Longest frame body that it takes, in bytes.
+    /// The longest frame body that the peer accepts, in bytes.
     pub frame_bytes_max: u32,
     /// This side's core, or [`NODE_CORE`].
     pub core: u16,
-    /// Makes the frames to it.
+    /// Seals outgoing frames.
     pub sealer: Sealer,
-    /// Takes the frames from it.
+    /// Opens incoming frames.
     pub opener: Opener,
 }
 
@@ -194,9 +194,9 @@ pub struct LinkSession {
 pub struct Caller {
     /// The node.
     pub node: NodeKey,
-    /// In which boot.
+    /// The node's incarnation.
     pub boot: Boot,
-    /// The cookie it got by gossip; 0 for none.
+    /// The cookie that the caller received by gossip; 0 for none.
     pub pass: u64,
 }
 
@@ -205,8 +205,8 @@ pub struct Caller {
 pub enum HandshakeStep {
     /// Another message is due.
     Await,
-    /// The hello of this caller was in order. If it may be linked with, another message is due;
-    /// else [`Handshake::refuse`] it.
+    /// The caller's hello is valid. Await the next message if the caller is admitted; otherwise
+    /// call [`Handshake::refuse`].
     Called(Caller),
     /// Done.
     Done(Box<LinkSession>),
@@ -218,7 +218,7 @@ pub struct Handshake {
     state: State,
 }
 
-/// Without a key there is no exchange, and there are no keys.
+/// The handshake's progress. Without a cluster key, `exchange` and `keys` are `None`.
 enum State {
     /// Dialled; the welcome is due.
     Dialled { peer: Peer, core: u16, exchange: Option<Exchange> },
@@ -263,11 +263,11 @@ impl Handshake {
         Self { party, state: State::Accepted(ephemeral.into()) }
     }
 
-    /// Length of the message that `head` begins, head included. Exactly that many bytes are to be
-    /// read and given to [`Handshake::handle`]; what follows the last message are frames already.
+    /// Returns the length of the message that starts with `head`, header included. Pass exactly
+    /// that many bytes to [`Handshake::handle`], because frames follow the last message.
     ///
     /// # Errors
-    /// When it is none of a handshake, or too long for one.
+    /// If `head` is not a handshake header, or the message is too long.
     pub fn message_bytes(head: &[u8; HEAD_BYTES]) -> Result<usize, HandshakeError> {
         let length = HEAD_BYTES + u16::from_le_bytes([head[5], head[6]]) as usize;
         if head[..4] != MAGIC.to_le_bytes() || length > MESSAGE_BYTES_MAX {
@@ -276,7 +276,7 @@ impl Handshake {
         Ok(length)
     }
 
-    /// Takes one whole message; what is to be sent is appended to `out`, also when this fails.
+    /// Handles one complete message and appends any reply to `out`, even on failure.
     ///
     /// # Errors
     /// When the connection is to be closed, after sending `out`.
@@ -292,7 +292,7 @@ impl Handshake {
         outcome
     }
 
-    /// Refuses a caller after its hello; `out` gets what is to be sent, in place of what it had.
+    /// Refuses a caller after its hello, replacing the contents of `out` with the refusal.
     pub fn refuse(&mut self, reason: HandshakeRefusal, out: &mut Vec<u8>) -> HandshakeError {
         self.state = State::Over;
         out.clear();
@@ -355,7 +355,7 @@ impl Handshake {
             return Err(HandshakeError::Refused(HandshakeRefusal::Order));
         }
         let core_exists = other.to_core < self.party.core_count;
-        // The executors beside the cores speak with each other only.
+        // A control executor links only to another control executor.
         if (other.to_core == NODE_CORE) != (other.core == NODE_CORE)
             || !(core_exists || other.to_core == NODE_CORE)
         {
@@ -380,7 +380,7 @@ impl Handshake {
         out: &mut Vec<u8>,
     ) -> Result<HandshakeStep, HandshakeError> {
         let (other, [facts, noise]) = self.read(body)?;
-        // A recorded welcome was for another ephemeral key of ours, and fails here.
+        // A replayed welcome was made for another ephemeral key, and fails here.
         if exchange.as_mut().is_some_and(|exchange| !exchange.read(facts, noise)) {
             return Err(WRONG_KEY);
         }
@@ -404,7 +404,7 @@ impl Handshake {
         let core = other.to_core;
         match &keys {
             None if !tag.is_empty() => Err(HandshakeError::Malformed),
-            // The hello was right, so its sender's key is; only a recording fails here.
+            // The hello has proved the key, so only a replay fails here.
             Some(keys) if !proof_key(&keys.receiving).verifies(&[], tag) => {
                 Err(HandshakeError::Refused(HandshakeRefusal::Replay))
             }
@@ -415,7 +415,7 @@ impl Handshake {
     /// Reads the hello or welcome of an eligible node, and splits it into facts and Noise's message.
     fn read<'b>(&self, body: &'b [u8]) -> Result<(PeerHello, [&'b [u8]; 2]), HandshakeError> {
         let mut reader = Reader::new(body);
-        // Everything behind the version belongs to it.
+        // The layout of the remaining fields depends on the version.
         let version = reader.u16().map_err(|_| HandshakeError::Malformed)?;
         if !(VERSION_MIN..=self.party.link_version).contains(&version) {
             return Err(HandshakeError::Refused(HandshakeRefusal::Version));

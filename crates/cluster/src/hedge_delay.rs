@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ringlane_types::time::Instant;
 
-/// The shortest delay: a core that has much to do needs a few milliseconds for its turn.
+/// The shortest delay: a busy core needs a few milliseconds per event-loop iteration.
 pub(crate) const HEDGE_AFTER_MIN: Duration = Duration::from_millis(5);
 /// The longest delay.
 pub(crate) const HEDGE_AFTER_MAX: Duration = Duration::from_millis(40);
@@ -35,7 +35,7 @@ impl Default for HedgeDelay {
 }
 
 impl HedgeDelay {
-    /// The delay in the window that began at `window`. Each begins with half of the former delay.
+    /// Returns the delay for the window that began at `window`. A new window halves the delay.
     pub(crate) fn in_window(&mut self, window: Instant) -> Duration {
         if window != self.window {
             let delay = (self.delay / 2).max(HEDGE_AFTER_MIN);

@@ -200,7 +200,7 @@ impl Hints {
         debug_assert!(self.bytes == self.counted_bytes());
     }
 
-    /// The bytes of all hints, counted.
+    /// Recomputes the total size of all hints.
     fn counted_bytes(&self) -> usize {
         self.queues.values().flat_map(|queue| queue.hints.values()).map(Hint::bytes).sum()
     }
@@ -216,7 +216,7 @@ impl Hints {
         queues.filter_map(|(_, queue)| queue.resend_at).min()
     }
 
-    /// Whether none is left.
+    /// Whether no hints are stored.
     pub fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }

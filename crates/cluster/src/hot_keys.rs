@@ -21,8 +21,8 @@ mod sketch;
 
 use sketch::Sketch;
 
-/// Most bytes of a key that are listed. Clients of Redis' protocol choose keys of 64 KiB, and statistics with
-/// many of those would hold up a core.
+/// Maximum bytes of a key that are listed. Redis clients may use 64 KiB keys, and statistics with
+/// many such keys would stall a core.
 pub const LISTED_KEY_BYTES_MAX: usize = 250;
 /// Number of keys counted at a time.
 pub(crate) const COUNTED_MAX: usize = 64;
@@ -98,7 +98,7 @@ impl HotKeys {
         }
     }
 
-    /// Follows other settings. It drops its copies, and begins a new window.
+    /// Applies new settings, drops the cached copies and begins a new window.
     pub(crate) fn configure(&mut self, settings: HotKeySettings) {
         self.forget_all();
         (self.settings, self.window_ends) = (settings, Instant::default());
@@ -200,7 +200,7 @@ impl HotKeys {
         self.sketch.find(key).is_none_or(|index| self.sketch.counter(index).written >= sent)
     }
 
-    /// Everything was changed: invalidates all copies.
+    /// Invalidates all cached copies.
     pub fn forget_all(&mut self) {
         self.copies.clear();
         self.bytes = 0;
@@ -226,7 +226,7 @@ impl HotKeys {
     }
 }
 
-/// What is listed of a key.
+/// Truncates a key for listing.
 pub fn listed(key: Key<'_>) -> Key<'_> {
     Key { bytes: &key.bytes[..key.len().min(LISTED_KEY_BYTES_MAX)], ..key }
 }

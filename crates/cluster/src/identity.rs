@@ -24,13 +24,12 @@ impl NodeKey {
     }
 }
 
-/// Which start of a node's process this is: milliseconds of the clock at the start, or more, so
-/// that a later boot is greater.
+/// A node's incarnation: the start time of its process in milliseconds, raised if necessary so that
+/// a later boot is greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Boot(pub u64);
 
-/// Longest identity in a message, in bytes: the id behind its length, boot, renewal, two addresses
-/// of IPv6.
+/// Maximum encoded length of an identity: length-prefixed id, boot, renewal and two IPv6 addresses.
 pub(crate) const IDENTITY_BYTES_MAX: usize = 1 + ringlane_ring::NODE_ID_BYTES_MAX + 8 + 4 + 2 * 19;
 
 const _: () = {
@@ -46,13 +45,13 @@ pub struct Identity {
     pub id: Arc<str>,
     /// The id's key.
     pub key: NodeKey,
-    /// Where it receives gossip.
+    /// The node's gossip address.
     pub gossip: SocketAddr,
-    /// Where it accepts connections of other nodes.
+    /// The address at which the node accepts links.
     pub link: SocketAddr,
-    /// Which start of the process.
+    /// The node's incarnation.
     pub boot: Boot,
-    /// How often it was declared dead by mistake in this boot.
+    /// How often the node was wrongly declared dead in this boot.
     pub renewal: u32,
 }
 
@@ -62,7 +61,7 @@ impl Identity {
         Self { id: id.into(), key: NodeKey::of(id), gossip, link, boot, renewal: 0 }
     }
 
-    /// Boot and renewal: of two identities of a node, the one with more is the later one.
+    /// Returns the boot and renewal, which order the identities of one node.
     pub fn life(&self) -> (Boot, u32) {
         (self.boot, self.renewal)
     }
@@ -76,7 +75,7 @@ impl Identity {
         out.put_address(self.link);
     }
 
-    /// Decodes one from a message.
+    /// Decodes an identity from a message.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let id = reader.text()?;
         if id.len() > ringlane_ring::NODE_ID_BYTES_MAX {

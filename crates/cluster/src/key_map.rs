@@ -12,7 +12,7 @@ use ringlane_types::key::{Database, Key};
 #[derive(Debug)]
 pub(crate) struct KeyMap<V, S = ahash::RandomState> {
     hasher: S,
-    /// None of them is empty.
+    /// One table per database; no table is empty.
     databases: BTreeMap<Database, HashMap<Box<[u8]>, V, S>>,
 }
 
@@ -22,14 +22,14 @@ impl<V, S: BuildHasher + Clone> KeyMap<V, S> {
         Self { hasher, databases: BTreeMap::new() }
     }
 
-    /// Whether nothing is in it.
+    /// Whether the map is empty.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         debug_assert!(self.databases.values().all(|values| !values.is_empty()));
         self.databases.is_empty()
     }
 
-    /// How many keys are in it.
+    /// The number of keys.
     pub(crate) fn len(&self) -> usize {
         self.databases.values().map(HashMap::len).sum()
     }

@@ -25,7 +25,7 @@ impl AuthKey {
         Self(bytes.into())
     }
 
-    /// A key for one purpose, which reveals nothing about this one or its other children.
+    /// Derives a key for `purpose`, which reveals nothing about this key or its other children.
     pub fn child(&self, purpose: &[&[u8]]) -> Self {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
         for part in purpose {
@@ -35,7 +35,7 @@ impl AuthKey {
         Self(Zeroizing::new(hasher.finalize().into()))
     }
 
-    /// The key itself, for a cipher. It must serve nothing else.
+    /// The raw key, for a cipher. The key must not be used for anything else.
     pub(crate) fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -73,9 +73,9 @@ impl fmt::Debug for AuthKey {
 /// throughout: all accept the new key, all use it, all retire the old one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keyring {
-    /// The key of all that it sends.
+    /// The key for all outgoing traffic.
     pub used: AuthKey,
-    /// Another one that it accepts.
+    /// A second key that is accepted during a rotation.
     pub other: Option<AuthKey>,
 }
 
@@ -86,7 +86,7 @@ impl From<AuthKey> for Keyring {
 }
 
 impl Keyring {
-    /// All that it accepts, beginning with the one it uses.
+    /// The accepted keys, starting with the key in use.
     pub fn accepted(&self) -> impl Iterator<Item = &AuthKey> {
         [&self.used].into_iter().chain(&self.other)
     }
@@ -111,14 +111,14 @@ impl Keyring {
 pub enum RotationRound {
     /// Accept the new key, too.
     Accept,
-    /// Send with it.
+    /// Send with the new key.
     Use,
-    /// Accept no other.
+    /// Stop accepting the old key.
     Retire,
 }
 
 impl RotationRound {
-    /// All, in their order.
+    /// All rounds, in order.
     pub const ALL: [Self; 3] = [Self::Accept, Self::Use, Self::Retire];
 }
 

@@ -14,7 +14,7 @@ pub const VERSION: u16 = 18;
 /// The lowest link version that this release speaks.
 pub const VERSION_MIN: u16 = 17;
 
-/// In place of a core's number: the control executor, which speaks for the node.
+/// The core number that denotes a node's control executor.
 pub const NODE_CORE: u16 = u16::MAX;
 
 /// One core of another node.
@@ -22,18 +22,18 @@ pub const NODE_CORE: u16 = u16::MAX;
 pub struct Peer {
     /// The node.
     pub node: NodeKey,
-    /// Its core, or [`NODE_CORE`].
+    /// The core on that node, or [`NODE_CORE`].
     pub core: u16,
 }
 
 /// What a core must know about another node to find the core that owns a key there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerFacts {
-    /// Which start of its process the link reaches.
+    /// The node's incarnation.
     pub boot: Boot,
-    /// Number of its cores.
+    /// The node's core count.
     pub core_count: u16,
-    /// Seed of its public key hashes.
+    /// The seed of the node's public key hashes.
     pub hash_seed: u64,
 }
 
@@ -51,30 +51,30 @@ impl PeerFacts {
 /// whole cluster to a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientEndpoint {
-    /// Its address; `None` for any of its addresses, and without TCP.
+    /// The IP address; `None` if the node listens on all addresses, or not on TCP.
     pub ip: Option<IpAddr>,
     /// The port that reaches any core; 0 when it is not reached over TCP.
     pub port: u16,
     /// The port that reaches core 0; core i has this plus i.
     pub shard_ports: Option<u16>,
-    /// The port that shows Redis' cluster mode.
+    /// The port that serves Redis Cluster mode.
     pub redis_cluster_port: Option<u16>,
 }
 
-/// Where a request for a peer is written, if it can be.
+/// The send buffer for a peer, or the reason why none is available.
 #[derive(Debug)]
 pub enum PeerBuffer<'r> {
-    /// Here.
+    /// The buffer to append to.
     Open(&'r mut Vec<u8>),
     /// No buffer yet: too much is queued for that peer. The caller is notified when space is
     /// available.
     Full,
-    /// Nowhere: there is no link.
+    /// There is no link to the peer.
     Unlinked,
 }
 
 impl<'r> PeerBuffer<'r> {
-    /// Where it is written; `None` otherwise.
+    /// Returns the buffer, if available.
     pub fn open(self) -> Option<&'r mut Vec<u8>> {
         match self {
             PeerBuffer::Open(out) => Some(out),
@@ -88,16 +88,16 @@ impl<'r> PeerBuffer<'r> {
 pub enum LinkEvent {
     /// From now on messages can be sent to `peer`.
     Up {
-        /// The peer it reaches.
+        /// The remote core.
         peer: Peer,
         /// What is known about that node.
         facts: PeerFacts,
     },
     /// The link is gone, with everything in flight.
     Down {
-        /// The peer it reached.
+        /// The remote core.
         peer: Peer,
-        /// In which boot.
+        /// The peer's incarnation.
         boot: Boot,
     },
 }

@@ -81,7 +81,7 @@ const ROUND_PERIOD: Duration = Duration::from_secs(1);
 /// Longest delay of a decision for nodes that are still copying.
 const HOLD_MAX: Duration = Duration::from_secs(600);
 
-/// A node that is behind hears so from all others at once. It asks one of them in this time.
+/// Minimum interval between roster chain requests: all peers report a newer roster at once.
 const CHAIN_REQUEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// Maximum other nodes remembered, including dead ones.
@@ -104,8 +104,8 @@ pub struct ManagerSettings {
     pub ring: RingParameters,
     /// Replicas and quorums.
     pub replication: Replication,
-    /// The copies of a member that has been dead for this long are made again on others, until it
-    /// returns; `None` if it is only replaced when it is forgotten.
+    /// How long a member must be dead before other nodes re-replicate its keys, until it returns;
+    /// `None` replaces a member only when it is forgotten.
     pub replace_after: Option<Duration>,
     /// How long hints are kept; tombstones live longer.
     pub hint_age: Duration,
@@ -139,7 +139,7 @@ pub struct ClusterManager {
     clock_sync: clock_sync::ClockSync,
     round_at: Instant,
     request_chain_at: Instant,
-    /// Until this node has a cluster; never for one that is to join another history.
+    /// `Some` until this node has a cluster; `None` if it must join another cluster history.
     bootstrap: Option<Bootstrap>,
     leaving: bool,
     handed_over: bool,
@@ -154,11 +154,11 @@ pub struct ClusterManager {
     replicated: Reports,
     returning: Returning,
     freshness: Freshness,
-    /// What is hot on this node, and in the whole cluster.
+    /// The hot keys' ring points on this node, and in the whole cluster.
     hot_here: HotPoints,
     hot_anywhere: HotPoints,
     hot_list: HotList,
-    /// The latest usage of this node and of the living others.
+    /// The latest usage of this node and of the other live nodes.
     usage: BTreeMap<NodeKey, NodeUsage>,
 }
 
@@ -325,7 +325,7 @@ impl ClusterManager {
         inner.into_iter().flatten().chain([self.round_at]).min()
     }
 
-    /// The pass that a link to the member at `address` must present there.
+    /// The gossip cookie to present when dialling the member at `address`.
     pub fn pass_to(&self, address: SocketAddr) -> u64 {
         self.membership.pass_to(address)
     }
@@ -476,7 +476,7 @@ impl ClusterManager {
                 self.rebalancing.reported(from, Status { epoch, settled, heard: Some(now) });
                 self.returning.end_report(from);
                 self.hot_anywhere.read(hot, now);
-                // It is reported again every second, so one that is merely early is not lost.
+                // Ignore a flush from the future. It is repeated every second, so it is not lost.
                 if !flushed.newest().is_beyond(self.settings.membership.clocks_differ_max, now) {
                     self.flush(&flushed, effects);
                 }
@@ -497,7 +497,7 @@ impl ClusterManager {
                     );
                 }
                 self.announce_rebalanced(effects);
-                // It may have been the last one that this node waited for.
+                // This status may be the last one that the bootstrap was waiting for.
                 self.bootstrap_cluster(now, effects);
             }
             NodeMessage::Brings(brought) => self.record_received(from, *brought),
@@ -518,7 +518,7 @@ impl ClusterManager {
     }
 
     fn agree(&mut self, event: ConsensusEvent, now: Instant, effects: &mut Vec<ManagerEffect>) {
-        // A member may wait for data of a dead one; only the next roster removes the latter.
+        // A member may be waiting for a dead member's data, which only the next roster ends.
         let hold = self.consensus.roster().is_some()
             && self.gone.is_empty()
             && !self.is_rebalanced()

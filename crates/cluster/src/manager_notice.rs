@@ -10,17 +10,17 @@ use super::recovery_metadata::RecoveryMetadata;
 use super::view::View;
 use ringlane_types::time::Instant;
 
-/// A time in which no write has missed a replica, apart from those still in progress at its end.
+/// A period in which no write has missed a replica, except writes still in progress at its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replicated {
-    /// When one last did.
+    /// When a write last missed a replica.
     pub since: Instant,
-    /// Up to when that is known.
+    /// The end of the period.
     pub until: Instant,
 }
 
 impl Replicated {
-    /// The time that both have in common.
+    /// The intersection of two periods.
     pub(crate) fn and(self, other: Self) -> Self {
         Self { since: self.since.max(other.since), until: self.until.min(other.until) }
     }
@@ -44,20 +44,20 @@ pub enum ManagerNotice {
     Liveness {
         /// The node.
         node: NodeKey,
-        /// Which start of its process.
+        /// The node's incarnation.
         boot: Boot,
-        /// Whether it is alive.
+        /// Whether the node is alive.
         alive: bool,
     },
     /// Every live member holds all data assigned to it up to the roster of this epoch: data of
     /// other nodes may be dropped.
     Rebalanced(u64),
-    /// All members have had the time to drop that, since none that has ranges was dead.
+    /// All members have had time to drop other nodes' data, and no owner of a range was dead.
     Swept(u64),
     /// In this time all members were alive, and every write that ended has reached all of its replicas.
     Replicated(Replicated),
-    /// Others have taken this node's place and have all that it holds, which may have been deleted since: it is to
-    /// be dropped. [`ManagerNotice::Flushed`] follows.
+    /// The cores must drop their data: other nodes have taken it over, and may have deleted some of
+    /// it since. [`ManagerNotice::Flushed`] follows.
     Redundant,
     /// A majority, or a write quorum of some keys, is dead; `None` when that has ended.
     Shortfall(Option<Attendance>),
@@ -68,9 +68,9 @@ pub enum ManagerNotice {
     },
     /// Range transfers no longer wait for this node.
     Forgotten(ForgottenNode),
-    /// This is to be saved with the node's data.
+    /// The recovery metadata to save with the node's data.
     FreshnessWatermark(Arc<RecoveryMetadata>),
-    /// Everything up to this is flushed.
+    /// Everything up to these versions is flushed.
     Flushed(Flushed),
     /// This node begins a new boot without membership, because another history of the cluster wins.
     Restarted {

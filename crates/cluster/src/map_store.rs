@@ -38,7 +38,7 @@ impl MapStore {
         self.records.values().map(Vec::len).sum()
     }
 
-    /// Whether there is none.
+    /// Whether the store has no records.
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
@@ -78,7 +78,7 @@ impl MapStore {
     }
 }
 
-/// Below 2^63, as cursors are.
+/// Hashes a key to a value below 2^63, the range of scan cursors.
 fn hash(key: Key<'_>) -> u64 {
     xxh3_64_with_seed(key.bytes, key.database.number().into()) >> 1
 }

@@ -75,13 +75,13 @@ const KNOWN_MAX: usize = 2048;
 /// Longest body of a join ack. Join probes are padded to it, so that a forged sender address cannot
 /// attract more bytes than were sent in its name.
 const JOIN_ACK_BYTES_MAX: usize = 8 + 2 * IDENTITY_BYTES_MAX;
-/// What every path of IPv6 carries in one piece.
+/// The largest payload that any IPv6 path carries without fragmentation.
 const DATAGRAM_BYTES_MAX: usize = 1232;
-/// A node without members that only hears that its id is in use gives up after this.
+/// An isolated node that keeps hearing that its id is in use gives up after this.
 const ID_IN_USE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which a node without live members looks for one.
 const JOIN_PERIOD_ALONE: Duration = Duration::from_secs(1);
-/// Interval at which a node with members looks for those of `--join` that are not among them.
+/// Interval at which a node with live members probes the `--join` addresses still missing.
 pub(crate) const JOIN_PERIOD: Duration = Duration::from_secs(15);
 
 const _: () = {
@@ -259,7 +259,7 @@ impl Membership {
         }
     }
 
-    /// Suspects a member whose process seems to be gone, and asks it whether that is so.
+    /// Suspects a member whose process seems to be gone, and probes it.
     fn suspect(
         &mut self,
         node: NodeKey,
@@ -286,8 +286,7 @@ impl Membership {
         self.send_join_probe(to, named_by_member, unverified, now, effects);
     }
 
-    /// What a link with the member at `address` must show there: the cookie that it gave us. 0 if
-    /// it gave none.
+    /// The cookie to present when dialling the member at `address`; 0 if it has issued none.
     pub fn pass_to(&self, address: SocketAddr) -> u64 {
         self.datagrams.contacts.cookie_of(address).unwrap_or(0)
     }
@@ -297,13 +296,13 @@ impl Membership {
         self.datagrams.contacts.trailer_of(address).link_version
     }
 
-    /// Changes the keys of a cluster that has one.
+    /// Replaces the cluster keys. The cluster must already use a key.
     pub(crate) fn set_keys(&mut self, keys: &Keyring) {
         self.datagrams.envelope.set_keys(keys);
     }
 
-    /// Whether a peer that claims to be this boot of `node` and shows `pass` may be linked with: it
-    /// is alive, and what is sent to its address reaches it.
+    /// Whether to accept a link from a peer that claims to be this boot of `node`: the boot must be
+    /// alive, and `pass` must be the cookie that was sent to its address.
     pub fn admits_link(&self, node: NodeKey, boot: Boot, pass: u64) -> bool {
         self.known.get(&node).is_some_and(|known| {
             let cookie = self.datagrams.envelope.secret.cookie(known.identity.gossip);
@@ -379,7 +378,7 @@ impl Membership {
         self.datagrams.send_join_probe(me, to, named_by_member, unverified, now, effects);
     }
 
-    /// Sends foca's datagram, once it is known that its receiver wants it.
+    /// Sends foca's datagram once the receiver's address is verified.
     fn send_gossip(
         &mut self,
         to: SocketAddr,

@@ -51,7 +51,7 @@ pub use wait::{WaitNote, Waiter};
 pub struct OperationId(pub u64);
 
 impl OperationId {
-    /// Its lowest bits, which name a slot of the table. The rest of the lower half counts rounds.
+    /// The number of low bits that index the table. The rest of the lower half counts rounds.
     pub(crate) const SLOT_BITS: u32 = 20;
 }
 
@@ -60,17 +60,17 @@ impl OperationId {
 pub struct Forward<'b> {
     /// The sender's operation.
     pub operation: OperationId,
-    /// Digest of its roster.
+    /// Digest of the sender's roster.
     pub stamp: u64,
     /// How many replicas must take part.
     pub consistency: Consistency,
     /// Where the request's key is on the ring of that roster. The sender knows it already, and
     /// computing it again by MD5 would be a tenth of the cost of a forwarded get.
     pub point: Point,
-    /// A version that the write must exceed: one under which the sender has started it, and which
-    /// some replicas may hold.
+    /// A version that the write must exceed: the sender has already tried the write under that
+    /// version, and some replicas may hold it.
     pub after: Version,
-    /// The write must have that very version instead, or not be made.
+    /// The write must use exactly the version `after`, or fail.
     pub is_fixed: bool,
     /// The request as encoded by the codec.
     pub request: &'b [u8],
@@ -83,29 +83,29 @@ pub enum Message<'b> {
     Write {
         /// The writer's operation.
         operation: OperationId,
-        /// Digest of its roster.
+        /// Digest of the sender's roster.
         stamp: u64,
         /// The version that the write was computed from: the replica must hold nothing newer.
         guard: Option<Version>,
         /// The key.
         key: Key<'b>,
-        /// What to apply.
+        /// The record to apply.
         record: Record<'b>,
     },
     /// Reply to [`Message::Write`].
     WriteReply {
         /// The writer's operation.
         operation: OperationId,
-        /// What became of it.
+        /// The outcome of the write.
         outcome: WriteOutcome,
     },
     /// Report what you know about a key.
     Read {
         /// The reader's operation.
         operation: OperationId,
-        /// Digest of its roster.
+        /// Digest of the sender's roster.
         stamp: u64,
-        /// What the reader knows already; an equal version is not sent.
+        /// The reader's version; a record of the same version is not sent.
         known: Version,
         /// The version for which the reader wants a promise, and under which it will write the
         /// value computed from the reply; [`Version::NONE`] if it only reads.
@@ -149,9 +149,9 @@ pub enum Message<'b> {
     ForwardReply {
         /// The sender's operation.
         operation: OperationId,
-        /// What became of it.
+        /// The outcome of the request.
         outcome: ForwardOutcome,
-        /// The version it wrote or found.
+        /// The version that the request wrote or found.
         version: Version,
         /// The response as encoded by the codec.
         response: &'b [u8],
@@ -174,7 +174,7 @@ mod tag {
 /// Bytes of a [`Message::Forward`] before its request.
 const FORWARD_HEAD_BYTES: usize = 1 + 8 + 8 + 1 + 4 + 8;
 
-/// Set beside the consistency of a [`Message::Forward`] whose version is fixed.
+/// Flag in the consistency byte of a [`Message::Forward`] whose version is fixed.
 const FIXED: u8 = 0x80;
 
 /// Bits of a record: which fields are present.
@@ -188,12 +188,12 @@ mod bit {
     pub(super) const KNOWN: u8 = LIVE | DEADLINE | FLAGS | MARKS | TOKEN | FORM;
 }
 
-/// Forms of a record beside the numbers of the types.
+/// Form codes in addition to the value types' numbers.
 const LARGE: u8 = 0x80;
 const AMENDED: u8 = 0x81;
 
 impl<'b> Message<'b> {
-    /// Appends the message, behind its length.
+    /// Appends the message with a length prefix.
     pub fn write(&self, out: &mut Vec<u8>) {
         behind_length(out, |out| self.write_fields(out));
     }
@@ -328,7 +328,7 @@ impl<'b> Message<'b> {
         (tag == tag::READ_REPLY).then_some(OperationId(reader.u64().ok()?))
     }
 
-    /// Decodes the message `bytes`, which must have no rest.
+    /// Decodes the message `bytes`, rejecting trailing bytes.
     pub fn read(bytes: &'b [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
         let message = match reader.u8()? {
@@ -475,20 +475,20 @@ fn read_form(code: u8) -> Result<Form, CodecError> {
     }
 }
 
-/// The messages of a frame's body, one by one. Ends at the first truncated one.
+/// An iterator over the messages of a frame's body. Stops at the first truncated message.
 pub struct Messages<'b> {
     rest: Reader<'b>,
 }
 
 impl<'b> Messages<'b> {
-    /// Those in `body`.
+    /// Iterates over the messages in `body`.
     pub fn new(body: &'b [u8]) -> Self {
         Self { rest: Reader::new(body) }
     }
 }
 
 impl<'b> Iterator for Messages<'b> {
-    /// The bytes of one message, or what follows is no message.
+    /// The bytes of one message, or an error if the rest is malformed.
     type Item = Result<&'b [u8], CodecError>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -6,15 +6,15 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 /// The usage of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeUsage {
-    /// Its items, each copy counted.
+    /// The number of items, replicas included.
     pub items: u64,
-    /// Their bytes.
+    /// The size of the items in bytes.
     pub bytes: u64,
-    /// Its memory limit in bytes.
+    /// The memory limit in bytes.
     pub limit_bytes: u64,
-    /// Its open client connections.
+    /// The number of open client connections.
     pub connections: u64,
-    /// The requests of its clients.
+    /// The rate of client requests.
     pub requests_per_second: u64,
 }
 

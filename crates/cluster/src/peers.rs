@@ -13,7 +13,7 @@ use super::identity::{Boot, NodeKey};
 use super::link::Peer as PeerCore;
 use ringlane_types::time::Instant;
 
-/// A silent core is asked first again after this, in case it owes nothing any more.
+/// A silent core is preferred again after this time, in case it no longer owes a reply.
 const STALLED_MAX: Duration = Duration::from_secs(5);
 /// Maximum breaker changes stored until they are read; older ones are only counted.
 const CHANGES_MAX: usize = 64;
@@ -23,7 +23,7 @@ const CHANGES_MAX: usize = 64;
 pub struct BreakerChange {
     /// The node.
     pub node: NodeKey,
-    /// Whether it opened.
+    /// Whether the breaker opened.
     pub opened: bool,
 }
 
@@ -51,11 +51,11 @@ pub struct Peers {
 /// The last signs of life of a core of another node.
 #[derive(Clone, Copy, Debug, Default)]
 struct Signs {
-    /// Any message.
+    /// When any message last arrived.
     heard: Instant,
-    /// A part of a long message, in either direction.
+    /// When a part of a long message last moved, in either direction.
     moved: Instant,
-    /// When it was late and had been silent since it was asked.
+    /// When the core was found overdue, having been silent since the request.
     stalled: Instant,
 }
 
@@ -63,7 +63,7 @@ struct Signs {
 struct Peer {
     boot: Boot,
     alive: bool,
-    /// When gossip last changed its mind.
+    /// When gossip last changed the node's liveness or boot.
     since: Instant,
     connected: bool,
     breaker: Breaker,
@@ -83,7 +83,7 @@ impl Peers {
         }
     }
 
-    /// A message arrived from a core of another node; `in_part` if it shows that a long one is in
+    /// Records a message from a core of another node. `in_part` means that a long message is in
     /// transit.
     #[inline]
     pub fn heard(&mut self, from: PeerCore, in_part: bool, now: Instant) {
@@ -100,7 +100,7 @@ impl Peers {
         self.signs.get(&peer).is_none_or(|signs| signs.heard <= since)
     }
 
-    /// Whether something long was in transit after `since`.
+    /// Whether a long message was in transit after `since`.
     pub(crate) fn is_moving(&self, peer: PeerCore, since: Instant) -> bool {
         self.signs.get(&peer).is_some_and(|signs| signs.moved > since)
     }
@@ -119,7 +119,7 @@ impl Peers {
         self.record_if_silent(peer, since, now);
     }
 
-    /// `peer` counts as stalled if nothing has come from it after `since`.
+    /// Marks `peer` as stalled if it has sent nothing after `since`.
     pub(crate) fn record_if_silent(&mut self, peer: PeerCore, since: Instant, now: Instant) {
         if self.is_silent(peer, since) && !self.is_stalled(peer, now) {
             self.signs.entry(peer).or_default().stalled = now;
@@ -138,7 +138,7 @@ impl Peers {
         self.is_stalled_for(peer, Duration::ZERO, now)
     }
 
-    /// Whether that has been so for at least `time`.
+    /// Whether `peer` has been stalled for at least `time`.
     pub(crate) fn is_stalled_for(&self, peer: PeerCore, time: Duration, now: Instant) -> bool {
         self.signs.get(&peer).is_some_and(|signs| {
             let since = now.since(signs.stalled);
@@ -221,9 +221,9 @@ impl Peers {
         self.peers.get(&node).is_some_and(|peer| peer.alive && peer.boot == boot)
     }
 
-    /// Since when gossip considers this boot of `node` dead; `None` while it is alive. One that is
-    /// followed by a later boot has always been dead. One that was never heard of may just be cut
-    /// off: it counts from `listening_since`.
+    /// Returns since when gossip considers this boot of `node` dead; `None` while it is alive. A
+    /// superseded boot counts as dead since time zero. An unknown boot may just be cut off, so it
+    /// counts from `listening_since`.
     pub(crate) fn dead_since(
         &self,
         node: NodeKey,
@@ -256,7 +256,7 @@ impl Peers {
         }
     }
 
-    /// The breaker's state, for views.
+    /// The breaker's state, for display.
     pub fn breaker(&self, node: NodeKey, now: Instant) -> Option<BreakerState> {
         self.peers.get(&node).map(|peer| peer.breaker.state(now))
     }

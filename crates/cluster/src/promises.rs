@@ -42,11 +42,11 @@ pub struct Promises {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
-    /// Of all its promises. Most writes are newer, and need look no further.
+    /// Covers all promises of the slot. Most writes are newer, and need no further check.
     all: Newest,
-    /// Of those that have left the ring.
+    /// Covers the promises that have left the ring buffer.
     merged: Newest,
-    /// The number of its last one; 0 for none.
+    /// The number of the slot's last promise; 0 for none.
     last: u64,
 }
 
@@ -54,11 +54,11 @@ struct Slot {
 struct Promise {
     hash: u64,
     version: Version,
-    /// The number of the one before it in its slot.
+    /// The number of the previous promise in the same slot.
     previous: u64,
 }
 
-/// What is needed of any number of promises.
+/// A constant-size summary of any number of promises.
 #[derive(Clone, Copy, Debug, Default)]
 struct Newest {
     /// The newest version promised to any node.
@@ -68,7 +68,7 @@ struct Newest {
 }
 
 impl Newest {
-    /// The newest version promised to another node than the one that gave `version`.
+    /// The newest version promised to a node other than the issuer of `version`.
     fn barrier(&self, version: Version) -> Version {
         if self.any.tie_breaker() == version.tie_breaker() { self.others } else { self.any }
     }
@@ -86,11 +86,10 @@ impl Newest {
 }
 
 impl Promises {
-    /// Promises the node that issued `version` to refuse writes of others to keys of this hash
-    /// under an older one.
+    /// Promises the issuer of `version` to refuse other nodes' older writes to keys with this hash.
     ///
     /// # Errors
-    /// If another node has been promised a newer version; it is returned, and nothing is promised.
+    /// If another node has been promised a newer version, which is returned. No promise is made.
     pub fn make(&mut self, hash: u64, version: Version) -> Result<(), Version> {
         if version < self.floor {
             return Err(self.floor);

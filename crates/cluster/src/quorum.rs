@@ -15,7 +15,7 @@ pub struct Replication {
     replicas: u8,
     write_quorum: u8,
     read_quorum: u8,
-    /// The quorums in effect: at least those above.
+    /// The quorums in effect, which are at least the startup quorums.
     writes: u8,
     reads: u8,
 }
@@ -23,11 +23,11 @@ pub struct Replication {
 /// The quorums that the members have agreed on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AgreedQuorums {
-    /// How often they have; a request for a number that is taken has no effect.
+    /// The number of quorum changes so far; a request that reuses a number has no effect.
     pub number: u64,
-    /// Replicas that must acknowledge a write; 0 for as many as at the start.
+    /// Replicas that must acknowledge a write; 0 for the startup value.
     pub write: u8,
-    /// The same for a read.
+    /// Replicas that must reply to a read; 0 for the startup value.
     pub read: u8,
 }
 
@@ -73,14 +73,14 @@ impl Replication {
         }
     }
 
-    /// With these quorums in effect, as far as they are between those of the start and the number of replicas.
+    /// Applies these quorums, each clamped between its startup value and the number of replicas.
     #[must_use]
     pub fn with_quorums(self, write: u8, read: u8) -> Self {
         let writes = write.clamp(self.write_quorum, self.replicas);
         Self { writes, reads: read.clamp(self.read_quorum, self.replicas), ..self }
     }
 
-    /// With the quorums that have been agreed on.
+    /// Applies the agreed quorums.
     #[must_use]
     pub fn as_agreed(self, agreed: AgreedQuorums) -> Self {
         self.with_quorums(agreed.write, agreed.read)
@@ -137,17 +137,17 @@ impl Replication {
         2 * self.write_quorum > self.replicas
     }
 
-    /// Of `present` replicas of an old set, how many must have left it before a new set may
-    /// acknowledge writes: enough that the remaining ones form no read quorum.
+    /// How many of an old set's `present` replicas must have left it before a new set may
+    /// acknowledge writes: enough that the remaining replicas form no read quorum.
     pub(crate) const fn fences_needed(self, present: usize) -> usize {
         let fences = (present + 1).saturating_sub(self.read_quorum as usize);
         assert!(present - fences < self.read_quorum as usize, "the others are no read quorum");
         fences
     }
 
-    /// Of `present` replicas of an old set, from how many a new replica must have copied before it
-    /// counts for reads: enough to meet every acknowledged write, and every operation under the old
-    /// set. If the old set is too small, writes may be older than it, and a holder of them may be
+    /// How many of an old set's `present` replicas a new replica must copy from before it counts
+    /// for reads: enough to intersect every acknowledged write, and every operation under the old
+    /// set. If the old set is too small, writes may predate it, and one of their holders may be
     /// gone.
     pub(crate) const fn copies_needed(self, present: usize) -> usize {
         let copies = (self.replicas + 1 - self.write_quorum) as usize;

@@ -21,7 +21,7 @@ use ringlane_types::time::{Deadline, Instant};
 /// The newest write to a key, as one replica knows it.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'r> {
-    /// Its position in the order of writes to the key. Clients see it as the CAS token, unless they chose one.
+    /// Orders the writes to the key. Clients see it as the CAS token, unless they chose a token.
     pub version: Version,
     /// What was written.
     pub content: Content<'r>,
@@ -36,26 +36,26 @@ pub enum Content<'r> {
     Deleted,
 }
 
-/// What the value of a record is.
+/// How a record's value is represented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// A string, or the packed form of a small collection.
     Whole(ValueType),
-    /// Nothing: it stands for a large collection, which is too long for a message, or for an intent.
+    /// A placeholder for a large collection, which is too long for a message, or for an intent.
     Large,
-    /// An [`SentDelta`](crate::delta::SentDelta) of a large collection. Stores take such records and show none.
+    /// A large collection's [`SentDelta`](crate::delta::SentDelta); stores never return this form.
     Amended,
 }
 
 impl Form {
-    /// That of a string.
+    /// The form of a string.
     pub const STRING: Self = Self::Whole(ValueType::String);
 }
 
 /// A value with its metadata, which replicas pass on unchanged.
 #[derive(Clone, Copy, Debug)]
 pub struct Live<'r> {
-    /// When it expires, by each node's own clock.
+    /// When the value expires, by each node's own clock.
     pub deadline: Deadline,
     /// Opaque client flags.
     pub flags: u32,
@@ -63,7 +63,7 @@ pub struct Live<'r> {
     pub marks: u8,
     /// The CAS token, if a client has chosen it (meta E).
     pub token: Option<u64>,
-    /// What the value is.
+    /// How the value is represented.
     pub form: Form,
     /// The value.
     pub value: Value<'r>,
@@ -97,12 +97,12 @@ impl<'r> Record<'r> {
         }
     }
 
-    /// Whether it is that of a list, set, hash or sorted set.
+    /// Whether the record holds a collection rather than a string.
     pub fn is_collection(&self) -> bool {
         matches!(self.content, Content::Live(live) if live.form != Form::STRING)
     }
 
-    /// Whether it only stands for a large collection.
+    /// Whether the record is only a placeholder for a large collection.
     pub fn is_large(&self) -> bool {
         matches!(self.content, Content::Live(Live { form: Form::Large, .. }))
     }
@@ -220,7 +220,7 @@ impl RecordBuf {
         Record { version: self.version, content }
     }
 
-    /// Its version.
+    /// The record's version.
     pub fn version(&self) -> Version {
         self.version
     }
@@ -230,7 +230,7 @@ impl RecordBuf {
         self.value.len()
     }
 
-    /// Takes `record` if it is the greater one; true if it did.
+    /// Copies `record` if it is greater. Returns whether it was.
     pub fn merge(&mut self, record: &Record<'_>) -> bool {
         let newer = record.order(&self.get()) == Ordering::Greater;
         if newer {

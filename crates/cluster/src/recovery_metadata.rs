@@ -21,29 +21,29 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 /// Data may hold versions that were issued this long after its recovery metadata was last written.
 const UNRECORDED_MAX: Duration = Duration::from_secs(2);
 
-/// What is saved with the data of a core or a node.
+/// The metadata that is saved with the data of a core or a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryMetadata {
-    /// The [lineage](super::roster::Roster::lineage) of its cluster.
+    /// The [lineage](super::roster::Roster::lineage) of the data's cluster.
     pub lineage: u64,
-    /// The id of the node that held it; empty if it is only a part of what that node has to hold.
+    /// The id of the node that held the data; empty if the data is incomplete.
     pub node: Arc<str>,
     /// The ids of all nodes that may have held acknowledged writes, sorted.
     pub members: Vec<Arc<str>>,
-    /// It may have missed deletions after this.
+    /// The data may have missed deletions after this time.
     pub current_until: Instant,
-    /// Tombstones that arrived before this may be missing from it, or anywhere in its cluster.
+    /// Tombstones that arrived before this time may be missing, here or anywhere in the cluster.
     pub horizon: Instant,
-    /// The flushes that it knew of.
+    /// The flushes that the node knew of.
     pub flushed: Flushed,
-    /// The newest version that its node had issued or seen.
+    /// The newest version that the node had issued or seen.
     pub newest: Version,
 }
 
 /// The tombstones that data lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TombstoneGap {
-    /// Those that arrived before this.
+    /// Tombstones that arrived before this time may be missing.
     pub horizon: Instant,
     /// Up to when the data was current.
     pub ended: Instant,
@@ -56,8 +56,8 @@ impl RecoveryMetadata {
         self.node = Arc::default();
     }
 
-    /// The records of a core are lost, whose newest tombstone had this version. Those of other cores lack nothing for
-    /// it, since they are of other keys; but those of other nodes may now hold keys that only this core knew to be gone.
+    /// Records the loss of a core's data, given its newest tombstone. Other cores hold other keys
+    /// and are unaffected, but other nodes may now hold keys that only this core knew as deleted.
     pub fn lose_core(&mut self, newest_tombstone: Version, replication: Replication) {
         self.mark_partial();
         // In a strict cluster others have the tombstones too, and are waited for.
@@ -67,7 +67,7 @@ impl RecoveryMetadata {
         }
     }
 
-    /// That of this data together with `other`; `None` if they are of different clusters.
+    /// Combines the metadata of two data sets; `None` if they belong to different clusters.
     pub fn and(mut self, other: &Self) -> Option<Self> {
         if self.node != other.node {
             self.mark_partial();
@@ -82,7 +82,7 @@ impl RecoveryMetadata {
         (self.lineage == other.lineage).then_some(self)
     }
 
-    /// A version above all in the data.
+    /// An upper bound of the versions in the data.
     pub fn version_bound(&self) -> Version {
         Version::at(self.newest.max(self.flushed.newest()).instant().after(UNRECORDED_MAX))
     }
@@ -93,12 +93,12 @@ impl RecoveryMetadata {
         newest.max(self.current_until).max(self.horizon)
     }
 
-    /// Whether it is so far ahead of the clock that no node would take its versions.
+    /// Whether the data is so far ahead of `now` that no node would accept its versions.
     pub fn is_ahead_of(&self, now: Instant) -> bool {
         self.latest_time() > now.after(CLOCKS_DIFFER_MAX)
     }
 
-    /// Appends it to a message or a file.
+    /// Appends the metadata to a message or a file.
     pub fn write(&self, out: &mut impl Writer) {
         let times = [self.current_until, self.horizon].map(Instant::as_millis);
         [self.lineage, times[0], times[1], self.newest.0].into_iter().for_each(|n| out.put_u64(n));

@@ -63,7 +63,7 @@ pub struct RosterMember {
     pub gossip: SocketAddr,
     /// Its address for connections of other nodes.
     pub link: SocketAddr,
-    /// What it said of its data when this boot was added.
+    /// The state of the member's data when this boot was added.
     pub data: MemberData,
 }
 
@@ -75,7 +75,7 @@ impl RosterMember {
         Self { id: id.into(), key, boot, weight: 1, zone, rank: 0, slot: 0, gossip, link, data }
     }
 
-    /// Whether others hold its keys until it returns.
+    /// Whether other nodes hold the member's keys until it returns.
     pub fn is_replaced(&self) -> bool {
         self.weight == 0
     }
@@ -91,17 +91,17 @@ pub enum RosterChange {
     Replace {
         /// The node.
         key: NodeKey,
-        /// Which start of its process.
+        /// The node's incarnation.
         boot: Boot,
     },
     /// Remove this node, if it still has this boot.
     Remove {
         /// The node.
         key: NodeKey,
-        /// Which start of its process.
+        /// The node's incarnation.
         boot: Boot,
     },
-    /// Use these quorums, unless others have got their number first.
+    /// Use these quorums, unless another change has already taken their number.
     Quorums(AgreedQuorums),
     /// Raise the link version, unless the members have changed.
     Upgrade {
@@ -170,7 +170,7 @@ impl Roster {
         Self { epoch: 1, parent: random, lineage, ..all }.with_digest()
     }
 
-    /// The members that it adds to the roster `before` with data of an earlier process.
+    /// The members with restored data that this roster adds to `before`.
     pub(crate) fn restored_after<'r>(
         &'r self,
         before: Option<&'r Self>,
@@ -206,7 +206,7 @@ impl Roster {
         self.member(key).is_some_and(|member| member.boot == boot)
     }
 
-    /// Whether this could have been decided on the roster `parent`.
+    /// Whether this roster is a direct successor of `parent`.
     pub(crate) fn continues(&self, parent: &Self) -> bool {
         self.parent == parent.digest && parent.epoch.checked_add(1) == Some(self.epoch)
     }
@@ -289,8 +289,8 @@ impl Roster {
         Some(next)
     }
 
-    /// Whether it has members, in the order of their ids, that differ in key and slot, and a place
-    /// for every key.
+    /// Whether the members are sorted by id, differ in key and slot, and include at least one with
+    /// points on the ring.
     fn is_well_formed(&self) -> bool {
         let sorted = self.members.windows(2).all(|pair| pair[0].id < pair[1].id);
         let mut slots: Vec<u16> = self.members.iter().map(|member| member.slot).collect();
@@ -364,7 +364,7 @@ impl Roster {
         self.write_after(None, out);
     }
 
-    /// The same behind `former`, if there is one: a member of both is named by its position there, from 1.
+    /// Like `write`, but encodes a member that is also in `former` as its position there, from 1.
     pub(crate) fn write_after(&self, former: Option<&Self>, out: &mut impl Writer) {
         out.put_u64(self.epoch);
         out.put_u64(self.parent);
@@ -392,7 +392,7 @@ impl Roster {
         out.put_u64(self.lineage);
     }
 
-    /// Decodes one from a message; rejects rosters that cannot have been decided.
+    /// Decodes a roster from a message; rejects rosters that cannot have been decided.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         Self::read_after(None, reader)
     }
@@ -514,7 +514,7 @@ impl RosterChange {
         }
     }
 
-    /// Reads one from a message.
+    /// Decodes a change from a message.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         match reader.u8()? {
             1 => match RosterMember::read(reader)? {

@@ -91,7 +91,7 @@ struct Proposal {
     ballot: Ballot,
     /// The nodes that may vote.
     voters: Vec<NodeKey>,
-    /// The majority of them.
+    /// The size of a majority of the voters.
     needed: usize,
     promises: HashSet<NodeKey>,
     accepts: HashSet<NodeKey>,
@@ -222,7 +222,7 @@ impl RosterConsensus {
         })
     }
 
-    /// Random, so that one of several members with the same request comes first.
+    /// Schedules a proposal after a random delay, so that competing proposers rarely collide.
     fn schedule_attempt(&mut self, now: Instant) {
         let millis = self.random.random_range(10..300);
         self.propose_at = Some(now.after(Duration::from_millis(millis)));
@@ -347,7 +347,7 @@ impl RosterConsensus {
                 if let RosterChange::Add(member) = &change
                     && member.key == from
                     && self.roster().is_some_and(|roster| {
-                        // If it has been replaced since it was added, it may not know either.
+                        // The member may also be unaware that it has since been replaced.
                         roster.satisfies(&change) || roster.has(from, member.boot)
                     })
                 {
@@ -399,8 +399,8 @@ impl RosterConsensus {
             }
             return None;
         }
-        // A majority must be one in everyone's eyes: a voter in a decision without some members
-        // must consider them gone too.
+        // All voters must agree on what a majority is, so a voter in a decision that excludes
+        // members must consider them gone too.
         let agrees = instance.without.iter().all(|member| situation.gone.contains(member));
         let voter = roster.has(self.me, self.boot) && roster.member(from).is_some();
         if !agrees || !voter || instance.without.contains(&(self.me, self.boot)) {
@@ -570,7 +570,7 @@ impl RosterConsensus {
         if let Some(next) = chain.iter().position(|roster| roster.continues(&current)) {
             chain[next..].iter().for_each(|roster| self.adopt(roster.clone(), now, effects));
         } else if chain[0].epoch > current.epoch + 1 && chain.len() < CHAIN_MAX {
-            // It does not reach back to our roster; another node will be asked for more.
+            // The chain does not reach back to this roster; another node will be asked for more.
         } else if last.supersedes(&current) {
             effects.push(ConsensusEffect::HistorySuperseded(last.clone()));
         } else {
@@ -578,8 +578,8 @@ impl RosterConsensus {
         }
     }
 
-    /// Adopts the first chain, if it shows how this node became a member: the roster before that
-    /// names the previous holders of its ranges, unless it is one of the founders.
+    /// Adopts the first chain if it covers this node's admission: the preceding roster names the
+    /// previous holders of its ranges, unless this node is a founder.
     fn adopt_first_chain(
         &mut self,
         chain: &[Arc<Roster>],

@@ -17,28 +17,28 @@ use ringlane_types::time::Instant;
 /// The outcome of offering a record to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Merged {
-    /// It is the newest and was stored.
+    /// The record is the newest and was stored.
     Stored,
-    /// The store already held it.
+    /// The store already held the record.
     Same,
-    /// The store holds a newer one, with this version.
+    /// The store holds a newer record, with this version.
     Older(Version),
-    /// It is the newest but larger than the store accepts. The previous record was removed.
+    /// The record is the newest but exceeds the size limit. The previous record was removed.
     TooLarge,
-    /// It is the newest but there is no memory. The previous record was removed.
+    /// The record is the newest but there is no memory. The previous record was removed.
     NoMemory,
-    /// It is the newest, but stands for a large collection, or amends a version that is not here. Nothing has changed.
+    /// The record is the newest, but is a placeholder or a delta without its base. Nothing changed.
     Behind,
 }
 
-/// Where a transaction is that may take several turns.
+/// The progress of a transaction that may take several turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SliceMark {
-    /// One of its slices begins.
+    /// A slice begins.
     Begins,
-    /// That is over, and has left records half changed: these must not be saved.
+    /// The slice has ended and left records half changed; they must not be saved.
     Pauses,
-    /// That is over, and all records are whole.
+    /// The slice has ended, and all records are consistent.
     Ends,
 }
 
@@ -49,7 +49,7 @@ pub struct Scanned<'s> {
     pub key: Key<'s>,
     /// Its record.
     pub record: Record<'s>,
-    /// When it was last used here, to within a second, or an earlier time if the store records uses
+    /// When the record was last used here, to within a second, or earlier if the store records uses
     /// only occasionally. For a deletion, when this store received it.
     pub used: Instant,
 }
@@ -122,13 +122,13 @@ pub trait ReplicaStore {
     /// Tombstones that arrived before `before` are at all replicas, and may be dropped.
     fn release_tombstones(&mut self, _before: Instant) {}
 
-    /// No tombstone expires or is released that was there at this time, until that is taken back by `None`.
+    /// Stops the expiry and release of tombstones that existed at this time; `None` ends the hold.
     fn hold_tombstones(&mut self, _since: Option<Instant>) {}
 
     /// From now on a deletion leaves a tombstone even if it finds nothing to delete.
     fn bury_missing_keys(&mut self) {}
 
-    /// Scans show all deletions that arrived after this.
+    /// Scans return all deletions that arrived after this time.
     fn tombstone_horizon(&self) -> Instant {
         Instant::default()
     }
@@ -139,7 +139,7 @@ pub trait ReplicaStore {
     /// About how many records a scan visits.
     fn record_count(&self) -> u64;
 
-    /// What requests have cost so far, in items evicted or kilobytes gone through; wraps.
+    /// A wrapping counter of the requests' cost, in items evicted or kilobytes processed.
     fn work(&self) -> u32 {
         0
     }
@@ -147,12 +147,12 @@ pub trait ReplicaStore {
     /// Sets whether reads of collections count as hits and misses.
     fn count_reads(&mut self, _is_counted: bool) {}
 
-    /// How many changes have been noted for clients that listen.
+    /// How many changes have been recorded for listening clients.
     fn changes_recorded(&self) -> usize {
         0
     }
 
-    /// Has them hear of those behind the first `from` as a program wants.
+    /// Overrides how the changes after the first `from` are notified, as a program requests.
     fn notify_changes(&mut self, _from: usize, _reported: EventOverride) {}
 
     /// Whether a new record can be stored without evicting another.
@@ -175,13 +175,14 @@ pub trait ReplicaStore {
         false
     }
 
-    /// Whether the elements of the large collection of `key` lag behind its record: a long command is at work on them, a
-    /// slice in each turn. A request would have to finish that first, and there is no export meanwhile.
+    /// Whether the large collection of `key` lags behind its record, because a long command is
+    /// still running in slices. A request would have to finish that command first, and no export is
+    /// possible meanwhile.
     fn is_busy(&self, _key: Key<'_>) -> bool {
         false
     }
 
-    /// Whether that call has found no collection, whatever a read has shown before it.
+    /// Whether the last call found no collection, even if an earlier read returned one.
     fn has_started_over(&self) -> bool {
         false
     }
@@ -191,7 +192,7 @@ pub trait ReplicaStore {
         true
     }
 
-    /// Notes where that transaction is. There is one at a time.
+    /// Records the progress of a sliced transaction. Only one runs at a time.
     fn record_slice(&mut self, _slice: SliceMark) {}
 
     /// Replays a further part of a delta on the record that the earlier parts produced.
@@ -210,11 +211,11 @@ pub trait ReplicaStore {
     /// Remembers the large collection of `key` until [`ReplicaStore::end_checkpoints`].
     fn checkpoint(&mut self, _key: Key<'_>, _now: Instant) {}
 
-    /// Ends all checkpoints. If it `restores`, their keys have what they had then.
+    /// Ends all checkpoints. With `restores`, rolls their keys back to the checkpointed state.
     fn end_checkpoints(&mut self, _restores: bool, _now: Instant) {}
 
-    /// Begins to hand out the large collection of `key` as it is now, whatever is done to it later. Returns the number
-    /// of that export.
+    /// Begins a point-in-time export of the large collection of `key`, unaffected by later writes.
+    /// Returns the export's number.
     fn begin_export(&mut self, _key: Key<'_>, _now: Instant) -> Option<u64> {
         None
     }
@@ -230,8 +231,8 @@ pub trait ReplicaStore {
         None
     }
 
-    /// Adds a piece to an import for `key`, or to a new one, and returns its number. `None` if it finds no memory:
-    /// then the import has ended, and the key's record is removed.
+    /// Adds a piece to an import for `key`, or starts a new import, and returns its number. `None`
+    /// if memory runs out: the import then ends, and the key's record is removed.
     fn import(
         &mut self,
         _key: Key<'_>,

@@ -23,13 +23,13 @@ impl<T, const N: usize> Default for Timers<T, N> {
 }
 
 impl<T: Into<usize>, const N: usize> Timers<T, N> {
-    /// `timer` is due at `at`, whatever was set before; `None` stops it.
+    /// Sets the deadline of `timer` to `at`; `None` stops the timer.
     #[inline]
     pub(crate) fn set(&mut self, timer: T, at: Option<Instant>) {
         self.deadlines[timer.into()] = at;
     }
 
-    /// `timer` is due at `at` if it was not due earlier.
+    /// Sets the deadline of `timer` to `at`, unless it is already earlier.
     #[inline]
     pub(crate) fn bring_forward(&mut self, timer: T, at: Instant) {
         let deadline = &mut self.deadlines[timer.into()];
@@ -42,7 +42,7 @@ impl<T: Into<usize>, const N: usize> Timers<T, N> {
         self.deadlines[timer.into()].is_some_and(|at| at <= now)
     }
 
-    /// When the first of them is due.
+    /// The earliest deadline.
     #[inline]
     pub(crate) fn next(&self) -> Option<Instant> {
         self.deadlines.iter().flatten().min().copied()

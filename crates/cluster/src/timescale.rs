@@ -87,7 +87,7 @@ pub struct Timescale {
 }
 
 impl Timescale {
-    /// A timescale that shows `unix` at uptime zero.
+    /// Creates a timescale that reads `unix` at uptime zero.
     pub fn new(unix: Duration) -> Self {
         Self { offset: unix.as_micros() as i64, since: 0, slew: 0, percent: 0 }
     }

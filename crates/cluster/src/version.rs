@@ -26,9 +26,9 @@ const TIE_BREAKER_BITS: u32 = 10;
 const COUNTER_BITS: u32 = 10;
 const LOGICAL_MAX: u64 = (1 << (64 - TIE_BREAKER_BITS)) - 1;
 
-/// How far the clocks of two nodes may differ. What another node says is taken only up to this far
-/// ahead of the own clock: versions of records, reads and flushes, and the starts of processes.
-/// Otherwise one wrong clock, or one lie, would hold for all nodes until that time has come.
+/// Maximum clock skew between nodes. Versions of records, reads and flushes, and boot times, are
+/// accepted only up to this far ahead of the local clock. Otherwise one wrong clock or forged value
+/// would affect all nodes until that time.
 pub(crate) const CLOCKS_DIFFER_MAX: Duration = Duration::from_secs(30);
 
 const _: () = {
@@ -115,8 +115,7 @@ pub struct VersionClock {
 }
 
 impl VersionClock {
-    /// A clock of the node with `tie` that follows others at most `drift_max` ahead of its own
-    /// time.
+    /// Creates a clock with tie-break `tie` that follows versions up to `drift_max` ahead.
     pub fn new(tie: TieBreaker, drift_max: Duration) -> Self {
         Self { last: 0, tie, drift_max, refused: 0 }
     }
@@ -146,7 +145,7 @@ impl VersionClock {
         Ok(())
     }
 
-    /// Versions issued later are newer than this one, which this node has accepted before.
+    /// Advances the clock past `version`, which this node has already accepted.
     #[inline]
     pub fn pass(&mut self, version: Version) {
         self.last = self.last.max(version.logical());

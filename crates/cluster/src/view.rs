@@ -57,7 +57,7 @@ impl View {
         self.roster.digest()
     }
 
-    /// Its epoch.
+    /// The roster's epoch.
     #[inline]
     pub fn epoch(&self) -> u64 {
         self.roster.epoch
@@ -102,7 +102,7 @@ pub struct RangeTransfer {
     pub after: Arc<View>,
     /// Progress, by position among the previous members.
     pub sources: Vec<Source>,
-    /// Whether it is an exchange.
+    /// Whether the transfer is an exchange, which copies from all nodes with restored data.
     pub is_exchange: bool,
     /// Sources that have synced their records to the others, or that an operator has forgotten.
     optional: Vec<NodeIndex>,
@@ -117,12 +117,12 @@ pub struct Holders {
     pub nodes: ArrayVec<NodeIndex, REPLICAS_MAX>,
     /// How many of them must have been copied for the point to be complete.
     pub needed: usize,
-    /// How many have.
+    /// How many of them have been copied.
     pub copied: usize,
 }
 
 impl RangeTransfer {
-    /// That of the ranges which `after` assigns to a node and `before` does not.
+    /// Creates a transfer of the ranges that `after` assigns to a node and `before` does not.
     pub fn new(before: Arc<View>, after: Arc<View>) -> Self {
         let sources = vec![Source::Missing; before.roster().members().len()];
         Self { before, after, sources, is_exchange: false, optional: Vec::new(), pass: 0 }
@@ -193,7 +193,7 @@ impl RangeTransfer {
         Holders { nodes, needed, copied }
     }
 
-    /// Whether it is complete on the whole ring.
+    /// Whether the transfer is complete on the whole ring.
     pub fn is_complete(&self, me: NodeKey, boot: Boot, replication: Replication) -> bool {
         if self.is_exchange {
             return !self.sources.contains(&Source::Missing);

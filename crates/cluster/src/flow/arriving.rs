@@ -30,11 +30,11 @@ struct Gathered {
     /// Length of the message being received.
     total: usize,
     taken: u64,
-    /// The credit last sent to the peer; 0 for the initial one without admission.
+    /// The credit last sent to the peer; 0 until the first grant.
     reported: u64,
     /// The message being received was admitted.
     admitted: bool,
-    /// It waits for admission.
+    /// The message waits for admission.
     waits: bool,
 }
 
@@ -44,11 +44,11 @@ impl Gathering {
         Self { message_bytes_max, long: Default::default() }
     }
 
-    /// Handles a piece. Returns the message that it completes, after its length; to be returned
-    /// with [`Gathering::give_back`].
+    /// Handles a piece. Returns the message that it completes, with its length prefix; pass the
+    /// buffer to [`Gathering::give_back`] afterwards.
     ///
     /// # Errors
-    /// If it does not belong to an acceptable message, or exceeds the credit.
+    /// If the piece does not belong to an acceptable message, or exceeds the credit.
     pub fn piece(
         &mut self,
         class: Class,
@@ -81,7 +81,7 @@ impl Gathering {
         wants.then_some(*total)
     }
 
-    /// The message being received is admitted, or waits for admission.
+    /// Marks the message being received as admitted, or as waiting for admission.
     pub fn admit(&mut self, class: Class, admitted: bool) {
         let gathered = &mut self.long[class as usize];
         assert!(!gathered.admitted, "a message is admitted once");
@@ -102,8 +102,8 @@ impl Gathering {
         if mem::take(&mut gathered.admitted) { gathered.total } else { 0 }
     }
 
-    /// The credit to send to the peer, if it is time to; while messages of the class are `refused`,
-    /// only credit for one that was admitted.
+    /// Returns the credit to send to the peer, if any is due. While the class is `refused`, only an
+    /// admitted message gets credit.
     pub fn due_credit(&mut self, class: Class, refused: bool) -> Option<u64> {
         let Gathered { bytes, total, taken, reported, admitted, .. } =
             &mut self.long[class as usize];
@@ -147,7 +147,7 @@ impl Gathering {
 #[derive(Debug)]
 pub struct Arrivals<L> {
     bytes_max: usize,
-    /// Bytes of admitted messages that are incomplete, and of those to be coordinated.
+    /// Bytes of incomplete admitted messages: all of them, and forwarded requests alone.
     bytes: usize,
     forward_bytes: usize,
     /// Bytes of requests that other nodes may forward now.
@@ -156,7 +156,7 @@ pub struct Arrivals<L> {
 }
 
 impl<L: Copy + PartialEq> Arrivals<L> {
-    /// Admits messages of at most `bytes_max` in total, or one.
+    /// Admits messages of at most `bytes_max` in total, or a single message of any length.
     pub fn new(bytes_max: usize) -> Self {
         Self {
             bytes_max,
@@ -179,19 +179,19 @@ impl<L: Copy + PartialEq> Arrivals<L> {
         false
     }
 
-    /// An admitted message is complete, or its link is gone.
+    /// Releases an admitted message that is complete or has lost its link.
     pub fn ends(&mut self, class: Class, total: usize) {
         assert!(self.bytes >= total, "what ends was admitted");
         self.bytes -= total;
         if class == Class::Forward {
             assert!(self.forward_bytes >= total, "what ends was admitted");
             self.forward_bytes -= total;
-            // The coordinator has it now.
+            // The request now occupies the coordinator's memory.
             self.forward_bytes_max = self.forward_bytes_max.saturating_sub(total);
         }
     }
 
-    /// A link is gone.
+    /// Removes the waiting messages of a closed link.
     pub fn forget(&mut self, link: L) {
         self.waiting.retain(|(waiting, ..)| *waiting != link);
     }
@@ -248,7 +248,7 @@ impl<L: Copy + PartialEq> Arrivals<L> {
     }
 }
 
-/// Whether a message of `class` has to wait while one of class `other` does.
+/// Whether a message of `class` must queue behind a waiting message of class `other`.
 fn waits_behind(class: Class, other: Class) -> bool {
     class == Class::Forward || other != Class::Forward
 }

@@ -26,7 +26,7 @@ const _: () = {
     assert!(CORES_MAX < NODE_CORE, "no core has the number of the executor beside them");
 };
 
-/// What the other side said of itself.
+/// The parameters that the peer sent in its hello or welcome.
 #[derive(Debug)]
 pub(super) struct PeerHello {
     pub version: u16,
@@ -45,7 +45,7 @@ pub(super) struct PeerHello {
     pub affiliation: Affiliation,
 }
 
-/// Appends what `party` says of itself.
+/// Encodes the parameters of `party`.
 pub(super) fn write_facts(
     party: &Party,
     version: u16,
@@ -64,7 +64,7 @@ pub(super) fn write_facts(
     out.put_u64(party.hash_seed);
     out.put_u32(party.frame_bytes_max);
     let ClientEndpoint { ip, port, shard_ports, redis_cluster_port } = party.clients;
-    // Without an address of its own the one of no host, which is no one's.
+    // The unspecified address encodes a missing IP, since no host can have it.
     out.put_address((ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), port).into());
     out.put_u16(shard_ports.unwrap_or(0));
     out.put_u16(redis_cluster_port.unwrap_or(0));
@@ -76,7 +76,7 @@ pub(super) fn write_facts(
     }
 }
 
-/// What the other side says of itself.
+/// Decodes the peer's parameters.
 pub(super) fn read_facts(version: u16, reader: &mut Reader<'_>) -> Result<PeerHello, CodecError> {
     let terms = ClusterFingerprint::read(reader)?;
     let keyed = match reader.u8()? {

@@ -30,7 +30,7 @@ pub(super) enum Side {
 /// One side of a two-message exchange. Each message authenticates facts that are sent in the clear.
 pub(super) struct Exchange(Box<HandshakeState>);
 
-/// What an exchange has established.
+/// The session keys that an exchange has established.
 pub(super) struct SessionKeys {
     pub(super) sending: AuthKey,
     pub(super) receiving: AuthKey,
@@ -56,7 +56,7 @@ impl Exchange {
         Some(message)
     }
 
-    /// Takes the other side's message. False unless its author has the key, and means these facts.
+    /// Reads the peer's message. Returns whether it proves the key and authenticates `facts`.
     pub(super) fn read(&mut self, facts: &[u8], message: &[u8]) -> bool {
         let mut digest = [0; blake3::OUT_LEN];
         self.0.read_message(message, &mut digest).is_ok() && blake3::hash(facts) == digest

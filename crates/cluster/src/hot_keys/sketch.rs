@@ -33,7 +33,7 @@ pub(super) struct Counter {
     pub written: Instant,
     /// Requests in this window, including possible ones of previous keys.
     now: u32,
-    /// How many of them may belong to previous keys.
+    /// The part of `now` that may belong to the slot's previous keys.
     inherited: u32,
     /// Requests in the previous window.
     before: u32,
@@ -58,22 +58,22 @@ impl Sketch {
         }
     }
 
-    /// What the place of a key is found by, for [`Sketch::find_tagged`].
+    /// Returns the partial hash of `key`, for [`Sketch::find_tagged`].
     #[inline]
     pub(super) fn tag(&self, key: Key<'_>) -> u32 {
         self.hasher.hash_one(key.bytes) as u32
     }
 
-    /// The place of `key`.
+    /// Returns the slot of `key`.
     #[inline]
     pub(super) fn find(&self, key: Key<'_>) -> Option<usize> {
         self.find_tagged(self.tag(key), key)
     }
 
-    /// The place of `key`, whose tag is known.
+    /// Returns the slot of `key`, whose tag is known.
     #[inline]
     pub(super) fn find_tagged(&self, tag: u32, key: Key<'_>) -> Option<usize> {
-        // Without a way out of the loop it becomes a few vector instructions.
+        // Without an early exit, the loop compiles to a few vector instructions.
         let is_there = self.tags.iter().fold(false, |found, there| found | (*there == tag));
         if !is_there {
             return None;
@@ -82,7 +82,7 @@ impl Sketch {
         places.position(|(counter, there)| *there == tag && counter.key.get() == key)
     }
 
-    /// Counts a request for the key of a place; how many there have been, at least.
+    /// Counts a request for a slot's key. Returns a lower bound of its requests.
     pub(super) fn count(&mut self, index: usize) -> u32 {
         let counter = &mut self.counters[index];
         counter.now = counter.now.saturating_add(1);
@@ -90,13 +90,13 @@ impl Sketch {
         counter.requests()
     }
 
-    /// Whether every place has a key.
+    /// Whether every slot is in use.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
         self.counters.len() >= COUNTED_MAX
     }
 
-    /// Gives a free place to `key`, with one request. There must be one.
+    /// Assigns a free slot, which must exist, to `key` with a count of one.
     pub(super) fn add(&mut self, tag: u32, key: Key<'_>) {
         let index = self.counters.len();
         assert!(index < COUNTED_MAX, "the caller has looked: there is a free place");
@@ -104,14 +104,14 @@ impl Sketch {
         self.counters.push(Counter { key: key.into(), now: 1, ..Counter::default() });
     }
 
-    /// The place with the smallest count, if all have a key.
+    /// Returns the slot with the smallest count. The sketch must be full.
     pub(super) fn smallest(&self) -> usize {
         assert!(self.is_full(), "a free place is taken first");
         let least = self.busiest.iter().fold(u32::MAX, |least, count| least.min(*count));
         self.busiest.iter().position(|count| *count == least).expect("the least is among them")
     }
 
-    /// Gives a place to `key`, with the count of the key before and one more.
+    /// Reassigns a slot to `key`, which inherits the previous count plus one.
     pub(super) fn take_over(&mut self, index: usize, tag: u32, key: Key<'_>) {
         let counter = &mut self.counters[index];
         counter.key.set(key);
@@ -120,7 +120,7 @@ impl Sketch {
         (self.tags[index], self.busiest[index]) = (tag, counter.now);
     }
 
-    /// Begins a window. Keys without a request in the one that is over lose their places.
+    /// Begins a window. Keys without a request in the previous window lose their slots.
     pub(super) fn begin_window(&mut self) {
         self.counters.retain(|counter| counter.now > 0);
         for index in 0..self.counters.len() {
@@ -133,17 +133,17 @@ impl Sketch {
         assert!(self.counters.len() <= COUNTED_MAX);
     }
 
-    /// The counter of a place.
+    /// The counter of a slot.
     pub(super) fn counter(&self, index: usize) -> &Counter {
         &self.counters[index]
     }
 
-    /// The counter of a place, for what is counted besides requests.
+    /// The counter of a slot, for updating fields other than the request counts.
     pub(super) fn counter_mut(&mut self, index: usize) -> &mut Counter {
         &mut self.counters[index]
     }
 
-    /// All that have a key.
+    /// The counters in use.
     pub(super) fn counters(&self) -> impl Iterator<Item = &Counter> {
         self.counters.iter()
     }

@@ -27,9 +27,9 @@ pub enum SteeringRefusal {
     MayHoldOnlyCopies,
     /// Not even half of the members are alive.
     NoMajority {
-        /// The living.
+        /// The number of live members.
         alive: usize,
-        /// All.
+        /// The number of members.
         members: usize,
     },
     /// No node would be left to take over the items.
@@ -41,12 +41,12 @@ pub enum SteeringRefusal {
         /// Replicas that a request needs.
         needed: usize,
     },
-    /// A node that leaves waits until every other member has its items, and this one is dead.
+    /// A leaving node waits until every other member has its items, and this member is dead.
     WaitsFor(Arc<str>),
 }
 
 impl SteeringRefusal {
-    /// Whether the operator may insist.
+    /// Whether `--force` overrides the refusal.
     pub fn yields_to_force(&self) -> bool {
         !matches!(
             self,
@@ -84,16 +84,16 @@ impl fmt::Display for SteeringRefusal {
 }
 
 impl ClusterManager {
-    /// Changes the keys of a cluster that has one.
+    /// Replaces the cluster keys. The cluster must already use a key.
     pub fn set_keys(&mut self, keys: Keyring) {
         self.membership.set_keys(&keys);
         self.settings.membership.key = Some(keys);
     }
 
-    /// The member with this id, if it can be forgotten now rather than when it has been dead for long.
+    /// Returns the member with this id, if it may be forgotten before `--forget-after`.
     ///
     /// # Errors
-    /// Why not. `is_forced` overrules what the operator may judge.
+    /// The reason for the refusal. `is_forced` skips the checks that an operator may override.
     pub fn forgettable(&self, id: &str, is_forced: bool) -> Result<NodeKey, SteeringRefusal> {
         let key = NodeKey::of(id);
         let Some(roster) = self.roster() else { return self.abandonable(key, is_forced) };
@@ -104,7 +104,7 @@ impl ClusterManager {
         let dead = self.dead_members(roster);
         let (members, replication) = (roster.members().len(), self.settings.replication);
         let alive = members - dead.len();
-        // Once others have made its copies again, nothing is lost with it.
+        // Once a member's keys are re-replicated, forgetting it loses nothing.
         let is_needed = |member: &RosterMember| !(member.is_replaced() && self.is_rebalanced());
         let holders = dead.iter().filter(|member| is_needed(member)).count();
         let copies = match replication.is_strict() {
@@ -122,10 +122,10 @@ impl ClusterManager {
         }
     }
 
-    /// Whether this node can leave without a loss.
+    /// Checks that this node can leave without data loss.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason for the refusal.
     pub fn check_drain(&self) -> Result<(), SteeringRefusal> {
         let roster = self.roster().ok_or(SteeringRefusal::NoCluster)?;
         let (dead, replication) = (self.dead_members(roster), self.settings.replication);
@@ -191,7 +191,7 @@ impl ClusterManager {
         others.map(|member| member.rank).max().unwrap_or(0)
     }
 
-    /// Treats a dead member as one that has been dead for long.
+    /// Treats a dead member as if `--forget-after` had elapsed.
     pub(super) fn forget(&mut self, node: NodeKey, now: Instant, effects: &mut Vec<ManagerEffect>) {
         if self.roster().is_none() && self.abandonable(node, true).is_ok() {
             self.majority.abandoned.insert(node);
@@ -201,7 +201,7 @@ impl ClusterManager {
         if self.is_alive(member) {
             return;
         }
-        // After a restart this node may never have heard of it.
+        // After a restart, gossip may never have reported that member.
         let identity = Identity::new(&member.id, member.boot, member.gossip, member.link);
         self.majority.abandoned.insert(node);
         self.departures.forgetting.insert(node, identity.boot);

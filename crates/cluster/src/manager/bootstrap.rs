@@ -23,38 +23,38 @@ pub(super) const REMEDY: &str =
 
 /// The first of the nodes that name each other in `--join` waits this long for missing ones.
 const FOUND_AFTER: Duration = Duration::from_secs(3);
-/// The others wait this long for the ones before them and for missing ones.
+/// The other nodes wait this long for missing nodes and for those with lower addresses.
 const FOUND_LATE_AFTER: Duration = Duration::from_secs(10);
-/// A node says this often what it waits for.
+/// How often a node logs what it is waiting for.
 const REPORT_PERIOD: Duration = Duration::from_secs(3);
 
 const _: () = assert!(FOUND_AFTER.as_millis() < FOUND_LATE_AFTER.as_millis(), "one comes first");
 
-/// The time that a node has spent without a cluster.
+/// The state of a node that has no cluster yet.
 #[derive(Clone, Debug)]
 pub(super) struct Bootstrap {
     started: Instant,
-    /// Since when nothing but a node that goes first has been in the way.
+    /// Since when this node has waited only for a node with a lower address.
     ready_since: Option<Instant>,
     report_at: Instant,
-    /// What was in the way when this node last looked.
+    /// The obstacle found by the last check.
     obstacle: Option<Obstacle>,
     /// The latest node that has refused this one, and a sentence with its reason.
     refusal: Option<(SocketAddr, String)>,
 }
 
-/// Why a node does not found a cluster yet.
+/// Why a node does not bootstrap a cluster yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Obstacle {
     /// A live node has not said yet whether it knows of a cluster.
     Unheard(Arc<str>),
-    /// A live node belongs to a cluster: this one will be a member of that.
+    /// A live node belongs to a cluster, which this node will join.
     Joining(Arc<str>),
-    /// A node that is away belonged to a cluster, or may have.
+    /// An unreachable node belonged to a cluster, or may have.
     Away(Arc<str>),
     /// Some of the configured nodes to join have not been reached.
     Missing(Vec<String>),
-    /// One of them has refused this node, as the sentence says.
+    /// A seed node has refused this node, with this message.
     Refused(String),
     /// Fewer nodes than a write quorum have met.
     TooFew { needed: usize, met: usize, missing: Vec<String> },
@@ -172,7 +172,7 @@ impl ClusterManager {
         self.agree(ConsensusEvent::FoundCluster(roster), now, effects);
     }
 
-    /// Records that the node at `by`, which has `terms`, refuses this one. Returns the sentence.
+    /// Records that the node at `by`, with `terms`, refuses this node. Returns the log message.
     pub(super) fn record_refusal(
         &mut self,
         by: SocketAddr,
@@ -242,13 +242,13 @@ impl ClusterManager {
         if missing.is_empty() {
             return None;
         }
-        // A list without this node may be that of a cluster which it has yet to join, and from
-        // which it is cut off. If most of those listed are here, that cluster has ended. So it is
-        // with any list if data must not be lost: as dead nodes are replaced, more of them may have
-        // been restarted than a write quorum has.
+        // A seed list without this node may describe an existing cluster from which it is cut off,
+        // so most listed nodes must be present to prove that cluster has ended. The same holds for
+        // any list in a strict cluster: as dead nodes are replaced, more than a write quorum of
+        // nodes may have been restarted.
         let count = listed.len() + self.unresolved_names().count();
         let most = 2 * missing.len() < count || 2 * witnesses > count;
-        // Those that are missing may bring data, which a new cluster would refuse.
+        // The missing nodes may have data, which a new cluster would refuse.
         let may_outdate = self.settings.keeps_data && witnesses == 0;
         let enough = most || names_itself && !self.settings.replication.is_strict() && !may_outdate;
         let patience = if listed[0] == own { FOUND_AFTER } else { FOUND_LATE_AFTER };
@@ -256,8 +256,8 @@ impl ClusterManager {
         (!enough || now.since(started) < patience).then_some(Obstacle::Missing(missing))
     }
 
-    /// The live node before this one, which is left to found the cluster. It may know of an obstacle
-    /// that this one does not, so it is given as much time as a node that is away.
+    /// Defers to the live node with the lowest address. That node may know of an obstacle that this
+    /// node does not, so it gets as much time as an unreachable node.
     fn first_of_the_others(&self, now: Instant, ready_since: Instant) -> Option<Obstacle> {
         let first = self.living().min_by_key(|known| known.identity.gossip)?;
         let goes_first = first.identity.gossip < self.identity().gossip

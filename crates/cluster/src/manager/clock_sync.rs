@@ -38,9 +38,9 @@ const WARNING_PERIOD: Duration = Duration::from_secs(60);
 const CLOCK_LINK_VERSION: u16 = 18;
 /// A smaller lag may be a rounding error.
 const LAG_MILLIS_MAX: i64 = 2;
-/// How much a node that is no member slows down.
+/// How much a joining node slows its time.
 const JOINING_SLOWDOWN_PERCENT: u8 = 90;
-/// Such a node follows its system clock if it has heard no member for this long.
+/// A joining node follows its system clock if it has heard no member for this long.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A step cannot be undone, so a majority of the system clocks must be far ahead for this long.
 const STEP_DELAY: Duration = Duration::from_secs(60);
@@ -218,7 +218,7 @@ impl ClusterManager {
         });
     }
 
-    /// A node that hears no member has only the system clocks.
+    /// Follows the system clocks while this node hears no member.
     fn track_system_clock(&mut self, own: &ClockReading, effects: &mut Vec<ManagerEffect>) {
         if self.clock_sync.lead.is_some_and(|(_, heard)| own.uptime < heard + MEMBER_TIMEOUT) {
             return;

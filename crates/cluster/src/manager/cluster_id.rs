@@ -91,7 +91,7 @@ impl ClusterManager {
     }
 
     /// Gives up this node's roster and joins the cluster of `winner`. Loaded data is kept if the
-    /// roster never took effect here, and is then judged like that of any returning node.
+    /// roster never took effect here, and is then checked like that of any returning node.
     pub(super) fn yield_to(
         &mut self,
         winner: &Roster,

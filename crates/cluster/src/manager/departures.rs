@@ -111,7 +111,7 @@ impl ClusterManager {
         }
     }
 
-    /// Beyond the size of a ring a node is ignored, and transfers wait for `--forget-after`.
+    /// Records a forgotten node, unless the table is full: then transfers await `--forget-after`.
     fn record_forgotten(&mut self, forgotten: ForgottenNode, effects: &mut Vec<ManagerEffect>) {
         let known = &mut self.departures.forgotten;
         if known.len() < ringlane_ring::NODES_MAX

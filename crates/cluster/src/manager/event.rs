@@ -17,7 +17,7 @@ use ringlane_types::time::Instant;
 /// An event for the cluster manager.
 #[derive(Clone, Copy, Debug)]
 pub enum ManagerEvent<'b> {
-    /// Start. Comes first, once.
+    /// Starts the manager. Must be the first event, and occur once.
     Start,
     /// The next deadline has passed; harmless at any time.
     Tick,
@@ -25,16 +25,16 @@ pub enum ManagerEvent<'b> {
     Usage(NodeUsage),
     /// A gossip datagram.
     Datagram {
-        /// Its sender according to the socket.
+        /// The source address.
         from: SocketAddr,
-        /// Its bytes.
+        /// The payload.
         bytes: &'b [u8],
     },
     /// The body of a frame from another node's manager.
     Message {
-        /// Its sender.
+        /// The sending node.
         from: NodeKey,
-        /// Its messages.
+        /// The encoded messages.
         bytes: &'b [u8],
     },
     /// One of [`ClusterManager::join_names`](super::ClusterManager::join_names) was looked up.
@@ -63,7 +63,7 @@ pub enum ManagerEvent<'b> {
         /// The epoch.
         epoch: u64,
     },
-    /// A client of this node flushes everything up to this on all nodes.
+    /// A client of this node has flushed the cluster up to these versions.
     Flush(Flushed),
     /// An operator requests these write and read quorums; see `ClusterManager::check_quorums`.
     SetQuorums(u8, u8),
@@ -71,9 +71,9 @@ pub enum ManagerEvent<'b> {
     SetWeight(u32),
     /// This node is to be the first replica of all its keys, until it is restarted or another one is promoted.
     Promote,
-    /// Clients of a core ask very often for the key at this point. Repeated every second while it is so.
+    /// The key at this ring point is hot on a core. Repeated every second while it stays hot.
     Hot(Point),
-    /// What the clients of a core ask for most. Repeated every second while any key is hot.
+    /// A core's most requested keys. Repeated every second while any key is hot.
     Asked {
         /// The core.
         core: usize,
@@ -82,7 +82,7 @@ pub enum ManagerEvent<'b> {
     },
     /// A core has run out of memory for tombstones.
     TombstonesLost {
-        /// Those that arrived before this may be missing.
+        /// Tombstones that arrived before this time may be missing.
         before: Instant,
     },
     /// A core reports, every second, in which time the writes that it coordinated have reached all replicas.
@@ -100,7 +100,7 @@ pub enum ManagerEvent<'b> {
         /// See [`Coordinator::released_epoch`](crate::coordinator::Coordinator::released_epoch).
         epoch: Option<u64>,
     },
-    /// Say goodbye. Nothing is sent or accepted afterwards.
+    /// Announce the shutdown by gossip. Nothing is sent or accepted afterwards.
     Shutdown,
 }
 
@@ -109,14 +109,14 @@ pub enum ManagerEvent<'b> {
 pub enum ManagerEffect {
     /// Send a gossip datagram.
     Datagram {
-        /// Where to.
+        /// The destination.
         to: SocketAddr,
-        /// Its bytes.
+        /// The payload.
         bytes: Vec<u8>,
     },
     /// Send the body of a frame to another node's manager; it may be lost.
     Send {
-        /// Whom to.
+        /// The destination node.
         to: NodeKey,
         /// The messages.
         bytes: Vec<u8>,
@@ -126,18 +126,18 @@ pub enum ManagerEffect {
     ProbeListener {
         /// The node.
         node: NodeKey,
-        /// Where it takes connections.
+        /// The node's link address.
         address: SocketAddr,
     },
     /// Links with this boot of a node are wanted, or no longer wanted.
     Link {
         /// The node.
         node: NodeKey,
-        /// In which boot.
+        /// The node's incarnation.
         boot: Boot,
-        /// Where it takes connections.
+        /// The node's link address.
         address: SocketAddr,
-        /// Whether they are wanted.
+        /// Whether the links are wanted.
         wanted: bool,
     },
     /// Step or slew this node's time.
@@ -146,7 +146,7 @@ pub enum ManagerEffect {
     Notice(ManagerNotice),
     /// This node was replaced by another process, or by a later boot: it must end.
     Superseded {
-        /// Where the other one is, or was.
+        /// The address of the superseding process.
         by: SocketAddr,
     },
     /// This node has left the roster and others have copied what it held, or there is no other
@@ -155,18 +155,18 @@ pub enum ManagerEffect {
     /// The cores are about to drop their data for this reason. The data files must be preserved
     /// before any later effect is executed.
     DataRejected(String),
-    /// Worth a line in the log.
+    /// Write a line to the log.
     Log(LogLine),
 }
 
 /// A line for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLine {
-    /// Whether it needs attention.
+    /// Whether the line is a warning.
     pub warning: bool,
-    /// What it is about. Remote parties may cause it, so lines of a kind are limited.
+    /// The category. Remote nodes can trigger lines, so each category is rate-limited.
     pub kind: LogKind,
-    /// Whom it is about, in 64 bits; lines about each are limited further.
+    /// Identifies the node or host concerned; each source is also rate-limited.
     pub source: u64,
     /// The text.
     pub text: String,
@@ -175,13 +175,13 @@ pub struct LogLine {
 /// The status of a member, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its id.
+    /// The node id.
     pub id: Arc<str>,
-    /// Its key.
+    /// The id's 64-bit key.
     pub key: NodeKey,
-    /// Its boot.
+    /// The node's incarnation.
     pub boot: Boot,
-    /// Where it accepts connections.
+    /// The node's link address.
     pub link: SocketAddr,
     /// Its liveness as seen from here.
     pub health: Health,
@@ -193,6 +193,6 @@ pub struct MemberStatus {
     pub epoch: u64,
     /// The epoch up to which it has all its data.
     pub settled: u64,
-    /// When it last reported that, as it does every second; `None` if never, and for this node.
+    /// When the node's last status arrived (one per second); `None` if never, and for this node.
     pub heard: Option<Instant>,
 }

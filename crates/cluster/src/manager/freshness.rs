@@ -20,19 +20,19 @@ use ringlane_types::time::Instant;
 
 /// A node that has heard no majority for this long may have missed writes.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Hints have this long to bring them.
+/// The time allowed for hints to deliver the missed writes.
 const CATCH_UP: Duration = Duration::from_secs(30);
 
 /// The manager's freshness state for its node's data and the cluster's tombstones.
 #[derive(Debug, Default)]
 pub(super) struct Freshness {
-    /// Of this node's data; `None` while it has none.
+    /// The metadata of this node's data; `None` without data.
     pub recovery_metadata: Option<RecoveryMetadata>,
     /// Tombstones that arrived before this may be missing on some node.
     pub horizon: Instant,
-    /// Old data is being compared, and so tombstones do not expire.
+    /// Tombstones do not expire, because anti-entropy is still reconciling restored data.
     pub holds_tombstones: bool,
-    /// When a majority was last heard, and from when on that makes the data current again.
+    /// When a majority was last heard, and when the data is current again after a silence.
     heard: Option<Instant>,
     caught_up_at: Instant,
 }
@@ -41,13 +41,13 @@ impl ClusterManager {
     /// Updates the horizon and the recovery metadata. Called every round.
     pub(super) fn advance_watermark(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Some(roster) = self.roster().filter(|_| self.is_in_roster()).cloned() else { return };
-        // What this process has loaded or copied began a new life here.
+        // Tombstones that this process loaded or copied have aged only since its boot.
         let aged = now.before(self.settings.hint_age + UNNOTICED_MAX);
         let holds = self.freshness.holds_tombstones || now < self.majority.holds_horizon_until;
         if !holds && aged.as_millis() >= self.identity().boot.0 {
             self.freshness.horizon = self.freshness.horizon.max(aged);
         }
-        // Not before: it would outdate the data that it is about.
+        // Raising the horizon any earlier would outdate this node's own restored data.
         if !self.returning.is_unconfirmed() {
             self.freshness.horizon =
                 self.freshness.horizon.max(self.own_gap(roster.lineage).horizon);
@@ -81,14 +81,14 @@ impl ClusterManager {
         effects.push(ManagerEffect::Notice(ManagerNotice::FreshnessWatermark(recovery_metadata)));
     }
 
-    /// Up to when this member has taken part in all deletions, if that can be said now.
+    /// Returns the time up to which this member has seen all deletions, if known.
     fn current_at(&mut self, roster: &Roster, now: Instant) -> Option<Instant> {
         let me = self.identity().key;
         if self.returning.is_unconfirmed() || roster.member(me)?.is_replaced() {
             return None;
         }
         if !self.settings.replication.is_strict() {
-            // It accepts deletions even while it is alone.
+            // A node of a non-strict cluster accepts deletions even while isolated.
             return Some(now);
         }
         let heard = |member: &RosterMember| match member.key == me {
@@ -105,7 +105,7 @@ impl ClusterManager {
         (now >= self.freshness.caught_up_at).then_some(majority)
     }
 
-    /// Sends this node's status to all, behind what they have to know of old data when they act on it.
+    /// Broadcasts this node's status, preceded by the facts on old data needed to act on it.
     pub(super) fn send_status(&self, effects: &mut Vec<ManagerEffect>) {
         let (stamp, epoch) = self.roster().map_or((0, 0), |roster| (roster.digest(), roster.epoch));
         let (settled, flushed) = (self.rebalancing.own_settled(), self.flushed);
@@ -115,7 +115,7 @@ impl ClusterManager {
         self.recollection().iter().for_each(|message| message.write(&mut status));
         NodeMessage::Status { stamp, epoch, settled, flushed, hot }.write(&mut status);
         self.clock_message().iter().for_each(|message| message.write(&mut status));
-        // If all are leaving, those that are back first must wait for the others' data, and not join the rest.
+        // If all nodes stop, the first to return must await the others' data, not join the rest.
         if let Some(roster) = self.roster().filter(|_| !self.leaving)
             && (self.returning.has_met_any()
                 || roster.members().iter().any(|member| member.data != MemberData::Volatile))

@@ -20,29 +20,29 @@ use crate::recovery_metadata::RecoveryMetadata;
 use crate::roster::{MemberData, RosterMember};
 use ringlane_types::time::Instant;
 
-/// Former members that can be done without are waited for this long.
+/// How long to wait for former members whose data is not essential.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
 const _: () = assert!(PATIENCE.as_secs() > JOIN_PERIOD.as_secs(), "a cluster that lives finds it");
 
-/// What nodes without a cluster have brought, as far as it can be used together.
+/// The mutually compatible persisted data of the nodes that have no cluster.
 #[derive(Debug)]
 pub(super) struct Heritage {
     pub lineage: u64,
     pub horizon: Instant,
     pub flushed: Flushed,
-    /// The nodes whose data is fit.
+    /// The nodes whose data is usable.
     pub founders: Vec<RosterMember>,
-    /// The former members whose data is not among that.
+    /// The former members whose data is absent or unusable.
     lacking: Vec<Arc<str>>,
-    /// The nodes that have data of this cluster, fit or not.
+    /// The nodes that have data of this cluster, usable or not.
     pub witnesses: Vec<NodeKey>,
     /// The member lists that may be the latest: that of the newest data, and its subsets.
     memberships: Vec<Vec<Arc<str>>>,
 }
 
 impl Heritage {
-    /// `None` if nothing was brought.
+    /// Returns `None` if no node has data.
     fn of(mut brought: Vec<(&RosterMember, &RecoveryMetadata)>) -> Option<Self> {
         let count = |lineage| brought.iter().filter(|(_, data)| data.lineage == lineage).count();
         let rank = |data: &&RecoveryMetadata| Reverse((count(data.lineage), data.current_until));
@@ -52,7 +52,7 @@ impl Heritage {
         let mut memberships = Vec::from_iter(brought.iter().map(|(_, data)| data.members.clone()));
         memberships.dedup();
         memberships.retain(|ids| ids.iter().all(|id| newest.members.binary_search(id).is_ok()));
-        // A node that was cut off has lost no tombstones of that time: it never had them.
+        // A node that was cut off never had the tombstones of that period, so it lost none.
         let horizons = brought.iter().map(|(_, data)| data.horizon.min(data.current_until));
         let (horizon, mut flushed) = (horizons.max()?, Flushed::NOTHING);
         for (_, data) in &brought {
@@ -79,7 +79,7 @@ impl Heritage {
 }
 
 impl ClusterManager {
-    /// What this node and the living others have brought.
+    /// Combines the persisted data of this node and the other live nodes.
     pub(super) fn heritage(&self, now: Instant) -> Option<Heritage> {
         let entry = self.own_entry();
         let own = self.freshness.recovery_metadata.as_ref().map(|data| (&entry, data));
@@ -100,7 +100,7 @@ impl ClusterManager {
         self.heritage(now).and(self.living().find(is_unheard)).map(|it| it.identity.id.clone())
     }
 
-    /// The former members that are waited for, by a node that was `started` then.
+    /// Returns the former members to wait for, given that this node started at `started`.
     pub(super) fn awaited_members(&self, now: Instant, started: Instant) -> Vec<String> {
         let Some(Heritage { lacking, witnesses, memberships, .. }) = self.heritage(now) else {
             return Vec::new();

@@ -42,7 +42,7 @@ impl HotList {
         self.reports.insert(from, (rates, now));
     }
 
-    /// Notes the report of another node, as far as it is well-formed.
+    /// Records another node's report, up to the first malformed entry.
     pub(super) fn read(&mut self, from: NodeKey, bytes: &[u8], now: Instant) {
         let mut reader = Reader::new(bytes);
         let next = || Some((KeyBuf::from(listed(reader.key().ok()?)), reader.u32().ok()?));
@@ -50,7 +50,7 @@ impl HotList {
         self.record(Reporter::Node(from), rates, now);
     }
 
-    /// Forgets old reports. Returns that of this node if it is due and names any key.
+    /// Drops old reports. Returns this node's report if it is due and not empty.
     pub(super) fn due_report(&mut self, now: Instant) -> Option<Vec<u8>> {
         self.reports.retain(|_, (_, at)| now.since(*at) < LIFETIME);
         if now < self.report_at {
@@ -66,7 +66,7 @@ impl HotList {
         (!bytes.is_empty()).then_some(bytes)
     }
 
-    /// The sums of the reports that `count`, the hottest key first.
+    /// Sums the reports that `count` selects, hottest key first.
     pub(super) fn sums(&self, count: impl Fn(&Reporter) -> bool) -> KeyRates {
         let mut sums = BTreeMap::<&KeyBuf, u32>::new();
         let reports = self.reports.iter().filter(|(reporter, _)| count(reporter));

@@ -31,7 +31,7 @@ impl HotPoints {
         }
     }
 
-    /// Notes the points of a status message.
+    /// Records the points of a status message.
     pub(super) fn read(&mut self, bytes: &[u8], now: Instant) {
         self.record(bytes.as_chunks().0.iter().map(|point| u32::from_le_bytes(*point)), now);
     }
@@ -45,7 +45,7 @@ impl HotPoints {
         self.0.keys().copied().map(Point)
     }
 
-    /// Forgets those that have cooled down.
+    /// Drops the points that are no longer hot.
     pub(super) fn expire(&mut self, now: Instant) {
         self.record([], now);
     }

@@ -22,7 +22,7 @@ use ringlane_types::time::Instant;
 #[derive(Debug)]
 pub(super) struct Brought {
     recovery_metadata: RecoveryMetadata,
-    /// When it was last being compared; `None` unless it was kept.
+    /// When the data was last being reconciled; `None` unless it was kept.
     compared_until: Option<Instant>,
 }
 
@@ -48,7 +48,7 @@ impl Brought {
 }
 
 impl ClusterManager {
-    /// What the data lacked that this process has brought to the cluster of this `lineage`.
+    /// Returns the tombstone gap in the data that this process restored for cluster `lineage`.
     pub(super) fn own_gap(&self, lineage: u64) -> TombstoneGap {
         let brought = self.returning.brought.as_ref().map(|it| &it.recovery_metadata);
         let matters = !self.settings.replication.is_strict();
@@ -59,7 +59,7 @@ impl ClusterManager {
         })
     }
 
-    /// A member of the cluster of this `lineage` has started with data that lacked these tombstones.
+    /// Handles a report that a member of cluster `lineage` restored data with this tombstone gap.
     pub(super) fn gap_reported(
         &mut self,
         (lineage, gap): (u64, TombstoneGap),

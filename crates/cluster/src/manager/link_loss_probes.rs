@@ -45,12 +45,12 @@ impl LinkLossProbes {
         self.probes.insert(node, Probe { at: now.after(PAUSES[0]), made: 0 });
     }
 
-    /// The state of `node` is known by now.
+    /// Stops probing `node`, whose state is now known.
     pub(super) fn end(&mut self, node: NodeKey) {
         self.probes.remove(&node);
     }
 
-    /// When [`LinkLossProbes::next`] has something.
+    /// When the next probe is due; see [`LinkLossProbes::next`].
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.probes.values().map(|probe| probe.at).min()
     }
@@ -69,7 +69,7 @@ impl LinkLossProbes {
 }
 
 impl ClusterManager {
-    /// Has the members probed whose turn has come.
+    /// Starts the probes that are due.
     pub(super) fn probe_after_link_loss(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         while let Some(node) = self.link_loss_probes.next(now) {
             let known = self.known.get(&node).filter(|known| known.alive);
@@ -79,7 +79,7 @@ impl ClusterManager {
         }
     }
 
-    /// A process listens until it ends, so the boot we know of has ended.
+    /// Handles a refused connection. A process listens until it exits, so the known boot is dead.
     pub(super) fn refused(
         &mut self,
         node: NodeKey,

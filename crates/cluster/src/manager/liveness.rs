@@ -8,7 +8,7 @@ use crate::membership::{MembershipEffect, MembershipEvent};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
-/// Ends all dealings with a boot of `node` that is not known to have died.
+/// Drops the links to a boot of `node` that gossip has not declared dead, and marks it dead.
 pub(super) fn unlink(node: NodeKey, former: &Identity, effects: &mut Vec<ManagerEffect>) {
     let Identity { boot, link: address, .. } = *former;
     effects.push(ManagerEffect::Link { node, boot, address, wanted: false });

@@ -27,9 +27,9 @@ const READMISSION_TIME: Duration = Duration::from_secs(60);
 pub(super) struct Majority {
     /// The nodes that the operator has declared lost, until they reappear.
     pub abandoned: BTreeSet<NodeKey>,
-    /// `Some` while members are missing that the cluster cannot do without.
+    /// `Some` while required members are missing.
     shortfall: Option<Attendance>,
-    /// The horizon does not advance before this, or it would outdate the data of those members.
+    /// The horizon does not advance before this time, or it would outdate those members' data.
     pub holds_horizon_until: Instant,
     /// The last round with a majority.
     reached_at: Instant,
@@ -98,7 +98,7 @@ impl ClusterManager {
         };
         let members = roster.members();
         let mut gone = Vec::from_iter(members.iter().filter(|it| has_ended(it) || has_expired(it)));
-        // From half of the members on, the rest would decide among themselves.
+        // With half or more of the members gone, a minority would decide alone.
         let is_takeover = |gone: usize| 2 * gone >= members.len() && self.needs_majority();
         if !gone.is_empty() && self.awaits_dead_holders()
             || is_takeover(gone.len())
@@ -130,8 +130,8 @@ impl ClusterManager {
         // A node that left the roster by a graceful stop breaks the tie that it has caused.
         let breaks_tie = 2 * members.iter().filter(|it| attends(it.key)).count() == members.len()
             && self.waiting_data().any(includes_roster);
-        // No roster was decided without half of the members, so a larger one is an earlier one. So is
-        // that of data from before the latest decision.
+        // Every roster needs half of the members, so a larger roster is an earlier one. The roster
+        // in data from before the latest decision is earlier too.
         let precedes =
             |data: &RecoveryMetadata| includes_roster(data) || data.current_until < self.decided_at;
         let has_half = 2 * members.iter().filter(|it| self.is_present(it)).count() >= members.len();
@@ -173,8 +173,8 @@ impl ClusterManager {
         self.settings.membership.forget_after < FORGET_AFTER
     }
 
-    /// Whether dead members must keep their ranges, because they form a write quorum of one and so
-    /// may hold the only copies of acknowledged writes.
+    /// Whether dead members must keep their ranges, because they form a write quorum of some range
+    /// and so may hold the only copies of acknowledged writes.
     pub(super) fn awaits_dead_holders(&self) -> bool {
         let replication = self.settings.replication;
         let Some(view) = &self.view else { return false };
@@ -203,7 +203,7 @@ impl ClusterManager {
         })
     }
 
-    /// Whether such a node has data, and with it a record of the membership.
+    /// Whether a node without a roster has data of this cluster, and so a record of its members.
     fn waits_with_data(&self, node: NodeKey) -> bool {
         let id = self.roster().map(|roster| roster.lineage);
         self.waits(node)

@@ -13,7 +13,7 @@ use ringlane_types::time::Instant;
 pub(super) type JoinNames = BTreeMap<String, Vec<SocketAddr>>;
 
 impl ClusterManager {
-    /// The names to resolve, again and again.
+    /// The names to resolve periodically.
     pub fn join_names(&self) -> impl Iterator<Item = &str> {
         self.join_names.keys().map(String::as_str)
     }
@@ -36,7 +36,7 @@ impl ClusterManager {
         self.settings.membership.join.iter().chain(named).copied().collect()
     }
 
-    /// A name stands for these addresses now. A failed look-up leaves those found before.
+    /// Records a name's addresses. A failed look-up keeps the previous addresses.
     pub(super) fn resolved(
         &mut self,
         name: &str,

@@ -22,21 +22,21 @@ pub(super) const UNNOTICED_MAX: Duration = Duration::from_secs(10);
 /// How long a forgotten node waits to hear from all members.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// How this boot stands with the roster.
+/// This boot's membership status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It holds nothing that may be outdated.
+    /// The node holds no data that may be outdated.
     New,
     Member,
-    /// It has learned then that it was taken off the roster.
+    /// The node learned at this time that it was removed from the roster.
     Forgotten(Instant),
 }
 
 impl ClusterManager {
-    /// A dead member that has missed deletions which are lost, if one can be done without now.
+    /// Returns a dead member that has missed now-lost tombstones, if it can be removed now.
     pub(super) fn outdated_member(&self) -> Option<&RosterMember> {
         let has_missed = |known: &Known| {
-            // To a node that was cut off itself, all others looked dead.
+            // While this node was cut off, all other nodes looked dead.
             known.since > self.majority_since
                 && known.since.before(UNNOTICED_MAX) < self.tombstone_horizon
         };
@@ -52,7 +52,7 @@ impl ClusterManager {
         (is_spare && is_due).then_some(member)
     }
 
-    /// The request to remove that member.
+    /// Returns the request to remove the outdated member.
     pub(super) fn removal_of_outdated(
         &self,
         effects: &mut Vec<ManagerEffect>,
@@ -72,7 +72,7 @@ impl ClusterManager {
         self.settings.replication.is_strict() && self.settings.replication.replaces_dead()
     }
 
-    /// Whether this node may request its membership: not with data that others have surpassed.
+    /// Whether this node may request membership, which it must not do with outdated data.
     pub(super) fn is_fit_to_join(
         &mut self,
         now: Instant,
@@ -87,7 +87,7 @@ impl ClusterManager {
             Standing::Member => now,
             Standing::Forgotten(since) => since,
         };
-        // Of members that are dead it cannot know. But the living have copied all that a quorum had.
+        // Dead members cannot report, but the live members have copied all that a quorum had.
         let has_waited =
             self.is_rebalanced() && now.since(since.max(self.majority_since)) >= PATIENCE;
         let is_redundant = self.is_handed_over() || (has_waited && self.needs_no_single_node());

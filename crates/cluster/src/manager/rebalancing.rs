@@ -11,36 +11,36 @@ use crate::manager_notice::ManagerNotice;
 use crate::roster::{Roster, RosterMember};
 use ringlane_types::time::Instant;
 
-/// What a core is given to go through its records, and drop those of ranges that it has given away.
+/// The time allowed for a core to scan its records and drop those of ranges it no longer owns.
 const SWEEP_TIME: Duration = Duration::from_secs(120);
 
-/// How far the members are with that.
+/// The members' progress in dropping the records of ranges that they no longer own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sweep {
-    /// Some may keep such records: a member is dead, or has not copied its ranges.
+    /// Such records may still be kept: a member is dead, or has not copied its ranges.
     Waiting,
-    /// All have begun at this time, under the roster of this epoch.
+    /// All members began the sweep at this time, under the roster of this epoch.
     Begun(u64, Instant),
     Over(u64),
 }
 
-/// What one node reports of itself.
+/// A node's reported status.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Status {
-    /// Epoch of its roster; 0 without one.
+    /// The epoch of the node's roster; 0 without one.
     pub epoch: u64,
-    /// It holds everything assigned to it up to the roster of this epoch.
+    /// The node holds all data assigned to it up to the roster of this epoch.
     pub settled: u64,
-    /// When it has said so.
+    /// When the report arrived.
     pub heard: Option<Instant>,
 }
 
 /// The progress of all members, as far as this node knows.
 #[derive(Debug)]
 pub(super) struct Rebalancing {
-    /// Of this node, by core.
+    /// The settled epoch of each local core.
     cores: Vec<u64>,
-    /// What the others have reported.
+    /// The statuses that the other nodes have reported.
     others: BTreeMap<NodeKey, Status>,
     /// The latest epoch announced to the cores as complete.
     announced: u64,
@@ -72,12 +72,12 @@ impl ClusterManager {
             self.hand_over(effects);
         }
         let Some(epoch) = self.consensus.roster().map(|roster| roster.epoch) else { return };
-        // Every status of every member comes here.
+        // This runs for every status message, so return early if possible.
         let is_known = !self.leaving && self.rebalancing.has_announced(epoch);
         if is_known || !self.is_rebalanced() {
             return;
         }
-        // A node that leaves with its data is not to drop it.
+        // A leaving node that persists its data must not drop it.
         if !(self.leaving && self.settings.keeps_data) && self.rebalancing.announce(epoch) {
             self.freshness.holds_tombstones = false;
             if self.is_in_roster() {
@@ -97,7 +97,7 @@ impl ClusterManager {
         }
     }
 
-    /// Once no member is awaited, has the cores sweep again for records of ranges that they no
+    /// Once no member is awaited, makes the cores sweep again for records of ranges that they no
     /// longer own, and notifies them when all members have had time to do so. Called every round.
     pub(super) fn announce_sweep(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Some(roster) = self.roster() else { return };
@@ -162,12 +162,12 @@ impl Rebalancing {
         self.others.get(&node).copied()
     }
 
-    /// `node` reports this.
+    /// Records the status of `node`.
     pub(super) fn reported(&mut self, node: NodeKey, status: Status) {
         self.others.insert(node, status);
     }
 
-    /// What `node` reported is no longer true: it was restarted, or is forgotten.
+    /// Discards the status of `node`, which has restarted or is forgotten.
     pub(super) fn forget(&mut self, node: NodeKey) {
         self.others.remove(&node);
     }
@@ -204,7 +204,7 @@ impl Rebalancing {
         self.announced >= epoch
     }
 
-    /// All have everything up to the roster of `epoch`. Returns whether that is news.
+    /// Marks `epoch` as rebalanced. Returns whether it was not marked before.
     pub(super) fn announce(&mut self, epoch: u64) -> bool {
         let news = self.announced < epoch;
         self.announced = self.announced.max(epoch);

@@ -29,40 +29,40 @@ use ringlane_types::time::Instant;
 #[derive(Debug, Default)]
 pub(super) struct Returning {
     own: OldData,
-    /// What this process has started with, whatever has become of it.
+    /// The data that this process started with, even if since discarded.
     pub brought: Option<Brought>,
-    /// Other nodes that have some, and no cluster.
+    /// The other nodes that have data but no cluster.
     pub others: BTreeMap<NodeKey, (RosterMember, RecoveryMetadata)>,
-    /// The node whose report is being read, if that has described its data.
+    /// The sender of the report being read, if the report has described its data.
     reporter: Option<NodeKey>,
 }
 
 /// What has become of this node's old data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum OldData {
-    /// There is none, or it has been compared.
+    /// There is no old data, or it has been reconciled.
     #[default]
     None,
-    /// No member has been heard, so it knows of no later flush.
+    /// No member has been heard, so later flushes are unknown.
     Alone,
-    /// It waits for the horizon, or for a roster that names this node as a founder.
+    /// The data awaits the horizon, or a roster that names this node as a founder.
     Unjudged,
     /// The data is kept, and must receive all deletions since this time.
     Comparing(Instant),
 }
 
 impl Returning {
-    /// Whether this node has data that has not been compared.
+    /// Whether this node has restored data that is not reconciled yet.
     pub(super) fn is_unconfirmed(&self) -> bool {
         self.own != OldData::None
     }
 
-    /// Whether it has data and does not know yet if it may keep it.
+    /// Whether this node has restored data and does not know yet if it may keep it.
     pub(super) fn is_unjudged(&self) -> bool {
         matches!(self.own, OldData::Alone | OldData::Unjudged)
     }
 
-    /// Whether it has data, and must hear the status of a member before it serves.
+    /// Whether this node has restored data, and must hear a member's status before serving.
     pub(super) fn is_alone(&self) -> bool {
         self.own == OldData::Alone
     }
@@ -79,7 +79,7 @@ impl Returning {
         }
     }
 
-    /// All members have what is theirs, this node among them.
+    /// Marks the restored data as reconciled, once all members hold their ranges.
     pub(super) fn confirm(&mut self) {
         self.own = OldData::None;
     }
@@ -96,7 +96,7 @@ impl ClusterManager {
         self.freshness.holds_tombstones = true;
     }
 
-    /// What this node's entry on the roster is to say of its data.
+    /// Describes this node's data for its roster entry.
     pub(super) fn own_data(&self) -> MemberData {
         match self.returning.own {
             OldData::Comparing(since) => MemberData::Restored(since),
@@ -114,7 +114,7 @@ impl ClusterManager {
         self.roster().is_none().then(brought)
     }
 
-    /// Another node says what it brings. Gossip may not have shown it yet.
+    /// Records the data that another node has restored. Gossip may not have reported the node yet.
     pub(super) fn record_received(
         &mut self,
         from: NodeKey,
@@ -130,12 +130,12 @@ impl ClusterManager {
     pub(super) fn member_heard(&mut self, member: NodeKey, effects: &mut Vec<ManagerEffect>) {
         if self.returning.is_unjudged() {
             self.returning.own = OldData::Unjudged;
-            // This node may be one of its founders.
+            // This node may be a founder of that member's cluster.
             send_consensus(member, ConsensusMessage::RequestChain { digest: 0 }, effects);
         }
     }
 
-    /// A member says that tombstones before `horizon` may be missing in the cluster of this `lineage`.
+    /// Handles a member's report that cluster `lineage` may lack tombstones before `horizon`.
     pub(super) fn horizon_reported(
         &mut self,
         (lineage, horizon): (u64, Instant),
@@ -168,7 +168,7 @@ impl ClusterManager {
         self.round_at = now;
     }
 
-    /// `roster` is about to take effect. If it makes this node a member, its data is kept only if it says so.
+    /// Applies `roster` to restored data: a new member keeps its data only if its entry allows it.
     pub(super) fn admit_data(&mut self, roster: &Roster, effects: &mut Vec<ManagerEffect>) {
         let before = self.view.as_ref().map(|view| &**view.roster());
         self.freshness.holds_tombstones |= roster.restored_after(before).next().is_some();
@@ -180,7 +180,7 @@ impl ClusterManager {
         }
     }
 
-    /// Starts again without data if tombstones have been lost that it has yet to be compared with.
+    /// Restarts without data if tombstones needed to reconcile the restored data have been lost.
     pub(super) fn watch_horizon(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let OldData::Comparing(since) = self.returning.own else { return };
         self.returning.brought.iter_mut().for_each(|it| it.record_comparing(now));
@@ -217,7 +217,7 @@ impl ClusterManager {
         self.drop_data(effects);
     }
 
-    /// Has the cores drop all their records.
+    /// Makes the cores drop all their records.
     pub(super) fn drop_data(&mut self, effects: &mut Vec<ManagerEffect>) {
         (self.returning.own, self.freshness.recovery_metadata) = (OldData::None, None);
         effects.push(ManagerEffect::Notice(ManagerNotice::Redundant));

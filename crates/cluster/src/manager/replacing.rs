@@ -14,8 +14,8 @@ use crate::roster::{RosterChange, RosterMember};
 use ringlane_types::time::Instant;
 
 impl ClusterManager {
-    /// The members that have been dead for so long that their copies are to be made again, as long
-    /// as there are enough others to hold them.
+    /// Returns the changes that replace long-dead members, provided that enough other members
+    /// remain to hold their copies.
     pub(super) fn replacements(&self, now: Instant) -> Vec<RosterChange> {
         let (Some(replace_after), Some(roster)) = (self.settings.replace_after, self.roster())
         else {

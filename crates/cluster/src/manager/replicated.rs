@@ -62,7 +62,7 @@ impl ClusterManager {
         reports.members.retain(|node, _| roster.member(*node).is_some());
         let calm = Replicated { since: reports.disturbed_at.max(self.decided_at), until: now };
         let own = reports.cores.values().copied().fold(calm, Replicated::and);
-        // One that has said nothing leaves no time in common.
+        // A member that has not reported makes the intersection empty.
         let reported = |member: &RosterMember| reports.members.get(&member.key).copied();
         let all =
             others().map(|member| reported(member).unwrap_or_default()).fold(own, Replicated::and);

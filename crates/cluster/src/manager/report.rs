@@ -14,12 +14,12 @@ const USAGE_LINK_VERSION: u16 = 18;
 /// Whether this node is leaving its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Departure {
-    /// It stays.
+    /// The node is not leaving.
     #[default]
     None,
-    /// Others are copying its items.
+    /// Other nodes are copying this node's items.
     Copying,
-    /// Others have everything they need.
+    /// Other nodes have copied everything they need.
     Complete,
 }
 

@@ -49,7 +49,7 @@ struct Act<'a> {
     cas: u64,
     live: Option<Live<'a>>,
     version: Version,
-    /// The client's token for the item, if that is changed.
+    /// The CAS token that the client chose, used if the item changes.
     token: Option<u64>,
     now: Instant,
     response: &'a mut Vec<u8>,
@@ -73,7 +73,7 @@ impl Act<'_> {
         self.changed = Some(RecordBuf::copied(&record));
     }
 
-    /// What clients see of the changed item.
+    /// The CAS token that clients see for the changed item.
     fn new_cas(&self) -> u64 {
         self.token.unwrap_or(self.version.0)
     }

@@ -15,7 +15,7 @@ use ringlane_types::time::Instant;
 
 /// A joining node may pick another cluster after this many probe periods of silence.
 const FOLLOW_PERIODS: u32 = 10;
-/// The nodes of `--join` have this long to reply before another node can claim this one.
+/// The `--join` nodes have this long to reply before this node's former cluster may reclaim it.
 const JOIN_GRACE: Duration = Duration::from_secs(2);
 
 /// What decides admission besides this node's own trailer.
@@ -29,7 +29,7 @@ pub(super) struct Admission {
     claimed_at: Option<Instant>,
 }
 
-/// Why a sender is not heard.
+/// Why a sender is rejected.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rejection {
     /// This node has no cluster, and is not joining the sender's.
@@ -44,7 +44,7 @@ impl Membership {
         self.admission.roster_version = roster_version;
     }
 
-    /// Makes `cluster` the only one that this node hears while it has no cluster id.
+    /// Restricts gossip to `cluster` while this node has no cluster id.
     pub(crate) fn follow(&mut self, cluster: Affiliation, now: Instant) {
         if cluster != Affiliation::None {
             self.admission.followed = Some((cluster, now));
@@ -60,7 +60,7 @@ impl Membership {
     /// cluster is the fallback if the nodes of `--join` are gone.
     pub(super) fn is_reclaimed_as(&mut self, addressee: &Identity, now: Instant) -> bool {
         let me = self.foca.identity();
-        // The default id is the address, which every user of that address has.
+        // The default id is the address, so any other process at that address would match.
         let is_former_self = addressee.key == me.key
             && addressee.boot < me.boot
             && me.id.parse::<SocketAddr>().is_err();
@@ -69,7 +69,7 @@ impl Membership {
             && now.since(*self.admission.claimed_at.get_or_insert(now)) >= JOIN_GRACE
     }
 
-    /// Checks the cluster id and link version of a sender, which this node names or not.
+    /// Checks a sender's cluster id and link version. `is_named` is true for a seed node.
     pub(super) fn check_sender(
         &self,
         head: Head,

@@ -31,7 +31,7 @@ const JOIN_PROBES_MAX: usize = 4096;
 const JOIN_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An address is not probed more often than this.
 const JOIN_PROBE_INTERVAL_MIN: Duration = Duration::from_millis(150);
-/// Probes a second of addresses that only others have named.
+/// Maximum probes per second to addresses that are known only from other nodes.
 const UNVERIFIED_PROBES_PER_SECOND: u64 = 64;
 
 const _: () = assert!(JOIN_PROBE_INTERVAL_MIN.as_millis() < JOIN_PROBE_TIMEOUT.as_millis());
@@ -50,7 +50,7 @@ impl Secret {
         Self { key: AuthKey::from_file_contents(&bytes).child(&[b"cookies"]), nonces: 0 }
     }
 
-    /// What `address` must show. Never 0, which stands for none.
+    /// The cookie that datagrams from `address` must carry. Never 0, which means no cookie.
     pub(super) fn cookie(&self, address: SocketAddr) -> u64 {
         let mut bytes = Vec::with_capacity(24);
         bytes.put_address(address);
@@ -71,7 +71,7 @@ impl Secret {
 /// A join probe that awaits its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct JoinProbe {
-    /// Where to.
+    /// The probed address.
     pub to: SocketAddr,
     /// A member said that this node's id is taken by the process there.
     pub named_by_member: bool,
@@ -80,11 +80,11 @@ pub(super) struct JoinProbe {
 
 #[derive(Debug)]
 struct Contact {
-    /// What it wants to see.
+    /// The cookie that datagrams to this address must carry.
     cookie: Option<u64>,
     /// The node that has replied at this address, with its boot and renewal.
     who: Option<(NodeKey, Boot, u32)>,
-    /// What that node last stated about itself.
+    /// The last trailer from that node.
     trailer: Trailer,
     heard_at: Instant,
     probed_at: Option<Instant>,
@@ -92,7 +92,7 @@ struct Contact {
     held: Option<Vec<u8>>,
 }
 
-/// What is known of addresses.
+/// The verification state of each address.
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
     by_address: BTreeMap<SocketAddr, Contact>,
@@ -107,7 +107,7 @@ impl Contacts {
         self.by_address.get(&address)?.cookie
     }
 
-    /// What the node at `address` last stated about itself.
+    /// The last trailer from the node at `address`.
     pub(super) fn trailer_of(&self, address: SocketAddr) -> Trailer {
         self.by_address.get(&address).map_or(Trailer::ABSENT, |contact| contact.trailer)
     }
@@ -117,7 +117,7 @@ impl Contacts {
         self.contact(address, now).trailer = trailer;
     }
 
-    /// Keeps gossip to `address` until its cookie is known, in place of what waited before.
+    /// Holds gossip to `address` until its cookie is known, replacing any earlier held gossip.
     pub(super) fn hold(&mut self, address: SocketAddr, gossip: Vec<u8>, now: Instant) {
         self.contact(address, now).held = Some(gossip);
     }
@@ -152,8 +152,8 @@ impl Contacts {
         }
     }
 
-    /// The nonce for a probe of `to`; `None` while there were too many. `unverified`: only others
-    /// have named the address.
+    /// Returns the nonce for a probe of `to`, or `None` if rate-limited. `unverified` means that
+    /// the address is known only from other nodes.
     pub(super) fn begin_probe(
         &mut self,
         to: SocketAddr,

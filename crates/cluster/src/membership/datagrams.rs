@@ -12,7 +12,7 @@ use super::{GossipRefusal, JOIN_ACK_BYTES_MAX, MembershipEffect};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::Writer;
 
-/// What is known of addresses, and what seals the datagrams to them.
+/// The sending state of gossip: the envelope and the verified addresses.
 pub(super) struct Datagrams {
     pub envelope: Envelope,
     pub contacts: Contacts,
@@ -85,8 +85,7 @@ impl Datagrams {
         effects.push(MembershipEffect::Send { to, bytes });
     }
 
-    /// Sends foca's datagram, once it is known that what is sent there reaches a node that wants
-    /// it.
+    /// Sends foca's datagram, or holds it and probes `to` if the address is not verified yet.
     pub(super) fn send_gossip(
         &mut self,
         me: &Identity,

@@ -19,14 +19,14 @@ use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, Writer};
 
 const MAGIC: u32 = u32::from_le_bytes(*b"RLg4");
-/// What datagrams of versions before this one begin with.
+/// The magic numbers of earlier datagram formats.
 const MAGICS_BEFORE: [[u8; 4]; 3] = [*b"RLg1", *b"RLg2", *b"RLg3"];
 /// Set in the kind when a tag follows the body.
 const TAGGED: u8 = 0x80;
 pub(super) const HEAD_BYTES: usize = 61;
 /// Sequence numbers remembered for each sender; older ones are refused.
 const RECENT_MAX: usize = 64;
-/// Senders whose numbers are remembered. Only holders of the key get that far.
+/// Maximum senders whose sequence numbers are tracked. Only key holders get an entry.
 const SENDERS_MAX: usize = 4096;
 /// Bits of a sequence number below its milliseconds.
 const COUNTER_BITS: u32 = 20;
@@ -34,7 +34,7 @@ const COUNTER_BITS: u32 = 20;
 /// What a datagram is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// foca's own.
+    /// A SWIM message from foca.
     Gossip = 0,
     /// Asks for the receiver's identity. Carries a nonce and the requester's identity, and is
     /// padded to the length of the longest reply.
@@ -43,14 +43,14 @@ pub(super) enum Kind {
     JoinAck = 2,
     /// The nonce of a probe and the reason why it was refused.
     Refused = 3,
-    /// Gossip came without the cookie issued to its sender's address: here it is, and the
-    /// address that wants to see it.
+    /// The reply to gossip without a valid cookie: carries the correct cookie, and the address that
+    /// requires it.
     Cookie = 4,
 }
 
 impl Kind {
-    /// How many bytes of a datagram of this length, without its tag, are not encrypted. A node with another key
-    /// must be able to refuse a probe by its nonce, and to be understood.
+    /// Returns how many of a datagram's `bytes`, excluding the tag, are not encrypted. A node with
+    /// another key must be able to read a probe's nonce and send a readable refusal.
     fn clear_bytes(self, bytes: usize) -> usize {
         match self {
             Kind::Refused => bytes,
@@ -60,26 +60,26 @@ impl Kind {
     }
 }
 
-/// What the head of a datagram says, apart from what all have in common.
+/// The sender-specific fields of a datagram's header.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
     pub sender: NodeKey,
     pub boot: Boot,
-    /// The cookie that was issued to its sender; 0 for none.
+    /// The cookie that this node issued to the sender; 0 for none.
     pub shown: u64,
-    /// What its sender wants to see.
+    /// The cookie that datagrams to the sender must carry.
     pub cookie: u64,
     /// Taken from the end of the body.
     pub trailer: Trailer,
 }
 
-/// What a datagram turned out to be.
+/// The result of opening a datagram.
 pub(super) enum Opened {
-    /// Nothing of ours.
+    /// A foreign or malformed datagram, which is ignored.
     Noise,
     /// Not trusted. `report` is set if the sender asked to join and should get a reply.
     Refused { reason: GossipRefusal, report: bool },
-    /// Its sender claims to refuse us; the nonce shows whether it was asked.
+    /// The sender claims to refuse this node; the nonce proves whether it was probed.
     RefusedUs {
         reason: GossipRefusal,
         terms: ClusterFingerprint,
@@ -100,16 +100,16 @@ pub(super) struct IdHolder {
 /// Wraps and unwraps this node's datagrams.
 pub(super) struct Envelope {
     terms: ClusterFingerprint,
-    /// One for each accepted key, beginning with the one in use; none without a key.
+    /// One cipher per accepted key, starting with the key in use; empty without a key.
     ciphers: Vec<Aes256GcmSiv>,
     sender: NodeKey,
     boot: Boot,
-    /// The last number used.
+    /// The last sequence number used.
     sequence: u64,
     clocks_differ_max: Duration,
     /// By sender and boot: two processes that share an id by mistake must not silence each other.
     senders: HashMap<(NodeKey, Boot), Sender>,
-    /// What cookies are made of.
+    /// The secret from which cookies are derived.
     pub secret: Secret,
     /// Appended to every body but that of a refusal.
     pub trailer: Trailer,
@@ -147,7 +147,7 @@ impl Envelope {
         self.ciphers = ciphers(keys);
     }
 
-    /// The datagram to `to`, which wants to see `shown`.
+    /// Builds a datagram to `to`, carrying the receiver's cookie `shown`.
     pub(super) fn seal(
         &mut self,
         kind: Kind,
@@ -184,7 +184,7 @@ impl Envelope {
 
     pub(super) fn open(&mut self, bytes: &[u8], now: Instant) -> Opened {
         if bytes.first_chunk::<4>().is_some_and(|magic| MAGICS_BEFORE.contains(magic)) {
-            // Its sender would not understand why.
+            // An older sender could not decode a refusal.
             return Opened::Refused { reason: GossipRefusal::Version, report: false };
         }
         if bytes.len() < HEAD_BYTES || bytes[..4] != MAGIC.to_le_bytes() {
@@ -254,8 +254,8 @@ impl Envelope {
         })
     }
 
-    /// Whether a process can have started as `boot`, as far as clocks may differ. A later one would
-    /// keep every later start of that node out until then.
+    /// Whether `boot` is not in the future, allowing for clock skew. A future boot would lock out
+    /// every restart of that node until that time.
     pub(super) fn may_have_started(&self, boot: Boot, now: Instant) -> bool {
         boot.0 <= now.after(self.clocks_differ_max).as_millis()
     }
@@ -267,7 +267,7 @@ impl Envelope {
         }
         let whose = (sender, boot);
         if self.senders.len() >= SENDERS_MAX && !self.senders.contains_key(&whose) {
-            // Forget idle senders: their old numbers are refused for their time.
+            // Forget idle senders: their old numbers fail the clock check anyway.
             let span = self.clocks_differ_max;
             self.senders.retain(|_, sender| {
                 let last = sender.recent.last().map_or(0, |number| number >> COUNTER_BITS);
@@ -307,9 +307,9 @@ fn nonce(sender: NodeKey, sequence: u64) -> Nonce {
     nonce.into()
 }
 
-/// What a refusal says. The reason of a node that was asked is believed even without the key: a
-/// node with another key cannot prove that it has one, and only a line in the log follows. That our
-/// id is taken ends the process, so that must be `authentic`.
+/// Decodes a refusal. The reason is trusted even without the key, because a node with another key
+/// cannot authenticate, and only a log line follows. `IdInUse` ends the process, so it must be
+/// `authentic`.
 fn refusal(body: &[u8], terms: ClusterFingerprint, authentic: bool) -> Option<Opened> {
     let mut reader = Reader::new(body);
     let nonce = reader.u64().ok()?;

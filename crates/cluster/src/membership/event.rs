@@ -37,8 +37,8 @@ pub struct MembershipSettings {
     pub listed: Option<Arc<[Box<str>]>>,
     /// Gossip addresses of some members.
     pub join: Vec<SocketAddr>,
-    /// A process that claims to have started further in the future than this is refused, and so is
-    /// a flush. With a key, a datagram whose clock is further off is refused as a recording.
+    /// Maximum clock skew: a boot or flush further in the future is refused. With a key, a datagram
+    /// whose clock is further off is refused as a replay.
     pub clocks_differ_max: Duration,
     /// The highest link version that this node speaks.
     pub link_version: u16,
@@ -64,15 +64,15 @@ impl MembershipSettings {
 /// An event for the membership.
 #[derive(Clone, Copy, Debug)]
 pub enum MembershipEvent<'b> {
-    /// Start. Comes first, once.
+    /// Starts gossip. Must be the first event, and occur once.
     Start,
     /// The next deadline has passed; harmless at any time.
     Tick,
     /// A datagram.
     Datagram {
-        /// Its sender according to the socket.
+        /// The source address.
         from: SocketAddr,
-        /// Its bytes.
+        /// The payload.
         bytes: &'b [u8],
     },
     /// Other nodes are at these addresses, which replace those of `join`.
@@ -83,10 +83,10 @@ pub enum MembershipEvent<'b> {
     ListenerGone {
         /// The member.
         node: NodeKey,
-        /// In which boot.
+        /// The member's incarnation.
         boot: Boot,
     },
-    /// Say goodbye. Nothing is sent or accepted afterwards.
+    /// Announce the departure. Nothing is sent or accepted afterwards.
     Leave,
 }
 
@@ -95,9 +95,9 @@ pub enum MembershipEvent<'b> {
 pub enum MembershipEffect {
     /// Send a datagram.
     Send {
-        /// Where to.
+        /// The destination.
         to: SocketAddr,
-        /// Its bytes.
+        /// The payload.
         bytes: Vec<u8>,
     },
     /// A member is alive: new, back, or under a new boot or address.
@@ -106,27 +106,27 @@ pub enum MembershipEffect {
     Dead(Identity),
     /// The others had declared this node dead; it has returned under a new renewal.
     Rejoined,
-    /// A node was refused. Worth a line in the log.
+    /// This node refused another node. The caller should log it.
     Refused {
         /// The address of the refused node.
         from: SocketAddr,
-        /// Why.
+        /// The reason.
         reason: GossipRefusal,
     },
-    /// A node refused us. Worth a line in the log; with a wrong key it may be forged.
+    /// Another node refused this node. The caller should log it; it may be forged if keys differ.
     RefusedBy {
         /// The address of the refusing node.
         from: SocketAddr,
-        /// Why.
+        /// The reason.
         reason: GossipRefusal,
-        /// The terms of that node.
+        /// The refusing node's cluster fingerprint.
         terms: ClusterFingerprint,
     },
     /// This node was replaced, and its membership has ended. Either another process runs under its
     /// id and has replied directly, or the cluster knows a later boot of this node, because this
     /// boot started with its clock set back or was away while another boot was present.
     Superseded {
-        /// Where the other one is, or was.
+        /// The address of the superseding process.
         by: SocketAddr,
     },
 }
@@ -142,7 +142,7 @@ pub enum Health {
     Dead,
 }
 
-/// SWIM as foca runs it.
+/// Builds foca's SWIM configuration.
 pub(super) fn swim(settings: &MembershipSettings) -> foca::Config {
     let count = |count| NonZeroUsize::new(count).expect("a constant above zero");
     let periodic =

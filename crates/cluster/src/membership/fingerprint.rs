@@ -19,19 +19,19 @@ pub struct ClusterFingerprint {
 }
 
 impl ClusterFingerprint {
-    /// The terms of the cluster called `name`, which places and replicates keys like this.
+    /// The fingerprint of the cluster called `name`, with these ring and replication settings.
     pub fn new(name: &str, ring: RingParameters, replication: Replication) -> Self {
         let (write, read) = (replication.write_quorum(), replication.read_quorum());
         Self { cluster: xxh3_64(name.as_bytes()), parameters: digest(ring, write, read) }
     }
 
-    /// The same terms, of a cluster that keeps each of these databases whole on one preference list.
+    /// Adds the pinned databases, each of which is stored whole on one preference list.
     #[must_use]
     pub fn pinning(self, databases: Databases) -> Self {
         Self { parameters: self.parameters ^ u64::from(databases.to_bits()), ..self }
     }
 
-    /// Why a node with the terms `other` does not belong here; `None` if it does.
+    /// Returns why a node with the fingerprint `other` is refused; `None` if it matches.
     pub fn refuse(&self, other: &ClusterFingerprint) -> Option<GossipRefusal> {
         if self.cluster != other.cluster {
             Some(GossipRefusal::Cluster)
@@ -81,13 +81,13 @@ impl ClusterFingerprint {
         Some(Vec::from_iter(sentences).join("; "))
     }
 
-    /// Appends the terms to a message.
+    /// Appends the fingerprint to a message.
     pub fn write(&self, out: &mut impl Writer) {
         out.put_u64(self.cluster);
         out.put_u64(self.parameters);
     }
 
-    /// Reads them from a message.
+    /// Decodes a fingerprint from a message.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(Self { cluster: reader.u64()?, parameters: reader.u64()? })
     }
@@ -98,25 +98,25 @@ fn digest(ring: RingParameters, write: u8, read: u8) -> u64 {
     xxh3_64(format!("{hash:?} {points_per_weight} {replicas} {write} {read}").as_bytes())
 }
 
-/// Why a node is not listened to.
+/// Why a node's gossip is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum GossipRefusal {
-    /// It names another cluster.
+    /// The node has another cluster name.
     Cluster = 1,
-    /// It places or replicates keys differently.
+    /// The node places or replicates keys differently.
     Parameters = 2,
-    /// It has no key or another one, or has one where none is configured.
+    /// The node has no key or a different key, or has a key although none is configured.
     Key = 3,
-    /// The message was recorded earlier, or the node's clock is far off.
+    /// The message is a replay, or the node's clock is far off.
     Replay = 4,
-    /// Its id is not on the static list.
+    /// The node's id is not on the static list.
     NotListed = 5,
-    /// Another process runs under its id, and is alive.
+    /// Another live process uses the node's id.
     IdInUse = 6,
-    /// It speaks another version.
+    /// The node speaks an unsupported version.
     Version = 7,
-    /// Its cluster was bootstrapped separately.
+    /// The node's cluster was bootstrapped separately.
     ClusterId = 8,
 }
 

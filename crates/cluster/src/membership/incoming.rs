@@ -46,9 +46,9 @@ impl Membership {
         }
     }
 
-    /// A member, or the process itself, says that our id belongs to a live process at `other`. Only
-    /// the process itself is believed, and only if a member has named it or it was there first: a
-    /// later one must not end an earlier one.
+    /// Handles a claim that a live process at `other` uses this node's id. Only that process itself
+    /// is believed, and only if a member has named it or it started first: a later process must not
+    /// end an earlier one.
     fn on_id_in_use(
         &mut self,
         probe: JoinProbe,
@@ -66,7 +66,7 @@ impl Membership {
         if other.address != self.identity().gossip {
             self.send_join_probe(other.address, true, true, now, effects);
         }
-        // It may have ended a moment ago, which members take a while to notice.
+        // The other process may have just exited, which members take a while to notice.
         let since = *self.id_in_use_since.get_or_insert(now);
         if alone && now.since(since) >= ID_IN_USE_TIMEOUT {
             self.supersede(other.address, effects);
@@ -152,8 +152,8 @@ impl Membership {
         self.datagrams.contacts.proved(&source, head.cookie, now);
         self.datagrams.contacts.record_trailer(source.gossip, head.trailer, now);
         if self.was_cut_off_from(source.key, source.boot) {
-            // Declaring it dead to itself would make it renew its identity and others lose track of
-            // it; check first whether it hears us.
+            // Reporting its death to the sender would make it renew its identity, and other nodes
+            // lose track of it. Check first whether it hears this node.
             self.send_join_probe(source.gossip, false, true, now, effects);
             return Ok(());
         }
@@ -277,7 +277,7 @@ impl Membership {
         Ok(())
     }
 
-    /// From now on, datagrams to an address show the cookie that it wants.
+    /// Records the new cookie that datagrams to an address must carry.
     fn on_cookie(
         &mut self,
         head: Head,
@@ -297,7 +297,7 @@ impl Membership {
     }
 }
 
-/// The identity that a datagram shows as its sender's own, which its head names too.
+/// Decodes the sender's identity, and checks that it matches the header.
 fn sender_identity(head: Head, reader: &mut Reader<'_>) -> Result<Identity, CodecError> {
     let identity = Identity::read(reader)?;
     let names_itself = identity.key == head.sender && identity.boot == head.boot;

@@ -66,8 +66,8 @@ impl Suspicions {
         overdue
     }
 
-    /// The member is a suspect that may refute until `until`. False if it was suspected on evidence
-    /// before and has that deadline already.
+    /// Gives a suspect until `until` to refute. Returns false if the member is already suspected on
+    /// evidence, or has a deadline that is no later.
     pub(super) fn suspect_on_evidence(
         &mut self,
         key: NodeKey,
@@ -84,7 +84,7 @@ impl Suspicions {
         true
     }
 
-    /// The member has shown that it is alive: it gets the normal time to refute.
+    /// Restores the normal time to refute for a member that has proved to be alive.
     pub(super) fn clear_suspicion(&mut self, key: NodeKey) {
         if self.until.get(&key).is_some_and(|suspicion| suspicion.on_evidence) {
             self.until.remove(&key);

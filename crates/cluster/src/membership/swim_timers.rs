@@ -12,7 +12,7 @@ use ringlane_types::time::Instant;
 #[derive(Default)]
 pub(super) struct SwimTimers {
     timers: BinaryHeap<Reverse<Scheduled>>,
-    /// How many there have been.
+    /// The number of timers created so far.
     made: u64,
 }
 
@@ -23,7 +23,7 @@ struct Scheduled {
 }
 
 impl SwimTimers {
-    /// `timer` is due at `at`.
+    /// Schedules `timer` for `at`.
     pub(super) fn add(&mut self, at: Instant, timer: Timer<Identity>) {
         self.made += 1;
         self.timers.push(Reverse(Scheduled { at, number: self.made, timer }));

@@ -38,7 +38,7 @@ impl Gossip {
         Some(Self { header, updates })
     }
 
-    /// Encodes it for foca.
+    /// Encodes the gossip for foca.
     pub(super) fn write(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         IdentityCodec.encode_header(&self.header, &mut bytes).expect("there is room");
@@ -62,7 +62,7 @@ pub(super) enum UpdateVerdict {
     Verify,
     /// Ignore it.
     Drop,
-    /// It is about another boot of this node: ask members whether its id is in use.
+    /// The update names another boot of this node: ask members whether the id is in use.
     OwnId,
 }
 
@@ -97,7 +97,7 @@ impl Membership {
         let known = self.known.get(&identity.key);
         match known {
             Some(known) if identity.life() <= known.identity.life() => UpdateVerdict::Apply,
-            // Even dead it would keep the next start of that node out.
+            // A future boot, even a dead one, would lock out that node's next restart.
             _ if !self.datagrams.envelope.may_have_started(identity.boot, now) => {
                 UpdateVerdict::Drop
             }
@@ -139,8 +139,8 @@ impl Membership {
         own
     }
 
-    /// A later boot may follow at the same address, whose former process must be gone, or if the
-    /// former one is dead. Earlier boots are left to SWIM.
+    /// Whether `identity` may replace the known boot: a later boot needs the same address (so the
+    /// former process is gone) or a dead predecessor. Earlier boots are left to SWIM.
     fn may_replace(&self, identity: &Identity) -> bool {
         self.known.get(&identity.key).is_none_or(|known| {
             let former = &known.identity;

@@ -16,11 +16,11 @@ pub(super) const PIECE: u8 = 30;
 /// One message of a catch-up.
 #[derive(Clone, Copy, Debug)]
 pub enum CollectionMessage<'b> {
-    /// Send what you have of this key beyond a version.
+    /// Requests the changes to a key since the version `held`.
     Want {
         /// Returned in the reply. All pieces of one copy are requested with the same ticket.
         ticket: u64,
-        /// The next piece; 0 while there has been none.
+        /// The number of the next piece; 0 at the start.
         piece: u32,
         /// The version that the sender holds.
         held: Version,
@@ -29,7 +29,7 @@ pub enum CollectionMessage<'b> {
     },
     /// A reply with consecutive records: deltas, one complete record, or none.
     Records {
-        /// That of the question.
+        /// The ticket of the request.
         ticket: u64,
         /// Whether the requester should ask again.
         has_more: bool,
@@ -38,21 +38,21 @@ pub enum CollectionMessage<'b> {
     },
     /// A reply with a piece of the collection as it was at one version.
     Piece {
-        /// That of the question.
+        /// The ticket of the request.
         ticket: u64,
-        /// Its number.
+        /// The number of the piece.
         piece: u32,
-        /// Whether none follows.
+        /// Whether this is the last piece.
         is_last: bool,
         /// What the store has exported.
         content: &'b [u8],
-        /// That version, with its deadline and marks.
+        /// The exported version, with its expiry time and marks.
         record: Record<'b>,
     },
 }
 
 impl<'b> CollectionMessage<'b> {
-    /// Whether `message` is one of these.
+    /// Whether `message` is a `CollectionMessage`.
     #[inline]
     pub fn is_one(message: &[u8]) -> bool {
         matches!(message.first(), Some(WANT..=PIECE))
@@ -63,12 +63,12 @@ impl<'b> CollectionMessage<'b> {
         behind_length(records, |out| write_record(record, out));
     }
 
-    /// The records of a list. They end before one that is malformed.
+    /// Iterates over a list's records, stopping at the first malformed one.
     pub fn records(records: &'b [u8]) -> impl Iterator<Item = Record<'b>> {
         Messages::new(records).map_while(|bytes| read_record(&mut Reader::new(bytes.ok()?)).ok())
     }
 
-    /// Appends the message, behind its length.
+    /// Appends the message with a length prefix.
     pub fn write(&self, out: &mut Vec<u8>) {
         behind_length(out, |out| match *self {
             Self::Want { ticket, piece, held, key } => {

@@ -18,9 +18,9 @@ const STAGE: u8 = 34;
 pub enum IntentMessage<'b> {
     /// The transaction has committed.
     Commit {
-        /// Its version.
+        /// The transaction's version.
         version: Version,
-        /// One of its keys.
+        /// One of the transaction's keys.
         key: Key<'b>,
     },
     /// Asks a replica to refuse late writes of some keys, and to report what it holds of them.
@@ -63,9 +63,9 @@ pub struct ReplicaReport {
     pub keys: Vec<KeyReport>,
     /// How many of `sources` the replica must still copy the keys from before it joins a quorum.
     pub sources_needed: u8,
-    /// The former holders that it has not copied from.
+    /// The former holders that the replica has not copied from.
     pub sources: Vec<(NodeKey, Boot)>,
-    /// What it has heard of earlier versions of the keys.
+    /// The replica's sightings of earlier versions of the keys.
     pub sightings: Vec<Sighting>,
 }
 
@@ -88,13 +88,13 @@ pub struct KeyReport {
 }
 
 impl<'b> IntentMessage<'b> {
-    /// Whether `message` is one of these.
+    /// Whether `message` is an `IntentMessage`.
     #[inline]
     pub fn is_one(message: &[u8]) -> bool {
         matches!(message.first(), Some(COMMIT..=STAGE))
     }
 
-    /// Appends the message, behind its length.
+    /// Appends the message with a length prefix.
     pub fn write(&self, out: &mut Vec<u8>) {
         behind_length(out, |out| match *self {
             Self::Commit { version, key } => {
@@ -170,7 +170,7 @@ impl<'b> IntentMessage<'b> {
     }
 }
 
-/// Appends rows of `N` numbers, behind their count.
+/// Appends a count, followed by rows of `N` numbers.
 pub(crate) fn put_rows<const N: usize>(
     rows: impl ExactSizeIterator<Item = [u64; N]>,
     out: &mut Vec<u8>,

@@ -18,7 +18,7 @@ const RELEASED: u8 = 19;
 /// One message about the lease of a key.
 #[derive(Clone, Copy, Debug)]
 pub enum LeaseMessage<'b> {
-    /// Send your record, and acknowledge no write of it for a while unless I have dropped it.
+    /// Requests the record and a lease: the replica acknowledges no write until the lease ends.
     Lease {
         /// Returned in the reply.
         ticket: u64,
@@ -26,7 +26,7 @@ pub enum LeaseMessage<'b> {
         key: Key<'b>,
         /// Digest of the sender's roster.
         stamp: u64,
-        /// For how long; whole milliseconds below 65 s.
+        /// The lease's duration, in whole milliseconds below 65 s.
         duration: Duration,
         /// The version of the sender's copy.
         known: Version,
@@ -57,13 +57,13 @@ pub enum LeaseMessage<'b> {
 }
 
 impl<'b> LeaseMessage<'b> {
-    /// Whether `message` is one of these.
+    /// Whether `message` is a `LeaseMessage`.
     #[inline]
     pub fn is_one(message: &[u8]) -> bool {
         matches!(message.first(), Some(LEASE..=RELEASED))
     }
 
-    /// Appends the message, behind its length.
+    /// Appends the message with a length prefix.
     pub fn write(&self, out: &mut Vec<u8>) {
         let (tag, ticket, key) = match *self {
             Self::Lease { ticket, key, .. } => (LEASE, ticket, key),
@@ -87,7 +87,7 @@ impl<'b> LeaseMessage<'b> {
         });
     }
 
-    /// Decodes the message `bytes`, which must have no rest.
+    /// Decodes the message `bytes`, rejecting trailing bytes.
     pub fn read(bytes: &'b [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
         let (tag, ticket, key) = (reader.u8()?, reader.u64()?, reader.key()?);

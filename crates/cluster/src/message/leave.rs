@@ -52,9 +52,9 @@ pub enum LeaveMessage<'b> {
 pub struct ForgottenNode {
     /// The node.
     pub node: NodeKey,
-    /// Its boot.
+    /// The node's incarnation.
     pub boot: Boot,
-    /// An epoch whose roster lacks it. The same boot may join again later.
+    /// An epoch whose roster lacks the node. The same boot may join again later.
     pub epoch: u64,
 }
 

@@ -19,22 +19,22 @@ const NODE_TAGS: u8 = 64;
 /// Messages between nodes as a whole: on core 0, and rare.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeMessage<'b> {
-    /// About the next roster.
+    /// A Paxos message about the next roster.
     Consensus(roster_consensus::ConsensusMessage),
     /// The sender's status.
     Status {
-        /// Digest of its roster.
+        /// Digest of the sender's roster.
         stamp: u64,
         /// The roster's epoch.
         epoch: u64,
-        /// It has everything it gained up to this epoch.
+        /// The sender has copied all ranges that it gained up to this epoch.
         settled: u64,
-        /// Everything up to this is flushed.
+        /// The flushes that the sender knows of.
         flushed: Flushed,
-        /// The positions of keys that its clients read so often that they should ask further nodes; u32 each.
+        /// The ring points (`u32` each) of hot keys whose reads should spread over more nodes.
         hot: &'b [u8],
     },
-    /// Send what I gained from you with the roster of this epoch.
+    /// Requests the ranges that the sender gained from the receiver in this epoch.
     Pull {
         /// The epoch. From link version 18, bits 49 and above count restarts of the transfer.
         epoch: u64,
@@ -51,14 +51,14 @@ pub enum NodeMessage<'b> {
         cursor: u64,
         /// Where to continue; `None` at the end.
         next: Option<u64>,
-        /// About how many bytes this core has for the receiver in all; said in the first part only.
+        /// An estimate of this core's total bytes for the receiver; set only in the first part.
         expected_bytes: u64,
         /// `Message::Merge`s without tickets.
         merges: &'b [u8],
     },
     /// About a node that leaves the cluster.
     Leave(LeaveMessage<'b>),
-    /// Compare: digests of what both of us should hold, by segment of the circle.
+    /// Starts anti-entropy: digests of the records that both nodes should hold, by ring segment.
     Compare {
         /// Chosen by the sender to distinguish rounds.
         round: u64,
@@ -82,7 +82,7 @@ pub enum NodeMessage<'b> {
         /// Keys with their databases and versions: key, version u64, each.
         entries: &'b [u8],
     },
-    /// The sender of [`NodeMessage::Compare`] lacks these, or has older versions.
+    /// The sender of [`NodeMessage::Compare`] lacks these keys, or has older versions.
     Want {
         /// The round.
         round: u64,
@@ -94,7 +94,7 @@ pub enum NodeMessage<'b> {
         /// The round.
         round: u64,
     },
-    /// Everything up to this is gone.
+    /// Flushes everything up to these versions.
     Flush {
         /// The databases and versions.
         flushed: Flushed,
@@ -122,9 +122,9 @@ pub enum NodeMessage<'b> {
     },
     /// The clocks of a member, sent after each status. Since link version 18.
     Clock {
-        /// Its cluster time.
+        /// The sender's cluster time.
         time: Instant,
-        /// Its system clock.
+        /// The sender's system clock.
         system: Instant,
     },
     /// The sender's usage, every few seconds. Since link version 18.
@@ -134,22 +134,22 @@ pub enum NodeMessage<'b> {
         /// A key with its database, and its requests per minute, u32, for each.
         rates: &'b [u8],
     },
-    /// In this time no write that the sender coordinated has missed a replica.
+    /// A period in which no write that the sender coordinated has missed a replica.
     Replicated {
-        /// Its beginning.
+        /// The start of the period.
         since: Instant,
-        /// Its end.
+        /// The end of the period.
         until: Instant,
     },
-    /// The sender has no cluster, and data of an earlier process. With the entry that it would have on a roster.
+    /// The prospective roster entry and recovery metadata of a sender with data but no cluster.
     Brings(Box<(RosterMember, RecoveryMetadata)>),
-    /// How old the data of a node may be that returns to the sender's cluster.
+    /// The tombstone horizon, which limits how old a returning node's data may be.
     Horizon {
         /// The cluster's [lineage](super::super::roster::Roster::lineage).
         lineage: u64,
         /// Tombstones that arrived before this may be missing.
         before: Instant,
-        /// What the data lacked that the sender has started with.
+        /// The tombstones missing from the data that the sender started with.
         gap: TombstoneGap,
     },
     /// The sender's clients cache values: notify the sender, for a while, of changes to keys that
@@ -165,9 +165,9 @@ pub enum NodeMessage<'b> {
     /// A message for all of the receiver's clients that have subscribed to its channel. Any core may
     /// send it.
     Publish {
-        /// Whether it is a shard channel.
+        /// Whether the channel is a shard channel.
         is_shard: bool,
-        /// Its name.
+        /// The channel's name.
         channel: &'b [u8],
         /// The message.
         message: &'b [u8],
@@ -175,12 +175,12 @@ pub enum NodeMessage<'b> {
 }
 
 impl<'b> NodeMessage<'b> {
-    /// Whether `message` is one of these rather than a `Message`.
+    /// Whether `message` is a `NodeMessage` rather than a `Message`.
     pub fn is_one(message: &[u8]) -> bool {
         message.first().is_some_and(|tag| *tag >= NODE_TAGS)
     }
 
-    /// Appends the message, behind its length.
+    /// Appends the message with a length prefix.
     pub fn write(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.put_u32(0);
@@ -311,7 +311,7 @@ impl<'b> NodeMessage<'b> {
         }
     }
 
-    /// Decodes the message `bytes`, which must have no rest.
+    /// Decodes the message `bytes`, rejecting trailing bytes.
     #[expect(clippy::too_many_lines, reason = "one arm per message")]
     pub fn read(bytes: &'b [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);

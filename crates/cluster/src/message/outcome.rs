@@ -8,7 +8,7 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 /// The outcome of a write at one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// The replica holds it, or had it already.
+    /// The replica has stored the write, or already had it.
     Applied,
     /// The replica holds a newer write.
     Superseded(Version),
@@ -18,26 +18,26 @@ pub enum WriteOutcome {
     NotReady,
     /// The replica knows another roster, with this digest.
     OtherView(u64),
-    /// Larger than the replica stores.
+    /// The record exceeds the replica's size limit.
     TooLarge,
-    /// The replica has no memory for it.
+    /// The replica has no memory for the record.
     NoMemory,
     /// The version is too far in the replica's future.
     ClockAhead,
-    /// The replica lacks the version of a large collection on which it was made, and is catching up.
+    /// The replica lacks the large collection's base version, and is catching up.
     Behind,
 }
 
 /// What a replica knows about a key.
 #[derive(Clone, Copy, Debug)]
 pub enum ReadOutcome<'b> {
-    /// This.
+    /// The replica's record.
     Record(Record<'b>),
     /// The version that the reader already knows.
     Same,
     /// An older version than the reader knows.
     Older(Version),
-    /// Nothing.
+    /// The replica has no record of the key.
     Nothing,
     /// The replica does not hold the key completely yet.
     NotReady,
@@ -54,17 +54,17 @@ pub enum ForwardOutcome {
     Replied,
     /// Too few replicas took part.
     QuorumNotReached {
-        /// How many it needed.
+        /// The number of replicas required.
         needed: u8,
-        /// How many there were.
+        /// The number of replicas reached.
         reached: u8,
     },
     /// The request may or may not have been executed.
     Unknown,
-    /// Ask again: another view, or too much to do. A blind write may have been tried under the
-    /// version of the reply.
+    /// Retry: the views differ, or the node is overloaded. A blind write may have been attempted
+    /// under the version of the reply.
     NotBegun,
-    /// The version that was fixed for a write is not the newest. It may have been tried.
+    /// The write's fixed version is not the newest. The write may have been attempted.
     Outdated,
 }
 

@@ -20,9 +20,9 @@ const WRITE_INTENT: u8 = 27;
 pub enum CommitState {
     /// The transaction is no intent: it writes one key, or the cluster has no atomic commit.
     Untracked,
-    /// It is undecided. If it has read undecided records, this is the oldest of their versions.
+    /// The transaction is undecided. Carries the oldest undecided version that it has read, if any.
     Undecided(Option<Version>),
-    /// It has committed, so no replica may refuse it.
+    /// The transaction has committed, so no replica may refuse it.
     Committed,
 }
 
@@ -33,9 +33,9 @@ pub enum TransactionMessage<'b> {
     Read {
         /// The reader's operation.
         operation: OperationId,
-        /// Digest of its roster.
+        /// Digest of the sender's roster.
         stamp: u64,
-        /// The version under which it will write.
+        /// The version under which the reader will write.
         promise: Version,
         /// The keys, with what the reader knows.
         entries: &'b [u8],
@@ -46,23 +46,23 @@ pub enum TransactionMessage<'b> {
         operation: OperationId,
         /// Whether all newer records fitted into the reply.
         is_complete: bool,
-        /// Those records. Since link version 18 an entry without a record names a key of which the
-        /// replica has only an older version.
+        /// The newer records. Since link version 18, an entry without a record names a key of which
+        /// the replica has only an older version.
         entries: &'b [u8],
     },
     /// Apply all these records or none, and report the outcome.
     Write {
         /// The writer's operation.
         operation: OperationId,
-        /// Digest of its roster.
+        /// Digest of the sender's roster.
         stamp: u64,
-        /// That of all records.
+        /// The version of all records.
         version: Version,
-        /// Whether it was promised under this very roster.
+        /// Whether the version was promised under this same roster.
         is_promised: bool,
-        /// Whether it has committed.
+        /// Whether the transaction has committed.
         state: CommitState,
-        /// All keys, with the versions that it was computed from, and records for those that it has changed.
+        /// All keys with the versions that the transaction read, and a record for each changed key.
         entries: &'b [u8],
     },
 }
@@ -79,7 +79,7 @@ pub struct Entry<'b> {
 }
 
 impl<'b> Entry<'b> {
-    /// Appends it to a list.
+    /// Appends the entry to a list.
     pub fn write(&self, entries: &mut Vec<u8>) {
         behind_length(entries, |out| {
             out.put_key(self.key);
@@ -93,7 +93,7 @@ impl<'b> Entry<'b> {
         Reader::new(entries).longs().flatten().flat_map(Self::read)
     }
 
-    /// The entry that begins at byte `at` of such a list, and where the next one does.
+    /// Returns the entry at byte `at` of an accepted list, and the offset of the next entry.
     pub fn at(entries: &'b [u8], at: usize) -> Option<(Self, usize)> {
         let mut reader = Reader::new(entries.get(at..)?);
         let entry = Self::read(reader.long().ok()?).ok()?;
@@ -110,13 +110,13 @@ impl<'b> Entry<'b> {
 }
 
 impl<'b> TransactionMessage<'b> {
-    /// Whether `message` is one of these.
+    /// Whether `message` is a `TransactionMessage`.
     #[inline]
     pub fn is_one(message: &[u8]) -> bool {
         matches!(message.first(), Some(READ..=WRITE_INTENT))
     }
 
-    /// Appends the message, behind its length.
+    /// Appends the message with a length prefix.
     pub fn write(&self, out: &mut Vec<u8>) {
         behind_length(out, |out| match *self {
             Self::Read { operation, stamp, promise, entries } => {

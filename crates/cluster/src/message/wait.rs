@@ -9,36 +9,36 @@ use ringlane_types::ValueType;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
-/// The tag of a consumer's note, in place of that of a type.
+/// The tag for a consumer group's waiter, used instead of a value type's tag.
 const FOR_GROUP: u8 = u8::MAX;
 
-/// A client that waits. The lesser one has waited longer.
+/// A blocked client. Waiters sort by `since`, the longest-waiting first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Waiter {
-    /// When it began to, in microseconds of Unix time.
+    /// When the client blocked, in microseconds of Unix time.
     pub since: u64,
-    /// Its node, if that is another one than the one that holds this.
+    /// The client's node; `None` for the local node.
     pub node: Option<NodeKey>,
-    /// Its core there.
+    /// The client's core on that node.
     pub core: u16,
-    /// Its number on that core.
+    /// The client's number on that core.
     pub id: u64,
 }
 
 /// A note about a [`Waiter`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitNote {
-    /// It waits, or still does, for this key to have elements of this type; of a stream perhaps for the consumer
-    /// group with this hash.
+    /// Registers or renews a wait for this key to have elements of this type; for a stream,
+    /// optionally with the hash of a consumer group.
     List(Waiter, KeyBuf, (ValueType, Option<u64>)),
-    /// It waits no longer for this key.
+    /// The client no longer waits for this key.
     Forget(Waiter, KeyBuf),
-    /// It is the turn of the receiver's client with this number.
+    /// Wakes the receiver's client with this number.
     Ready(u64),
 }
 
 impl WaitNote {
-    /// The client that sends it.
+    /// The client that sends the note, if any.
     pub fn sender_mut(&mut self) -> Option<&mut Waiter> {
         match self {
             Self::List(waiter, ..) | Self::Forget(waiter, _) => Some(waiter),

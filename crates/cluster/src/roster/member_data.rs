@@ -7,11 +7,11 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 /// How a member's data relates to its process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberData {
-    /// It ends with the process.
+    /// The data is lost when the process exits.
     Volatile,
-    /// A later process may come back with it.
+    /// A later process may restore the data.
     Kept,
-    /// This process has come with data, which may have missed deletions since then.
+    /// This process has restored data, which may have missed deletions since this time.
     Restored(Instant),
 }
 

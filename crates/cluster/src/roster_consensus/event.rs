@@ -35,8 +35,8 @@ pub enum ConsensusEffect {
         /// The message.
         message: ConsensusMessage,
     },
-    /// A roster was decided. They come in order, each the parent of the next; a node's first ones
-    /// may predate it.
+    /// A roster was decided. Rosters come in order, each the parent of the next; the first ones may
+    /// predate this node's membership.
     Decided(Arc<Roster>),
     /// Another history of this cluster supersedes ours: leave ours, drop all data if quorums are
     /// strict, and join the other.
@@ -46,8 +46,8 @@ pub enum ConsensusEffect {
 /// Conditions for the proposer.
 #[derive(Clone, Copy, Debug)]
 pub struct Situation<'s> {
-    /// Gone members, without which this node would decide if they are the majority: dead for long,
-    /// or replaced by a later boot.
+    /// The members that are long dead or superseded by a later boot. This node decides without them
+    /// if the others are no majority.
     pub gone: &'s [(NodeKey, Boot)],
     /// Delay changes: the last one has not been rebalanced.
     pub hold: bool,

@@ -13,7 +13,7 @@ pub const CHAIN_MAX: usize = 64;
 /// Maximum members that a decision may exclude.
 const WITHOUT_MAX: usize = ringlane_ring::NODES_MAX;
 
-/// An attempt at one decision. A greater one overrides it.
+/// A Paxos ballot: one attempt at a decision. A greater ballot overrides a smaller one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ballot {
     /// Number of the attempt.
@@ -53,9 +53,9 @@ pub enum ConsensusMessage {
     Prepare(Instance, Ballot),
     /// Promised.
     Promise {
-        /// Which decision.
+        /// The id of the Paxos instance.
         instance: u64,
-        /// Under which ballot.
+        /// The promised ballot.
         ballot: Ballot,
         /// The value accepted before, and its ballot.
         accepted: Option<(Ballot, Arc<Roster>)>,
@@ -64,14 +64,14 @@ pub enum ConsensusMessage {
     Accept(Instance, Ballot, Arc<Roster>),
     /// Accepted.
     Accepted {
-        /// Which decision.
+        /// The id of the Paxos instance.
         instance: u64,
-        /// Under which ballot.
+        /// The accepted ballot.
         ballot: Ballot,
     },
     /// Rejected because of a promise to this ballot.
     Reject {
-        /// Which decision.
+        /// The id of the Paxos instance.
         instance: u64,
         /// The promised ballot.
         promised: Ballot,
