@@ -93,11 +93,11 @@ pub enum RingHash {
 }
 
 impl RingHash {
-    /// Their names on the command line.
+    /// The command-line name of each hash function.
     pub const NAMES: [(&str, RingHash); 3] =
         [("md5", RingHash::Md5), ("xxh3", RingHash::Xxh3), ("slots", RingHash::Slots)];
 
-    /// Its name on the command line.
+    /// The hash function's command-line name.
     pub fn name(self) -> &'static str {
         let known = Self::NAMES.iter().find(|(_, hash)| *hash == self);
         known.expect("each has a name").0
@@ -155,11 +155,11 @@ pub struct NodeIndex(pub u16);
 pub struct RingNode {
     /// The node's id, 1 to [`NODE_ID_BYTES_MAX`] bytes; its points depend on it alone.
     pub id: Box<str>,
-    /// Its share relative to others, at most [`WEIGHT_MAX`]. With 0 it has no points, and so no keys.
+    /// The node's relative share, at most [`WEIGHT_MAX`]; 0 means no points, and so no keys.
     pub weight: u32,
-    /// What it may fail together with, such as a rack; empty for nothing.
+    /// The node's failure domain, such as a rack; empty for none.
     pub zone: Box<str>,
-    /// Of the replicas of a key, that with the highest rank is the owner. 0 unless it was promoted.
+    /// Among a key's replicas, the node with the highest rank is the owner. 0 unless promoted.
     pub rank: u64,
 }
 
@@ -247,7 +247,7 @@ pub struct Ring {
     parameters: RingParameters,
     /// Sorted by id, so that equal sets of nodes yield equal rings.
     nodes: Box<[RingNode]>,
-    /// How many of them have points.
+    /// The number of nodes that have points.
     placed: usize,
     /// The node of each point, which a promotion may have displaced from the head of its list.
     point_nodes: Box<[NodeIndex]>,
@@ -371,7 +371,7 @@ impl Ring {
         Replicas { len: self.list_len, nodes }
     }
 
-    /// All nodes with points: the preference list of `point`, then its stand-ins in ring order.
+    /// Iterates over all nodes with points: the preference list, then fallback nodes in ring order.
     pub fn walk(&self, point: Point) -> impl Iterator<Item = NodeIndex> + '_ {
         let (replicas, row) = (self.replicas(point), self.row(point));
         let clockwise = self.point_nodes[row..].iter().chain(&self.point_nodes[..row]).copied();

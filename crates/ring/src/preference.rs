@@ -15,14 +15,14 @@ use crate::{NodeIndex, REPLICAS_MAX, RingNode};
 /// What is needed to compute preference lists of one length.
 pub(crate) struct Preference<'r> {
     nodes: &'r [RingNode],
-    /// For each node, the first one of its zone.
+    /// For each node, the index of the first node in its zone.
     zones: Vec<usize>,
-    /// How long a list is after each round; the last is its whole length.
+    /// The length of a list after each round; the last entry is the full length.
     lengths: Vec<usize>,
 }
 
 impl<'r> Preference<'r> {
-    /// For lists of `len` of `nodes`, of which at least this many have points.
+    /// Prepares lists of length `len`. At least `len` of `nodes` must have points.
     pub(crate) fn new(nodes: &'r [RingNode], len: usize) -> Self {
         let mut firsts = HashMap::new();
         let zone = |(at, node): (usize, &'r RingNode)| match &*node.zone {

@@ -35,7 +35,7 @@ pub fn slot_point(slot: u16) -> Point {
     Point(u32::from(slot) << BITS_BELOW)
 }
 
-/// The last point of the slot's range in which `point` is.
+/// The last point of the slot that contains `point`.
 pub(super) fn end_of_slot(point: Point) -> Point {
     Point(point.0 | ((1 << BITS_BELOW) - 1))
 }
