@@ -4,26 +4,26 @@ use std::fmt;
 
 use crate::FORMAT_VERSION;
 
-/// Why changes are missing. It reads as the rest of a sentence that begins with the journal's name.
+/// Why changes are missing. Its text continues a sentence that begins with the journal's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JournalFault {
     /// A segment has lost bytes that were synced.
     Damaged {
-        /// Its number.
+        /// The segment's number.
         segment: u64,
-        /// It is sound before this byte.
+        /// The segment is valid before this offset.
         at: u64,
     },
     /// A segment is of another format.
     OtherFormat {
-        /// Its number.
+        /// The segment's number.
         segment: u64,
-        /// The version of that.
+        /// The segment's format version.
         format: u32,
     },
     /// The segment of this number is missing.
     Missing(u64),
-    /// The snapshot is older than the journal, or that of another node.
+    /// The snapshot is older than the journal, or belongs to another node.
     Gap,
 }
 

@@ -44,15 +44,15 @@ pub use writer::{JournalWriter, SegmentOrigin};
 /// The version of the format that is written, and the only one that is read.
 const FORMAT_VERSION: u32 = 1;
 
-/// Where segments are kept, by their numbers. Only what has been synced outlasts a power cut.
+/// Storage for numbered segments. Only synced data survives a power cut.
 pub trait JournalDisk {
     /// The numbers of all segments, in ascending order.
     fn segments(&self) -> io::Result<Vec<u64>>;
 
-    /// The bytes of a segment.
+    /// Opens a segment for reading.
     fn open(&self, segment: u64) -> io::Result<impl Read + Seek>;
 
-    /// Creates an empty segment, in the place of one with that number, and syncs its name.
+    /// Creates an empty segment, replacing any with that number, and syncs its directory entry.
     fn create(&mut self, segment: u64) -> io::Result<()>;
 
     /// Writes `bytes` at an offset. After an error any part of them may have been written.

@@ -22,24 +22,24 @@ use crate::{JournalLayout, JournalRecord};
 
 const TICKET_BYTES: usize = 8 + 8 + 4 + 1;
 
-/// What a core hands over after a turn.
+/// The records and metadata that a core queues after a turn.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct JournalTurn<'b> {
     /// The core.
     pub core: u16,
-    /// The CAS token that the core would give next.
+    /// The next CAS token that the core would issue.
     pub next_version: u64,
-    /// Its records.
+    /// The encoded records.
     pub records: &'b [u8],
-    /// How it sees the databases: in its first turn, and when that has changed.
+    /// The core's database layout; set in its first turn and after each change.
     pub layout: Option<&'b JournalLayout>,
-    /// Transactions that have logged their first record, less those of them that have ended.
+    /// The transactions that logged their first record, minus the logged transactions that ended.
     pub opened: i32,
     /// Whether replies may reflect the turn's changes.
     pub is_promised: bool,
 }
 
-/// What all cores share. Each turn that has records writes to it, so it has its cache lines to itself.
+/// The queue's shared state. Every turn with records writes to it, so it has its own cache lines.
 #[derive(Debug)]
 #[repr(align(128))]
 pub struct JournalQueue {
@@ -49,11 +49,11 @@ pub struct JournalQueue {
     new_rings: Sender<Consumer<u8>>,
 }
 
-/// One core's way into the queue.
+/// One core's producer end of the queue.
 #[derive(Debug, Default)]
 pub struct JournalLane {
     ring: Option<Producer<u8>>,
-    /// What precedes the records of a turn.
+    /// The buffer for the header that precedes a turn's records.
     opening: Vec<u8>,
 }
 
@@ -68,22 +68,22 @@ pub struct JournalIntake {
 #[derive(Debug)]
 struct Ring {
     bytes: Consumer<u8>,
-    /// That of its next turn, once it has been read.
+    /// The ticket of the next turn, once it has been read.
     next: Option<Ticket>,
 }
 
-/// What the writer has to know of a turn.
+/// The header of a queued turn, which the writer reads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ticket {
     start: u64,
     bytes: u64,
     pub(crate) opened: i32,
-    /// Its second record is the layout of the first core.
+    /// The turn's second record is the layout of the first core.
     pub(crate) has_layout: bool,
 }
 
 impl JournalQueue {
-    /// An empty one whose lanes have rings of this length, and its other end.
+    /// Creates an empty queue with ring buffers of `ring_bytes`, and its consumer end.
     pub fn new(ring_bytes: usize) -> (Self, JournalIntake) {
         let ((new_rings, arriving), (handed, promised)) = (mpsc::channel(), Default::default());
         let intake = JournalIntake { new_rings: arriving, rings: Vec::new(), position: 0 };
@@ -111,7 +111,7 @@ impl JournalQueue {
         start + bytes
     }
 
-    /// The position of the end of all turns. The last ones may still be on their way into their lanes.
+    /// The end position of all turns. The last turns may not have reached their lanes yet.
     pub fn handed(&self) -> u64 {
         self.handed.load(Acquire)
     }
@@ -139,7 +139,7 @@ impl JournalQueue {
 }
 
 impl JournalIntake {
-    /// The position up to which it has taken all turns.
+    /// The position up to which all turns have been consumed.
     pub fn position(&self) -> u64 {
         self.position
     }
@@ -150,7 +150,7 @@ impl JournalIntake {
         self.rings.iter_mut().any(|ring| ring.arrived().is_some_and(|it| it.start == self.position))
     }
 
-    /// Shows the turns that begin before `end` in their order, each in two parts, up to one that has not arrived.
+    /// Visits the turns that begin before `end` in order, each as two slices, up to the first gap.
     pub(crate) fn take(&mut self, end: u64, mut visit: impl FnMut(Ticket, [&[u8]; 2])) {
         self.renew_rings();
         let rank = |(at, ring): (usize, &mut Ring)| Some(Reverse((ring.arrived()?.start, at)));
@@ -176,7 +176,7 @@ impl JournalIntake {
 }
 
 impl Ring {
-    /// The ticket of its next turn, if all of that is there.
+    /// Returns the ticket of the next turn, if the whole turn has arrived.
     fn arrived(&mut self) -> Option<Ticket> {
         if self.next.is_none() {
             let mut bytes = [0; TICKET_BYTES];
@@ -188,7 +188,7 @@ impl Ring {
 
     fn has_ended(&self) -> bool {
         let is_abandoned = self.bytes.is_abandoned();
-        // What was written before it was abandoned has to be seen.
+        // Makes the producer's last writes visible before the ring is checked for data.
         fence(Acquire);
         is_abandoned && self.bytes.is_empty()
     }

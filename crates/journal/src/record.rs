@@ -45,29 +45,29 @@ pub enum JournalRecord<'b> {
     Turn {
         /// The core.
         core: u16,
-        /// The CAS token that the core would give next.
+        /// The next CAS token that the core would issue.
         next_version: u64,
     },
-    /// How the core sees the databases.
+    /// The core's database layout.
     Layout(JournalLayout),
-    /// What the core says of all its records so far. The journal only keeps it.
+    /// Metadata about all of the core's records so far, which is opaque to the journal.
     Mark(&'b [u8]),
     /// The core has flushed its part of these databases; in a cluster, up to a version.
     Flush(Databases, Option<u64>),
-    /// A node of a cluster drops all its data. Each core says so, before the node takes any again.
+    /// A cluster node drops all its data. Each core logs this before the node accepts new data.
     Clear,
     /// A key has changed.
     Key(Key<'b>, KeyState<'b>),
 }
 
-/// What has become of a key.
+/// The new state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyState<'b> {
-    /// It has no item. In a cluster a tombstone of this version may remain.
+    /// The key has no item. In a cluster a tombstone of this version may remain.
     Gone(Option<u64>),
-    /// It has this item, with this content or part of it.
+    /// The key has this item, with all or part of its content.
     Item(JournalItem, &'b [u8]),
-    /// Its collection has changed.
+    /// The key's collection has changed.
     Amended(Delta<'b>),
 }
 
@@ -78,19 +78,19 @@ pub struct JournalItem {
     pub is_first: bool,
     /// The kind of the value.
     pub value_type: ValueType,
-    /// Its marks, as the shard has them.
+    /// The item's marks, as the shard stores them.
     pub marks: u8,
     /// Client flags.
     pub flags: u32,
-    /// Its version.
+    /// The item's version.
     pub version: u64,
-    /// When it expires, by the wall clock.
+    /// When the item expires, by the wall clock.
     pub deadline: Deadline,
     /// In a cluster: the CAS token that a client has chosen.
     pub token: Option<u64>,
 }
 
-/// A change of a collection, which is valid for one version of it.
+/// A change to a collection, which applies to one specific version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delta<'b> {
     /// The version that it applies to; `None` if it creates the collection.
@@ -101,21 +101,21 @@ pub struct Delta<'b> {
     pub deadline: Deadline,
     /// The marks that result.
     pub marks: u8,
-    /// What changes the elements, if anything does. Its effect depends on nothing but them.
+    /// The command that changes the elements, if any. Its effect depends only on the elements.
     pub call: Option<Call<'b>>,
 }
 
-/// What SWAPDB and delayed flushes have left.
+/// The database numbering after `SWAPDB`, and the delayed flushes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalLayout {
-    /// By the database of records: the one under which clients know it.
+    /// Maps the database number in records to the number that clients see.
     pub shown: [Database; Database::COUNT_MAX],
-    /// By the database of clients: when a flush is due. Only the first core has any.
+    /// When a delayed flush is due, by client-visible database. Set only on the first core.
     pub flush_due: [Deadline; Database::COUNT_MAX],
 }
 
 impl Default for JournalLayout {
-    /// That of a new node.
+    /// The layout of a new node.
     fn default() -> Self {
         Self {
             shown: std::array::from_fn(|number| Database::from_bits(number as u8)),
@@ -125,7 +125,7 @@ impl Default for JournalLayout {
 }
 
 impl JournalItem {
-    /// Appends its record, with the content that `write` appends.
+    /// Appends the item's record, with the content that `write` appends.
     #[inline]
     pub fn put(&self, key: Key<'_>, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
         let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
@@ -168,7 +168,7 @@ impl JournalItem {
 }
 
 impl<'b> JournalRecord<'b> {
-    /// Appends it.
+    /// Appends the encoded record to `out`.
     pub fn put(&self, out: &mut Vec<u8>) {
         match *self {
             Self::Turn { core, next_version } => {
@@ -274,12 +274,12 @@ fn delta<'b>(kind: u8, reader: &mut Reader<'b>) -> Result<Delta<'b>, CodecError>
     Ok(Delta { before, after, deadline, marks, call })
 }
 
-/// The records in some bytes. Nothing follows an error.
+/// An iterator over encoded records, which ends after the first error.
 #[derive(Clone, Copy, Debug)]
 pub struct JournalRecords<'b>(Reader<'b>);
 
 impl<'b> JournalRecords<'b> {
-    /// Those in these bytes.
+    /// Iterates over the records in `bytes`.
     pub fn new(bytes: &'b [u8]) -> Self {
         Self(Reader::new(bytes))
     }

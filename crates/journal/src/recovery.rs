@@ -16,20 +16,20 @@ use crate::{JournalDisk, JournalFault, JournalRecord, JournalRecords};
 /// The snapshot that was loaded.
 #[derive(Clone, Copy, Debug)]
 pub struct JournalBase {
-    /// Its id.
+    /// The snapshot's id.
     pub id: u64,
-    /// When it was begun.
+    /// When the snapshot began.
     pub begun: Instant,
 }
 
-/// The plan of a start.
+/// The recovery plan that is made at startup.
 #[derive(Debug, Default)]
 pub struct JournalRecovery {
-    /// If there is one, the snapshot must be dropped, and only what follows the fault is replayed.
+    /// If set, the snapshot must be dropped, and only what follows the fault is replayed.
     pub fault: Option<JournalFault>,
     /// The segments to replay, each with the length up to which it is whole.
     pub(crate) segments: Vec<(Opening, u64)>,
-    /// The number of the newest segment, and what the next one is to say of its length.
+    /// The newest segment's number, and the length that the next segment's header records for it.
     pub(crate) last: Option<u64>,
     pub(crate) last_bytes: u64,
     /// The id of a snapshot that is newer than all segments; else 0.
@@ -49,7 +49,7 @@ impl JournalRecovery {
             if let Some(at) = sound().position(|it| it.is_some_and(|it| it.snapshot == id)) {
                 from = at;
             } else if sound().all(|it| it.is_some_and(|it| it.created < begun)) {
-                // A node without a journal has taken it since.
+                // The snapshot was taken later, by a process without a journal.
                 return Ok(Self { unmarked_snapshot: id, ..plan });
             } else {
                 plan.fault = Some(JournalFault::Gap);
@@ -59,7 +59,7 @@ impl JournalRecovery {
             if at > from && openings[at - 1].0 + 1 != number {
                 plan.restart(JournalFault::Missing(number - 1));
             }
-            // A node without a journal has run before it.
+            // A process without a journal ran before this segment.
             if at > from && opening.is_ok_and(|it| it.is_start && it.snapshot != 0) {
                 plan.restart(JournalFault::Gap);
             }
@@ -80,7 +80,7 @@ impl JournalRecovery {
         Ok(plan)
     }
 
-    /// The plan of a node that has all its items already, from a process that has synced its journal to the end.
+    /// Plans no replay: the node has taken over all items from a process that synced its journal.
     pub fn without_replay(disk: &impl JournalDisk) -> io::Result<Self> {
         Ok(Self { last: openings(disk)?.last().map(|(number, _)| *number), ..Self::default() })
     }
@@ -123,7 +123,7 @@ impl JournalRecovery {
 
     fn restart(&mut self, fault: JournalFault) {
         self.segments.clear();
-        // The next start is to find the same fault, even if that is at the very end.
+        // The next startup must find the same fault, even if it is at the very end.
         (self.fault, self.last_bytes) = (Some(fault), u64::MAX);
     }
 }
@@ -142,7 +142,7 @@ fn openings(disk: &impl JournalDisk) -> io::Result<Openings> {
     Ok(openings)
 }
 
-/// Finds up to which length a segment is whole. That must be `least` or more.
+/// Returns a segment's length up to its last whole position, which must be at least `least`.
 fn check(
     disk: &impl JournalDisk,
     opening: Opening,

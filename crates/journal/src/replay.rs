@@ -23,31 +23,31 @@ const DATABASES: usize = Database::COUNT_MAX;
 /// versions.
 const VERSION_MAX: u64 = u64::MAX / 2;
 
-/// What is known after a replay, besides the items.
+/// The state that a replay recovers, besides the items.
 #[derive(Clone, Debug, Default)]
 pub struct JournalReplay {
-    /// How the cores are to see the databases of the changes that they were shown.
+    /// The database layout that the cores must use for the replayed changes.
     pub layout: JournalLayout,
     /// The last mark of each former core.
     pub marks: BTreeMap<u16, Vec<u8>>,
-    /// Above the versions that cores have given.
+    /// A version above all that the cores have issued.
     pub next_version: u64,
-    /// Changes that were shown.
+    /// The number of changes replayed.
     pub changes: u64,
 }
 
 /// A replay under way.
 struct Replaying {
     outcome: JournalReplay,
-    /// By the database of records: that of the changes.
+    /// Maps the database number in records to the number in the replayed changes.
     translation: [Database; DATABASES],
     /// A new process has started, and its layout record has not been read yet.
     awaits_layout: bool,
-    /// Of one whose beginning was replayed: whether each core has left a mark.
+    /// Whether each core has logged a mark; `Some` if the start of the process was replayed.
     marked: Option<Vec<bool>>,
-    /// Whose records these are.
+    /// The core that wrote the current records.
     core: usize,
-    /// By database: the flushes of each core in this segment, and the most of any.
+    /// Flush counts by database in this segment: for each core, and the maximum over all cores.
     flushes: Vec<[u64; DATABASES]>,
     flushes_most: [u64; DATABASES],
 }
@@ -101,7 +101,7 @@ impl JournalRecovery {
 }
 
 impl Replaying {
-    /// The change that a record calls for.
+    /// Processes a record. Returns the change to apply, if any.
     #[inline]
     fn take<'b>(&mut self, record: JournalRecord<'b>) -> Option<JournalRecord<'b>> {
         match record {
@@ -112,7 +112,7 @@ impl Replaying {
                 return (!is_flushed).then_some(JournalRecord::Key(key, state));
             }
             JournalRecord::Flush(databases, version) => {
-                // One up to a version does no harm when it comes again.
+                // A flush up to a version is idempotent, so it may be repeated.
                 let first =
                     databases.iter().filter(|it| version.is_some() || self.count_flush(*it));
                 let first = first.fold(Databases::NONE, Databases::with);
@@ -121,7 +121,7 @@ impl Replaying {
                 return (first != Databases::NONE)
                     .then_some(JournalRecord::Flush(databases, version));
             }
-            // It is no transaction, so a segment may begin between two cores: they cannot be counted.
+            // A clear is not atomic, so its records may span segments and cannot be counted.
             JournalRecord::Clear => {
                 self.outcome.marks.clear();
                 return Some(record);
@@ -149,7 +149,7 @@ impl Replaying {
         }
     }
 
-    /// Counts a flush of the present core. True if no other core has come before it.
+    /// Counts a flush by the current core. Returns true if no other core logged it earlier.
     fn count_flush(&mut self, database: Database) -> bool {
         let (own, most) = (
             &mut self.flushes[self.core][database.index()],
@@ -164,11 +164,11 @@ impl Replaying {
     fn take_layout(&mut self, layout: &JournalLayout) {
         let present = &mut self.outcome.layout;
         if std::mem::take(&mut self.awaits_layout) {
-            // Clients of the new process found each database as the last one had left it.
+            // The new process started with the client-visible numbering that the last one left.
             let holder = |shown| Database::all().find(|it| present.shown[it.index()] == shown);
             self.translation = layout.shown.map(|shown| holder(shown).expect("all are in use"));
         }
-        // The first core is the last to exchange databases.
+        // The first core is the last to swap databases.
         if self.core == 0 {
             for (stored, shown) in self.translation.into_iter().zip(layout.shown) {
                 present.shown[stored.index()] = shown;

@@ -25,20 +25,20 @@ const BATCH_MAGIC: &[u8; 4] = b"RLJB";
 /// The length of a segment without records.
 pub const OPENING_BYTES: u64 = 61;
 pub(crate) const HEAD_BYTES: usize = 40;
-/// Bytes that are searched for a batch at a time.
+/// The chunk size when searching for a batch header.
 const SEARCHED_BYTES: u64 = 1 << 20;
 
-/// What a segment says of itself.
+/// A segment's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Opening {
     pub(crate) number: u64,
     pub(crate) salt: u64,
-    /// The snapshot that holds all that came before it; 0 for none.
+    /// The snapshot that covers all earlier segments; 0 for none.
     pub(crate) snapshot: u64,
     pub(crate) created: Instant,
-    /// The segment before it is whole up to this length, at least.
+    /// The previous segment is whole up to at least this length.
     pub(crate) previous_bytes: u64,
-    /// A process has begun with it.
+    /// This is the first segment of a process.
     pub(crate) is_start: bool,
 }
 
@@ -94,7 +94,7 @@ impl Opening {
         if is_sound { Ok((format, opening)) } else { Err(CodecError::Unknown) }
     }
 
-    /// Fills in the head of a batch that will lie at `offset`, when the segment is `synced` up to another one.
+    /// Fills in the header of a batch at `offset`, when the segment is synced up to `synced`.
     pub(crate) fn seal_batch(
         &self,
         (offset, synced): (u64, u64),
@@ -125,11 +125,11 @@ impl Opening {
     }
 }
 
-/// Reads the batches of a segment, up to the first that is not sound.
+/// Reads the batches of a segment, up to the first invalid batch.
 pub(crate) struct Batches<R> {
     input: R,
     opening: Opening,
-    /// The end of the last sound one.
+    /// The end of the last valid batch.
     pub(crate) offset: u64,
     records: Vec<u8>,
 }
@@ -140,7 +140,7 @@ impl<R: Read + Seek> Batches<R> {
         Ok(Self { input, opening, offset: OPENING_BYTES, records: Vec::new() })
     }
 
-    /// The records of the next one, and whether its end is a whole position.
+    /// Returns the next batch's records, and whether the batch ends at a whole position.
     pub(crate) fn next_batch(&mut self) -> io::Result<Option<(&[u8], bool)>> {
         self.fill(HEAD_BYTES as u64)?;
         let Some(head) = self.opening.head(&self.records, self.offset) else { return Ok(None) };
@@ -152,7 +152,7 @@ impl<R: Read + Seek> Batches<R> {
         Ok(Some((&self.records, head.is_whole)))
     }
 
-    /// After the last sound batch: whether a later one says that more had been synced.
+    /// Whether a later batch header proves that data beyond the last valid batch was synced.
     pub(crate) fn was_more_synced(&mut self) -> io::Result<bool> {
         for from in (self.offset..).step_by(SEARCHED_BYTES as usize) {
             self.input.seek(SeekFrom::Start(from))?;
@@ -169,7 +169,7 @@ impl<R: Read + Seek> Batches<R> {
         Ok(false)
     }
 
-    /// The buffer grows only by what is there, whatever a length says.
+    /// Reads up to `bytes`. The buffer grows only with data read, so a false length is harmless.
     fn fill(&mut self, bytes: u64) -> io::Result<()> {
         self.records.clear();
         self.input.by_ref().take(bytes).read_to_end(&mut self.records).map(drop)

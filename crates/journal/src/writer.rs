@@ -15,15 +15,15 @@ use crate::{
     JournalDisk, JournalIntake, JournalLayout, JournalRecord, JournalRecords, JournalRecovery,
 };
 
-/// Capacity that stays when there is little to write.
+/// The buffer capacity that is retained when there is little to write.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// What a new segment is given.
+/// The external inputs of a new segment's header.
 #[derive(Clone, Copy, Debug)]
 pub struct SegmentOrigin {
     /// A random number.
     pub salt: u64,
-    /// The time.
+    /// The creation time.
     pub now: Instant,
 }
 
@@ -37,16 +37,16 @@ pub struct JournalWriter<D> {
     /// The last batches, and how many of their bytes are written.
     kept: Vec<u8>,
     written: usize,
-    /// Offsets in the segment: of those batches, of the last whole position, and up to which it is synced.
+    /// Segment offsets: the start of `kept`, the last whole position, and the end of synced data.
     kept_from: u64,
     whole_bytes: u64,
     synced_bytes: u64,
     /// The last whole position that was added, and that was synced.
     whole: u64,
     synced: u64,
-    /// Transactions that are logged in part.
+    /// The number of partly logged transactions.
     open: i32,
-    /// That of the first core.
+    /// The layout of the first core.
     layout: Option<JournalLayout>,
 }
 
@@ -57,8 +57,8 @@ impl<D: JournalDisk> JournalWriter<D> {
         writer.write().map(|()| writer)
     }
 
-    /// A writer for the first segment of a process, behind those that `recovery` has found. The
-    /// first successful write creates the segment.
+    /// Creates a writer for the first segment of a process, after the segments that `recovery` has
+    /// found. The first successful write creates the segment.
     pub fn new(disk: D, recovery: &JournalRecovery, origin: SegmentOrigin) -> Self {
         let opening = Opening {
             number: recovery.last.map_or(1, |last| last.saturating_add(1)),
@@ -138,16 +138,16 @@ impl<D: JournalDisk> JournalWriter<D> {
         self.whole
     }
 
-    /// Whether what was added ends there.
+    /// Whether the added records end outside any transaction.
     pub fn is_whole(&self) -> bool {
         self.open == 0
     }
 
-    /// Writes what was added. After an error it can be tried again.
+    /// Writes the added records. May be retried after an error.
     pub fn write(&mut self) -> io::Result<()> {
         if !self.is_created {
             if self.opening.number > 1 {
-                // After a kill some of what was replayed is only in the kernel's cache.
+                // After a kill, some replayed data may be only in the page cache.
                 self.disk.sync(self.opening.number - 1)?;
             }
             create(&mut self.disk, &self.opening)?;
@@ -161,7 +161,7 @@ impl<D: JournalDisk> JournalWriter<D> {
         Ok(())
     }
 
-    /// Writes and syncs what was added. After an error it can be tried again.
+    /// Writes and syncs the added records. May be retried after an error.
     pub fn sync(&mut self) -> io::Result<()> {
         self.write()?;
         if self.unsynced_bytes() > 0 {
@@ -172,7 +172,7 @@ impl<D: JournalDisk> JournalWriter<D> {
         Ok(())
     }
 
-    /// Leaves what is written to the kernel. If that loses it, the segment is damaged.
+    /// Drops the copy of the written bytes. If the kernel loses them, the segment is damaged.
     pub fn forget_written(&mut self) {
         self.kept.drain(..self.written);
         self.kept.shrink_to(KEPT_BYTES.max(4 * self.written));
@@ -189,8 +189,8 @@ impl<D: JournalDisk> JournalWriter<D> {
         self.synced
     }
 
-    /// Syncs the segment and begins that of a snapshot, which is about to be taken. If it does not end at a whole
-    /// position, what it has beyond the last one is void. After an error the old segment goes on.
+    /// Syncs the segment and starts a new one for an imminent snapshot. Records after the old
+    /// segment's last whole position are void. After an error the old segment stays in use.
     pub fn rotate(&mut self, snapshot: u64, origin: SegmentOrigin) -> io::Result<()> {
         self.sync()?;
         let opening = Opening {
@@ -231,7 +231,7 @@ impl<D: JournalDisk> JournalWriter<D> {
         Ok(Vec::new())
     }
 
-    /// Makes a batch of these bytes among those that are kept.
+    /// Seals this range of `kept` as a batch.
     fn seal(&mut self, batch: Range<usize>, is_whole: bool) {
         let offsets = (self.kept_from + batch.start as u64, self.synced_bytes);
         if is_whole {
