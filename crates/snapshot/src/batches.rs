@@ -21,21 +21,21 @@ use crate::{CoreFile, CoreSummary, FORMAT_VERSION, SavedRecords, SnapshotFault, 
 const MAGIC: &[u8; 8] = b"RLSNAP-C";
 const OPENING_BYTES: usize = 24;
 const HEAD_BYTES: usize = 32;
-/// No block of LZ4 grows by more.
+/// The maximum expansion factor of an LZ4 block.
 const EXPANSION_MAX: u64 = 255;
 
 /// How batches are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SnapshotCompression {
-    /// As they are.
+    /// Uncompressed.
     #[default]
     None,
-    /// By LZ4, where that makes them shorter.
+    /// Compressed with LZ4, where that makes a batch shorter.
     Lz4,
 }
 
 impl SnapshotCompression {
-    /// Its name.
+    /// The name of the compression method.
     pub fn name(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -81,17 +81,17 @@ impl<W: Write> BatchWriter<W> {
         if records.is_empty() { Ok(0) } else { self.write_batch(records) }
     }
 
-    /// What it writes to.
+    /// The underlying writer.
     pub fn out(&self) -> &W {
         &self.out
     }
 
-    /// The same, to be changed.
+    /// The underlying writer, mutably.
     pub fn out_mut(&mut self) -> &mut W {
         &mut self.out
     }
 
-    /// Adds the end marker. Returns what the manifest says of the file.
+    /// Adds the end marker. Returns the file's manifest entry.
     pub fn finish(&mut self, summary: CoreSummary) -> io::Result<CoreFile> {
         self.write_batch(&[])?;
         Ok(CoreFile { bytes: self.bytes, checksum: self.checksum, summary })
@@ -120,7 +120,7 @@ impl<W: Write> BatchWriter<W> {
     }
 }
 
-/// Reads the file of a core. What it yields is sound, but the file is known to be whole only at its end.
+/// Reads a core's file. Each batch is verified, but completeness is known only at the end.
 #[derive(Debug)]
 pub struct BatchReader<R> {
     input: R,
@@ -133,7 +133,7 @@ pub struct BatchReader<R> {
 }
 
 impl<R: Read> BatchReader<R> {
-    /// Begins to read what should be the `file` of `core` in the snapshot `id`.
+    /// Opens the file of `core` in the snapshot `id`, to be checked against the entry `file`.
     pub fn new(mut input: R, id: u64, core: u32, file: &CoreFile) -> Result<Self, SnapshotFault> {
         let mut found = [0; OPENING_BYTES];
         input.read_exact(&mut found)?;
@@ -171,7 +171,7 @@ impl<R: Read> BatchReader<R> {
         if expanded == 0 {
             return self.check_end().map(|()| None);
         }
-        // It grows only by what is there, whatever the length says.
+        // The buffer grows only with data read, so a false length is harmless.
         self.stored.clear();
         if (self.input.by_ref().take(stored).read_to_end(&mut self.stored)? as u64) < stored {
             return Err(SnapshotFault::Truncated);

@@ -42,22 +42,22 @@ pub use selection::{LoadSelection, LoadVerdict};
 /// The version of the format that is written, and the only one that is read.
 pub const FORMAT_VERSION: u32 = 2;
 
-/// Why a file cannot be used. It reads as the rest of a sentence that begins with the file's name.
+/// Why a file cannot be used. Its text continues a sentence that begins with the file's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotFault {
-    /// It is some other kind of file.
+    /// The file is not a snapshot file of the expected kind.
     Foreign,
-    /// It is of this version of the format.
+    /// The file has this unsupported format version.
     OtherVersion(u32),
-    /// It is a part of another snapshot, or another part of this one.
+    /// The file belongs to another snapshot, or to another core.
     Misplaced,
-    /// Its end is missing.
+    /// The end of the file is missing.
     Truncated,
-    /// A checksum is wrong, at or behind this byte.
+    /// A checksum is wrong, at or after this offset.
     Damaged(u64),
-    /// Its checksums are right, but what they cover makes no sense.
+    /// The checksums match, but the data is invalid.
     Malformed,
-    /// It cannot be read, for this reason.
+    /// The file cannot be read, for this reason.
     Unreadable(String),
 }
 
@@ -96,7 +96,7 @@ impl From<CodecError> for SnapshotFault {
     }
 }
 
-/// Checks what every file begins with, in this and all later formats: what it is, and its version.
+/// Checks the magic number and version, with which files of this and all later formats begin.
 fn check_opening(reader: &mut Reader<'_>, magic: &[u8; 8]) -> Result<(), SnapshotFault> {
     if reader.array().map_err(|_| SnapshotFault::Truncated)? != *magic {
         return Err(SnapshotFault::Foreign);

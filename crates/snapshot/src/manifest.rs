@@ -17,77 +17,77 @@ const LENGTH_AT: usize = 12;
 const DATABASES: usize = Database::COUNT_MAX;
 /// Classes of idle times: two for each doubling.
 pub(crate) const IDLE_CLASSES: usize = 64;
-/// About what an item takes in memory besides key and value.
+/// The approximate memory overhead of an item, besides key and value.
 const ITEM_OVERHEAD_BYTES: usize = 40;
 
 /// The manifest of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotManifest {
-    /// A random number that its other files bear, too.
+    /// A random id that all files of the snapshot carry.
     pub id: u64,
-    /// The release that wrote it.
+    /// The release that wrote the snapshot.
     pub release: String,
-    /// The node that wrote it.
+    /// The node that wrote the snapshot.
     pub origin: SnapshotOrigin,
-    /// When the process that wrote it had started.
+    /// When the writing process started.
     pub boot: Instant,
-    /// When it was begun.
+    /// When the snapshot began.
     pub begun: Instant,
-    /// When its last record was written.
+    /// When the last record was written.
     pub ended: Instant,
-    /// Whether the node had stopped serving, so that it holds every acknowledged write.
+    /// Whether the node had stopped serving, so that the snapshot holds every acknowledged write.
     pub is_final: bool,
-    /// One for each core, and at least one.
+    /// One entry per core; never empty.
     pub files: Vec<CoreFile>,
 }
 
-/// Where a snapshot comes from. No node needs this to load it; one that was imported or merged has the default.
+/// A snapshot's source, which loading does not need. Imports and merges have the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotOrigin {
     /// The id of the node in its cluster; empty for a standalone one.
     pub node: String,
     /// The epoch of that cluster's ring.
     pub ring: u64,
-    /// The seed of the public hash by which keys fell to the files.
+    /// The seed of the public hash that assigned keys to the files.
     pub hash_seed: u64,
 }
 
-/// What the manifest says of the file of a core.
+/// The manifest's entry for one core's file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoreFile {
-    /// Its length.
+    /// The file's length.
     pub bytes: u64,
-    /// The checksum of its end marker.
+    /// The checksum of the file's end marker.
     pub checksum: u64,
-    /// What the core has said of it.
+    /// The core's summary of the file.
     pub summary: CoreSummary,
 }
 
-/// What a core knows when it has written its last record.
+/// The totals and state of a core after its last record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoreSummary {
-    /// Its records.
+    /// The number of records.
     pub records: u64,
-    /// The items among them, including those that later records delete.
+    /// The number of items, including those that later records delete.
     pub items: u64,
-    /// Bytes of its memory that items and index had in use.
+    /// Bytes of the core's memory that items and index used.
     pub memory_bytes: u64,
-    /// The CAS token that it would have given next.
+    /// The next CAS token that the core would have issued.
     pub next_version: u64,
-    /// By the database of records: how many of the file's first records a flush has made void.
+    /// By the records' database number: how many of the file's first records a flush has voided.
     pub flushed: [u64; DATABASES],
-    /// By the database of records: the one under which clients know it, after SWAPDB.
+    /// Maps the database number in records to the number that clients see after `SWAPDB`.
     pub shown: [Database; DATABASES],
-    /// By the database of clients: when a flush is due that was ordered with a delay.
+    /// When a delayed flush is due, by client-visible database.
     pub flush_due: [Deadline; DATABASES],
-    /// In a cluster, what its members need to know of the records before they use them. Otherwise empty.
+    /// The recovery metadata that a cluster checks before using the records; empty if standalone.
     pub recovery_metadata: Vec<u8>,
     /// Bytes of items, by how long they were idle.
     pub(crate) idle_bytes: [u64; IDLE_CLASSES],
 }
 
 impl Default for CoreSummary {
-    /// That of a file without records.
+    /// The summary of a file without records.
     fn default() -> Self {
         Self {
             records: 0,
@@ -162,7 +162,7 @@ fn numbers<const N: usize>(reader: &mut Reader<'_>) -> Result<[u64; N], Snapshot
 }
 
 impl SnapshotManifest {
-    /// Its file.
+    /// Encodes the manifest file.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.put_u32(FORMAT_VERSION);
@@ -188,7 +188,7 @@ impl SnapshotManifest {
         out
     }
 
-    /// The manifest in a file.
+    /// Decodes and verifies a manifest file.
     pub fn decode(bytes: &[u8]) -> Result<Self, SnapshotFault> {
         let mut reader = Reader::new(bytes);
         check_opening(&mut reader, MAGIC)?;
@@ -215,7 +215,7 @@ impl SnapshotManifest {
         Ok(Self { id, release, origin, boot, begun, ended, is_final, files })
     }
 
-    /// The sum of something over its files.
+    /// Sums `of` over the snapshot's files.
     pub fn total(&self, of: impl Fn(&CoreFile) -> u64) -> u64 {
         self.files.iter().map(of).fold(0, u64::saturating_add)
     }

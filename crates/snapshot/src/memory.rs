@@ -17,94 +17,94 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_64;
 
 const MAGIC: &[u8; 8] = b"RLMEMORY";
-/// What the parts of the file are aligned to: a huge page.
+/// The alignment of the file's parts: a huge page.
 pub const MEMORY_ALIGNMENT: usize = 2 << 20;
-/// No header is longer.
+/// The maximum length of a header.
 pub const MEMORY_HEADER_BYTES_MAX: usize = 4 << 10;
 
-/// What decides where a node puts its items.
+/// The settings that determine where a node stores its items.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemoryTerms {
-    /// The version of all that is needed to read the items.
+    /// The version of the format needed to read the items.
     pub format: u32,
-    /// Stands for all that is needed besides to use them where they are.
+    /// A fingerprint of everything else that must match to use the items in place.
     pub layout: u64,
-    /// Its id in its cluster; empty for a standalone node.
+    /// The node's id in its cluster; empty for a standalone node.
     pub node_id: String,
-    /// Its cores.
+    /// The number of cores.
     pub cores: u32,
-    /// The limit of each core at the start.
+    /// The memory limit of each core at startup.
     pub memory_bytes: u64,
     /// The lengths of each core's item region and restart metadata.
     pub region_bytes: [u64; 2],
     /// The size limit of one item.
     pub item_bytes_max: u32,
-    /// Its databases.
+    /// The number of databases.
     pub databases: u32,
 }
 
-/// One process in a row of those that had the same items.
+/// Identifies one process in a series of processes that took over the same items.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RunMark {
-    /// Drawn by the first of them.
+    /// A random number chosen by the first process of the series.
     pub lineage: u64,
-    /// How many were before it.
+    /// The number of earlier processes in the series.
     pub run: u64,
 }
 
-/// The header.
+/// The header of the persistent memory file.
 #[derive(Clone, PartialEq, Eq)]
 pub struct MemoryHeader {
-    /// Of the process that has written it.
+    /// The settings of the process that wrote the header.
     pub terms: MemoryTerms,
-    /// That process.
+    /// The process that wrote the header.
     pub mark: RunMark,
-    /// By which keys fall to cores.
+    /// The seed of the public hash that assigns keys to cores.
     pub hash_seed: u64,
-    /// What the secret hash was drawn from.
+    /// The seed of the secret hash.
     pub secret: Vec<u64>,
 }
 
-/// What is known at a start besides the terms.
+/// The facts, besides the settings, that decide at startup whether the memory is usable.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryCircumstances<'a> {
-    /// The last processes that had the directories of this node's snapshots and log.
+    /// The last processes that used this node's snapshot and log directories.
     pub marks: &'a [RunMark],
-    /// The time of the last turn in the memory.
+    /// The time of the last turn recorded in the memory.
     pub seen: Instant,
     /// The time now.
     pub now: Instant,
-    /// The longest time between the two.
+    /// The maximum time between `seen` and `now`.
     pub age_max: Duration,
-    /// The node has a log, which holds all that it has acknowledged.
+    /// The node has a write-ahead log, which holds every acknowledged write.
     pub has_log: bool,
-    /// That log goes up to the graceful stop of all cores in the memory.
+    /// The log extends to the graceful stop of all cores in the memory.
     pub is_level_with_log: bool,
 }
 
 /// How items are taken over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryUse {
-    /// They stay where they are.
+    /// The items stay where they are.
     InPlace,
     /// The items are reinserted into new memory.
     Reinserted,
 }
 
-/// Why a memory is not used. It reads as the rest of a sentence that begins with its name.
+/// Why persistent memory is not used. Its text continues a sentence that begins with its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemoryRefusal {
-    /// Its process has never served.
+    /// The process that created the memory never served.
     Unfinished,
-    /// Its header is wrong, or does not describe the file.
+    /// The header is invalid, or does not describe the file.
     Damaged,
-    /// It has this format.
+    /// The memory has this unsupported format.
     OtherFormat(u32),
-    /// It is of another node, or of this one when it was or was not in a cluster.
+    /// The memory belongs to another node, or this node has since joined or left cluster mode.
     OtherNode,
     /// Another process has served since.
     Overtaken,
-    /// It was last used this long ago.
+    /// The memory was last used this long ago.
     TooOld(Duration),
     /// The items would have to be reinserted, which a cluster node does not do.
     OtherTerms,
@@ -137,7 +137,7 @@ impl From<CodecError> for MemoryRefusal {
     }
 }
 
-/// Shows nothing of the secret.
+/// Omits the secret.
 impl fmt::Debug for MemoryHeader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("MemoryHeader").field(&self.terms).field(&self.mark).finish()
@@ -145,7 +145,7 @@ impl fmt::Debug for MemoryHeader {
 }
 
 impl MemoryTerms {
-    /// The length of the file; `None` if no file is that long.
+    /// The length of the file; `None` on overflow.
     pub fn file_bytes(&self) -> Option<u64> {
         let alignment = MEMORY_ALIGNMENT as u64;
         let [items, restart_metadata] =
@@ -158,12 +158,12 @@ impl MemoryTerms {
 }
 
 impl RunMark {
-    /// Its bytes.
+    /// Encodes the mark.
     pub fn encode(self) -> [u8; 16] {
         (u128::from(self.run) << 64 | u128::from(self.lineage)).to_le_bytes()
     }
 
-    /// The one with which `bytes` begin.
+    /// Decodes a mark from the start of `bytes`.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let both = u128::from_le_bytes(*bytes.first_chunk()?);
         Some(Self { lineage: both as u64, run: (both >> 64) as u64 })
@@ -171,7 +171,7 @@ impl RunMark {
 }
 
 impl MemoryHeader {
-    /// Its bytes.
+    /// Encodes the header.
     pub fn encode(&self) -> Vec<u8> {
         let (terms, mut out) = (&self.terms, MAGIC.to_vec());
         [terms.format, terms.cores, terms.item_bytes_max, terms.databases]
@@ -190,10 +190,10 @@ impl MemoryHeader {
         out
     }
 
-    /// The one with which `bytes` begin, if it has this format.
+    /// Decodes a header of this `format` from the start of `bytes`.
     ///
     /// # Errors
-    /// Why there is none.
+    /// If the header is missing, damaged or of another format.
     pub fn decode(bytes: &[u8], format: u32) -> Result<Self, MemoryRefusal> {
         let mut reader = Reader::new(bytes);
         match (reader.array()?, reader.u32()?) {
@@ -225,17 +225,17 @@ impl MemoryHeader {
         Ok(Self { terms, mark, hash_seed, secret })
     }
 
-    /// What a process with `terms` does with the memory.
+    /// Decides how a process with `terms` uses the memory.
     ///
     /// # Errors
-    /// Why it does not use it.
+    /// The reason why the memory cannot be used.
     pub fn judge(
         &self,
         terms: &MemoryTerms,
         given: &MemoryCircumstances<'_>,
     ) -> Result<MemoryUse, MemoryRefusal> {
         let age = given.now.since(given.seen);
-        // Deadlines and access times count from a time that must not lie ahead.
+        // Expiry and access times are relative to a base that must not be in the future.
         let stays = self.terms == *terms && given.seen <= given.now;
         if self.terms.node_id != terms.node_id {
             Err(MemoryRefusal::OtherNode)

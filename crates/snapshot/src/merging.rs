@@ -13,27 +13,27 @@ use ringlane_types::time::Instant;
 
 use crate::SavedRecord;
 
-/// Where a record stands among all: the number of its snapshot, and how many records precede it in its file.
+/// A record's position: the number of its snapshot, and how many records precede it in its file.
 pub type RecordPlace = (usize, u64);
 
-/// The items that count.
+/// The winning item of each key.
 #[derive(Debug)]
 pub struct MergeChoice {
-    /// The first record of each, and its version.
+    /// The first record of each winning item, and its version.
     chosen: HashMap<KeyBuf, (RecordPlace, u64)>,
     compares_versions: bool,
 }
 
 impl MergeChoice {
-    /// Of a key in several snapshots the later one counts. If all are of nodes of a cluster, it `compares_versions`.
+    /// The later snapshot wins, or with `compares_versions` (all from a cluster) the newer version.
     pub fn new(compares_versions: bool) -> Self {
         Self { chosen: HashMap::new(), compares_versions }
     }
 
-    /// Notes a record of the first pass.
+    /// Processes a record of the first pass.
     pub fn record(&mut self, place: RecordPlace, record: &SavedRecord<'_>) {
         let key = KeyBuf::from(record.key);
-        // What a replica has evicted or handed over, others may still have.
+        // Other replicas may still hold a key that one replica has evicted or handed over.
         let rival = self
             .chosen
             .get(&key)
@@ -47,7 +47,7 @@ impl MergeChoice {
         }
     }
 
-    /// Whether a record of the second pass belongs to an item that counts and has not expired.
+    /// Whether a record of the second pass belongs to a winning item that has not expired.
     pub fn keeps(
         &self,
         (from, number): RecordPlace,

@@ -25,7 +25,7 @@ const DELETION: u8 = 4;
 /// One record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavedRecord<'b> {
-    /// Its key.
+    /// The record's key.
     pub key: Key<'b>,
     /// `None` for a deletion.
     pub item: Option<SavedItem>,
@@ -33,7 +33,7 @@ pub struct SavedRecord<'b> {
     pub content: &'b [u8],
 }
 
-/// What a record says besides key and value.
+/// An item's metadata, without key and value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavedItem {
     /// The value begins with this record.
@@ -48,15 +48,15 @@ pub struct SavedItem {
     pub flags: u32,
     /// The CAS token.
     pub version: u64,
-    /// When it expires, by the wall clock.
+    /// When the item expires, by the wall clock.
     pub deadline: Deadline,
     /// Seconds since the item was last used.
     pub idle_seconds: u32,
 }
 
 impl SavedItem {
-    /// Appends its record, with the content that `write` appends. That may change [`SavedItem::is_last`] by what it
-    /// returns, since only then it is known how much fits.
+    /// Appends the item's record, with the content that `write` appends. The result of `write`
+    /// replaces [`SavedItem::is_last`], since only `write` knows how much fits.
     pub fn put(&self, key: Key<'_>, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> bool) {
         let kind_at = out.len();
         put_opening(if self.is_first { FIRST } else { 0 }, key, out);
@@ -81,7 +81,7 @@ impl<'b> SavedRecord<'b> {
         Self { key, item: None, content: &[] }
     }
 
-    /// Appends it.
+    /// Appends the encoded record to `out`.
     pub fn put(&self, out: &mut Vec<u8>) {
         let Some(item) = &self.item else { return put_opening(DELETION, self.key, out) };
         item.put(self.key, out, |out| {
@@ -123,7 +123,7 @@ fn put_opening(kind: u8, key: Key<'_>, out: &mut Vec<u8>) {
     out.put(key.bytes);
 }
 
-/// Checks that the content of a collection is a whole number of its elements, and not none.
+/// Checks that a collection's content consists of one or more complete elements.
 fn check_content(value_type: ValueType, content: &[u8]) -> Result<(), SnapshotFault> {
     if value_type == ValueType::String {
         return Ok(());
@@ -153,12 +153,12 @@ pub fn saved_elements(content: &[u8]) -> impl Iterator<Item = &[u8]> {
     Reader::new(content).longs().map_while(Result::ok)
 }
 
-/// The records of a batch. Nothing follows a fault.
+/// An iterator over a batch's records, which ends after the first fault.
 #[derive(Clone, Copy, Debug)]
 pub struct SavedRecords<'b>(Reader<'b>);
 
 impl<'b> SavedRecords<'b> {
-    /// Those in these bytes.
+    /// Iterates over the records in `batch`.
     pub fn new(batch: &'b [u8]) -> Self {
         Self(Reader::new(batch))
     }

@@ -14,15 +14,15 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::manifest::{IDLE_CLASSES, idle_class};
 use crate::{SavedRecord, SnapshotManifest};
 
-/// The share of a smaller memory that is filled: its pages are divided differently.
+/// The share of a smaller memory to fill, below 1 because its pages are divided differently.
 const FILLED: f64 = 0.9;
 
-/// What becomes of a record.
+/// The decision on whether a record is loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadVerdict {
-    /// It is loaded, into this database.
+    /// The record is loaded into this database.
     Take(Database),
-    /// It was flushed.
+    /// The record was flushed.
     Void,
     /// The record, for this database, does not fit in memory, or the node has no database with this
     /// number.
@@ -35,7 +35,7 @@ pub struct LoadSelection<'m> {
     manifest: &'m SnapshotManifest,
     databases: u8,
     now: Instant,
-    /// The first class of idle times that does not fit as a whole, and the share of its keys that do, in 2^64ths.
+    /// The first idle-time class that does not fit entirely, and the share that fits, in 2^64ths.
     line: (usize, u64),
 }
 
@@ -64,15 +64,15 @@ impl<'m> LoadSelection<'m> {
         Self { manifest, databases, now, line }
     }
 
-    /// The same if a log follows, which knows better what has become of delayed flushes: they void nothing.
+    /// Ignores delayed flushes, because a log will be replayed that records their outcome.
     pub fn before_log(self) -> Self {
         Self { now: Instant::default(), ..self }
     }
 
-    /// Judges the record that follows `number` others in the file of `core`.
+    /// Decides whether to load the record at index `number` in the file of `core`.
     #[inline]
     pub fn judge(&self, core: usize, number: u64, record: &SavedRecord<'_>) -> LoadVerdict {
-        // One core speaks for all, so that no SWAPDB is found half done. The first one has the delayed flushes.
+        // Core 0's layout applies to all, so no `SWAPDB` is half done. It has the delayed flushes.
         let (first, stored) = (&self.manifest.files[0].summary, record.key.database.index());
         let database = first.shown[stored];
         if number < self.manifest.files[core].summary.flushed[stored]
@@ -80,7 +80,7 @@ impl<'m> LoadSelection<'m> {
         {
             return LoadVerdict::Void;
         }
-        // Later parts share the fate of the first one, for they find nothing to be added to.
+        // If the first part is skipped, later parts find no item to extend and are dropped.
         let fits = record.item.filter(|item| item.is_first).is_none_or(|item| {
             let class = idle_class(item.idle_seconds);
             class < self.line.0 || class == self.line.0 && xxh3_64(record.key.bytes) < self.line.1
