@@ -41,7 +41,7 @@ pub(super) const RESERVE_FROM_PAGES: u32 = 64;
 const REMOVED_BLOCKS: u32 = 32;
 /// Number of pages examined to find the cheapest.
 const CANDIDATE_PAGES: u32 = 64;
-/// An index that grows ahead of its load has one bucket for so many bytes of the shard at most.
+/// An index that grows ahead of its load has at most one bucket per this many bytes of memory.
 const BYTES_PER_WIDE_BUCKET: usize = 1 << 10;
 
 /// The state of eviction and of the background work that keeps memory available.
@@ -52,7 +52,7 @@ pub(crate) struct Allocator {
     policy: Policy,
     /// See [`Policy::reads_until_learned`].
     reads_until_learned: u32,
-    /// Most items; `u64::MAX` for as many as fit.
+    /// The item limit; `u64::MAX` for none.
     items_max: u64,
     /// Pages kept free for classes that have none, for the index and as headroom.
     reserve_pages: u32,
@@ -60,9 +60,9 @@ pub(crate) struct Allocator {
     /// The page being emptied in the background.
     drain: Option<Drain>,
     compaction: Box<Compaction>,
-    /// What is left to do since settings have changed.
+    /// Work pending after a settings change.
     reconfiguration: Option<Box<Reconfiguration>>,
-    /// How much of the memory is ready for a value that can wait.
+    /// Bytes of faulted-in memory; staging waits for pages beyond them.
     ready_bytes: usize,
     awaits_memory: bool,
 }
@@ -181,7 +181,7 @@ impl Allocator {
             } else if keys.items.has_removed()
                 && keys.items.free_removed(&mut Budget::new(REMOVED_BLOCKS))
             {
-                // Nothing is evicted for what is free soon.
+                // Avoid evicting for memory that will soon be free.
             } else if self.evict_from(class, now, keys) {
                 // The victim's chunk may be in another class: the next round tries again.
                 self.balance(class, now, keys);

@@ -48,8 +48,8 @@ impl Shard {
         if digits.len() == text_bytes && !self.items.is_pinned(head.item) {
             self.overwrite_number(&head, digits, version, now);
         } else {
-            // A longer number is a new item. A shorter one is not padded with blanks, as memcached may do:
-            // to clients of Redis that would be no number. An item being sent moves.
+            // A longer number needs a new item. A shorter one is not padded with blanks, as
+            // memcached may do, because Redis clients could not parse it. An item being sent moves.
             let grows = digits.len() > text_bytes;
             let kept = if grows { BINARY_KEY } else { BINARY_KEY | FETCHED | STALE | WON };
             let put = Put {
@@ -96,7 +96,7 @@ impl Shard {
         Response::NotFound
     }
 
-    /// Computes the new number, and counts that.
+    /// Computes the new number and counts the hit.
     #[inline]
     fn computed(&mut self, head: &Head, number: u64, arithmetic: &Arithmetic) -> u64 {
         let class = self.items.slab().class_of(head.item);
@@ -111,7 +111,7 @@ impl Shard {
         }
     }
 
-    /// Writes `digits` in the place of a value of the same length.
+    /// Overwrites a value of the same length with `digits`.
     #[inline]
     fn overwrite_number(&mut self, head: &Head, digits: &[u8], version: u64, now: Instant) {
         let start = head.value_offset(self.items.memory());

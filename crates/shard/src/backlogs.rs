@@ -10,9 +10,10 @@ use ringlane_types::call::KeyCommand;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::Request;
 
-/// So many collections take turns. The others have not begun, and so hold nothing but their commands.
+/// Backlogs that run round-robin. The others have not started, and hold only their commands.
 const BEGUN_MAX: usize = 8;
-/// What the commands of all backlogs may take. Beyond it clients are refused, and a replica copies the collection.
+/// Byte limit of all queued commands. Beyond it, clients are refused and a replica copies the
+/// collection.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 /// Limit on the bytes of replies that have not been fetched yet. Beyond it the oldest replies are
 /// dropped.
@@ -29,22 +30,22 @@ pub(crate) struct Backlogs {
     reply_bytes: usize,
 }
 
-/// What is still to be done to one collection.
+/// The pending commands of one collection.
 pub(crate) struct Backlog {
     pub(crate) key: Vec<u8>,
     pub(crate) hash: KeyHash,
     pub(crate) chain: u32,
     pub(crate) calls: VecDeque<Queued>,
-    /// What they count.
+    /// Charged size.
     bytes: usize,
-    /// How far the first one has come.
+    /// Progress of the first command.
     pub(crate) long: Continuation,
 }
 
 pub(crate) struct Queued {
     pub(crate) function: KeyCommand,
     pub(crate) arguments: Vec<u8>,
-    /// The version that the elements have before it, unless it follows another command of the same write.
+    /// The elements' version before this command, unless it follows another of the same write.
     pub(crate) base: Option<u64>,
     /// The ticket with which the reply is fetched, if a reply is expected.
     pub(crate) ticket: Option<u64>,
@@ -60,7 +61,7 @@ impl Backlog {
 }
 
 impl Backlogs {
-    /// Queues a command for the collection in `chain`, which is that of the request's key.
+    /// Queues a command for the collection in `chain`, which belongs to the request's key.
     pub(crate) fn push(&mut self, request: &Request<'_>, chain: u32, call: Queued) {
         let at = self.place_of_chain(chain).unwrap_or_else(|| {
             let (key, hash, long) = (request.key.to_vec(), request.hash, Continuation::sliced());
@@ -72,12 +73,12 @@ impl Backlogs {
         self.all[at].calls.push_back(call);
     }
 
-    /// Takes a backlog out for a slice of its work.
+    /// Removes a backlog so that a slice of it can run.
     pub(crate) fn take(&mut self, at: usize) -> Backlog {
         self.all.remove(at).expect("the caller has seen it")
     }
 
-    /// Puts an unfinished backlog behind some others.
+    /// Requeues an unfinished backlog for round-robin.
     pub(crate) fn requeue(&mut self, backlog: Backlog) {
         self.all.insert(self.all.len().min(BEGUN_MAX - 1), backlog);
     }
@@ -97,7 +98,7 @@ impl Backlogs {
         self.all.is_empty()
     }
 
-    /// Forgets that of a collection that is being freed.
+    /// Drops the backlog of a collection being freed.
     pub(crate) fn forget(&mut self, chain: u32) {
         self.all.retain(|backlog| backlog.chain != chain);
     }
@@ -107,7 +108,7 @@ impl Backlogs {
     }
 
     pub(crate) fn place_of(&self, ticket: u64) -> Option<usize> {
-        // Only replicas line up behind others.
+        // Only replicated commands queue behind others.
         self.all.iter().position(|backlog| backlog.calls[0].ticket == Some(ticket))
     }
 

@@ -46,7 +46,7 @@ mod settings;
 
 pub use replicas::{AmendError, CollectionEffect};
 
-/// The same of blocks that are read.
+/// Bytes of blocks read per unit of work.
 const READ_BYTES_PER_WORK: usize = 2 << 10;
 /// Bytes by which a reply may exceed the largest item, so that any block of short elements fits.
 const REPLY_EXCESS_BYTES: usize = 64 << 10;
@@ -55,11 +55,11 @@ const REPLY_EXCESS_BYTES: usize = 64 << 10;
 /// executed again.
 const FIRST_REPLY_BYTES: u32 = 32 << 10;
 
-/// What the shard keeps for collections.
+/// The shard's state for collections.
 pub(super) struct Collections {
-    /// The packed one that a command works on.
+    /// Reusable buffer for a packed collection.
     packed: Option<Box<Collection>>,
-    /// By which elements are hashed.
+    /// Seed for hashing elements.
     seed: u64,
     /// Reads are steps of a command on several keys, and count as neither hits nor misses.
     hides_reads: bool,
@@ -67,14 +67,14 @@ pub(super) struct Collections {
     commands: u64,
     /// Bytes of the blocks that a command has read.
     read_bytes: Cell<usize>,
-    /// Keys for whose next element clients wait.
+    /// Keys on which clients are blocked.
     awaited: HashSet<KeyHash>,
-    /// Those of them that have got some.
+    /// Awaited keys that received elements.
     filled: Vec<KeyBuf>,
 
-    /// The continuation of which the next request executes a slice.
+    /// The continuation that the next request resumes.
     lent: Option<Continuation>,
-    /// Whether other long ones come back undone.
+    /// Whether other long commands are deferred.
     puts_off_long: bool,
     replication: Replication,
     thresholds: Thresholds,
@@ -83,19 +83,19 @@ pub(super) struct Collections {
     reply_bytes_max: usize,
 }
 
-/// A collection on its way into an item.
+/// A collection to be stored in an item.
 enum Stored<'v> {
     Packed(&'v [u8]),
-    /// The number of its chain, and its bytes.
+    /// The chain number and the size in bytes.
     Large(u32, usize),
 }
 
 /// How well a chunk must suit a packed collection.
 #[derive(PartialEq)]
 enum Fit {
-    /// At least half of it is used.
+    /// At least half of the chunk is used.
     Snug,
-    /// It is large enough: removing elements must not fail for lack of a smaller one.
+    /// The chunk is large enough: removing elements must not fail for lack of a smaller one.
     Any,
 }
 
@@ -143,8 +143,8 @@ impl Collections {
         collection
     }
 
-    /// Ends a collection that belongs to no item. A packed one serves the next command; a command that has
-    /// failed may have left it with blocks.
+    /// Disposes of a collection that has no item. A packed one is reused by the next command; a
+    /// failed command may have left blocks to free.
     fn give_up(&mut self, mut collection: Box<Collection>, items: &mut Items) {
         if collection.is_packed() {
             self.packed = Some(collection);
@@ -165,7 +165,7 @@ impl Shard {
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
-        // It may be refused before it runs.
+        // The command may be refused before it runs.
         self.collections.replication.record_call(false, false);
         let is_lent = self.collections.lent.is_some();
         let mut long = self.collections.lent.take().unwrap_or_default();
@@ -207,7 +207,7 @@ impl Shard {
             let refusal = observers.begin_reading(head, rest, now, scratch, items).err();
             return Response::Data(EncodedResp(refusal.unwrap_or(&scratch.reply)));
         }
-        // Clients have heard of an earlier slice.
+        // An earlier slice has already notified clients.
         let reported = if long.has_changed && has_elements {
             EventOverride::Not
         } else {
@@ -223,7 +223,7 @@ impl Shard {
         }
         long.end_slice(has_elements, has_changed, &mut self.scratch.reply);
         self.collections.replication.record_call(long.has_changed, long.before.is_none());
-        // What the journal waits for during a read is the outcome of an earlier write.
+        // During a read, anything pending in the journal belongs to an earlier write.
         if self.observers.has_journal() && !reads {
             self.journal_slice(request, call, &long);
         }
@@ -265,7 +265,7 @@ impl Shard {
         }
     }
 
-    /// Runs a command, or a slice of it, on the collection of the item `head`. Returns whether that has changed.
+    /// Runs a command, or a slice of it, on the collection of `head`. True if that changed.
     fn run_slice(
         &mut self,
         call: &Call<'_>,
@@ -300,7 +300,7 @@ impl Shard {
         has_changed
     }
 
-    /// The live item under the request's key. Most are found at once, whatever their type.
+    /// Returns the live item under the request's key, with a fast path for every type.
     fn find_collection(&mut self, request: &Request<'_>, now: Instant) -> Option<(Entry, Head)> {
         let (entry, head) = self.items.find_any(request.key, request.hash)?;
         let expires = head.has(HAS_TTL) && self.items.deadline_of(&head).is_past(now);
@@ -316,8 +316,8 @@ impl Shard {
         found.is_some_and(|(_, head)| self.items.type_of(&head) != ValueType::String)
     }
 
-    /// Stores a collection again after a command. False if there is no memory for it: then what was there before
-    /// is still there.
+    /// Stores a collection back after a command. Returns false if out of memory, leaving the
+    /// previous value in place.
     fn return_collection(
         &mut self,
         request: &Request<'_>,
@@ -388,7 +388,8 @@ impl Shard {
         }
     }
 
-    /// Stores a collection as a new item in the place of `old`. `None` without memory: then nothing has changed.
+    /// Stores a collection as a new item replacing `old`. Without memory, returns `None` and
+    /// changes nothing.
     fn place_collection(
         &mut self,
         request: &Request<'_>,
@@ -438,7 +439,7 @@ impl Shard {
         Some(item)
     }
 
-    /// Writes the head and the key of a collection's item. Returns its deadline: that of `old`, or of a new one.
+    /// Writes a collection item's head and key. Returns the deadline of `old`, or the default.
     fn write_collection(
         &mut self,
         request: &Request<'_>,
@@ -466,8 +467,8 @@ impl Shard {
         deadline
     }
 
-    /// Records a command in the journal after its last slice. A command that has failed on its way
-    /// cannot be repeated: the collection is then recorded whole.
+    /// Records a command in the journal after its last slice. A command that failed midway cannot
+    /// be replayed, so the whole collection is recorded instead.
     fn journal_slice(&mut self, request: &Request<'_>, call: &Call<'_>, long: &Continuation) {
         if long.progress.is_paused() {
             self.observers.journal_later();
@@ -491,7 +492,7 @@ impl Shard {
     }
 }
 
-/// Notes how long a large collection has become.
+/// Records a large collection's new size.
 fn record_length(head: &Head, bytes: usize, items: &mut Items, versions: &mut Versions) {
     let (before, bytes) = (head.value_bytes(items.memory()), bytes.min(u32::MAX as usize));
     let version = versions.take_cas();
@@ -501,7 +502,7 @@ fn record_length(head: &Head, bytes: usize, items: &mut Items, versions: &mut Ve
     item::set_version(memory, head.item, version);
 }
 
-/// Writes a packed collection over the one that was there, if its chunk suits it.
+/// Overwrites a packed collection in place, if its chunk satisfies `fit`.
 fn overwrite_packed(
     head: &Head,
     packed: &[u8],

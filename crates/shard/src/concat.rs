@@ -11,8 +11,8 @@ use ringlane_types::request::{ItemRef, Request, Response, Staged, Store, StoreMo
 use ringlane_types::time::Instant;
 
 impl Shard {
-    /// Joins a value to the one of `old`, which is live. `Err` without memory; then the old item is
-    /// unchanged.
+    /// Appends or prepends `content` to the live item `old`. Returns `Err`, with the item
+    /// unchanged, if out of memory.
     pub(crate) fn concat(
         &mut self,
         request: &Request<'_>,
@@ -66,7 +66,7 @@ impl Shard {
             self.fill(item, new_at, content);
             item
         } else if self.allocator.evicts_any_key() {
-            // Not all parts fit into memory at once: copy them outside.
+            // The parts do not all fit in memory at once: copy them to the heap.
             let kept = self.items.value_of(old).to_vec();
             let entry = self.items.find_again(request.hash, old.item);
             self.items.remove_found(request.hash, entry, old, &mut self.observers);
@@ -94,8 +94,8 @@ impl Shard {
         Ok(reply)
     }
 
-    /// Joins a long staged value to a value within its chunk. `None` without memory; then nothing
-    /// has changed.
+    /// Concatenates a long staged value with an unchained one. Returns `None`, with nothing
+    /// changed, if out of memory.
     fn join_to_short(
         &mut self,
         request: &Request<'_>,

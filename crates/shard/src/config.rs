@@ -3,22 +3,22 @@
 /// Which item is evicted when memory is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Eviction {
-    /// The one read least for its size, as learned from the reads.
+    /// The item with the fewest reads per byte, as learned from traffic.
     #[default]
     Adaptive,
     /// The least recently used of its slab class.
     Lru,
     /// Nothing is evicted; writes that need memory fail with out-of-memory errors.
     None,
-    /// The one stored longest ago, used or not.
+    /// The oldest stored item, used or not.
     Fifo,
-    /// Any.
+    /// A random item.
     Random,
-    /// The one with the nearest deadline. Keys without a TTL are never evicted.
+    /// The key that expires soonest. Keys without a TTL are never evicted.
     Ttl,
     /// The least frequently used, with old uses counting less.
     Lfu,
-    /// One not requested again soon after it was stored, else one not used recently (S3-FIFO).
+    /// An item not read soon after it was stored, else one not used recently (S3-FIFO).
     S3Fifo,
     /// The least recently used key with a TTL.
     VolatileLru,
@@ -44,23 +44,23 @@ impl Eviction {
         ("volatile-random", Eviction::VolatileRandom),
     ];
 
-    /// Whether it evicts keys with a TTL, and no others.
+    /// Whether the policy evicts only keys with a TTL.
     pub fn is_volatile(self) -> bool {
         matches!(self, Self::Ttl | Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom)
     }
 
-    /// Whether it also evicts keys without a TTL.
+    /// Whether the policy also evicts keys without a TTL.
     pub fn evicts_any_key(self) -> bool {
         self != Self::None && !self.is_volatile()
     }
 
-    /// Its name.
+    /// The policy's name.
     pub fn name(self) -> &'static str {
         Self::NAMES[self as usize].0
     }
 }
 
-/// How [`Eviction::Lfu`] counts, by the names of Redis.
+/// The settings of [`Eviction::Lfu`], named as in Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LfuConfig {
     /// Each level of an item takes `1 + log_factor / 20` times as many uses as the one before.
@@ -87,7 +87,7 @@ pub struct ShardConfig {
 }
 
 impl ShardConfig {
-    /// The smallest sensible shard: a few pages, so that tests meet every limit soon.
+    /// The smallest sensible shard: a few pages, so that tests soon hit every limit.
     pub fn tiny() -> Self {
         Self { memory_bytes: 1 << 20, item_bytes_max: 64 << 10, eviction: Eviction::default() }
     }

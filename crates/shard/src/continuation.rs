@@ -20,15 +20,15 @@ pub struct Continuation {
     pub(crate) progress: SliceProgress,
     /// Whether any slice has changed the collection.
     pub(crate) has_changed: bool,
-    /// The version that the collection had before that, if there was one.
+    /// The collection's version before the first change, if it existed.
     pub(crate) before: Option<u64>,
     /// The command's logical time: the time of its first slice.
     pub(crate) time: Instant,
-    /// Whether what it does may depend on that.
+    /// Whether the result may depend on `time`.
     pub(crate) is_timed: bool,
     /// Whether a long reply may be sent in parts.
     pub(crate) sends_parts: bool,
-    /// Whether the last one has left an item.
+    /// Whether the item existed after the last slice.
     has_item: bool,
     /// Whether the command has already restarted.
     is_repeated: bool,
@@ -36,7 +36,7 @@ pub struct Continuation {
 }
 
 impl Continuation {
-    /// One that is about to begin in slices.
+    /// Creates the state for a new sliced command.
     pub fn sliced() -> Self {
         Self { pace: Pace::Sliced, ..Self::default() }
     }
@@ -54,7 +54,8 @@ impl Continuation {
             if has_item == self.has_item {
                 return mem::swap(&mut self.reply, reply);
             }
-            // The item that it creates has no deadline of a client. If that goes too, it might never end in slices.
+            // An item that the command creates has no client TTL. If it also disappears, slicing
+            // might never end.
             let pace = if self.is_repeated { Pace::Whole } else { self.pace };
             *self =
                 Self { pace, is_repeated: true, sends_parts: self.sends_parts, ..Self::default() };

@@ -34,7 +34,7 @@ impl Shard {
             self.items.class_mut(self.items.slab().class_of(head.item)).delete_hits += 1;
         }
         match delete.empty {
-            // As without memory for the emptied item: the old value does not stay.
+            // As when the emptied item cannot be allocated, the old value is removed.
             Some(_) if !has_capacity => {
                 keyspace!(self).remove_or_bury(request, Some((entry, head)), now);
                 Response::OutOfMemory
@@ -48,7 +48,7 @@ impl Shard {
         }
     }
 
-    /// Marks an item stale and lets the next reader win.
+    /// Marks an item stale, so that the next reader wins the lease.
     fn invalidate(
         &mut self,
         request: &Request<'_>,

@@ -39,15 +39,15 @@ impl Shard {
         self.has_work = true;
     }
 
-    /// Records all changes from now on. If the journal may hold items that the shard has not got, it has to
-    /// `record_misses`: else deleting such a key would leave no trace, and it could come back.
+    /// Starts journaling all changes. Set `records_misses` if the journal may hold items that the
+    /// shard lacks: otherwise deleting such a key would leave no trace, and it could come back.
     pub fn begin_journal(&mut self, records_misses: bool) {
         self.observers.enable_journal(records_misses);
         self.has_work = true;
     }
 
-    /// Shows the records, and the CAS token that would be given next, and clears them. They stay while a checkpoint
-    /// may take some back.
+    /// Passes the records and the next CAS token to `take`, and clears the records. They are held
+    /// back while a checkpoint may undo some.
     pub fn take_journal_records(&mut self, take: impl FnOnce(&[u8], u64)) {
         self.observers.hand_over_records(
             !self.checkpoints.are_none(),
@@ -80,29 +80,29 @@ impl Shard {
         self.versions.check_tombstones();
     }
 
-    /// Nothing in `database` up to this version is stored.
+    /// The version up to which `database` is flushed.
     pub fn flushed_records(&self, database: Database) -> u64 {
         self.items.flush().upto(database)
     }
 
-    /// Appends deletions of the keys that were passed and have gone since the last call. Due after every turn.
+    /// Appends deletions of scanned keys removed since the last call. Call it after every turn.
     pub fn save_removals(&mut self, out: &mut Vec<u8>, now: Instant) -> Result<(), RemovalsLost> {
         self.observers.put_removals(out, now, &mut *self.undo, &self.items, &self.versions)
     }
 
-    /// Appends the records of the next slice. False if all keys have been passed.
+    /// Appends the records of the next slice. False once all keys are scanned.
     pub fn save_slice(
         &mut self,
         out: &mut Vec<u8>,
         now: Instant,
         state_of: impl Fn(KeyHash) -> CollectionState,
     ) -> bool {
-        // A core that has stopped does nothing else.
+        // On a stopped core, nothing else does this.
         self.advance_backlogs(now);
         self.observers.put_slice(out, now, &*self.undo, &mut self.items, &self.versions, state_of)
     }
 
-    /// Remembers the large collection of a key until [`Shard::end_checkpoints`].
+    /// Checkpoints a key's large collection until [`Shard::end_checkpoints`].
     pub fn checkpoint(&mut self, (key, hash): (&[u8], KeyHash), now: Instant) {
         self.finish_backlog(key, hash, now);
         if let Some(head) = self.collection_of(&naming((key, hash)), now) {
@@ -201,8 +201,8 @@ impl Shard {
         self.items.usage_by_type()
     }
 
-    /// Shows the live ones of about `count` items from `cursor` on, as [`Shard::scan_records`] does, and returns where to go
-    /// on. It is no use of them.
+    /// Visits the live items among about `count` from `cursor` on, as [`Shard::scan_records`] does,
+    /// and returns the next cursor. Does not count as a use.
     pub fn scan_sizes(
         &self,
         cursor: u64,
@@ -230,47 +230,47 @@ impl Shard {
         self.items.allowed_bytes()
     }
 
-    /// Whether [`Shard::take_surplus`] has something.
+    /// Whether [`Shard::take_surplus`] has memory.
     #[inline]
     pub fn has_surplus(&self) -> bool {
         self.items.has_surplus()
     }
 
-    /// About a page of memory beyond the limit that holds nothing any more, and may be returned to the operating
-    /// system while this borrow lasts. [`Shard::touched_bytes`] may be less afterwards.
+    /// Takes about a page of unused memory beyond the limit, which may be returned to the operating
+    /// system while this borrow lasts. [`Shard::touched_bytes`] may decrease.
     pub fn take_surplus(&mut self) -> Option<&mut [u8]> {
         self.items.take_surplus()
     }
 
-    /// Starts loading the index bucket of `hash`.
+    /// Prefetches the index bucket of `hash`.
     #[inline]
     pub fn prefetch_bucket(&self, hash: KeyHash) {
         self.items.prefetch_bucket(hash);
     }
 
-    /// Starts loading the probable items of these hashes. Reads their buckets, which [`Shard::prefetch_bucket`]
-    /// should have loaded by now.
+    /// Prefetches the probable items of these hashes. Reads their buckets, which
+    /// [`Shard::prefetch_bucket`] should have loaded by now.
     ///
-    /// Between one item in twenty and one in five is in an overflow line. Left to their lookups, these would wait
-    /// for memory twice each, and with that longer than all others together.
+    /// Between 5% and 20% of items are in an overflow line. Without prefetching, each of their
+    /// lookups would miss the cache twice, which would cost more than all other lookups together.
     #[inline]
     pub fn prefetch_items(&self, hashes: impl Iterator<Item = KeyHash>) {
         self.items.prefetch_items(hashes);
     }
 
-    /// Whether its memory outlives the process.
+    /// Whether the memory survives a restart.
     #[inline]
     pub fn is_persistent(&self) -> bool {
         self.items.is_persistent()
     }
 
-    /// Keeps what a cluster has to know of the items. One that is too long is not kept.
+    /// Stores the cluster's recovery metadata, or none if it is too long.
     pub fn keep_recovery_metadata(&mut self, recovery_metadata: &[u8]) {
         self.items.keep_recovery_metadata(recovery_metadata);
     }
 
-    /// Items evicted and chunks emptied so far, by any call, and what long values count as that were copied or
-    /// read; wraps. The unit of slices.
+    /// A wrapping work counter, the unit of slices: items evicted and chunks emptied by any call,
+    /// plus a charge for long values copied or read.
     #[inline]
     pub fn work(&self) -> u32 {
         self.items.work()
@@ -282,7 +282,7 @@ impl Shard {
         self.items.has_backlogs()
     }
 
-    /// Whether the collection of this key has one.
+    /// Whether this key's collection has a backlog.
     #[inline]
     pub fn is_busy(&self, key: &[u8], hash: KeyHash) -> bool {
         self.items.is_busy(key, hash)
@@ -306,12 +306,12 @@ impl Shard {
         self.allocator.is_lowering()
     }
 
-    /// Limits the number of items. A further one has another evicted, or is refused if nothing is evicted.
+    /// Limits the number of items. At the limit, a new item evicts another or is refused.
     pub fn set_items_max(&mut self, items: Option<u64>) {
         self.allocator.set_items_max(items);
     }
 
-    /// Changes the eviction policy. A new one knows when items were last used, but not how often.
+    /// Changes the eviction policy. Items keep their access times, but not their use counts.
     pub fn set_eviction(&mut self, eviction: Eviction, lfu: LfuConfig) {
         self.allocator.set_eviction(eviction, lfu, &mut self.items, &self.versions);
     }
@@ -378,8 +378,8 @@ impl Shard {
         self.allocator.memory_pressure(&self.items)
     }
 
-    /// Reserves addresses, so that the memory limit of this new shard can rise to `bytes`. They cost no memory
-    /// until they are used.
+    /// Reserves address space, so that this new shard's memory limit can rise to `bytes`. It costs
+    /// no memory until it is used.
     ///
     /// # Panics
     /// If the shard has been used.
@@ -387,12 +387,12 @@ impl Shard {
         self.allocator.make_space_for(bytes, &mut self.items);
     }
 
-    /// Shows the changes since the last time, in order, and forgets them.
+    /// Visits and discards the changes since the last call, in order.
     pub fn take_changes(&mut self, now: Instant, visit: impl FnMut(ShardChange<'_>)) {
         self.observers.take_changes(now, &self.items, &self.versions, visit);
     }
 
-    /// How many changes have been noted and not been taken.
+    /// The number of recorded changes not yet taken.
     #[inline]
     pub fn changes_recorded(&self) -> usize {
         self.observers.changes_recorded()
@@ -410,12 +410,12 @@ impl Shard {
         self.observers.is_followed()
     }
 
-    /// Has clients hear of what was noted behind the first `from` changes as a program wants.
+    /// Overrides how clients are notified of the changes recorded after the first `from`.
     pub fn notify_changes(&mut self, from: usize, reported: EventOverride) {
         self.observers.notify_changes(from, reported);
     }
 
-    /// Calls what was noted behind the first `from` changes by another name: it is part of something greater.
+    /// Renames the changes recorded after the first `from`, which are part of a larger command.
     pub fn name_changes(&mut self, from: usize, name: KeyEvent) {
         self.observers.name_changes(from, name);
     }
@@ -432,7 +432,7 @@ impl Shard {
         self.observers.journal_records(&mut self.items, &self.versions)
     }
 
-    /// Adds a [mark](ringlane_journal::JournalRecord::Mark) behind the records.
+    /// Appends a [mark](ringlane_journal::JournalRecord::Mark) to the records.
     pub fn mark_journal(&mut self, mark: &[u8]) {
         self.observers.mark_journal(mark, &mut self.items, &self.versions);
     }
@@ -459,12 +459,12 @@ impl Shard {
         self.observers.take_evicted(visit)
     }
 
-    /// Begins a snapshot, in the place of one that is under way.
+    /// Begins a snapshot, replacing any that is running.
     pub fn begin_save(&mut self) {
         self.observers.begin_save(&mut self.items, &self.versions);
     }
 
-    /// The snapshot under way has all deletions that arrived after this, and before it was begun.
+    /// The running snapshot has all deletions that arrived between this time and its start.
     pub fn saved_horizon(&self) -> Instant {
         self.observers.saved_horizon(&self.versions)
     }
@@ -485,13 +485,13 @@ impl Shard {
         self.observers.watch_absence(hash, now, &self.items)
     }
 
-    /// The count that [`Shard::watch_absence`] has begun; 0 if it is forgotten.
+    /// The count started by [`Shard::watch_absence`]; 0 if it was dropped.
     pub fn removals_of(&self, hash: KeyHash) -> u64 {
         self.observers.removals_of(hash)
     }
 
-    /// Appends the next piece of an export: blocks until it has `bytes`, and at least one. Returns whether another
-    /// follows; `None` if the collection has gone.
+    /// Appends the next piece of an export: at least one block, and more until it has `bytes`.
+    /// Returns whether another follows; `None` if the collection is gone.
     pub fn export(&mut self, number: u64, bytes: usize, piece: &mut Vec<u8>) -> Option<bool> {
         self.observers.export(number, bytes, piece, &mut self.items)
     }
@@ -512,7 +512,7 @@ impl Shard {
         self.versions.release_tombstones(before);
     }
 
-    /// No tombstone that was there at this time expires or is released, until that is taken back by `None`.
+    /// Keeps tombstones that existed at `since` from expiry and release. `None` ends the hold.
     pub fn hold_tombstones(&mut self, since: Option<Instant>) {
         self.versions.hold_tombstones(since);
     }
@@ -529,12 +529,12 @@ impl Shard {
         self.versions.take_unloaded_tombstones()
     }
 
-    /// Scans show all deletions that arrived after this.
+    /// Scans include all deletions that arrived after this time.
     pub fn tombstone_horizon(&self) -> Instant {
         self.versions.tombstone_horizon()
     }
 
-    /// Tombstones, including those whose time is over.
+    /// The number of tombstones, including expired ones.
     pub fn tombstone_count(&self) -> u64 {
         self.versions.tombstone_count()
     }
@@ -576,7 +576,7 @@ impl Shard {
         self.versions.change_count(&self.counters)
     }
 
-    /// Makes [`Shard::change_count`] `count`, after its parts have moved for other reasons than changes.
+    /// Sets [`Shard::change_count`] to `count`, after its counters moved without a change.
     pub fn set_change_count(&mut self, count: u64) {
         self.versions.set_change_count(count, &self.counters);
     }
@@ -616,12 +616,12 @@ impl Shard {
         self.collections.raise_reply_limit(bytes);
     }
 
-    /// Changes up to which size collections stay packed, for those that grow from now on.
+    /// Sets the size limits for packed collections. They apply when a collection next grows.
     pub fn set_thresholds(&mut self, thresholds: Thresholds) {
         self.collections.set_thresholds(thresholds);
     }
 
-    /// Has the next request, a command on a collection, go on with `call`.
+    /// Makes the next request, a collection command, resume `call`.
     pub fn lend_call(&mut self, call: Continuation) {
         self.collections.lend_call(call);
     }
@@ -638,7 +638,7 @@ impl Shard {
         self.collections.count_reads(is_counted);
     }
 
-    /// The type of a key's collection and the number of its elements. It changes nothing, and counts as no use.
+    /// Returns the type and element count of a key's collection. Does not count as a use.
     pub fn stock(&self, key: &[u8], hash: KeyHash, now: Instant) -> Option<(ValueType, usize)> {
         stock(key, hash, now, &self.items)
     }
@@ -670,12 +670,13 @@ impl Shard {
         self.undo.roll_back_all(now, &mut self.allocator, &mut self.expiry, &mut keyspace!(self));
     }
 
-    /// Ends a slice of a transaction, which began with [`Shard::hold_change`]. It `pauses` if records are half changed.
+    /// Ends a transaction slice begun by [`Shard::hold_change`]; `pauses` if records are half
+    /// changed.
     pub fn end_slice(&mut self, pauses: bool) {
         self.checkpoints.end_slice(pauses, &mut self.items);
     }
 
-    /// Whether they are: then none may be saved.
+    /// Whether a transaction is paused: no record may be saved.
     #[inline]
     pub fn is_mid_transaction(&self) -> bool {
         self.checkpoints.is_mid_transaction()
@@ -697,7 +698,7 @@ impl Shard {
         self.checkpoints.checkpoint_bytes(&self.observers)
     }
 
-    /// Ends all checkpoints. If it `restores`, their keys have what they had then.
+    /// Ends all checkpoints. If `restores` is set, their keys are rolled back.
     pub fn end_checkpoints(&mut self, restores: bool, now: Instant) {
         self.checkpoints.end_checkpoints(
             restores,

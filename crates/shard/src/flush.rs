@@ -32,18 +32,18 @@ const DATABASES: usize = Database::COUNT_MAX;
 pub(super) struct Flush {
     /// The epoch of live items.
     pub(super) epoch: u8,
-    /// Whether flushes go by versions.
+    /// Whether flushes are version-based.
     pub(super) is_versioned: bool,
     /// Items by database and epoch, including dead ones that are not yet reclaimed.
     pub(super) items: [[u64; EPOCHS]; DATABASES],
     /// By database, one bit per epoch without live items.
     condemned: [u16; DATABASES],
-    /// The same for epochs with items that a version may have flushed.
+    /// Likewise, the epochs with items that may be flushed by version.
     suspect: [u16; DATABASES],
     /// By database: outside the epoch of live items, nothing up to this version is alive.
     upto: [u64; DATABASES],
-    /// What is below this version may be flushed even in the epoch of live items: no epoch was left
-    /// at the last flush. Otherwise 0, and always if clients may choose versions.
+    /// Items below this version may be flushed even in the current epoch, because no epoch was free
+    /// at the last flush. Otherwise 0, and always 0 if clients may choose versions.
     pub(super) floor: u64,
     /// There may be items of past epochs.
     sweeps: bool,
@@ -93,12 +93,12 @@ impl Flush {
         lower
     }
 
-    /// Forgets all versions: whatever comes is alive.
+    /// Resets the flushed versions, so that any record is accepted.
     pub(super) fn forget_versions(&mut self) {
         self.upto = [0; DATABASES];
     }
 
-    /// Above all that a version has flushed.
+    /// A version above all flushed versions.
     fn above_flushed(&self) -> u64 {
         self.upto.into_iter().max().map_or(0, |newest| newest.saturating_add(1))
     }
@@ -153,8 +153,7 @@ impl Flush {
         self.items[database.index()][to as usize] += 1;
     }
 
-    /// Items of a database that are alive. With versions, those that are still to be checked do not
-    /// count.
+    /// Counts a database's live items, excluding those whose versions are still to be checked.
     pub(super) fn live_in(&self, database: Database) -> u64 {
         let at = database.index();
         let gone = self.condemned[at] | self.suspect[at];

@@ -19,13 +19,13 @@ use ringlane_types::key_event::KeyEvent;
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 
-/// Bytes read, and bytes of a new value, that count like an item that is moved. The memory of a new value
-/// is touched for the first time, twice.
+/// Bytes read, and bytes of a new value, that cost as much as moving an item. A new value touches
+/// fresh memory twice.
 const READ_BYTES_PER_WORK: usize = 1 << 10;
 const NEW_BYTES_PER_WORK: usize = 512;
 
 impl Shard {
-    /// Runs a function.
+    /// Runs a key command.
     #[inline]
     pub(crate) fn call(
         &mut self,
@@ -44,8 +44,8 @@ impl Shard {
         }
     }
 
-    /// Runs the function with this code, which changes a string or a deadline. Those that counters and sessions call
-    /// all day are compiled apart, without the questions that only others need.
+    /// Runs the key command `CODE`, which changes a string or a deadline. The hottest commands
+    /// (counters, sessions) are specialized to skip the checks that only others need.
     #[inline(never)]
     fn call_known<const CODE: u16>(
         &mut self,
@@ -92,7 +92,7 @@ impl Shard {
         self.call_string(request, call, now)
     }
 
-    /// Runs one that works on a string, or on an item whatever its value is.
+    /// Runs a command on a string, or on a key of any type.
     #[inline(always)]
     fn call_string(
         &mut self,
@@ -127,7 +127,7 @@ impl Shard {
             return self.get_del(request, found, now);
         }
         if call.function == KeyCommand::GetRange {
-            // Nothing is copied in vain.
+            // Check before copying.
             let bytes = range_reply_bytes(call.arguments, value_bytes);
             if bytes > call.reply_limit.0 as usize {
                 return Response::ReplyTooLarge { value_bytes: bytes as u32, request: &[] };
@@ -145,7 +145,7 @@ impl Shard {
         let new = new_value(call, &scratch);
         let work = read_bytes / READ_BYTES_PER_WORK + new.len() / NEW_BYTES_PER_WORK;
         self.items.add_work(work as u32);
-        // Asking for the type of a value, or how often it was used, is no use of it.
+        // Querying a value's type or frequency does not count as a use.
         if let Some((_, head)) = &found
             && call.function != KeyCommand::Object
             && !matches!(change, Change::Replace { .. } | Change::Remove)
@@ -179,7 +179,7 @@ impl Shard {
         }
     }
 
-    /// Makes a change. False without memory for it; then the item is as it was, or evicted.
+    /// Applies a change. Returns false if out of memory; the item is then unchanged or evicted.
     #[inline(always)]
     fn apply(
         &mut self,
@@ -224,7 +224,7 @@ impl Shard {
                 item::set_version(self.items.memory_mut(), head.item, version);
             }
             (Change::Overwrite { at }, found) => {
-                // It is being sent: the new value gets memory of its own.
+                // The item is being sent, so the new value needs its own memory.
                 let (_, head) = found.expect("a part of it is overwritten");
                 let mut value = self.items.value_of(&head).to_vec();
                 value[at..at + new.len()].copy_from_slice(new);
@@ -298,7 +298,7 @@ fn may_create(function: KeyCommand) -> bool {
     )
 }
 
-/// Whether a function is for keys whatever their values are. SET is, unless it looks at the old one.
+/// Whether a command accepts keys of any type. SET does, unless it reads the old value.
 #[inline(always)]
 fn takes_any_type(call: &Call<'_>) -> bool {
     match call.function {

@@ -72,7 +72,7 @@ impl Shard {
         self.reply_hit(request, get, head, now)
     }
 
-    /// A hit from which the policy learns: out of line, so that it costs the others nothing.
+    /// A hit from which the policy learns. Out of line, to keep other hits fast.
     #[inline(never)]
     fn get_learned(
         &mut self,
@@ -86,7 +86,7 @@ impl Shard {
         self.reply_hit(request, get, head, now)
     }
 
-    /// Returns the response to a hit, and counts the hit and the item's use.
+    /// Returns the response to a hit that is already counted.
     fn reply_hit(
         &mut self,
         request: &Request<'_>,
@@ -240,7 +240,7 @@ impl Shard {
         Response::Miss
     }
 
-    /// Creates the missing item, empty, with its win handed out. `None` without memory.
+    /// Creates the missing item, empty, with its lease granted. `None` without memory.
     fn vivify(
         &mut self,
         request: &Request<'_>,
@@ -279,7 +279,7 @@ impl Shard {
     }
 }
 
-/// Whether a hit takes more than showing the item.
+/// Whether a hit needs more than returning the item.
 #[inline(always)]
 fn is_special(get: &Get) -> bool {
     get.touch.is_some() || (get.lease | get.omits_value) || get.refresh_below_seconds.is_some()

@@ -120,7 +120,7 @@ impl Index {
         self.longest_chains = 0;
         self.overflow_pages.append(&mut std::mem::take(&mut self.shrinking).retired);
         let first = self.segments[0];
-        // The others are zeroed as the index grows into them.
+        // Other buckets are zeroed as the index grows into them.
         memory[first..first + BUCKETS_MIN as usize * BUCKET_BYTES].fill(0);
     }
 
@@ -397,7 +397,7 @@ impl Index {
         prefetch: impl Fn(&[u8], ItemRef),
     ) {
         if self.is_retiring() && !self.has_overflow_for_chain() {
-            // The lines that it frees may not be used again.
+            // The lines that a split frees may be retired.
             return;
         }
         let low = self.bucket_offset(self.bucket_count & self.low_mask);
@@ -537,7 +537,7 @@ fn matching_tags(bytes: &[u8; BUCKET_BYTES], tag: u16) -> u32 {
     eight_from(0) | eight_from(ENTRIES - 8)
 }
 
-/// The first of some entries, a bit for each.
+/// The lowest entry in a bit mask.
 #[inline(always)]
 const fn entry_of(matches: u32) -> usize {
     matches.trailing_zeros() as usize

@@ -72,13 +72,13 @@ pub(super) const FETCHED: u8 = Marks::FETCHED_BIT;
 pub(super) const STALE: u8 = Marks::STALE_BIT;
 /// A reader has won the right to refresh it.
 pub(super) const WON: u8 = Marks::WON_BIT;
-/// Its key came base64-encoded, or with [`EXTENDED`]: perhaps it is no string.
+/// The key came base64-encoded; with [`EXTENDED`], the item may not be a string.
 pub(super) const BINARY_KEY: u8 = Marks::BINARY_KEY_BIT;
 /// The marks of an item whose EXTENDED block may name another type than string.
 const TYPED: u8 = EXTENDED | BINARY_KEY;
 
-/// Key length of an item whose true one is in its EXTENDED block: that of no request, so that a lookup
-/// of a short key never matches it.
+/// Key length of an item whose real length is in its EXTENDED block. No request has this length, so
+/// a short-key lookup never matches.
 const KEY_LONG: u8 = 0;
 /// Key length of a free chunk.
 const KEY_FREE: u8 = 253;
@@ -131,8 +131,8 @@ pub(super) fn write_u32(memory: &mut [u8], at: usize, value: u32) {
     memory[at..at + 4].copy_from_slice(&value.to_le_bytes());
 }
 
-/// Whether two keys of one length are equal. For the usual lengths two words say so, which may overlap, and save
-/// the call of `memcmp`.
+/// Compares two keys of equal length. Common lengths use two possibly overlapping words, which
+/// avoids calling `memcmp`.
 #[inline(always)]
 fn are_same(one: &[u8], other: &[u8]) -> bool {
     #[inline(always)]
@@ -187,7 +187,7 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// Stands in until one is read.
+    /// A placeholder header.
     pub(super) const NONE: Self = Self {
         item: ItemRef(0),
         version: 0,
@@ -230,7 +230,7 @@ impl Head {
         self.key_len < KEY_FREE
     }
 
-    /// Whether it is an item whose key has a length.
+    /// Whether this is an item with a valid key length.
     pub(super) const fn is_possible(&self) -> bool {
         self.is_item() && (self.key_len != KEY_LONG || self.has(EXTENDED))
     }
@@ -280,7 +280,7 @@ impl Head {
         if self.has(EXTENDED) { self.extended(memory).1 } else { Database::FIRST }
     }
 
-    /// Whether its value may be of another type than string.
+    /// Whether the value may be of a type other than string.
     #[inline(always)]
     pub(super) const fn is_typed(&self) -> bool {
         self.marks & TYPED == TYPED
@@ -360,7 +360,7 @@ impl Head {
         self.shape_of(self.key_bytes(memory), memory)
     }
 
-    /// The same for an item with a key of `key_bytes`.
+    /// Like `shape`, with a known key length.
     #[inline(always)]
     pub(super) fn shape_of(&self, key_bytes: usize, memory: &[u8]) -> Shape {
         Shape {
@@ -388,7 +388,7 @@ impl Shape {
         self.extensions & extension != 0
     }
 
-    /// The same with a TTL block.
+    /// This shape with a TTL block.
     #[inline(always)]
     pub(super) const fn with_ttl(self) -> Self {
         Self { extensions: self.extensions | HAS_TTL, ..self }

@@ -52,7 +52,7 @@ pub(crate) struct Items {
     /// The eviction policy's bits of an item's access time.
     frequency_mask: u32,
     class_counters: Vec<ClassCounters>,
-    /// The items of each type but strings.
+    /// Usage by type, except strings.
     collection_usage: UsageByType,
     chains: ::slab::Slab<Chain>,
     /// Removed collections, each with the chunk of its item, whose blocks are not all free yet.
@@ -67,7 +67,7 @@ pub(crate) struct Items {
     staged_bytes: u64,
     /// An item removed by the last request, whose response may still refer to it.
     deferred_free: Option<ItemRef>,
-    /// Items evicted and chunks emptied so far, and what long values count as; wraps.
+    /// Work done: items evicted, chunks emptied, and a charge for long values; wraps.
     work: u32,
 }
 
@@ -137,7 +137,7 @@ impl Items {
         self.value_at(head.value_offset(self.slab.memory()), head)
     }
 
-    /// The value of an item that starts at `at`, unless it is chained.
+    /// Returns an item's value, which starts at `at` unless chained.
     #[inline(always)]
     fn value_at(&self, at: usize, head: &Head) -> Value<'_> {
         let memory = self.slab.memory();
@@ -155,7 +155,7 @@ impl Items {
         self.hit_in(self.slab.class_of(head.item), key_bytes, head, now)
     }
 
-    /// The same for an item of `class` with a key of `key_bytes`.
+    /// Like `hit`, with a known `class` and key length.
     #[inline(always)]
     pub(super) fn hit_in(&self, class: u8, key_bytes: usize, head: &Head, now: Instant) -> Hit<'_> {
         let memory = self.slab.memory();

@@ -85,7 +85,7 @@ impl Keyspace<'_> {
         false
     }
 
-    /// A deletion has found nothing.
+    /// Leaves a tombstone for a missing key, if enabled.
     #[inline]
     pub(super) fn bury_missing(&mut self, request: &Request<'_>, now: Instant) {
         if self.versions.buries_missing() {

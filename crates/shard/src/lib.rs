@@ -119,7 +119,7 @@ pub const MEMORY_BYTES_MAX: u64 = (32 << 30) - (1 << 20);
 /// Minimum memory of one shard: 16 pages of 64 KiB.
 pub const MEMORY_BYTES_MIN: u64 = 1 << 20;
 
-/// The lowest limit of a shard that began with `memory_bytes`, which have decided the size of its pages.
+/// The lowest limit of a shard created with `memory_bytes`, which determines its page size.
 pub fn memory_limit_min(memory_bytes: u64) -> u64 {
     MEMORY_BYTES_MIN.max(4 * u64::from(slab::page_bytes_for(memory_bytes)))
 }
@@ -127,14 +127,14 @@ pub fn memory_limit_min(memory_bytes: u64) -> u64 {
 /// Bytes before the value part in a piece of a chained value.
 const PIECE_HEADER_BYTES: usize = 16;
 
-/// What the seed of collections is drawn for.
+/// Input for deriving the collections' seed.
 const COLLECTION_SEED: u64 = 0xc011;
 
 /// The pieces of one chained value.
 #[derive(Default)]
 struct Chain {
     spans: Vec<Span>,
-    /// In their place: a large collection with its blocks.
+    /// A large collection, used instead of `spans`.
     collection: Option<Box<Collection>>,
 }
 
@@ -149,13 +149,13 @@ enum Absent {
     Missing,
     Expired,
     Flushed,
-    /// The item is of a past epoch, has a long key or perhaps another type: [`Shard::resolve`] looks closer.
+    /// The item has a past epoch, a long key or maybe another type: [`Shard::resolve`] decides.
     Unresolved,
 }
 
 /// One core's items.
 pub struct Shard {
-    /// Something has to precede the next request: an item to free, or a change to note.
+    /// Work must precede the next request: an item to free, or a change to record.
     has_work: bool,
     items: Items,
     versions: Versions,
@@ -166,15 +166,15 @@ pub struct Shard {
     expiry: FieldExpiry,
     undo: Box<Undo>,
     checkpoints: Checkpoints,
-    /// What functions write.
+    /// Output buffers of key commands.
     scratch: Scratch,
-    /// TTL of items that functions create.
+    /// TTL of items that key commands create.
     default_ttl: Option<Duration>,
-    /// What clients have written, while the shard both loads and serves.
+    /// Keys written by clients while the shard loads and serves at once.
     loading_filter: Option<Box<LoadingFilter>>,
-    /// Collections that wait for their deadline, until the log is replayed.
+    /// Collections whose deadlines are deferred until replay ends.
     overdue: Option<Box<Overdue>>,
-    /// The walk that checks a memory which another process has left.
+    /// The background check of memory inherited from a previous process.
     verifying: Option<Verifying>,
 }
 
@@ -228,8 +228,8 @@ impl Shard {
         shard
     }
 
-    /// Gives items that functions create without a TTL this one. Other operations say themselves when
-    /// their items expire.
+    /// Sets the TTL of items that key commands create without one. Other operations specify their
+    /// own expiry.
     pub fn set_default_ttl(&mut self, ttl: Option<Duration>) {
         self.default_ttl = ttl;
     }
@@ -272,7 +272,7 @@ impl Shard {
             return true;
         }
         self.observers.record_request(request, now, &mut self.items, &self.versions);
-        // While changes are followed, each request may have some.
+        // While changes are tracked, every request needs this step.
         self.has_work = self.observers.is_followed()
             || self.loading_filter.is_some()
             || self.observers.has_journal()
@@ -314,7 +314,7 @@ impl Shard {
         Ok((entry, head))
     }
 
-    /// Like [`Shard::find`], but finds everything.
+    /// Like [`Shard::find`], but also resolves the rare cases.
     #[inline(never)]
     fn find_settled(
         &mut self,
@@ -354,7 +354,7 @@ impl Shard {
         reason: RemovalReason,
     ) -> Absent {
         if reason == RemovalReason::Expired && self.versions.has_tombstones() {
-            // It hides older records until the wheel turns it into a tombstone.
+            // The item hides older records until the wheel turns it into a tombstone.
             return Absent::Expired;
         }
         if reason == RemovalReason::Expired {
@@ -401,7 +401,7 @@ impl Shard {
         Response::Unlogged
     }
 
-    /// Makes a change, or a part of the one that is under way.
+    /// Runs `change` as a change, or as part of the current one.
     #[inline]
     pub(crate) fn changing<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         let begins = self.items.enter_change();

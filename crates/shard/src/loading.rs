@@ -26,13 +26,13 @@ use ringlane_types::time::{Deadline, Instant};
 /// Longest idle time that an item is given: half of what its access time can hold.
 const IDLE_SECONDS_MAX: u32 = 180 * 86_400;
 
-/// Records whose places in the index are fetched together.
+/// Records whose index buckets are prefetched together.
 const PREFETCHED: usize = 16;
 
-/// What has become of a record.
+/// The outcome of loading a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadOutcome {
-    /// It has had its effect, if it has any.
+    /// The record was applied, or had no effect.
     Done,
     /// The deadline of its item has passed.
     Expired,
@@ -54,7 +54,7 @@ impl Shard {
         self.loading_filter.as_ref().is_some_and(|filter| filter.is_full())
     }
 
-    /// Shows what was loaded.
+    /// Makes the loaded items visible.
     pub fn reveal_loaded(&mut self) {
         if self.loading_filter.take().is_some() {
             // Clients may have cached that a key is missing.
@@ -145,7 +145,7 @@ impl Shard {
         self.versions.set_change_count(changes, &self.counters);
     }
 
-    /// Loads a record. Those of one key come in the order of their file.
+    /// Loads a record. A key's records must come in file order.
     pub fn load_record(&mut self, record: &SavedRecord<'_>, now: Instant) -> LoadOutcome {
         self.load_hashed(record, self.items.hash_key(record.key), now)
     }
@@ -187,7 +187,7 @@ impl Shard {
         outcome
     }
 
-    /// Drops all that was loaded. What clients have written meanwhile goes with it, as if it were evicted.
+    /// Drops all loaded data. Clients' writes since then are dropped too, as if evicted.
     pub fn forget_loaded(&mut self) {
         self.items.run_deferred_free(&mut self.observers);
         self.clear();
@@ -238,7 +238,7 @@ impl Shard {
                     now,
                     &mut keyspace!(self),
                 );
-                // It takes memory to give an item a deadline.
+                // Adding a deadline can run out of memory.
                 (self.items.deadline_of(&head) <= saved.deadline).then_some(head)?
             }
         };
@@ -287,7 +287,7 @@ impl Shard {
     }
 }
 
-/// The function that adds these elements to a collection, and its arguments.
+/// The command that adds these elements to a collection, and its arguments.
 pub(super) fn adding_call(value_type: ValueType, content: &[u8]) -> (KeyCommand, Vec<u8>) {
     let mut arguments = Vec::with_capacity(2 * content.len());
     let mut writer = DataWriter(&mut arguments);

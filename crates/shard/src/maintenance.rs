@@ -17,13 +17,13 @@ impl Shard {
         self.start_flush(databases, true);
     }
 
-    /// Starts a new epoch. Items of past ones in `databases` are dead, or with `condemns` false those
-    /// with a flushed version.
+    /// Starts a new epoch. In `databases`, items of past epochs are dead: all of them if
+    /// `condemns`, else those with a flushed version.
     fn start_flush(&mut self, databases: Databases, condemns: bool) {
         if self.items.try_flush(databases, condemns) {
             return;
         }
-        // That many flushes occurred within one sweep.
+        // Flushes have used up all epochs within one sweep.
         if self.items.flush().live(databases.others()) == 0 {
             return self.clear();
         }
@@ -31,7 +31,7 @@ impl Shard {
         self.items.begin_epoch(epoch, databases, condemns);
     }
 
-    /// The time has gone back from `former` to `now`. Live items keep their deadlines.
+    /// Handles the clock going back from `former` to `now`. Live items keep their deadlines.
     ///
     /// Deadlines are encoded relative to the TTL wheel's time, so this call takes one pass over the
     /// items with a TTL. Access times are unchanged: an item last used in the repeated period looks

@@ -59,7 +59,7 @@ impl Observers {
             || self.missing_keys.is_some();
     }
 
-    /// Notes that a block of the collection in the item `owner` is about to change or go, or `is_new`.
+    /// Notifies readers that a block of `owner` is about to change or be freed, or `is_new`.
     #[cold]
     #[inline(never)]
     pub(crate) fn preserve_block(

@@ -20,7 +20,7 @@ struct Pin {
 /// Items whose memory must not be reused.
 pub(super) struct Pins {
     pins: HashMap<ItemRef, Pin, RandomState>,
-    /// Value bytes of all of them.
+    /// Value bytes of all pinned items.
     value_bytes: u64,
 }
 

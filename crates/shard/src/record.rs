@@ -20,7 +20,7 @@ use ringlane_types::time::Instant;
 /// Why a record was not stored. Then nothing is stored under the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PutRecordError {
-    /// It exceeds the item size limit.
+    /// The record exceeds the item size limit.
     TooLarge,
     /// No free memory, and nothing can be evicted.
     OutOfMemory,
@@ -39,8 +39,8 @@ impl Shard {
         self.versions.set_change_count(0, &self.counters);
     }
 
-    /// Executes a client's operation. If it changes the record, that gets `version`, which is newer
-    /// than the record's and than every flush. For shards with records.
+    /// Executes a client's operation in a replicated shard. A changed record gets `version`, which
+    /// must be newer than the record's and than every flush.
     #[inline]
     pub fn execute_as(
         &mut self,
@@ -115,7 +115,7 @@ impl Shard {
         Ok(())
     }
 
-    /// [`Shard::execute_as`] for a request that may have to do with tokens.
+    /// [`Shard::execute_as`] for a request that may involve tokens.
     #[inline(never)]
     fn execute_with_tokens(
         &mut self,
@@ -128,7 +128,7 @@ impl Shard {
         let live = record.and_then(|record| Some((record.version, record.item?.token)));
         let former = live.and_then(|(version, token)| Some((version, token?)));
         let next = match (&request.operation, live) {
-            // To touch an item, or to win it, leaves its token as it is.
+            // Touching an item, or winning its lease, keeps its token.
             (Operation::Get(_), Some((_, token))) => token,
             (operation, _) => asked_for(operation),
         };
@@ -181,8 +181,8 @@ impl Shard {
         true
     }
 
-    /// Gives up a token and its item, of another key than that of `hash` if there is any.
-    /// Returns false if the policy spares all candidates.
+    /// Evicts a token and its item, if possible of a key other than `hash`. Returns false if the
+    /// policy spares all candidates.
     fn evict_for_token(&mut self, hash: KeyHash, now: Instant) -> bool {
         const CANDIDATES: usize = 32;
         let owners = self.versions.token_owners();

@@ -32,7 +32,7 @@ const REPLAY_MAX: Duration = Duration::from_secs(3600);
 pub(super) type Overdue = HashMap<KeyBuf, (u64, Deadline)>;
 
 impl Shard {
-    /// Prepares for a snapshot that a journal follows.
+    /// Prepares to load a snapshot followed by a journal.
     pub fn expect_replay(&mut self) {
         self.overdue = Some(Box::default());
     }
@@ -154,7 +154,7 @@ impl Shard {
         self.load_record(&SavedRecord { key, item: Some(item), content }, now)
     }
 
-    /// In a shard with records: a collection is about to get `version` from the journal, and not from the snapshot.
+    /// In a replicated shard, records that the journal, not the snapshot, sets this `version`.
     fn record_replayed(&mut self, key: Key<'_>, version: u64) {
         if self.versions.has_tombstones() {
             self.versions.set_next_version(version);
@@ -165,7 +165,7 @@ impl Shard {
 
     fn amend(&mut self, key: Key<'_>, delta: &Delta<'_>, now: Instant) -> LoadOutcome {
         let request = self.look_up(key);
-        // A further step of a transaction of a cluster. A snapshot with their version has all of them.
+        // A later step of a cluster transaction. A snapshot with that version has all its steps.
         let is_further = delta.call.is_some() && delta.before == Some(delta.after);
         let replayed = self.collections.replayed_versions().get(&request.hash);
         if is_further && self.versions.has_tombstones() && replayed != Some(&delta.after) {
@@ -174,7 +174,7 @@ impl Shard {
         match delta.before.map(|before| (before, self.collection_of(&request, now))) {
             None => keyspace!(self).remove_record(request.key, request.hash),
             Some((before, Some(head))) if head.version == before => {}
-            // It has missed a change.
+            // The collection has missed a change.
             Some((before, Some(head))) if head.version < before => return self.leave_out(&request),
             Some(_) => return LoadOutcome::Done,
         }
@@ -186,7 +186,7 @@ impl Shard {
             let is_done =
                 matches!(self.execute(&request, now), Response::Data(it) if !it.is_error());
             self.collections.raise_reply_limit(0);
-            // It may fail where limits are lower than they were.
+            // The command may fail if limits have been lowered.
             if !is_done {
                 return self.leave_out(&request);
             }
@@ -209,7 +209,7 @@ impl Shard {
         }
     }
 
-    /// False if there is no memory for it.
+    /// Sets a deadline; false without memory.
     fn give_deadline(
         &mut self,
         request: &Request<'_>,

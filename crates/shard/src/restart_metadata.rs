@@ -20,7 +20,7 @@ const RECOVERY_METADATA_AT: usize = 4 << 10;
 /// Maximum size of the recovery metadata: enough for a cluster of about 1,600 nodes.
 pub(super) const RECOVERY_METADATA_BYTES_MAX: usize = 32 << 10;
 const PAGES_AT: usize = RECOVERY_METADATA_AT + RECOVERY_METADATA_BYTES_MAX;
-/// Words of a summary at most, for each page and besides.
+/// Maximum words of a summary: per page, and fixed.
 const SUMMARY_WORDS: (usize, usize) = (3, 2048);
 /// Bytes of tombstones for each byte of tokens.
 const TOMBSTONES_PER_TOKENS: usize = 4;
@@ -42,7 +42,7 @@ pub(super) enum Word {
     /// The eviction policy, and its bits of an access time.
     Eviction,
     FrequencyMask,
-    /// Processes in a row that took the memory and failed before they had verified it.
+    /// Consecutive processes that inherited the memory and failed before verifying it.
     Doubts,
     /// 1 after a graceful stop, which may have left a summary.
     Closed,
@@ -58,8 +58,8 @@ pub(super) enum Word {
     TombstonesNewest = 18,
     /// The state of flushes, 34 words.
     Flush = 32,
-    /// From here on they are about the whole node, and stay when the items are dropped: which databases have changed
-    /// places, and when a flush is due in each.
+    /// The words from here on describe the whole node, and stay when the items are dropped: which
+    /// databases are swapped, and when a flush is due in each.
     Databases = 128,
     FlushDue = 129,
 }
@@ -71,7 +71,7 @@ const _: () =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PageRole {
     Free,
-    /// Buckets of the index: this is its page number so and so.
+    /// Index buckets, with the segment's number.
     Segment(u32),
     /// Overflow lines of the index.
     Overflow,
@@ -86,9 +86,9 @@ pub(super) enum PageRole {
 pub(super) struct RestartMetadata {
     bytes: Region,
     pub(super) is_changing: bool,
-    /// Something is under way that consists of several changes.
+    /// An operation of several changes is in progress.
     pub(super) is_held: bool,
-    /// The index has other pages, or the state of flushes is another.
+    /// The index's pages or the flush state have changed.
     pub(super) is_rearranged: bool,
     /// The background check of the memory that was taken over has finished, and this has not been
     /// reported yet.
@@ -98,7 +98,7 @@ pub(super) struct RestartMetadata {
 }
 
 impl RestartMetadata {
-    /// Its length for so many pages, and bytes of tombstones.
+    /// The metadata's length for `pages` and `tombstone_bytes`.
     pub(super) const fn bytes_for(pages: usize, tombstone_bytes: usize) -> usize {
         PAGES_AT
             + (pages + SUMMARY_WORDS.0 * pages + SUMMARY_WORDS.1) * WORD_BYTES
@@ -106,7 +106,7 @@ impl RestartMetadata {
             + tombstone_bytes / TOMBSTONES_PER_TOKENS
     }
 
-    /// The one in these bytes.
+    /// Wraps existing bytes.
     pub(super) fn new(bytes: Region) -> Self {
         Self {
             bytes,
@@ -118,7 +118,7 @@ impl RestartMetadata {
         }
     }
 
-    /// Makes it that of an empty shard, within a change.
+    /// Resets it for an empty shard, within a change.
     pub(super) fn reset(&mut self, page_shift: u32, pages: usize) {
         self.unsettle();
         self.bytes[..Word::Databases as usize * WORD_BYTES].fill(0);
@@ -128,7 +128,7 @@ impl RestartMetadata {
         self.is_rearranged = true;
     }
 
-    /// Whether its pages are those of a memory of this length.
+    /// Whether the page metadata matches a memory of this length.
     pub(super) fn describes(&self, memory_bytes: usize) -> bool {
         let (shift, pages) = (self.get(Word::PageShift), self.get(Word::PageCount));
         (16..=20).contains(&shift)
@@ -137,7 +137,7 @@ impl RestartMetadata {
             && Self::bytes_for(pages as usize, 0) <= self.bytes.len()
     }
 
-    /// Says that a change begins.
+    /// Marks the start of a change.
     #[inline]
     pub(super) fn unsettle(&mut self) {
         self.is_changing = true;
@@ -145,7 +145,7 @@ impl RestartMetadata {
         compiler_fence(Ordering::SeqCst);
     }
 
-    /// Says that it has ended.
+    /// Marks the end of a change.
     #[inline]
     pub(super) fn commit(&mut self) {
         compiler_fence(Ordering::SeqCst);
@@ -241,7 +241,7 @@ impl RestartMetadata {
         &mut self.bytes[start..]
     }
 
-    /// All of it.
+    /// The raw bytes.
     #[cfg(test)]
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes

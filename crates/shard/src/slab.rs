@@ -81,19 +81,19 @@ impl Class {
 /// The memory of one shard.
 pub(super) struct Slab {
     memory: Region,
-    /// If the memory outlives the process.
+    /// Set if the memory outlives the process.
     pub(super) restart_metadata: Option<Box<RestartMetadata>>,
     /// Offset of page 0, so that pages begin on a cache line; below [`LINE_BYTES`].
     base: usize,
     page_shift: u32,
-    /// Of all pages that the limit has ever allowed.
+    /// The class of each page that the limit has ever allowed.
     page_class: Vec<u8>,
     pages: Vec<Page>,
     /// Freed pages within the limit, most recently used last.
     free_pages: Vec<u32>,
     /// Freed pages beyond the limit that the kernel has not got back yet.
     surplus: Vec<u32>,
-    /// Freed pages that may be used again while too many are in use, and how many at most.
+    /// Freed pages that may be reused while over the limit, and their maximum.
     spare: u32,
     spare_max: u32,
     /// The next page may be taken although none is available within the limit.
@@ -113,7 +113,7 @@ impl Slab {
         Self::with_capacity(memory_bytes, memory_bytes)
     }
 
-    /// The same with addresses for `capacity_bytes`, to which the limit can rise.
+    /// Like `new`, with address space for the limit to rise to `capacity_bytes`.
     pub(super) fn with_capacity(memory_bytes: u64, capacity_bytes: u64) -> Self {
         let page_bytes = page_bytes_for(memory_bytes);
         let page_count = (memory_bytes / page_bytes as u64) as usize;
@@ -371,7 +371,7 @@ impl Slab {
         self.pages[number as usize].draining = true;
     }
 
-    /// Returns `page` to its class after all.
+    /// Cancels a drain: the page returns to its class.
     pub(super) fn stop_drain(&mut self, number: u32) {
         let class = self.page_class[number as usize];
         let owner = &mut self.classes[class as usize];
@@ -399,7 +399,7 @@ impl Slab {
         let number = if self.pages_free() == 0 {
             self.take_spare()?
         } else {
-            // Fewer are in use than the limit has, so one of those is free.
+            // Usage is below the limit, so a page within it is free.
             self.free_pages.pop().unwrap_or_else(|| {
                 self.untouched += 1;
                 self.untouched - 1

@@ -40,8 +40,8 @@ impl Shard {
         }
     }
 
-    /// Stores a value that is already in the shard: out of line, so that most stores need no tag to
-    /// distinguish their values from these.
+    /// Stores a staged value. Out of line, so that ordinary stores need no tag to distinguish their
+    /// values from staged ones.
     #[inline(never)]
     fn store_staged(
         &mut self,
@@ -296,7 +296,7 @@ impl Shard {
             return Some(*old);
         }
         let placed = if may_remove || self.allocator.evicts_any_key() {
-            // Its memory may be just what is needed.
+            // Remove the old item first: its memory may be needed.
             self.items.remove_found(request.hash, *entry, old, &mut self.observers);
             self.put(request, None, put, now)
         } else {

@@ -70,7 +70,7 @@ impl TtlWheel {
         self.linked
     }
 
-    /// Those of each database.
+    /// Linked items per database.
     pub(super) fn by_database(&self) -> [u64; Database::COUNT_MAX] {
         self.by_database
     }
@@ -95,7 +95,7 @@ impl TtlWheel {
         self.tick
     }
 
-    /// Has a new wheel begin at the tick of another.
+    /// Starts a new wheel at a saved tick.
     pub(super) fn begin_at(&mut self, tick: u64) {
         self.tick = tick;
     }
@@ -123,7 +123,7 @@ impl TtlWheel {
         summary.extend(self.heads.iter().map(|head| u64::from(*head)).chain(self.by_database));
     }
 
-    /// Takes the words of [`TtlWheel::summarize`].
+    /// Restores from [`TtlWheel::summarize`].
     pub(super) fn resume(&mut self, summary: &mut impl Iterator<Item = u64>) -> Option<()> {
         for (slot, head) in self.heads.iter_mut().enumerate() {
             *head = summary.next()?.try_into().ok()?;
@@ -136,7 +136,7 @@ impl TtlWheel {
         Some(())
     }
 
-    /// Whether the neighbours of an item lead back to it. Only those that `is_item` are read.
+    /// Whether an item's neighbours link back to it. Reads only those that pass `is_item`.
     pub(super) fn is_linked(
         &self,
         memory: &[u8],
@@ -198,7 +198,7 @@ impl TtlWheel {
         self.by_database[database_of(memory, item)] -= 1;
     }
 
-    /// Replaces the item at `from` with its copy at `to`.
+    /// Links the copy at `to` in place of the original item.
     pub(super) fn relocate(&mut self, memory: &mut [u8], to: ItemRef) {
         let previous = item::previous(memory, to);
         let next = item::next(memory, to);

@@ -74,7 +74,7 @@ struct Entry {
     previous: Option<KeyHash>,
     /// `None` if the key did not exist.
     old: Option<OldItem>,
-    /// A snapshot has to record that the key is missing, if it stays so.
+    /// A snapshot must record a deletion if the key stays missing.
     owes_deletion: bool,
     /// A commit has paused at this key.
     is_committing: bool,

@@ -24,7 +24,7 @@ pub(crate) struct Versions {
     next_cas: u64,
     /// The distance between this core's tokens; 0 if coordinators choose the versions.
     cas_step: u64,
-    /// The part of the change count that follows from nothing else.
+    /// The part of the change count that no other counter implies.
     other_changes: u64,
     /// Deletions that replicas may have missed; `None` without replication.
     tombstones: Option<Box<Tombstones>>,
@@ -44,8 +44,7 @@ impl Versions {
         cas
     }
 
-    /// The token requested by a client, or the next one. Clients cannot choose what orders
-    /// replicas.
+    /// The token requested by a client, or the next one. Clients cannot choose replicated versions.
     pub(super) fn cas_or_next(&mut self, asked: Option<u64>) -> u64 {
         match asked {
             Some(cas) if cas != 0 && !self.has_tombstones() => {
@@ -65,7 +64,7 @@ impl Versions {
         }
     }
 
-    /// Clients may hold tokens that were given after the snapshot, so new ones follow from the time.
+    /// Clients may hold tokens issued after the snapshot, so new ones derive from the clock.
     pub(super) fn raise_versions(&mut self, next_version: u64, now: Instant, counters: &Counters) {
         let changes = self.change_count(counters);
         let least = next_version.max(now.as_millis() * VERSIONS_PER_MILLISECOND);

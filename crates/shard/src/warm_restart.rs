@@ -35,13 +35,14 @@ pub use memory::{DatabaseNotes, MEMORY_FORMAT, MemoryLoss, PersistentMemory, mem
 pub use recovered_items::RecoveredItems;
 
 impl Shard {
-    /// Moves a new shard into `memory`. What another one has left there is taken over if `is_wanted`.
+    /// Moves a new shard into `memory`, and adopts a previous process's items if `is_wanted`.
     ///
     /// # Errors
-    /// Why that was not possible. The shard is then empty, and has given its memory to `discard`.
+    /// Why adoption failed. The shard is then empty, and has passed its memory to `discard`.
     ///
     /// # Panics
-    /// If the shard has been used, or the memory does not have [the size](PersistentMemory::sizes) for it.
+    /// If the shard has been used, or the memory does not have [the size](PersistentMemory::sizes)
+    /// for it.
     pub fn move_into(
         &mut self,
         memory: PersistentMemory,
@@ -53,7 +54,7 @@ impl Shard {
         assert_eq!(memory.items.len(), self.items.memory().len(), "it is made for this shard");
         let (limit, verdict) = (self.items.slab().limit_bytes() as u64, memory.check());
         self.items.adopt_memory(limit, memory.items, memory.restart_metadata);
-        // Also a failure here must not be repeated by the next process.
+        // The next process must not repeat a crash during takeover.
         self.items.begin_change();
         let outcome = if is_wanted { verdict.and_then(|()| self.take_over(now)) } else { Ok(()) };
         if outcome.is_err() {
@@ -88,20 +89,20 @@ impl Shard {
         Ok(())
     }
 
-    /// The memory as a process that is killed now would leave it, if it outlives that.
+    /// Returns the memory as a process killed now would leave it; `None` unless persistent.
     pub fn into_memory(mut self) -> Option<PersistentMemory> {
         let (items, restart_metadata) =
             self.items.is_persistent().then(|| self.items.slab_mut().take_memory())?;
         Some(PersistentMemory { items, restart_metadata, is_forsaken: false })
     }
 
-    /// Makes all changes one, until it is called with false.
+    /// Merges all changes into one, until called with false.
     #[inline]
     pub fn hold_change(&mut self, holds: bool) {
         self.items.hold_changes(holds || self.checkpoints.is_mid_transaction());
     }
 
-    /// Keeps what is known of the databases.
+    /// Saves the databases' restart metadata.
     pub fn keep_notes(&mut self, notes: &DatabaseNotes) {
         self.items
             .slab_mut()
@@ -110,7 +111,8 @@ impl Shard {
             .for_each(|restart_metadata| notes.write(restart_metadata));
     }
 
-    /// Ends a shard whose memory lasts. If a connection still holds some of it, the next process takes the long way.
+    /// Closes a persistent shard. If a connection still holds memory, the next process must scan
+    /// the items.
     pub fn close(mut self, now: Instant) {
         self.write_summary(now);
     }
@@ -127,7 +129,7 @@ impl Shard {
         self.items.save_summary(now);
     }
 
-    /// Whether a memory that was taken over has been found sound since the last call.
+    /// Whether inherited memory has passed verification since the last call.
     pub fn take_verified(&mut self) -> bool {
         self.items
             .slab_mut()

@@ -59,7 +59,7 @@ impl Allocator {
         self.policy.write_changes(|(item, accessed)| item::set_accessed(memory, item, accessed));
     }
 
-    /// Lets the item at `item` inherit the frequency of `old`, which it replaces.
+    /// Makes `item` inherit the access frequency of `old`, which it replaces.
     #[inline(always)]
     pub(crate) fn inherit_frequency(
         &mut self,

@@ -43,7 +43,7 @@ const BACKGROUND_BLOCKS_MAX: usize = 4096;
 const BLOCKS_PER_WORK: usize = 8;
 /// Pause after a search that found no background work.
 const IDLE_PAUSE: Duration = Duration::from_millis(10);
-/// How long the background avoids pages that it could not empty.
+/// How long background compaction avoids pages that it could not empty.
 const BLOCKED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state of compaction.
@@ -56,7 +56,7 @@ pub(crate) struct Compaction {
     /// Pages that could not be emptied. While the list is full, no background drain starts.
     blocked: ArrayVec<u32, 64>,
     blocked_until: Instant,
-    /// The index is on its way down to its target load.
+    /// The index is shrinking to its target load.
     shrinks_index: bool,
     /// By class, the bytes that its recent moves into larger chunks have wasted.
     recent_waste: [u32; CLASSES_MAX],
@@ -190,7 +190,7 @@ impl Allocator {
         is_granted
     }
 
-    /// Removes flushed and expired items of one page, if the background work is behind with them.
+    /// Removes one page's flushed and expired items, if background removal is lagging.
     fn remove_dead_items(&mut self, budget: u32, now: Instant, keys: &mut Keyspace<'_>) -> bool {
         if !keys.items.flush().is_sweeping() && !keys.items.wheel().is_behind(now) {
             return false;
@@ -287,7 +287,7 @@ impl Allocator {
         keys.changing(|keys| self.evict_volatile_up_to(budget.div_ceil(4), now, keys))
     }
 
-    /// Merges up to `steps` buckets of an index that has lost many items. False if it has not.
+    /// Merges up to `steps` buckets of a sparse index. Returns false if none was merged.
     fn trim_index(&mut self, steps: u32, keys: &mut Keyspace<'_>) -> bool {
         // Loading widens the index on purpose.
         let is_wanted = self.compaction.shrinks_index || keys.items.index().is_sparse();
@@ -340,7 +340,7 @@ impl Allocator {
         false
     }
 
-    /// Keeps the background away from a page that it could not empty.
+    /// Excludes a page that could not be emptied from background compaction.
     fn record_blocked(&mut self, page: u32, now: Instant) {
         if self.compaction.blocked.try_push(page).is_ok() {
             self.compaction.blocked_until = now.after(BLOCKED_PAUSE);

@@ -22,8 +22,8 @@ use ringlane_types::time::Instant;
 const TIGHT_PIECES: usize = 32;
 
 impl Allocator {
-    /// Joins `content` to the chained value of `old`, at the front or the end. False if that is
-    /// impossible without copying; then nothing has changed.
+    /// Prepends or appends `content` to the chained value of `old`. Returns false, with nothing
+    /// changed, if that would require a copy.
     pub(crate) fn concat_chained(
         &mut self,
         old: &Head,

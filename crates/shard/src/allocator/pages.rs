@@ -29,9 +29,9 @@ const DRAIN_PER_STORE: u32 = 16;
 const DRAIN_PER_EVICTION_MAX: u32 = 1024;
 /// A class requests a page after evicting this fraction of a page's worth.
 const BALANCE_PAGE_PART: u32 = 2;
-/// How many times as old another class's oldest items must be for it to give up a page, and its
-/// last one. A page that moves costs a page of items, so it must not follow every fluctuation; and
-/// the next item of a class without a page takes a whole one from another class at once.
+/// How many times older another class's oldest items must be for that class to give up a page, or
+/// its last page. Moving a page costs a page of items, so moves must not follow every fluctuation;
+/// and a class without a page takes a whole one from another class for its next item.
 const BALANCE_RATIO: u64 = 2;
 const BALANCE_LAST_RATIO: u64 = 64;
 /// Age difference, in units of 8 ms, below which classes count as balanced.
@@ -103,7 +103,7 @@ impl Allocator {
         self.drain.is_some()
     }
 
-    /// Gives up the page that is being emptied, if there is one.
+    /// Cancels the current drain, if any.
     pub(crate) fn cancel_drain(&mut self, items: &mut Items) {
         if let Some(drain) = self.drain.take()
             && items.slab().page(drain.page).draining
@@ -181,8 +181,8 @@ impl Allocator {
         false
     }
 
-    /// Called after each eviction of `class`: occasionally compares the class with the others, and
-    /// works on the page that it is to get.
+    /// Runs after each eviction from `class`: occasionally compares the class with the others, and
+    /// advances the drain of a page destined for it.
     #[inline]
     pub(super) fn balance(&mut self, class: u8, now: Instant, keys: &mut Keyspace<'_>) {
         if let Some(drain) = self.drain {
@@ -231,7 +231,7 @@ impl Allocator {
             }
             let chunks = pages as u64 * owner.chunks_per_page as u64;
             if pages > 1 && chunks.saturating_sub(owner.used) >= owner.chunks_per_page as u64 {
-                // Its items fit into the other pages.
+                // The page's items fit into the class's other pages.
                 return Some((class, u64::MAX));
             }
             let age = self.class_age(class, now, items);
@@ -250,8 +250,8 @@ impl Allocator {
         self.policy.eviction_age(&items.view(now), class)
     }
 
-    /// Evicts all items of the page being drained, for `class`; if there is none, of the page with
-    /// the fewest. False if there is no such page.
+    /// Makes the current drain, or else a new drain of the emptiest page, evict all items and give
+    /// the page to `class`. Returns false if no page qualifies.
     pub(super) fn start_emptying(&mut self, class: u8, items: &mut Items) -> bool {
         if let Some(drain) = &mut self.drain {
             (drain.to, drain.evict_age) = (Some(class), 0);
@@ -262,8 +262,8 @@ impl Allocator {
         true
     }
 
-    /// Starts draining the page of `class` with the fewest items and nothing held; while too many are in use, its
-    /// last one beyond the limit.
+    /// Starts draining the emptiest page of `class` that has no held chunks. Over the memory limit,
+    /// prefers the class's last page beyond the limit.
     pub(super) fn start_drain_of(
         &mut self,
         class: u8,
@@ -286,7 +286,7 @@ impl Allocator {
         true
     }
 
-    /// Starts draining `page`, which holds nothing.
+    /// Starts draining `page`, which has no held chunks.
     pub(crate) fn start_drain(
         &mut self,
         page: u32,
@@ -311,7 +311,7 @@ impl Allocator {
                 return;
             }
             if !keys.items.slab().page(drain.page).draining {
-                // Empty and freed: it may already have a new owner.
+                // The page was freed, and may already have a new owner.
                 keys.counters.slabs_moved += 1;
                 self.drain = None;
                 if let Some(class) = drain.to {
@@ -321,7 +321,7 @@ impl Allocator {
             }
             let page = keys.items.slab().page(drain.page);
             if page.held > 0 || drain.chunk >= page.fresh {
-                // Something here must stay: try another page later.
+                // A chunk must stay: try another page later.
                 return self.abandon_drain(drain.page, keys.items);
             }
             budget.spend(1);
@@ -373,7 +373,7 @@ impl Allocator {
                 || head.chain(keys.items.memory()).is_some();
             if !chained && self.evict_from(class, now, keys) {
                 if matches!(keys.items.view(now).chunk_state(chunk), ChunkState::Unevictable) {
-                    // It was this item.
+                    // The victim was this item.
                     return;
                 }
                 moved_to = keys.items.slab_mut().allocate(class);

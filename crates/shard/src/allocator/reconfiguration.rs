@@ -23,19 +23,19 @@ use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::time::Instant;
 
-/// Steps along memory, over buckets or items, that take as long as one eviction.
+/// Scan steps, over buckets or items, that cost as much as one eviction.
 const STEPS_PER_ITEM: u32 = 4;
-/// Pause after a pass over the pages beyond the limit: what was held there may be free by then.
+/// Pause between passes over the pages beyond the limit, so that held chunks can be released.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
-/// Chunks that one store examines for flushed items before it has a live one evicted.
+/// Chunks that a store examines for flushed items before it evicts a live item.
 const FLUSHED_PER_STORE: u32 = 32;
 
-/// What is left to do.
+/// Pending reconfiguration work.
 #[derive(Default)]
 pub(crate) struct Reconfiguration {
     /// Pages beyond the memory limit may be in use.
     vacating: Option<Pass>,
-    /// The page and chunk from which on items still have the marks of a former policy.
+    /// The first page and chunk whose items still have the previous policy's marks.
     adopting: Option<(u32, u32)>,
 }
 
@@ -64,7 +64,7 @@ impl Allocator {
         true
     }
 
-    /// Has the background empty the pages beyond the limit.
+    /// Schedules emptying of the pages beyond the limit.
     pub(super) fn begin_vacating(&mut self) {
         let pass = Pass { tried: u32::MAX, begins: Instant::default() };
         self.reconfiguration.get_or_insert_default().vacating = Some(pass);
@@ -77,7 +77,7 @@ impl Allocator {
 
     pub(crate) fn set_items_max(&mut self, items: Option<u64>) {
         self.items_max = items.unwrap_or(u64::MAX);
-        // It finds out whether there are too many, also if this policy evicts and the former did not.
+        // `adapt` checks for excess items, also if this policy evicts and the previous one did not.
         self.reconfiguration.get_or_insert_default();
     }
 
@@ -103,7 +103,7 @@ impl Allocator {
         }
     }
 
-    /// Has all items get the marks of the present policy.
+    /// Schedules converting all items' marks to the current policy.
     fn adopt_items(&mut self, items: &Items) {
         let adopting = (items.frequency_mask() != 0).then_some((0, 0));
         self.reconfiguration.get_or_insert_default().adopting = adopting;
@@ -116,7 +116,7 @@ impl Allocator {
         items.slab_mut().set_spare(if self.evicts_any_key { reserve + 1 } else { 0 });
     }
 
-    /// Makes way for the key of `hash` in a shard that has as many items as it may. False if none is evictable.
+    /// Makes space for the key of `hash` at the item limit. False if no item is evictable.
     pub(super) fn make_item_space(
         &mut self,
         hash: KeyHash,
@@ -146,7 +146,7 @@ impl Allocator {
         classes.any(|class| self.evict_from(class, now, keys))
     }
 
-    /// Does some of what is left to do. Returns whether more could be done now.
+    /// Does a slice of the pending work. Returns whether more could be done now.
     #[cold]
     pub(super) fn adapt(
         &mut self,
@@ -171,7 +171,7 @@ impl Allocator {
         more
     }
 
-    /// Gives the next items the marks of the present policy. Returns where to go on.
+    /// Converts the next items' marks to the current policy. Returns where to resume.
     fn adopt(
         &self,
         (mut page, mut chunk): (u32, u32),
@@ -198,9 +198,9 @@ impl Allocator {
         Some((page, chunk))
     }
 
-    /// Evicts some of the items that are too many. False if none is evictable.
+    /// Evicts some items beyond the item limit. False if none is evictable.
     fn evict_excess(&mut self, now: Instant, budget: &mut Budget, keys: &mut Keyspace<'_>) -> bool {
-        // Pages are emptied in between: a search for a victim among mostly free chunks would be long.
+        // Let the drain finish first: searching mostly free chunks for a victim is slow.
         if self.drain.is_some() {
             return true;
         }
@@ -209,7 +209,7 @@ impl Allocator {
             let owner = &keys.items.slab().classes[class as usize];
             let others =
                 owner.pages.len().saturating_sub(1) as u64 * u64::from(owner.chunks_per_page);
-            // The drain may come to nothing, so this turn evicts all the same.
+            // The drain may fail, so this turn still evicts.
             if owner.used < others / 2 {
                 self.start_drain_of(class, None, u64::MAX, keys.items);
             }
@@ -220,8 +220,8 @@ impl Allocator {
         (0..count).all(|_| self.evict_any(keys.items.work(), now, keys))
     }
 
-    /// Begins to move the items of the next page beyond the limit; ends `vacating` once there is none. Returns
-    /// whether it has begun.
+    /// Starts draining the next page beyond the limit, and ends `vacating` once there is none.
+    /// Returns whether a drain started.
     fn vacate(
         &mut self,
         vacating: &mut Option<Pass>,
@@ -245,7 +245,7 @@ impl Allocator {
         let class = items.slab().page_class(page);
         let owner = &items.slab().classes[class as usize];
         let others = (owner.pages.len() - 1) as u64 * u64::from(owner.chunks_per_page);
-        // Without a free page the reserve is refilled first; a shard that has none evicts for the items instead.
+        // Without a free page, refill the reserve first; a shard without one evicts instead.
         if owner.used > others && items.slab_mut().assign(class).is_none() && self.reserve_pages > 0
         {
             return false;
@@ -269,7 +269,7 @@ impl Allocator {
         }
     }
 
-    /// Takes over the items that another process has left under the policy with this number.
+    /// Adopts the items that a previous process left under policy number `eviction`.
     pub(crate) fn inherit_items(&mut self, eviction: u64, items: &Items) {
         // The queues of S3-FIFO were on the heap.
         if eviction != self.eviction as u64 || self.eviction == Eviction::S3Fifo {
@@ -278,7 +278,7 @@ impl Allocator {
     }
 }
 
-/// Lets the index follow the items that are left, and the limit. Returns whether it has done anything.
+/// Shrinks the index to fit the remaining items and the limit. Returns whether it did any work.
 pub(super) fn shrink_index(steps: u32, keys: &mut Keyspace<'_>) -> bool {
     merge_buckets(steps, keys) || keys.items.repack_index(steps)
 }
@@ -288,7 +288,7 @@ pub(super) fn merge_buckets(steps: u32, keys: &mut Keyspace<'_>) -> bool {
     if keys.items.free_idle_index_page() {
         return true;
     }
-    // A snapshot counts on buckets that are only ever divided.
+    // A snapshot relies on buckets never being merged.
     let may_merge = !keys.observers.is_saving();
     let merges =
         |_: &u32| !keys.versions.tombstones_need_buckets(keys.items) && keys.items.merge_bucket();

@@ -13,7 +13,7 @@ use ringlane_types::time::Deadline;
 
 /// Nothing up to this size is split. It is the largest chunk of the smallest page.
 const UNSPLIT_BYTES_MAX: usize = 32 << 10;
-/// Rounding may waste a chunk divided by this.
+/// Rounding may waste `1 / WASTE_DIVISOR` of a chunk.
 const WASTE_DIVISOR: usize = 12;
 
 impl Allocator {

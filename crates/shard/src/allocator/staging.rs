@@ -29,7 +29,7 @@ pub struct Staging {
     flags: u32,
     deadline: Deadline,
     value_bytes: u32,
-    /// Its own chunk is allocated; pieces may still be missing.
+    /// Set once the item's chunk is allocated; pieces may be missing.
     begun: Option<Staged>,
 }
 
@@ -40,7 +40,7 @@ impl Staging {
         Self { extended, key_bytes, flags, deadline, value_bytes, begun: None }
     }
 
-    /// The same in another database. One that is stored elsewhere than announced is copied.
+    /// Sets the database. An item that is then stored in another one is copied.
     pub fn in_database(self, database: Database) -> Self {
         Self { extended: item::extended_mark(database, self.key_bytes), ..self }
     }
@@ -237,7 +237,7 @@ pub(crate) fn abandon(staging: &mut Staging, items: &mut Items, observers: &mut 
 
 /// The remaining budget of a slice.
 struct Slice {
-    /// `Shard::work` when it began.
+    /// `Shard::work` at the slice's start.
     begun_at: u32,
     budget: u32,
     /// Attempts, which have a cost even if nothing is evicted.
@@ -245,7 +245,7 @@ struct Slice {
 }
 
 impl Slice {
-    /// Counts an attempt.
+    /// Counts an attempt; returns the budget left.
     fn left(&mut self, work: u32) -> u32 {
         let done = work.wrapping_sub(self.begun_at).saturating_add(self.steps);
         self.steps += 1;

@@ -66,8 +66,8 @@ impl Allocator {
         (0..count).take_while(evicts).count() > 0
     }
 
-    /// Evicts a key, and up to `count` on its page from the lowest quarter. That frees a page
-    /// much sooner than evictions that are spread over all classes.
+    /// Evicts a key, and up to `count` keys on its page that rank in the lowest quartile. That
+    /// frees a page much sooner than evictions spread over all classes.
     pub(super) fn evict_volatile_batch(
         &mut self,
         count: u32,
@@ -78,7 +78,7 @@ impl Allocator {
         sample.sort_unstable_by_key(|(rank, _)| *rank);
         let Some(&(_, first)) = sample.first() else { return false };
         let (quartile, _) = sample[(sample.len() - 1) / 4];
-        // The items of long values share a page, but their memory is elsewhere.
+        // The heads of chained values share a page, but their pieces are elsewhere.
         let is_whole = |items: &Items, head: &Head| head.chain(items.memory()).is_none();
         let count = if is_whole(keys.items, &first) { count } else { 0 };
         self.evict(&first, now, keys);

@@ -30,14 +30,14 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{NEEDS_SLICES, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
-/// Work of a turn, and what a slice counts at least.
+/// The work budget per turn, and the minimum cost of a slice.
 const WORK_MAX: u32 = 192;
 const SLICE_WORK: u32 = 2;
 
 const TOO_MANY: &[u8] = b"-OOM too many long commands are at work: try again\r\n";
 
 impl Shard {
-    /// Runs a command on a collection with replicas.
+    /// Runs a collection command in a replicated shard.
     #[inline(never)]
     pub(crate) fn call_on_record(
         &mut self,
@@ -70,7 +70,7 @@ impl Shard {
         self.reply_later(ticket)
     }
 
-    /// Repeats a command of another replica, now or in the backlog. False if that has failed.
+    /// Replays another replica's command, now or in the backlog. Returns false on failure.
     pub(crate) fn repeat(&mut self, request: &Request<'_>, call: &Call<'_>, now: Instant) -> bool {
         if self.items.is_busy(request.key, request.hash) {
             return !self.items.backlogs().are_full() && self.enqueue(request, call, None);
@@ -110,7 +110,7 @@ impl Shard {
         true
     }
 
-    /// An empty part, behind which `ticket` asks again.
+    /// Replies with an empty part and a `ticket` to poll with.
     fn reply_later(&mut self, ticket: u64) -> Response<'_> {
         self.scratch.reply.clear();
         DataWriter(&mut self.scratch.reply).make_part(Some(ticket));
@@ -140,7 +140,7 @@ impl Shard {
         }
     }
 
-    /// Does all that is left of the backlog of a key, if it has one.
+    /// Runs a key's backlog, if any, to completion.
     #[inline]
     pub(crate) fn finish_backlog(&mut self, key: &[u8], hash: KeyHash, now: Instant) {
         while self.items.has_backlogs()
@@ -150,7 +150,7 @@ impl Shard {
         }
     }
 
-    /// Does a turn's share of the backlogs. True if there is more.
+    /// Advances the backlogs for one turn. True if work remains.
     #[inline]
     pub fn advance_backlogs(&mut self, now: Instant) -> bool {
         let work = self.items.work();
@@ -160,7 +160,7 @@ impl Shard {
         self.items.has_backlogs()
     }
 
-    /// Does a slice of one, which then lets some others go first.
+    /// Runs one slice of a backlog, then requeues it.
     #[cold]
     fn advance_backlog(&mut self, at: usize, now: Instant) {
         let mut backlog = self.items.backlogs_mut().take(at);
@@ -193,7 +193,7 @@ impl Shard {
         long.begin_slice(true, now, &mut self.scratch.reply);
         let has_changed = self.run_slice(&call, Some(head), &mut collection, long, now);
         let has_elements = collection.count() > 0;
-        // Without elements it becomes a tombstone of this version, on every replica.
+        // An emptied collection becomes a tombstone of this version on every replica.
         self.versions.set_next_version(head.version);
         self.return_collection(request, Some((entry, head)), collection, has_changed, now);
         self.allocator.drain_inline(now, &mut keyspace!(self));
@@ -221,8 +221,8 @@ impl Shard {
         has_elements && !backlog.calls.is_empty()
     }
 
-    /// A command has found no memory, so the elements will never be those of the record's version. If they are still
-    /// those of version `base`, the record gets that back; else it is lost, as by eviction.
+    /// Handles a command that ran out of memory, so the elements cannot reach the record's version.
+    /// The record reverts to `base` if they still match it; otherwise it is lost, as by eviction.
     fn give_up_backlog(&mut self, request: &Request<'_>, base: Option<u64>, now: Instant) {
         let Some((base, (_, head))) = base.zip(self.items.find_any(request.key, request.hash))
         else {

@@ -21,16 +21,16 @@ use ringlane_types::time::{Deadline, Instant};
 /// The size of a checkpoint without its blocks and its key.
 const CHECKPOINT_BYTES: usize = 512;
 
-/// The checkpoints of the transaction that is at work.
+/// The checkpoints of the running transaction.
 #[derive(Default)]
 pub(crate) struct Checkpoints {
     by_item: BTreeMap<u32, Checkpoint>,
     bytes: usize,
-    /// How long the journal was before the first.
+    /// Journal length at the first checkpoint.
     journal_bytes: usize,
-    /// It is between two slices.
+    /// The transaction is between slices.
     is_paused: bool,
-    /// None may begin.
+    /// No transaction may begin.
     is_held_back: bool,
 }
 
@@ -41,7 +41,7 @@ impl Checkpoints {
     }
 }
 
-/// What is needed to bring one collection back.
+/// The state needed to restore one collection.
 struct Checkpoint {
     key: Vec<u8>,
     hash: KeyHash,
@@ -73,7 +73,7 @@ impl Checkpoints {
         if self.are_none() { 0 } else { bytes + observers.journal_bytes() }
     }
 
-    /// Remembers the collection in `head`, unless it is packed.
+    /// Checkpoints the collection in `head`, unless it is packed.
     pub(crate) fn add_checkpoint(
         &mut self,
         key: &[u8],

@@ -17,7 +17,7 @@ pub(super) struct Chunks<'s> {
     pub(super) allocator: &'s mut Allocator,
     /// Bytes of the blocks that have been read.
     pub(super) read_bytes: &'s Cell<usize>,
-    /// Its item; `ItemRef(0)` if there is none yet.
+    /// The collection's item; `ItemRef(0)` if none yet.
     pub(super) owner: ItemRef,
     pub(super) now: Instant,
 }
@@ -81,7 +81,7 @@ impl Memory for Chunks<'_> {
 
     #[inline]
     fn prefetch(&self, bytes: &[u8]) {
-        // What makes a block longer than usual are long strings, which a search skips.
+        // Only long strings make a block longer than usual, and a search skips them.
         (0..bytes.len().min(2 << 10)).step_by(LINE_BYTES).for_each(|at| prefetch(bytes, at));
     }
 

@@ -12,7 +12,7 @@ use ringlane_types::{ValueType, limit_errors};
 
 /// Longest collection that is copied to another core at once.
 const COPIED_BYTES_MAX: usize = 8 << 20;
-/// The same if it can be copied in pieces instead.
+/// The limit if the caller can copy in pieces.
 const SHORT_COPY_BYTES_MAX: usize = 64 << 10;
 const TOO_LARGE: &[u8] = limit_errors::LONG_COPY;
 
@@ -54,7 +54,7 @@ impl Shard {
         Response::Data(EncodedResp(&self.scratch.reply))
     }
 
-    /// Stores a copy in the place of whatever there is.
+    /// Stores a copy, replacing any existing value.
     pub(crate) fn copy_in(
         &mut self,
         request: &Request<'_>,

@@ -27,31 +27,31 @@ use ringlane_types::{PackedForm, ValueType};
 
 /// Maximum number of hashes in the schedule, which then takes about 2 MiB.
 const SCHEDULE_MAX: usize = if cfg!(test) { 64 } else { 1 << 15 };
-/// Items that the walk looks at in a slice.
+/// Items that the scan visits per slice.
 const WALKED_ITEMS: usize = 64;
-/// What a slice of sweeps may count as, in items that are moved, and what each hash counts besides its blocks.
+/// The work budget of a sweep slice, in item moves, and each hash's cost besides its blocks.
 const WORK_MAX: u32 = 128;
 const HASH_WORK: u32 = 4;
-/// When a hash is tried again that could not be swept.
+/// Delay before a failed sweep is retried.
 const RETRY: Duration = Duration::from_millis(50);
-/// How long a replica keeps fields that have expired, for commands from before that which are still on their way.
+/// How long a replica keeps expired fields, for earlier commands that are still in flight.
 const REPLICA_DELAY: Duration = Duration::from_secs(1);
 
-/// What the shard keeps for fields that expire.
+/// The shard's state for field expiry.
 pub(crate) struct FieldExpiry {
-    /// When hashes are due, with the bits of their keys' hashes, and the other way round.
+    /// Due times with key hash bits, and the reverse map.
     schedule: BTreeSet<(Instant, u64)>,
     due: HashMap<u64, Instant>,
     /// The earliest due time of a hash that may be missing from the schedule.
     horizon: Option<Instant>,
-    /// Where the walk goes on.
+    /// Where the scan resumes.
     cursor: Option<u64>,
     /// The arguments with which [`KeyCommand::HAt`] repeats the last command, if that depends on its time.
     pub(super) timed_call: Vec<u8>,
 }
 
 impl Default for FieldExpiry {
-    /// The memory may come from another process, so a walk is due.
+    /// The memory may come from another process, so a scan is due.
     fn default() -> Self {
         let (schedule, due, timed_call) = Default::default();
         Self { schedule, due, horizon: Some(Instant::default()), cursor: None, timed_call }
@@ -59,7 +59,7 @@ impl Default for FieldExpiry {
 }
 
 impl FieldExpiry {
-    /// Has a hash be swept at this time, unless it is due before.
+    /// Schedules a sweep of `hash` at `at`, unless one is due earlier.
     pub(crate) fn record(&mut self, hash: KeyHash, at: Instant) {
         let bits = hash.to_bits();
         if self.due.get(&bits).is_some_and(|due| *due <= at) {
@@ -195,7 +195,7 @@ impl Shard {
             }
     }
 
-    /// If it is: how many of its fields are left at `time`, and the first deadline.
+    /// For a hash with expiring fields, returns the live count at `time` and the first deadline.
     fn deadlines_of(&mut self, head: &Head, time: Instant) -> Option<(usize, Instant)> {
         self.is_timed(head).then_some(())?;
         let hash = self.collections.take_collection(Some(*head), ValueType::Hash, &mut self.items);
@@ -208,7 +208,7 @@ impl Shard {
         deadlines
     }
 
-    /// Has a hash that was changed be swept when its first field expires.
+    /// Schedules a sweep of a changed hash for its first field expiry.
     #[cold]
     pub(super) fn record_deadlines(
         &mut self,
@@ -222,7 +222,7 @@ impl Shard {
         }
     }
 
-    /// Refuses to repeat a command of another replica that is older than a sweep here: it would miss fields.
+    /// Refuses to replay a replicated command older than a local sweep: it would miss fields.
     #[inline]
     pub(super) fn check_time(
         &self,
@@ -256,7 +256,7 @@ impl Shard {
         None
     }
 
-    /// Ends a command that has changed a hash with deadlines. False if that has gone with its last field.
+    /// Finishes a command that changed a hash with expiring fields. False if the hash is now gone.
     #[cold]
     pub(super) fn end_timed_call(
         &mut self,

@@ -10,7 +10,7 @@ impl Collections {
         self.hides_reads = !is_counted;
     }
 
-    /// Counts a call that has its reply, if it is a read.
+    /// Counts a completed read as a hit or a miss.
     #[inline]
     pub(super) fn count_read(&self, call: &Call<'_>, is_hit: bool, counters: &mut Counters) {
         let is_read = call.function.access() == Access::Read && call.function != KeyCommand::Dump;

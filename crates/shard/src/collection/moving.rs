@@ -23,11 +23,11 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{ItemRef, Request};
 use ringlane_types::time::Instant;
 
-/// A hash that has arrived is sent the commands of all the time that its copy took, and they need the fields that
-/// have expired since. Without those it would be copied again and again.
+/// How long sweeps pause after a hash is imported. Commands sent during the copy are replayed and
+/// need the fields that have expired since; otherwise the hash would be copied again and again.
 const FIELDS_SPARED_FOR: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// One that is arriving, in the chain of a staged item.
+/// A collection being imported into a staged item's chain.
 #[derive(Clone, Copy)]
 pub(super) struct Import {
     number: u64,
@@ -62,8 +62,8 @@ impl Shard {
         Some(number)
     }
 
-    /// Adds a piece to an import for a key; without a `number`, to a new one. Returns its number. Without memory, or
-    /// if it is no piece, the import ends, and nothing is stored under the key.
+    /// Adds a piece to import `number`, or to a new import, and returns its number. If memory runs
+    /// out or the piece is invalid, the import ends and nothing is stored under the key.
     pub fn import(
         &mut self,
         key: (&[u8], KeyHash),
@@ -161,7 +161,7 @@ impl Shard {
         })
     }
 
-    /// Makes the staged item that of its key, which has none: its blocks know it already.
+    /// Links the staged item to its key, which has no item. The blocks already point to it.
     fn link_imported(&mut self, request: &Request<'_>, import: Import, now: Instant) -> bool {
         if !self.allocator.make_index_space(request.hash, now, &mut keyspace!(self)) {
             return false;
@@ -196,7 +196,7 @@ impl Shard {
         }
     }
 
-    /// Ends all of them.
+    /// Ends all exports and imports.
     pub(crate) fn abandon_moves(&mut self) {
         self.observers.abandon_exports(&mut self.items);
         self.items.backlogs_mut().forget_all();

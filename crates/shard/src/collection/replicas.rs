@@ -22,25 +22,25 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Request, Value};
 use ringlane_types::time::Instant;
 
-/// What a shard keeps for the replicas of its collections.
+/// A shard's state for replicating collections.
 #[derive(Default)]
 pub(crate) struct Replication {
     pub(super) imports: Vec<Import>,
     /// The number of the latest import or export.
     pub(super) last_number: u64,
 
-    /// Until when fields that have expired are not swept.
+    /// Expired fields are not swept before this time.
     pub(super) spares_fields_until: Instant,
     /// Whether the last command has changed its collection.
     has_changed: bool,
-    /// Whether it has found none.
+    /// Whether it found no collection.
     has_started_over: bool,
-    /// While the log is replayed: the versions that it has given to collections.
+    /// The versions that journal replay has assigned to collections.
     pub(super) replayed: HashMap<KeyHash, u64>,
 }
 
 impl Replication {
-    /// Notes what the last command has done.
+    /// Records the last command's effect.
     #[inline]
     pub(super) fn record_call(&mut self, has_changed: bool, has_started_over: bool) {
         (self.has_changed, self.has_started_over) = (has_changed, has_started_over);
@@ -52,18 +52,18 @@ impl Replication {
 pub enum CollectionEffect<'e> {
     /// Nothing.
     Unchanged,
-    /// What this call does to any copy of it.
+    /// The same change as this call makes on any replica.
     Repeatable(Call<'e>),
-    /// A part of its work: it has failed on its way.
+    /// A partial change: the command failed midway.
     Unrepeatable,
 }
 
-/// Why commands were not repeated on a collection.
+/// Why commands were not replayed on a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AmendError {
     /// The commands cannot be executed on this replica. The record is unchanged.
     Refused,
-    /// They have failed on their way. Nothing is stored under the key.
+    /// The commands failed midway. Nothing is stored under the key.
     Lost,
 }
 
@@ -84,15 +84,14 @@ impl Shard {
         call.map_or(CollectionEffect::Unrepeatable, CollectionEffect::Repeatable)
     }
 
-    /// Whether that command found no collection. A collection may have existed just before: it may
-    /// have been evicted to free memory for the command, or been a hash whose fields had all
-    /// expired.
+    /// Whether the last command found no collection. One may have existed just before: it may have
+    /// been evicted to free memory for the command, or been a hash whose fields had all expired.
     pub fn has_started_over(&self) -> bool {
         self.collections.replication.has_started_over
     }
 
-    /// Like [`Shard::put_record`] for a collection whose packed form is the value of `live`. One that is not
-    /// sound counts as too large.
+    /// Like [`Shard::put_record`] for a collection whose packed form is the value of `live`. A
+    /// malformed one counts as too large.
     pub fn put_packed(
         &mut self,
         key: (&[u8], KeyHash),
@@ -131,7 +130,7 @@ impl Shard {
         self.items.has_chunk_for(key.len() + packed.len())
     }
 
-    /// Stores a packed collection in the place of whatever the key has. False without memory.
+    /// Stores a packed collection, replacing the key's value. False without memory.
     pub(super) fn replace_with_packed(
         &mut self,
         request: &Request<'_>,
@@ -152,8 +151,9 @@ impl Shard {
         self.return_collection(request, found, collection, true, now)
     }
 
-    /// Repeats `calls` on the collection of a key, or on none if it `is_fresh`, and gives the outcome `version` and
-    /// the deadline and marks of `live`. The caller has seen that they were made on what is here.
+    /// Replays `calls` on a key's collection, or on none if `is_fresh`, and gives the result
+    /// `version` and the deadline and marks of `live`. The caller has checked that the base version
+    /// matches.
     pub fn amend_record<'c>(
         &mut self,
         key: (&[u8], KeyHash),
@@ -198,7 +198,7 @@ impl Shard {
         Err(AmendError::Lost)
     }
 
-    /// Stamps a collection whose elements the journal knows. False if there is none, or no memory.
+    /// Stamps a collection whose elements are journaled. False if it is missing or memory runs out.
     fn stamp_amended(
         &mut self,
         request: &Request<'_>,

@@ -11,7 +11,7 @@ use ringlane_types::call::Call;
 use ringlane_types::time::Instant;
 
 impl Collections {
-    /// What the present command may use besides its collection.
+    /// Builds the current command's context.
     #[inline]
     pub(super) fn collection_context(
         &self,
@@ -58,7 +58,7 @@ impl Collections {
         }
     }
 
-    /// Takes back `Shard::put_off_long_calls`.
+    /// Reverts `Shard::put_off_long_calls`.
     pub(crate) fn execute_long_calls(&mut self) {
         self.puts_off_long = false;
     }

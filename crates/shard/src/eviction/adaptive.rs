@@ -41,14 +41,14 @@ const PERIOD: u32 = 4096;
 const SAMPLE_EVERY: u32 = 4;
 /// Items passed for each one evicted.
 const PASSED: i64 = 11;
-/// A random item of another class changes the cutoff there this many times as much as one that the
-/// hand passes: a class that evicts little depends on it.
+/// Weight of a sampled item on another class's cutoff, relative to an item that the hand passes. A
+/// class that rarely evicts depends on these samples.
 const SAMPLE_WEIGHT: i64 = 64;
-/// The first large collections that a class evicts are worth at most this part of an average item.
+/// A class's first evicted large collections are worth at most an average item over this.
 const FIRST_WORTH_PART: u64 = 16;
 /// The policy learns from about one in this many reads.
 const LEARNED_READS: u32 = 16;
-/// The memory for evicted keys is at most this part of the shard's: one key for 128 bytes.
+/// Bytes of shard memory per key in the ghost cache, at least.
 const GHOST_KEY_BYTES: u64 = 128;
 
 /// The worth of items, and a hand for each slab class.
@@ -79,8 +79,8 @@ impl Adaptive {
         }
     }
 
-    /// The how many-th read from now is the next to learn from: a random one, so that no rhythm of a
-    /// client hides a key.
+    /// Returns the number of reads until the policy next learns. It is random, so that no periodic
+    /// access pattern hides a key.
     pub(super) fn reads_until_learned(&mut self) -> u32 {
         1 + self.random.next() % (2 * LEARNED_READS - 1)
     }
@@ -122,7 +122,7 @@ impl Adaptive {
         victim.or_else(|| hand.next_item(view, class))
     }
 
-    /// Examines a random item now and then, and updates the worth of all.
+    /// Periodically samples a random item and updates the worth estimates.
     fn learn(&mut self, view: &EvictionView<'_>, evicting: u8) {
         self.evictions = self.evictions.wrapping_add(1);
         if self.evictions.is_multiple_of(SAMPLE_EVERY)
@@ -131,7 +131,7 @@ impl Adaptive {
             if chunk == head.item {
                 self.worth.count_item(head.accessed, weight, item::stamp(view.now));
             }
-            // Long values are judged where their pieces are: other items may never use that class.
+            // Judge long values in their pieces' class, which other items may never use.
             let class = view.slab.class_of(chunk);
             if class != evicting {
                 let worth = self.worth_per_byte(view, chunk, &head);
@@ -144,12 +144,12 @@ impl Adaptive {
         }
     }
 
-    /// How many bytes the next victims of `class` need for what they are worth.
+    /// Returns the bytes per unit of worth of the next victims of `class`.
     pub(super) fn eviction_age(&self, class: u8) -> u64 {
         power(-self.classes[class as usize].cutoff)
     }
 
-    /// How many bytes an item needs for what it is worth, by one of its chunks.
+    /// Returns an item's bytes per unit of worth, based on one chunk.
     pub(super) fn age(&self, view: &EvictionView<'_>, chunk: ItemRef, head: &Head) -> u64 {
         power(-self.worth_per_byte(view, chunk, head))
     }
@@ -166,16 +166,16 @@ struct Search<'a> {
     stamp: u32,
     /// Items worth at most this much are evicted.
     cutoff: i64,
-    /// How many more items to pass.
+    /// Items left to examine.
     left: u32,
-    /// The one worth least of those passed.
+    /// The lowest-worth item passed.
     least: Option<(i64, ItemRef)>,
     /// Whether a search in this class has ever met a large collection.
     has_met_blocks: &'a mut bool,
 }
 
 impl Search<'_> {
-    /// The next item up to the cutoff, or the one worth least of some.
+    /// Returns the next item within the cutoff, or else the lowest-worth item seen.
     fn next(&mut self, view: &EvictionView<'_>, mut round: Round<'_>) -> Option<Head> {
         let mut owners = Owners::default();
         while self.left > 0 {
@@ -195,7 +195,8 @@ impl Search<'_> {
                         && head.is_typed()
                         && !std::mem::replace(self.has_met_blocks, true)
                     {
-                        // It falls by evictions only, and a few hundred of these are all there is.
+                        // Only evictions lower the cutoff, and there are only a few hundred such
+                        // items.
                         self.cutoff = self.cutoff.min(-logarithm(FIRST_WORTH_PART));
                     }
                     let worth = self.worth.of(head.accessed, self.stamp);
@@ -213,12 +214,12 @@ impl Search<'_> {
         }
     }
 
-    /// Passes the items at the beginning of some chunks that are worth more than the cutoff, and
-    /// returns how many. Whether they could be evicted is of no interest.
+    /// Skips the leading items in `chunks` that are worth more than the cutoff, evictable or not,
+    /// and returns their number.
     #[inline(always)]
     fn pass(&mut self, chunks: &Chunks<'_>, epoch: u8) -> u32 {
         let (mut passed, mut cutoff) = (0, self.cutoff);
-        // The worth above, the number below.
+        // High bits: worth. Low bits: position.
         let mut least = i64::MAX;
         for chunk in chunks.memory.chunks_exact(chunks.chunk_bytes).take(self.left as usize) {
             let Some(accessed) = item::accessed_in(chunk, epoch) else { break };
@@ -238,7 +239,7 @@ impl Search<'_> {
         passed as u32
     }
 
-    /// Notes that items were passed, of which `item` is worth least.
+    /// Records `count` passed items, of which `item` is worth least.
     #[inline(always)]
     fn record_passed(&mut self, count: u32, worth: i64, item: ItemRef) {
         self.left -= count;

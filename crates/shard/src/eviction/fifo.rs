@@ -8,7 +8,7 @@ use super::EvictionView;
 use super::sweep::{Hand, Random};
 use crate::item::Head;
 
-/// Arrival per slab class.
+/// A FIFO hand per slab class.
 pub(crate) struct Fifo {
     hands: Vec<Hand>,
     random: Random,

@@ -10,15 +10,15 @@ use ringlane_types::time::Instant;
 /// The bits available to a counting policy.
 pub(crate) const FREQUENCY_MASK: u32 = 31;
 
-/// `accessed` with another time and another frequency.
+/// Builds an access time from `now` and `frequency`.
 #[inline]
 pub(super) fn with(now: Instant, frequency: u32) -> u32 {
     debug_assert!(frequency <= FREQUENCY_MASK);
     item::stamp(now) & !FREQUENCY_MASK | frequency
 }
 
-/// The access time after a use at `stamp`, where each use sets one more of the lowest bits that
-/// `mask` has; without any, that is the time alone.
+/// Returns the access time after a use at `stamp`. Each use sets one more low bit of `mask`; with
+/// an empty mask, the result is just the time.
 #[inline(always)]
 pub(crate) fn count(accessed: u32, mask: u32, stamp: u32) -> u32 {
     stamp & !mask | (accessed << 1 | 1) & mask

@@ -12,12 +12,12 @@ const BUCKET: usize = 8;
 /// Evicted keys.
 #[derive(Default)]
 pub(super) struct Ghost {
-    /// A power of two of them; in each the latest first, 0 for none.
+    /// A power-of-two number of buckets, each newest first; 0 is empty.
     buckets: Vec<[u16; BUCKET]>,
 }
 
 impl Ghost {
-    /// Remembers a key, among `items`. The table grows with them, and then begins empty.
+    /// Remembers a key. The table grows with `items`, and is cleared when it grows.
     pub(super) fn insert(&mut self, hash: KeyHash, items: u64) {
         let wanted = (items as usize / BUCKET).max(1);
         if self.buckets.len() * 2 <= wanted {
@@ -28,7 +28,7 @@ impl Ghost {
         bucket[0] = mark(hash);
     }
 
-    /// Whether a key is remembered; it is forgotten.
+    /// Forgets a key, and returns whether it was there.
     pub(super) fn take(&mut self, hash: KeyHash) -> bool {
         if self.buckets.is_empty() {
             return false;

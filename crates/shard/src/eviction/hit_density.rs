@@ -17,8 +17,8 @@
 
 use arrayvec::ArrayVec;
 
-/// The bits of an access time of which as many are set, from the lowest on, as the item was used
-/// since it was stored.
+/// The access-time bits that count uses in unary: each use since the store sets one more, from the
+/// lowest.
 pub(super) const USES_MASK: u32 = 7;
 const USES_BITS: u32 = USES_MASK.count_ones();
 /// Ages are distinguished by powers of two, in units of 64 ms.
@@ -29,18 +29,18 @@ const SORTS: usize = AGES << USES_BITS;
 const DOUBLING: i64 = 256;
 /// The sum of the shares of all sorts in one period.
 const SHARES: u64 = 1 << 20;
-/// A period counts an eighth less with each one that follows.
+/// A period's weight decays by an eighth with each later period.
 const FADING: u64 = 8;
-/// What every sort has in addition to its shares: it decides where nothing was counted.
+/// The prior added to every sort's shares. It decides for sorts without samples.
 const PRIOR: Shares = Shares { reads: 100, items: 1000 };
 
 /// The worth of each sort.
 pub(super) struct Worth {
     /// Reads of this period.
     reads: [u64; SORTS],
-    /// Random items of this period, each with the number of items it stands for.
+    /// Items sampled in this period, weighted by how many each represents.
     items: [u64; SORTS],
-    /// Both as shares, summed over the periods before.
+    /// Reads and items as shares, summed over earlier periods.
     shares: [Shares; SORTS],
     /// Logarithms.
     worth: [i32; SORTS],
@@ -54,7 +54,7 @@ struct Shares {
 }
 
 impl Worth {
-    /// Before anything is known, an item is worth more the more often and the later it was used.
+    /// Starts by assuming that frequently and recently used items are worth more.
     pub(super) fn new() -> Self {
         let assumed = |sort: usize| {
             let (lacking, age) = (sort as u32 & USES_MASK, sort as u32 >> USES_BITS);
@@ -79,7 +79,7 @@ impl Worth {
         self.reads[sort(accessed, stamp)] += 1;
     }
 
-    /// Counts a random item, which stands for `weight` of them.
+    /// Counts a sampled item that represents `weight` items.
     pub(super) fn count_item(&mut self, accessed: u32, weight: u32, stamp: u32) {
         self.items[sort(accessed, stamp)] += u64::from(weight);
     }
@@ -98,8 +98,7 @@ impl Worth {
         }
     }
 
-    /// Joins each age, beginning with the highest, with those after it as long as that raises the
-    /// mean.
+    /// Pools each age, highest first, with the following ages while that raises the mean.
     fn renew_ages(&mut self, lacking: usize) {
         let mut later = ArrayVec::<Shares, AGES>::new();
         for age in (0..AGES).rev() {
@@ -129,7 +128,7 @@ fn take_shares(counts: &mut [u64; SORTS]) -> [u64; SORTS] {
     counts.map(|count| (u128::from(count) * u128::from(SHARES) / total) as u64)
 }
 
-/// The sort of an item with this access time: the doublings of its age, and the bits that it lacks.
+/// The sort of an item with this access time: the log2 of its age, and its unset use bits.
 #[inline(always)]
 fn sort(accessed: u32, stamp: u32) -> usize {
     let age_and_lack = (stamp | USES_MASK).wrapping_sub(accessed);

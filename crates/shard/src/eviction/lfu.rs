@@ -17,7 +17,7 @@ use ringlane_types::time::Instant;
 
 /// A minute is about 2^13 units of 8 ms.
 const MINUTE_BITS: u32 = 13;
-/// A period of 199 days: as good as never.
+/// A period of 199 days: effectively never.
 const PERIOD_BITS_MAX: u32 = 31;
 
 /// The probability of going from each level to the next, in units of 2^-32: by default (2/3)^level.
@@ -33,16 +33,16 @@ fn rises(log_factor: u32) -> Rises {
     chances
 }
 
-/// The order in which levels run down.
+/// Orders items by when their levels reach zero.
 #[derive(PartialEq, Eq)]
 pub(crate) struct LevelRunsDown {
-    /// A level is lost after 2 to the power of this, in units of 8 ms.
+    /// Log2 of the decay period, in units of 8 ms.
     period_bits: u32,
 }
 
 impl LevelRunsDown {
     fn every(minutes: u32) -> Self {
-        // Half as much again, rounded down, is about the nearest power of two.
+        // Multiplying by 1.5 before rounding down gives about the nearest power of two.
         let doublings = (u64::from(minutes) * 3 / 2).checked_ilog2().unwrap_or(PERIOD_BITS_MAX);
         Self { period_bits: (MINUTE_BITS + doublings).min(PERIOD_BITS_MAX) }
     }
@@ -62,7 +62,7 @@ impl Order for LevelRunsDown {
     }
 }
 
-/// Frequency per slab class.
+/// The state of LFU eviction.
 pub(crate) struct Lfu {
     sweep: Sweep<LevelRunsDown>,
     rises: Box<Rises>,
@@ -75,7 +75,7 @@ impl Lfu {
         Self { sweep: Sweep::new(class_count, seed), rises, random: Random::new(!seed) }
     }
 
-    /// Counts like this from now on. Items keep their levels.
+    /// Applies new LFU settings. Items keep their levels.
     pub(crate) fn configure(&mut self, config: LfuConfig) {
         *self.rises = rises(config.log_factor);
         let order = LevelRunsDown::every(config.decay_minutes);
@@ -97,7 +97,7 @@ impl Lfu {
         self.sweep.order().place(view, head)
     }
 
-    /// What is left now of the level in an access time.
+    /// Returns the level in an access time, decayed to `now`.
     #[inline]
     pub(super) fn level(&self, accessed: u32, now: Instant) -> u32 {
         let bits = self.sweep.order().period_bits;

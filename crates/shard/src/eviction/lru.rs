@@ -7,10 +7,10 @@ use super::EvictionView;
 use super::sweep::{LAST, Order, Sweep};
 use crate::item::{self, Head};
 
-/// Recency per slab class.
+/// An LRU sweep per slab class.
 pub(crate) type Lru = Sweep<LastUse>;
 
-/// The order of the last use.
+/// Orders items by last use.
 #[derive(Default)]
 pub(crate) struct LastUse;
 
@@ -24,7 +24,7 @@ impl Order for LastUse {
 impl Lru {
     pub(super) fn eviction_age(&mut self, view: &EvictionView<'_>, class: u8) -> u32 {
         match self.cutoff(view, class) {
-            // It was examined while all of its chunks were staged or pinned.
+            // The class was sampled while all its chunks were staged or pinned.
             LAST => 0,
             cutoff => item::stamp(view.now).wrapping_sub(cutoff as u32),
         }

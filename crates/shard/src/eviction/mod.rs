@@ -41,11 +41,11 @@ pub(super) enum Policy {
     Adaptive(Box<Adaptive>),
     /// Least recently used.
     Lru(Lru),
-    /// No state: nothing is evicted, or `volatile` goes by deadlines.
+    /// No state: nothing is evicted, or `volatile` ranks by deadline.
     None,
     /// First in, first out.
     Fifo(Fifo),
-    /// Any.
+    /// Random.
     Random(Any),
     /// Least frequently used.
     Lfu(Lfu),
@@ -81,8 +81,8 @@ impl Policy {
     }
 
     /// How long ago, in units of 8 ms, the next victims of `class` were used; for a policy not
-    /// based on age, how long ago some of its older items were. A policy that weighs bytes returns
-    /// how many its next victims need for what they are worth, which serves the same comparisons.
+    /// based on age, how long ago some of its older items were. A size-aware policy returns its
+    /// next victims' bytes per unit of worth, which compares in the same way.
     pub(super) fn eviction_age(&mut self, view: &EvictionView<'_>, class: u8) -> u64 {
         let age = match self {
             Policy::Adaptive(adaptive) => return adaptive.eviction_age(class),
@@ -96,7 +96,7 @@ impl Policy {
         age.into()
     }
 
-    /// The same for one item, by one of its chunks.
+    /// Like `eviction_age` for one item, based on one chunk.
     pub(super) fn age(&self, view: &EvictionView<'_>, chunk: ItemRef, head: &Head) -> u64 {
         match self {
             Policy::Adaptive(adaptive) => adaptive.age(view, chunk, head),
@@ -123,7 +123,7 @@ impl Policy {
         }
     }
 
-    /// How often an item was used lately, on the policy's own scale; `None` if it does not go by that.
+    /// An item's recent use count, on the policy's scale; `None` unless it is frequency-based.
     pub(super) fn frequency(&self, accessed: u32, now: Instant) -> Option<u32> {
         match self {
             Policy::Lfu(lfu) => Some(lfu.level(accessed, now)),
@@ -132,8 +132,8 @@ impl Policy {
         }
     }
 
-    /// The how many-th read from now is the next one for which [`Policy::read`] has to be called.
-    /// For those before [`frequency::count`] is enough.
+    /// Returns the number of reads until [`Policy::read`] must next be called. For earlier reads,
+    /// [`frequency::count`] is enough.
     pub(super) fn reads_until_learned(&mut self) -> u32 {
         match self {
             Policy::Lfu(_) | Policy::S3Fifo(_) => 1,
@@ -163,7 +163,7 @@ impl Policy {
         }
     }
 
-    /// Takes note of an evicted item, one of `items` in `memory_bytes`.
+    /// Records an eviction from a shard with `items` in `memory_bytes`.
     #[inline]
     pub(super) fn evicted(&mut self, hash: KeyHash, items: u64, memory_bytes: usize) {
         if let Policy::Adaptive(adaptive) = self {
@@ -191,7 +191,7 @@ impl Policy {
         }
     }
 
-    /// The access time of an item that another policy has left, or this one since: no uses are known.
+    /// The access time of an item inherited from a previous policy, with its use count cleared.
     pub(super) fn adopted(&self, accessed: u32) -> u32 {
         self.moved(accessed & !self.frequency_mask())
     }

@@ -4,7 +4,7 @@ use super::sweep::{Hand, Random, SCAN_MAX};
 use super::{ChunkState, EvictionView};
 use crate::item::Head;
 
-/// No order at all.
+/// Random eviction.
 pub(crate) struct Any {
     random: Random,
     /// Where to search if random samples find only free chunks and unevictable items.

@@ -29,16 +29,16 @@ use ringlane_types::time::Instant;
 
 /// The frequency, in the lowest bits.
 pub(super) const DEGREE_MAX: u32 = 3;
-/// The item belongs to the main part.
+/// The item is in the main queue.
 const MAIN: u32 = 4;
-/// Small's target share: one in this many of a class's items.
+/// The small queue's target: one in this many of a class's items.
 const SMALL_PART: u64 = 10;
-/// An item that leaves small with this frequency goes to main.
+/// The frequency that promotes an item from the small queue to main.
 const PROMOTED_FROM: u32 = 1;
-/// Entries of small per block.
+/// Small-queue entries per block.
 const BLOCK: usize = 512;
 
-/// The parts of each slab class.
+/// The queues of each slab class.
 pub(crate) struct S3Fifo {
     classes: Vec<Parts>,
     ghost: Ghost,
@@ -80,7 +80,7 @@ impl S3Fifo {
         frequency::with(now, accessed & MAIN | degree.min(DEGREE_MAX))
     }
 
-    /// The access time of an item that moves in memory: its entry is lost.
+    /// The access time of a moved item, which loses its small-queue entry.
     pub(super) fn moved(accessed: u32) -> u32 {
         accessed | MAIN
     }
@@ -124,7 +124,7 @@ impl S3Fifo {
             })
     }
 
-    /// The first unread item in small, if small has more than `share`.
+    /// The first unread item in the small queue, if that is longer than `share`.
     fn leave_small(&mut self, view: &EvictionView<'_>, class: u8, share: u64) -> Option<Head> {
         let small = &mut self.classes[class as usize].small;
         for _ in 0..SCAN_MAX {
@@ -150,7 +150,7 @@ impl S3Fifo {
         None
     }
 
-    /// The first item in main without frequency, or the coldest of some.
+    /// The first main-queue item with frequency zero, or the coldest seen.
     fn leave_main(&mut self, view: &EvictionView<'_>, class: u8) -> Option<Head> {
         let hand = &mut self.classes[class as usize].hand;
         let mut coolest: Option<Head> = None;
@@ -181,7 +181,7 @@ impl S3Fifo {
     }
 }
 
-/// An item in small.
+/// A small-queue entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
     item: ItemRef,
@@ -190,7 +190,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// The item, if it is still at its position and in small.
+    /// The item, if it has not moved or left the small queue.
     fn find(self, view: &EvictionView<'_>, class: u8) -> Option<Head> {
         let memory = view.slab.memory();
         if !view.slab.is_chunk_of(class, self.item) {

@@ -21,11 +21,11 @@ use ringlane_types::request::ItemRef;
 
 /// Maximum items examined for one victim.
 pub(super) const SCAN_MAX: u32 = 32;
-/// Maximum pieces examined besides, of items that were examined already.
+/// Maximum additional pieces skipped, of items already examined.
 const SKIPS_MAX: u32 = 2048;
 /// Items remembered per class.
 const SAMPLES: usize = 128;
-/// The cutoff is the rank of this many-th of [`SAMPLES`].
+/// The cutoff's position among the sorted [`SAMPLES`].
 const CUTOFF_RANK: usize = 8;
 /// One in this many evictions also samples a random item, at the cost of a cache miss.
 const SAMPLE_EVERY: u32 = 2;
@@ -159,7 +159,7 @@ pub(super) struct Hand {
 }
 
 impl Hand {
-    /// The chunks of `class` from the hand on, once round. The hand moves with them.
+    /// Iterates once over the chunks of `class`, advancing the hand.
     #[inline]
     pub(super) fn round<'a>(&'a mut self, view: &EvictionView<'a>, class: u8) -> Round<'a> {
         let class = &view.slab.classes[class as usize];
@@ -185,13 +185,13 @@ impl Hand {
     }
 }
 
-/// The way of a hand round its class.
+/// One revolution of a hand.
 pub(super) struct Round<'a> {
     hand: &'a mut Hand,
     slab: &'a Slab,
     class: &'a slab::Class,
-    /// The next chunk, how many are left in its page, and how many it has. The hand's own number is
-    /// of the page's first chunk that was visited, until the round ends.
+    /// The next chunk, the chunks left in its page, and the page's total. Until the round ends,
+    /// `hand.chunk` stays at the first chunk visited in the page.
     next: u32,
     left: u32,
     end: u32,
@@ -210,8 +210,8 @@ impl Round<'_> {
     }
 }
 
-/// The items whose pieces a search for a victim has met. Each is judged once: the blocks of a collection lie
-/// side by side, and a search that saw nothing else would evict it however much it is used.
+/// The items whose pieces a victim search has seen. Each is ranked once: a collection's blocks are
+/// adjacent, and a search that saw nothing else would evict it however hot it is.
 #[derive(Default)]
 pub(super) struct Owners {
     met: ArrayVec<ItemRef, { SCAN_MAX as usize }>,
@@ -219,7 +219,8 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    /// Whether `chunk` is one more piece of an item that was judged. Then the hand leaps on, further each time.
+    /// Whether `chunk` is a piece of an item already ranked. If so, the hand skips ahead, further
+    /// each time.
     #[inline]
     pub(super) fn skips(&mut self, chunk: ItemRef, owner: &Head, round: &mut Round<'_>) -> bool {
         if chunk == owner.item || self.skips == SKIPS_MAX {
@@ -254,7 +255,7 @@ impl<'a> Round<'a> {
         Some(Chunks { memory, first, chunk_bytes, count: self.left })
     }
 
-    /// Leaves out that many of the chunks in this page.
+    /// Skips `count` chunks of this page.
     #[inline]
     pub(super) fn advance(&mut self, count: u32) {
         self.left -= count;
@@ -333,9 +334,9 @@ impl Random {
         Some(view.chunk_state(view.slab.chunk(page, chunk)))
     }
 
-    /// A random chunk of the shard in which an item is, or a piece of one, with the item and the number
-    /// of chunks that its page has; often `None`. Weighted by that number each item is as likely as the
-    /// others, whatever their sizes.
+    /// Returns a random chunk that holds an item or a piece, with the item and the chunk count of
+    /// its page; often `None`. Weighting by that count makes all items equally likely, whatever
+    /// their sizes.
     pub(super) fn any_chunk(&mut self, view: &EvictionView<'_>) -> Option<(ItemRef, Head, u32)> {
         self.step();
         let number = (((self.0 >> 32) * u64::from(view.slab.page_count())) >> 32) as u32;
@@ -351,8 +352,8 @@ impl Random {
         }
     }
 
-    /// How long ago, in units of 8 ms, an older one of a few sampled items of `class` was used: for
-    /// policies not based on age, to compare classes.
+    /// The highest idle time, in units of 8 ms, among a few sampled items of `class`. Policies not
+    /// based on age use it to compare classes.
     pub(super) fn old_age(&mut self, view: &EvictionView<'_>, class: u8) -> u32 {
         const FEW: u32 = 16;
         let mut age = 0;

@@ -5,7 +5,7 @@ use super::{BUCKET_BYTES, BUCKETS_MIN, CHAIN_BUCKETS_MAX, ENTRIES, Index, bucket
 use ringlane_types::request::ItemRef;
 
 impl Index {
-    /// The starts of its pages of buckets.
+    /// The offsets of the bucket pages.
     pub(crate) fn segments(&self) -> &[usize] {
         &self.segments
     }
@@ -26,7 +26,7 @@ impl Index {
         Some(Self { segments, overflow_pages, bucket_count, low_mask, overflow_fresh, ..empty })
     }
 
-    /// Appends its counts.
+    /// Appends the index's counts.
     pub(crate) fn summarize(&self, summary: &mut Vec<u64>) {
         summary.extend([self.items, self.overflow_used]);
         let (fresh, free) = (self.overflow_fresh, self.overflow_free);
@@ -40,14 +40,14 @@ impl Index {
         let mut next = || summary.next()?.try_into().ok();
         (self.overflow_fresh, self.overflow_free) = (next()?, next()?);
         (self.overflow_free_count, self.longest_chains) = (next()?, next()?);
-        // Fresh lines come from the last one.
+        // Fresh lines come from the last page.
         let last = summary.next()? as usize;
         self.overflow_pages.sort_by_key(|start| *start == last);
         Some(())
     }
 
-    /// Shows all items and counts them. Returns the overflow lines that are not in use; `None` if a chain is broken or
-    /// `visit` refuses an item.
+    /// Visits and counts all items. Returns the unused overflow lines; `None` if a chain is broken
+    /// or `visit` rejects an item.
     pub(crate) fn inventory(
         &mut self,
         memory: &[u8],
@@ -80,13 +80,13 @@ impl Index {
         Some(self.overflow_pages.iter().flat_map(lines_of).collect())
     }
 
-    /// Takes the lines that [`Index::inventory`] has returned.
+    /// Frees the lines that [`Index::inventory`] returned.
     pub(crate) fn free_lines(&mut self, memory: &mut [u8], lines: &[usize]) {
         lines.iter().for_each(|line| self.free_overflow(memory, *line));
     }
 
-    /// Shows each overflow line of a chain before it is read, and each item. Returns the number of its lines; `None` if
-    /// they are too many, or one of the two refuses something.
+    /// Visits each overflow line of a chain before it is read, and each item. Returns the number of
+    /// lines; `None` if there are too many, or a callback returns `None`.
     pub(crate) fn walk_chain(
         &self,
         memory: &[u8],

@@ -16,12 +16,12 @@ use ringlane_types::request::ItemRef;
 const MERGED_LOAD: u64 = 6;
 const CHAIN_ENTRIES_MAX: usize = CHAIN_BUCKETS_MAX as usize * ENTRIES;
 
-/// What an index knows about having shrunk.
+/// The state of index shrinking.
 #[derive(Default)]
 pub(super) struct Shrinking {
     /// The starts of retired pages, ascending.
     pub(super) retired: Vec<usize>,
-    /// Chains of buckets below this have no line in them.
+    /// Buckets below this have no retired lines.
     cleared: u32,
     /// The most buckets before any merge.
     buckets_most: u32,
@@ -81,7 +81,7 @@ impl Index {
         true
     }
 
-    /// The start of a page that the index no longer needs, and forgets.
+    /// Removes a page that the index no longer needs, and returns its start.
     pub(crate) fn next_idle_page(&mut self) -> Option<usize> {
         let needed = self.bucket_count.div_ceil(1 << self.segment_shift) as usize;
         if self.segments.len() > needed {

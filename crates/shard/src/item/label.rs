@@ -10,7 +10,7 @@ use super::{KEY_LEN_AT, offset, read_u32, write_u32};
 use ringlane_collections::BlockLabel;
 use ringlane_types::request::ItemRef;
 
-/// Labels a piece. No piece has 2^19 bytes, nor as many elements.
+/// Labels a piece. Its bytes and its elements are both below 2^19.
 pub(crate) fn write_label(memory: &mut [u8], piece: ItemRef, label: BlockLabel) {
     let BlockLabel { place, count, bytes, is_scores } = label;
     debug_assert!(place < 1 << 48 && count < 1 << 19 && bytes < 1 << 20);

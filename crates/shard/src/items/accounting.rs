@@ -98,7 +98,7 @@ impl Items {
         all
     }
 
-    /// Notes that an item has come, gone or changed its length, if it is a collection.
+    /// Accounts for an added, removed or resized item, if it is a collection.
     #[cold]
     pub(super) fn count_collection(&mut self, item: ItemRef, items: i64, bytes: i64) {
         let value_type = self.type_of(&Head::read(self.slab.memory(), item));
@@ -109,7 +109,7 @@ impl Items {
         }
     }
 
-    /// The class of a random item: each class loses items as it has them, and the policy chooses which.
+    /// Returns a random item's class, so that classes lose items in proportion to their counts.
     pub(crate) fn any_class(&self, random: u32) -> Option<u8> {
         let mut place = (u64::from(random.wrapping_mul(0x9e37_79b1)) * self.index.len()) >> 32;
         let class = self.class_counters.iter().position(|class| {

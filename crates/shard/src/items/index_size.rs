@@ -6,8 +6,8 @@ use crate::prefetch::prefetch;
 use ringlane_types::request::Request;
 
 impl Items {
-    /// Whether a write can do with the index entry that its key already has. That lets clients
-    /// remove elements while the index cannot grow.
+    /// Whether a write can reuse its key's index entry. That lets clients remove elements while the
+    /// index cannot grow.
     #[cold]
     pub(crate) fn reuses_entry(&self, request: &Request<'_>) -> bool {
         !self.index.is_retiring() && self.find_any(request.key, request.hash).is_some()
@@ -25,14 +25,14 @@ impl Items {
     #[inline(never)]
     pub(crate) fn split_buckets(&mut self, count: u32) {
         for _ in 0..count {
-            // Without a page chains grow meanwhile; background work finds one.
+            // Without a page, chains grow until background work frees one.
             if !self.index.wants_split() || !self.add_bucket() {
                 return;
             }
         }
     }
 
-    /// False if there is no page for it.
+    /// Adds a bucket; false without a page.
     #[inline]
     pub(crate) fn add_bucket(&mut self) -> bool {
         if self.index.needs_segment() {
@@ -63,7 +63,7 @@ impl Items {
         let (limit, has_page) = (self.allowed_bytes(), self.slab.pages_free() > 0);
         if self.index.has_overflow_from(limit) && (has_page || self.index.overflow_used() == 0) {
             self.index.retire_overflow();
-            // Without a line to spare every store would look for one.
+            // Without a spare overflow line, every store would take the slow path.
             if has_page {
                 self.add_overflow();
             }

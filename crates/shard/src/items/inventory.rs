@@ -15,9 +15,9 @@ use ringlane_collections::{BlockId, BlockLabel, Collection};
 use ringlane_types::ValueType;
 use ringlane_types::request::{ItemRef, Span};
 
-/// How many chunks ahead of a walk their headers are loaded.
+/// How many chunks ahead a scan prefetches headers.
 const CHUNKS_AHEAD: usize = 12;
-/// No chained value is shorter, so no chain has a higher number than there are such parts of the memory.
+/// Minimum length of a chained value. The memory size divided by this bounds chain numbers.
 const CHAINED_BYTES_MIN: usize = 512;
 
 /// A set of chunks: a bit for each.
@@ -61,7 +61,7 @@ impl ChunkSet {
         self.bits[bit / 64] >> (bit % 64) & 1 == 1
     }
 
-    /// Adds a chunk that is not in it.
+    /// Adds a chunk; `None` if invalid or present.
     #[inline]
     fn insert(&mut self, chunk: ItemRef) -> Option<()> {
         let (_, bit) = self.find(chunk).filter(|(_, bit)| !self.has_bit(*bit))?;
@@ -79,12 +79,12 @@ impl ChunkSet {
         self.pages[page as usize].0
     }
 
-    /// Where a page lies.
+    /// A page's byte range.
     pub(crate) fn bounds(&self, page: u32) -> std::ops::Range<usize> {
         (page as usize) << self.page_shift..(page as usize + 1) << self.page_shift
     }
 
-    /// The chunks of a page up to the last one that is in the set, each with whether it is.
+    /// Iterates over a page's chunks up to its last member, with whether each is in the set.
     pub(crate) fn chunks(&self, page: u32) -> impl Iterator<Item = (ItemRef, bool)> {
         let ((bytes, first), start) = (self.pages[page as usize], self.bounds(page).start);
         let all = (1u32 << self.page_shift).checked_div(bytes).unwrap_or(0) as usize;
@@ -95,13 +95,13 @@ impl ChunkSet {
     }
 }
 
-/// Starts loading a chunk that a walk will come to soon after `chunk`.
+/// Prefetches a chunk that a scan reaches soon after `chunk`.
 #[inline]
 pub(crate) fn look_ahead(memory: &[u8], chunk: ItemRef, chunk_bytes: u32) {
     prefetch(memory, item::offset(chunk) + CHUNKS_AHEAD * chunk_bytes as usize);
 }
 
-/// The header of the item at `item`, if that is one and fits into a chunk of this size.
+/// Returns the header at `item`, if it is a valid item that fits in `chunk_bytes`.
 #[inline]
 pub(crate) fn sound_head(memory: &[u8], item: ItemRef, chunk_bytes: usize) -> Option<Head> {
     memory.get(item::offset(item) + HEAD_BYTES_MAX)?;
@@ -134,7 +134,8 @@ impl Items {
         Some(chunks)
     }
 
-    /// Finds the chunks of all items and of their pieces, and makes the chains. Also returns the unused overflow lines.
+    /// Finds all item and piece chunks, and rebuilds the chains. Also returns the unused overflow
+    /// lines.
     pub(crate) fn inventory(&mut self) -> Option<(ChunkSet, Vec<usize>)> {
         let mut live = self.read_roots()?;
         let lines = self.index.inventory(self.slab.memory(), |item| live.insert(item))?;
@@ -143,7 +144,7 @@ impl Items {
         Some((live, lines))
     }
 
-    /// Makes the chains of the items whose bits are `is_live`. Returns the pieces, each behind its item.
+    /// Rebuilds the chains of the items whose bits pass `is_live`. Returns `(item, piece)` pairs.
     pub(super) fn gather_chains(
         &mut self,
         chunks: &ChunkSet,

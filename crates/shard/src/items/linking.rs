@@ -90,7 +90,7 @@ impl Items {
             memory[at..at + key.len()].copy_from_slice(key);
         }
         if old.has(EXTENDED) {
-            // It may have been of another type.
+            // The old item may have had another type.
             item::write_extended(memory, at, Key { database: put.database, bytes: key });
         }
         let at = at + key.len();
@@ -103,7 +103,7 @@ impl Items {
             None if !put.deadline.is_never() => self.wheel.link(memory, old.item),
             None => {}
         }
-        // One is removed and one is added.
+        // The item moves to the current epoch.
         if old.epoch() != self.flush.epoch {
             self.flush.count_moved(put.database, old.epoch(), self.flush.epoch);
         }

@@ -13,7 +13,7 @@ use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
 impl Items {
-    /// Makes a change, or a part of the one that is under way.
+    /// Runs `change` as a change, or as part of the current one.
     #[inline]
     pub(crate) fn changing<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         let begins = self.enter_change();
@@ -22,7 +22,7 @@ impl Items {
         outcome
     }
 
-    /// Forgets whatever was taken over.
+    /// Discards everything inherited.
     pub(crate) fn start_over(&mut self, limit: u64) {
         let (page_bytes, pages) = (self.slab.page_bytes(), self.slab.capacity_pages() as usize);
         let (memory, mut restart_metadata) = self.slab.take_memory();
@@ -43,7 +43,7 @@ impl Items {
         self.slab.restart_metadata.is_some()
     }
 
-    /// Keeps the present change open, until it is called with false.
+    /// Keeps the current change open until called with false.
     #[inline]
     pub(crate) fn hold_changes(&mut self, holds: bool) {
         if let Some(restart_metadata) = &mut self.slab.restart_metadata {
@@ -76,7 +76,7 @@ impl Items {
         }
     }
 
-    /// The same for one that concerns the state of flushes.
+    /// Like `begin_change`, for the flush state.
     pub(crate) fn begin_rearrangement(&mut self) {
         self.begin_change();
         self.slab
@@ -85,7 +85,7 @@ impl Items {
             .for_each(|restart_metadata| restart_metadata.is_rearranged = true);
     }
 
-    /// Ends a change. All that was changed must be whole.
+    /// Ends a change. All data must be consistent.
     #[inline]
     pub(crate) fn end_change(&mut self) {
         if self
@@ -98,7 +98,7 @@ impl Items {
         }
     }
 
-    /// False while a crash would be taken for one between two changes.
+    /// False while a crash would look like a crash between changes.
     #[inline]
     pub(crate) fn may_change(&self) -> bool {
         self.slab
@@ -107,7 +107,7 @@ impl Items {
             .is_none_or(|restart_metadata| restart_metadata.is_changing)
     }
 
-    /// Ends what is left of a change, and notes the time.
+    /// Ends any open change, and records the time.
     pub(crate) fn end_turn(&mut self, now: Instant) {
         self.restart_metadata().set(Word::Seen, now.as_millis());
         self.end_change();
@@ -117,7 +117,7 @@ impl Items {
     fn commit_restart_metadata(&mut self) {
         let page_bytes = self.slab.page_bytes();
         let Some(restart_metadata) = &mut self.slab.restart_metadata else { return };
-        // Items would be wrong without the tokens that are only on the heap, and elements without their backlogs.
+        // Do not commit while items depend on heap-only tokens, or collections on their backlogs.
         if restart_metadata.is_held
             || restart_metadata.unkept_tokens > 0
             || !self.backlogs.are_none()
@@ -143,7 +143,7 @@ impl Items {
         self.slab.record_piece(piece);
     }
 
-    /// Labels the pieces of a string, if its memory lasts.
+    /// Labels a string's pieces, if memory is persistent.
     #[cold]
     pub(crate) fn label_pieces(&mut self, chain: u32) {
         if !self.is_persistent() {
@@ -160,7 +160,7 @@ impl Items {
         self.chains[chain as usize].spans = spans;
     }
 
-    /// Follows a block of a collection that has moved to `to` with its label.
+    /// Updates the labels after a collection's block has moved to `to`.
     pub(crate) fn label_moved(&mut self, to: ItemRef, successor: Option<BlockId>) {
         if !self.is_persistent() {
             return;

@@ -70,7 +70,7 @@ impl Items {
         self.value_of(&Head::read(self.slab.memory(), item))
     }
 
-    /// Ends the special status of a staged item and returns its layout and chain record.
+    /// Releases the holds of a staged item and returns its layout and chain record.
     pub(crate) fn unstage(&mut self, staged: &Staged) -> (Shape, u32) {
         let (shape, chain) = self.staged_shape(staged);
         self.unhold(staged.item, chain);
@@ -126,8 +126,8 @@ impl Items {
         self.slab.page(self.slab.page_of(item)).held > 0 && self.pins.is_pinned(item)
     }
 
-    /// Whether a page has blocks of a collection that a command works on, or that is staged or pinned. They are too
-    /// many to be held.
+    /// Whether a page has blocks of a collection that is in use by a command, staged or pinned.
+    /// Blocks are too many to hold individually.
     pub(crate) fn has_blocks_at_work(&self, page: u32) -> bool {
         let memory = self.slab.memory();
         let is_at_work = |chunk| {

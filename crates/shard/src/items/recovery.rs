@@ -11,7 +11,7 @@ use crate::item::{self, HAS_TTL, Head, Kind};
 use crate::slab::PageUse;
 
 impl Items {
-    /// Takes over a memory without a summary. `None` if it is damaged.
+    /// Recovers memory that has no summary. `None` if it is damaged.
     pub(crate) fn recover(&mut self) -> Option<()> {
         let (live, lines) = self.inventory()?;
         self.index.free_lines(self.slab.memory_mut(), &lines);

@@ -7,9 +7,9 @@ use crate::prefetch::{LINE_BYTES, prefetch};
 use arrayvec::ArrayVec;
 use ringlane_types::hash::KeyHash;
 
-/// Lookups that are followed into the second line of their chain at a time.
+/// Maximum lookups per batch that are prefetched into their second line.
 const FOLLOWED_MAX: usize = 16;
-/// A scan follows the splits of buckets until there are this many times as many.
+/// A scan follows bucket splits until the index has grown by this factor.
 const SPLITS_FOLLOWED: u32 = 4;
 
 /// Maximum buckets that a scan visits per requested record.
@@ -26,9 +26,9 @@ struct Walk {
 impl Walk {
     fn from_cursor(cursor: u64, buckets_now: u32, buckets_most: u32) -> Self {
         let began = (cursor >> 31) as u32;
-        // Buckets may have been split so often that following them is too much work. From here on
-        // walk the current ones: the remaining items are in none before this. There were never
-        // more than the index knows, whatever an untrusted cursor claims.
+        // After too many splits, following them is too costly: switch to the current buckets, since
+        // no remaining item is in an earlier one. An untrusted cursor cannot claim more buckets
+        // than the index ever had.
         let followed = buckets_now / SPLITS_FOLLOWED < began && began <= buckets_most;
         let buckets = if followed { began } else { buckets_now };
         Self { buckets, bucket: cursor as u32 & (u32::MAX >> 1) }
@@ -50,9 +50,9 @@ impl Walk {
 }
 
 impl Items {
-    /// Visits buckets from `cursor` on, whose items are being loaded, until the visits have returned `count`
-    /// together or have long found nothing. Returns where to go on. A bucket is named with the number of
-    /// buckets among which it is one, for [`Items::visit_place`].
+    /// Visits buckets from `cursor` on, prefetching their items, until the results of `visit` add
+    /// up to `count` or a bucket limit is reached. Returns the next cursor. `visit` receives a
+    /// bucket and a bucket count, for [`Items::visit_place`].
     pub(crate) fn scan_buckets(
         &self,
         cursor: u64,
@@ -80,7 +80,7 @@ impl Items {
         (walk.bucket < walk.buckets).then(|| walk.to_cursor())
     }
 
-    /// Visits the items of `bucket` in an index of `buckets`, which are as many as it has now, or more.
+    /// Visits the items of `bucket` in an index of `buckets`, which is at least the current count.
     #[inline]
     pub(crate) fn visit_place(&self, (bucket, buckets): (u32, u32), mut visit: impl FnMut(Head)) {
         let (memory, now) = (self.slab.memory(), self.index.bucket_count());
@@ -119,7 +119,7 @@ impl Items {
         }
     }
 
-    /// Starts loading what a lookup reads after the line at `bucket`, and returns it if that is another one.
+    /// Prefetches what a lookup reads after the line at `bucket`. Returns it if it is a line.
     #[inline(always)]
     fn prefetch_lead(&self, memory: &[u8], bucket: usize, tag: u16) -> Option<usize> {
         match self.index.lead(memory, bucket, tag) {

@@ -10,13 +10,13 @@ use ringlane_types::time::Instant;
 /// A live item with its size.
 #[derive(Clone, Copy, Debug)]
 pub struct SizedItem<'s> {
-    /// Its key.
+    /// The key.
     pub key: Key<'s>,
-    /// The kind of its value.
+    /// The value's type.
     pub value_type: ValueType,
-    /// Its header, key and value.
+    /// Bytes of header, key and value.
     pub bytes: u64,
-    /// The elements of its value; a string is one.
+    /// The number of elements; 1 for a string.
     pub elements: u64,
 }
 

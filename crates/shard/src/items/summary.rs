@@ -28,7 +28,7 @@ impl Items {
         self.end_turn(now);
     }
 
-    /// Takes over a memory by its summary. `None` if it is damaged.
+    /// Restores the state from a summary. `None` if it is damaged.
     pub(crate) fn resume(&mut self, summary: &[u64]) -> Option<()> {
         let chunks = self.read_roots()?;
         self.gather_chains(&chunks, |_| true)?;

@@ -52,7 +52,7 @@ impl Items {
         if self.flush.floor > 0
             && let Some(epoch) = self.flush.unused()
         {
-            // The one that the last flush would have started.
+            // Start the epoch that the last flush could not.
             self.begin_epoch(epoch, Databases::ALL, false);
         }
         if self.flush.end_sweep_if_done() || budget.is_spent() {
@@ -71,7 +71,7 @@ impl Items {
         }
         let chunk = self.slab.chunk(*page, *number);
         *number += 1;
-        // Pinned items too: nothing else would ever find them.
+        // Check pinned items too: nothing else would find them.
         if item::kind(self.slab.memory(), chunk) == Kind::Item && !self.pins.is_dead(chunk) {
             let head = Head::read(self.slab.memory(), chunk);
             if self.is_flushed(&head) {
@@ -82,7 +82,7 @@ impl Items {
         SweepStep::Other
     }
 
-    /// Makes flushes go by versions.
+    /// Makes flushes version-based.
     pub(crate) fn flush_by_versions(&mut self) {
         assert_eq!(self.index.len(), 0, "records are kept from the first on");
         self.flush.is_versioned = true;

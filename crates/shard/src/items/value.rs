@@ -7,13 +7,13 @@ use ringlane_collections::Collection;
 use ringlane_types::Budget;
 use ringlane_types::request::{ItemRef, Span, Staged};
 
-/// Bytes copied that count like an item that is moved.
+/// Copied bytes that cost as much as moving an item.
 const COPIED_BYTES_PER_WORK: usize = 4 << 10;
 
 /// The location of a value: a list that borrows nothing, so that memory can be written along it.
 pub(crate) enum SpanList {
     One([Span; 1]),
-    /// Chained values are long; copying their list is nothing beside copying them.
+    /// Chained values are long, so cloning the list is negligible beside copying them.
     Many(Vec<Span>),
 }
 
@@ -93,7 +93,7 @@ impl Items {
         self.copy_spans(from.as_slice(), &to);
     }
 
-    /// Notes that this many bytes were copied within the shard: long values take a good part of a turn.
+    /// Counts bytes copied within the shard as work: long values take much of a turn.
     pub(crate) fn count_copied(&mut self, bytes: usize) {
         self.add_work((bytes / COPIED_BYTES_PER_WORK) as u32);
     }
@@ -173,7 +173,7 @@ impl Items {
         self.slab.chunk_bytes_max() - PIECE_HEADER_BYTES
     }
 
-    /// Takes over the pieces of a staged value, which ceases to exist.
+    /// Consumes a staged value and returns its pieces.
     pub(crate) fn take_pieces(&mut self, staged: Staged) -> Vec<Span> {
         let (_, chain) = self.unstage(&staged);
         let pieces = self.chains.remove(chain as usize).spans;

@@ -65,7 +65,7 @@ impl Observers {
         true
     }
 
-    /// Notes that a block of the item `owner` is about to change, or `is_new`.
+    /// Saves a block of `owner` that is about to change, or `is_new`.
     #[inline]
     pub(crate) fn save_block(
         &mut self,

@@ -32,9 +32,9 @@ pub enum Cause {
     Client,
     /// A record from another replica.
     Replica,
-    /// Its deadline passed.
+    /// The record expired.
     Expiry,
-    /// Others needed its memory.
+    /// The record was evicted.
     Eviction,
 }
 
@@ -51,7 +51,7 @@ pub enum ShardChange<'s> {
         cause: Cause,
         /// The change as reported to clients; `None` for changes that are internal to the server.
         change: Option<KeyChange>,
-        /// The client that has changed it, see `Shard::set_change_origin`; 0 if that is not known.
+        /// The client that made the change (see `Shard::set_change_origin`); 0 if unknown.
         author: u64,
     },
     /// Everything that was stored is gone.
@@ -61,31 +61,31 @@ pub enum ShardChange<'s> {
         /// Only up to this version, if the shard has replicas.
         version: Option<u64>,
     },
-    /// More than could be noted: any record may have changed.
+    /// The feed overflowed: any record may have changed.
     Unknown,
 }
 
 /// Limit on the key bytes buffered until the consumer takes them: more than one turn changes.
 const RECORDED_BYTES_MAX: usize = 4 << 20;
 
-/// What has changed since it was last asked for.
+/// The changes that have not been taken yet.
 #[derive(Default)]
 pub(crate) struct Feed {
     recorded: Vec<Recorded>,
     /// The keys of `recorded`, one after another.
     keys: Vec<u8>,
-    /// The last one, if it is still to be seen what has become of its record.
+    /// The last entry, if its outcome is not known yet.
     unsettled: Option<Unsettled>,
     /// The buffer overflowed, so some changes are missing.
     is_incomplete: bool,
 }
 
-/// Where a key stands in `recorded` and in `keys`.
+/// A key's positions in `recorded` and `keys`.
 #[derive(Clone, Copy)]
 struct Unsettled {
     at: usize,
     key_at: usize,
-    /// When it was noted.
+    /// When it was recorded.
     now: Instant,
 }
 
@@ -97,9 +97,9 @@ enum Recorded {
 /// What becomes of a record.
 #[derive(Clone, Copy)]
 enum Becomes {
-    /// It is gone, which may have a name.
+    /// The record is gone, with an optional event.
     Gone(Option<KeyEvent>),
-    /// It is changed by something of this name, perhaps.
+    /// The record may have been changed by `event`.
     Changed { event: KeyEvent, before: Facts, after: Facts, terms: Terms },
 }
 
@@ -107,13 +107,13 @@ enum Becomes {
 #[derive(Clone, Copy)]
 struct Terms {
     cause: Cause,
-    /// It names the item's version, which may stay the same though the value changes.
+    /// The request sets the version, which may stay the same though the value changes.
     names_version: bool,
-    /// It names a deadline for the value.
+    /// The request sets a deadline.
     names_deadline: bool,
 }
 
-/// What differs between two records of a key: version, deadline and marks.
+/// The fields compared to detect a change: version, deadline and marks.
 type Facts = (u64, Option<(Deadline, u8)>);
 
 fn facts(record: Option<StoredRecord<'_>>) -> Facts {
@@ -271,7 +271,7 @@ impl Observers {
         }
     }
 
-    /// Looks at what the last request has made of its record, before anything else can change it.
+    /// Captures the last request's effect on its record, before anything else can change it.
     pub(crate) fn resolve_changes(&mut self, items: &Items, versions: &Versions) {
         let Some(mut feed) = self.feed.take() else { return };
         if let Some(Unsettled { at, key_at, now }) = feed.unsettled.take()
@@ -283,7 +283,7 @@ impl Observers {
         self.feed = Some(feed);
     }
 
-    /// Notes the key of a request that may change its record.
+    /// Records the key of a request that may change its record.
     pub(crate) fn record_request(
         &mut self,
         request: &Request<'_>,
@@ -298,7 +298,7 @@ impl Observers {
         }
     }
 
-    /// Has clients hear of the present request as it wants.
+    /// Overrides how clients are notified of the current request.
     pub(crate) fn notify_request(&mut self, reported: EventOverride) {
         let is_it =
             |recorded: &Recorded| matches!(recorded, Recorded::Key { cause: Cause::Client, .. });
@@ -308,7 +308,7 @@ impl Observers {
         }
     }
 
-    /// Notes the key of a record that another replica sent.
+    /// Records the key of a record that another replica sent.
     #[inline]
     pub(crate) fn record_replica(
         &mut self,
@@ -327,7 +327,7 @@ impl Observers {
         }
     }
 
-    /// Notes that a replica gives up a record, of which clients need not know.
+    /// Records that a replica drops a record. Clients are not notified.
     pub(crate) fn record_dropped(
         &mut self,
         key: &[u8],
@@ -362,7 +362,7 @@ impl Observers {
         }
     }
 
-    /// Notes an item that is removed although no request asked for it.
+    /// Records a removal that no request asked for.
     #[cold]
     #[inline(never)]
     pub(crate) fn record_removal(&mut self, head: &Head, reason: RemovalReason, items: &Items) {
@@ -372,7 +372,7 @@ impl Observers {
         let (cause, event) = match reason {
             RemovalReason::Evicted => (Cause::Eviction, KeyEvent::Evicted),
             RemovalReason::Expired => (Cause::Expiry, KeyEvent::Expired),
-            // Part of a request, or of a flush that is noted as a whole.
+            // Part of a request, or of a flush that is recorded as a whole.
             RemovalReason::Removed | RemovalReason::Flushed => return,
         };
         let memory = items.memory();
@@ -382,12 +382,12 @@ impl Observers {
         }
     }
 
-    /// Notes that any record may have changed.
+    /// Records that any record may have changed.
     pub(crate) fn record_unknown_changes(&mut self) {
         self.feed.iter_mut().for_each(|feed| feed.is_incomplete = true);
     }
 
-    /// Notes a flush.
+    /// Records a flush.
     pub(crate) fn record_flush(
         &mut self,
         databases: Databases,
@@ -396,7 +396,7 @@ impl Observers {
         versions: &Versions,
     ) {
         self.journal_flush(databases, version, items, versions);
-        // A flush up to a version is saved as that, since newer records outlive it.
+        // A versioned flush is saved as its version, since newer records survive it.
         if let (Some(saving), None) = (&mut self.saving, version) {
             saving.record_flush(databases);
         }

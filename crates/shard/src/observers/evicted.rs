@@ -41,7 +41,7 @@ impl EvictedItem {
     }
 }
 
-/// Those since they were last asked for.
+/// Evicted items that have not been taken yet.
 #[derive(Default)]
 pub(crate) struct Evicted {
     items: Vec<EvictedItem>,

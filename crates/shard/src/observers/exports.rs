@@ -13,10 +13,10 @@ use ringlane_types::ValueType;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
-/// A piece ends with the block in which it gets this many strings: adding them takes a part of a turn.
+/// A piece ends with the block that reaches this many strings, to bound the import's work per turn.
 const PIECE_STRINGS: usize = 256;
 
-/// So many more of a list, which are not looked up.
+/// Multiplier for lists, whose elements need no lookup.
 const LIST_TIMES: usize = 4;
 
 /// A collection that is being sent.
@@ -96,7 +96,7 @@ impl Observers {
         }
     }
 
-    /// Lets the exports copy a block that is about to change or go.
+    /// Lets exports copy a block that is about to change or be freed.
     pub(super) fn preserve_for_exports(
         &mut self,
         owner: ItemRef,

@@ -29,7 +29,7 @@ use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{ItemRef, Operation, Request, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
-/// Bytes of records that count like an item that is moved, so that a turn ends before it has written too many.
+/// Record bytes that cost as much as moving an item, so that a turn ends before it writes too many.
 const BYTES_PER_WORK: usize = 512;
 /// Capacity that stays after a turn.
 const KEPT_BYTES: usize = 1 << 20;
@@ -43,7 +43,7 @@ pub(crate) struct Journal {
     key: Vec<u8>,
     /// Writes are refused.
     refuses: bool,
-    /// A write that leaves no item is recorded even if it has found none.
+    /// A write that leaves no item is recorded even if the key was missing.
     records_misses: bool,
     /// A mark has followed the last flush.
     is_marked: bool,
@@ -53,14 +53,14 @@ pub(crate) struct Journal {
 struct Pending {
     hash: KeyHash,
     now: Instant,
-    /// What the key had; `None` if it is recorded in any case.
+    /// The key's previous state; `None` to record it unconditionally.
     before: Option<Facts>,
-    /// It changes no elements.
+    /// The request changes no elements.
     keeps_elements: bool,
     is_write: bool,
 }
 
-/// What differs between two records of a key: version, deadline and marks.
+/// The fields compared to detect a change: version, deadline and marks.
 type Facts = Option<(u64, Option<(Deadline, u8)>)>;
 
 fn facts(record: Option<&StoredRecord<'_>>) -> Facts {
@@ -104,7 +104,7 @@ impl Observers {
         self.journal.as_ref().map_or(&[], |journal| &journal.records)
     }
 
-    /// Shows and clears the records, or shows none while they `are_held`.
+    /// Passes the records to `take` and clears them. Passes none while they `are_held`.
     pub(crate) fn hand_over_records(
         &mut self,
         are_held: bool,
@@ -172,7 +172,7 @@ impl Observers {
         };
         let (key, hash, is_write) = (request.key, request.hash, is_write(&request.operation));
         let record = (!is_certain).then(|| versions.record(key, hash, now, items));
-        // All steps of a transaction of a cluster have one version, so it does not show what a later one changes.
+        // All steps of a cluster transaction share one version, which hides a later step's change.
         let is_hidden = |record: &StoredRecord<'_>| {
             let is_amended = record.value_type != ValueType::String
                 && !matches!(request.operation, Operation::Call(call) if call.function == KeyCommand::CopyIn);
@@ -183,7 +183,7 @@ impl Observers {
         self.await_outcome(key, Pending { hash, now, before, keeps_elements, is_write });
     }
 
-    /// Notes a key that is about to get the record of another replica.
+    /// Registers a key that is about to get another replica's record.
     pub(super) fn journal_replica(
         &mut self,
         key: &[u8],
@@ -197,7 +197,7 @@ impl Observers {
         self.await_outcome(key, pending);
     }
 
-    /// Records that a replica gives up a record.
+    /// Records that a replica drops a record.
     pub(super) fn journal_drop(
         &mut self,
         bytes: &[u8],
@@ -226,7 +226,7 @@ impl Observers {
         self.journal.iter_mut().for_each(|journal| journal.is_marked = false);
     }
 
-    /// Records an item that goes although no request has asked for it. A string needs no record to expire.
+    /// Records a removal that no request asked for. The expiry of a string needs no record.
     pub(super) fn journal_removal(&mut self, head: &Head, reason: RemovalReason, items: &Items) {
         let is_recorded = reason == RemovalReason::Evicted
             || reason == RemovalReason::Expired && items.type_of(head) != ValueType::String;
@@ -236,14 +236,14 @@ impl Observers {
         }
     }
 
-    /// Has the key of the present request be recorded whole, unless [`Observers::journal_delta`]
-    /// follows: earlier slices have changed its collection.
+    /// Makes the current request record its whole key, unless [`Observers::journal_delta`] follows:
+    /// earlier slices have changed its collection.
     pub(crate) fn journal_whole(&mut self) {
         let pending = self.journal.iter_mut().flat_map(|journal| &mut journal.pending);
         pending.for_each(|pending| pending.before = None);
     }
 
-    /// Records what has become of the collection of version `before`: by `call`, or with the same elements.
+    /// Records a delta to the collection of version `before`: `call`, or only new metadata.
     pub(crate) fn journal_delta(
         &mut self,
         request: &Request<'_>,
@@ -265,7 +265,7 @@ impl Observers {
         self.journal.as_ref().map_or(0, |journal| journal.records.len())
     }
 
-    /// Takes back the records behind the first `bytes` whose key `is_undone`.
+    /// Removes the records after the first `bytes` whose key `is_undone`.
     pub(crate) fn unjournal(
         &mut self,
         is_undone: impl Fn(Key<'_>) -> bool,
@@ -301,7 +301,7 @@ impl Observers {
         self.journal.iter_mut().for_each(|journal| record.put(&mut journal.records));
     }
 
-    /// Records what the last request has made of its key.
+    /// Records the last request's effect on its key.
     pub(crate) fn journal_last_change(&mut self, items: &mut Items, versions: &Versions) {
         let Some(pending) = self.journal.as_mut().and_then(|it| it.pending.take()) else { return };
         let mut journal = self.journal.take().expect("it has a request");
@@ -318,8 +318,8 @@ impl Observers {
     }
 }
 
-/// The call that does to any copy of a collection what `call` has done with this `reply`; `None` if it failed.
-/// `timed` has it with its time, if it depends on that.
+/// Returns a call that repeats the effect of `call`, given its `reply`, on any replica; `None` if
+/// it failed. `timed` holds the call with its time, if the effect depends on that.
 pub(crate) fn repeatable<'c>(
     call: &Call<'c>,
     reply: &'c [u8],

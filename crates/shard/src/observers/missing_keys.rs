@@ -20,7 +20,7 @@ use ahash::RandomState;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::time::Instant;
 
-/// Keys of a generation. Two take about a MiB.
+/// Maximum keys per generation. Two take about 1 MiB.
 const GENERATION_KEYS_MAX: usize = 16 << 10;
 /// How long a generation takes new keys, and is then kept.
 const GENERATION_SPAN: Duration = Duration::from_secs(600);
@@ -59,7 +59,7 @@ impl Observers {
         missing_keys.young.get(&hash).or_else(|| missing_keys.old.get(&hash)).copied().unwrap_or(0)
     }
 
-    /// Counts that an item is removed, if its key is listed.
+    /// Counts an item's removal, if its key is watched.
     pub(super) fn count_removal(&mut self, head: &Head, items: &Items) {
         let Some(WatchedMissingKeys { young, old, .. }) = self.missing_keys.as_deref_mut() else {
             return;

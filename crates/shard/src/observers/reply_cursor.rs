@@ -22,7 +22,7 @@ use ringlane_types::time::Instant;
 
 /// A part ends with the block that makes it this long.
 const PART_BYTES: usize = 48 << 10;
-/// What the readings of a core may hold: lists of blocks, and copies of those that have changed.
+/// Memory limit of a core's reply cursors: block lists, and copies of changed blocks.
 const HELD_BYTES_MAX: usize = 32 << 20;
 /// How long a cursor waits for its client: normally, and while another cursor needs its memory.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ const PATIENCE_WHEN_FULL: Duration = Duration::from_secs(2);
 const TOO_MANY: &[u8] =
     b"-OOM too many long answers are being sent: try again, or use a SCAN command\r\n";
 
-/// The readings of a shard.
+/// A shard's reply cursors.
 #[derive(Default)]
 pub(super) struct Readings {
     all: Vec<ReplyCursor>,
@@ -153,7 +153,7 @@ impl Observers {
         self.end_readings(items, |_| false);
     }
 
-    /// Lets the readings copy a block that is about to change or go.
+    /// Lets cursors copy a block that is about to change or be freed.
     pub(super) fn preserve_for_readings(
         &mut self,
         owner: ItemRef,
@@ -173,7 +173,7 @@ impl Observers {
         }
     }
 
-    /// Keeps an item that is to be freed if its chain is being read. False if it is not.
+    /// Defers freeing an item while a cursor reads its chain. False if none does.
     pub(crate) fn keep_for_readings(
         &mut self,
         item: ItemRef,
@@ -191,7 +191,7 @@ impl Observers {
         is_needed
     }
 
-    /// Ends the readings whose clients have stopped.
+    /// Ends the cursors whose clients have stalled.
     #[inline]
     pub(crate) fn end_stale_readings(&mut self, now: Instant, items: &mut Items) {
         let readings = &self.readings;
@@ -205,13 +205,13 @@ impl Observers {
         head.chain(items.memory()).is_some_and(|chain| self.readings.need(chain))
     }
 
-    /// Ends those of an item whose memory is needed at once.
+    /// Ends the cursors of an item whose memory is needed at once.
     pub(crate) fn end_readings_of(&mut self, head: &Head, items: &Items) {
         let chain = head.chain(items.memory());
         self.readings.all.retain(|reading| reading.frozen.chain != chain);
     }
 
-    /// Ends all of them.
+    /// Ends all cursors.
     pub(crate) fn abandon_readings(&mut self, items: &mut Items) {
         self.end_readings(items, |_| true);
     }

@@ -47,19 +47,19 @@ const PART_BYTES: usize = 64 << 10;
 const SHORT_BYTES: usize = 16 << 10;
 /// Bytes of deletions that may wait for `Shard::save_removals`. With more the snapshot is lost.
 const REMOVED_BYTES_MAX: usize = 8 << 20;
-/// The position behind the last hash.
+/// The position after the last hash.
 const END: u64 = 1 << 32;
 
 /// A snapshot that is being taken.
 #[derive(Default)]
 pub(crate) struct Saving {
-    /// Keys whose reversed hash is below this have been passed.
+    /// Keys whose reversed hash is below this have been scanned.
     position: u64,
-    /// Those of the last bucket that are written apart, the last one first.
+    /// Keys of the last bucket that are written separately, last first.
     apart: Vec<KeyBuf>,
-    /// How far that one has come.
+    /// Progress of the last key in `apart`.
     part: Option<Part>,
-    /// Deletions of passed keys whose item has gone, perhaps to be replaced.
+    /// Deletions of scanned keys whose item was removed or replaced.
     removed: Vec<u8>,
     has_overflowed: bool,
     /// Tombstones that arrived before this are left out.
@@ -73,22 +73,22 @@ pub(crate) struct Saving {
 enum Part {
     /// At this byte of a pinned item.
     String { item: ItemRef, at: usize },
-    /// At the next block of a collection, which `is_repeated` if it has replaced one that was being written.
+    /// At a collection's next block; `is_repeated` if it replaced one that was being written.
     Collection { frozen: Frozen, is_repeated: bool },
 }
 
-/// What is to be done about a collection.
+/// Whether a snapshot can save a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CollectionState {
-    /// It can be saved.
+    /// The collection can be saved.
     Whole,
-    /// A command has done a part of its work on it, and will do the rest.
+    /// A command is partly applied, and will finish.
     Changing,
-    /// The same, but the rest will never be done.
+    /// A command is partly applied, and will never finish.
     Torn,
 }
 
-/// More keys have gone at once than could be noted, so the snapshot would bring some back.
+/// Too many keys were removed at once to record, so the snapshot would bring some back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemovalsLost;
 
@@ -167,7 +167,7 @@ impl Observers {
         Some(summary)
     }
 
-    /// Notes an item that leaves the index.
+    /// Records an item that leaves the index.
     pub(super) fn record_unsaved(&mut self, head: &Head, reason: RemovalReason, items: &Items) {
         let Some(saving) = &mut self.saving else { return };
         let memory = items.memory();
@@ -319,7 +319,7 @@ fn save_bucket(
     });
 }
 
-/// Appends the next part of a key that is written apart. Returns where another one begins.
+/// Appends the next part of a separately written key. Returns where the following part begins.
 fn save_part(
     saving: &mut Saving,
     key: Key<'_>,
@@ -337,7 +337,7 @@ fn save_part(
     }
     let is_replaced = match saving.part.take() {
         Some(Part::Collection { mut frozen, is_repeated }) if frozen.chain.is_some() => {
-            // A flush or its deadline has ended it, if it is not alive.
+            // If the key is not alive, it was flushed or has expired.
             if items.find_alive(key, now).is_some() {
                 let has_more = put_frozen((&mut frozen, key), &mut saving.summary, out, items);
                 return has_more.then_some(Part::Collection { frozen, is_repeated });
@@ -347,7 +347,7 @@ fn save_part(
         Some(Part::Collection { is_repeated, .. }) => Some(is_repeated),
         _ => None,
     };
-    // A key that is replaced again and again counts as stored meanwhile, or the snapshot might never end.
+    // Treat a repeatedly replaced key as newer than the snapshot, which might otherwise never end.
     let is_wanted = state != CollectionState::Torn && is_replaced != Some(true);
     let Some(head) = items.find_alive(key, now).filter(|_| is_wanted) else {
         if !save_tombstone(key, &mut saving.summary, out, now, items, versions) {
@@ -367,7 +367,7 @@ fn save_part(
     Some(Part::String { item: head.item, at })
 }
 
-/// Shows all records of an item at once, each in `buffer`.
+/// Visits all records of an item at once, each built in `buffer`.
 pub(crate) fn visit_records(
     head: &Head,
     now: Instant,
@@ -391,7 +391,7 @@ pub(crate) fn visit_records(
     }
 }
 
-/// What the first record of an item says.
+/// The metadata of an item's first record.
 fn saved_item(head: &Head, now: Instant, items: &Items) -> SavedItem {
     SavedItem {
         is_first: true,

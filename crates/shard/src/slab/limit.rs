@@ -8,7 +8,7 @@
 
 use super::{CLASS_FREE, LINE_BYTES, Slab, UNUSED_PAGE};
 
-/// The kernel takes back whole pages of this size, and ours do not begin where those do.
+/// The kernel reclaims whole pages of this size, and slab pages are not aligned to them.
 const KERNEL_PAGE_BYTES: usize = 4096;
 
 impl Slab {
@@ -42,8 +42,8 @@ impl Slab {
         (self.free_pages, self.surplus) = free.partition(|&page| page < self.pages_max);
     }
 
-    /// Lets this many freed pages be used again while too many are in use. Without them a class that needs a page
-    /// would have all others emptied at once, down to the limit.
+    /// Lets this many freed pages be reused while over the limit. Otherwise a class that needs a
+    /// page would force the slab down to the limit at once.
     pub(crate) fn set_spare(&mut self, pages: u32) {
         (self.spare, self.spare_max) = (pages, pages);
     }

@@ -6,7 +6,7 @@ use crate::region::Region;
 use crate::restart_metadata::{PageRole, RestartMetadata, Word};
 use ringlane_types::request::ItemRef;
 
-/// What is in use of a page of chunks.
+/// The chunk usage of a page.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PageUse {
     pub(crate) used: u32,
@@ -22,7 +22,7 @@ impl Slab {
         (pages as usize, (pages * page_bytes) as usize + LINE_BYTES)
     }
 
-    /// One with a limit of `memory_bytes` that knows nothing yet of what is in its memory.
+    /// Creates a slab with a limit of `memory_bytes` over memory that is not yet examined.
     pub(crate) fn persistent(
         memory_bytes: u64,
         memory: Region,
@@ -36,7 +36,7 @@ impl Slab {
         }
     }
 
-    /// Gives up what [`Slab::persistent`] was given.
+    /// Takes back the memory passed to [`Slab::persistent`].
     pub(crate) fn take_memory(&mut self) -> (Region, Box<RestartMetadata>) {
         let memory = std::mem::replace(&mut self.memory, Vec::new().into());
         (memory, self.restart_metadata.take().expect("its memory lasts"))
@@ -53,7 +53,7 @@ impl Slab {
         found.ok().map(|class| class as u8)
     }
 
-    /// What is in use of a page.
+    /// Returns a page's chunk usage.
     pub(crate) fn use_of(&self, number: u32) -> PageUse {
         let &Page { used, fresh, free_head, .. } = self.page(number);
         PageUse { used, fresh, free_head }
@@ -83,7 +83,7 @@ impl Slab {
             (used <= fresh && fresh <= owner.chunks_per_page).then_some(())?;
             owner.used += u64::from(used);
             self.pages[number as usize] = Page { used, fresh, free_head, ..UNUSED_PAGE };
-            // As if it came back from being emptied: it is in none of the lists of its class.
+            // Like a draining page, this one is in none of its class's lists.
             self.stop_drain(number);
         }
         self.set_pages_max(self.pages_max);

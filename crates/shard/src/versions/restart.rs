@@ -17,7 +17,7 @@ use ringlane_types::wire::{Reader, SliceWriter, Writer};
 const ENTRY_BYTES: usize = 8 + 8 + 1 + 4;
 
 impl RestartMetadata {
-    /// Appends the tombstone of a key, or that it has none any more.
+    /// Appends a key's tombstone, or its removal.
     #[cold]
     pub(crate) fn record_tombstone(&mut self, key: Key<'_>, tombstone: Option<Tombstone>) {
         let (version, until) = tombstone.map_or((0, 0), |it| (it.version, it.until.as_millis()));
@@ -46,7 +46,7 @@ impl RestartMetadata {
         );
     }
 
-    /// Forgets all tombstones, and where the records were from.
+    /// Clears all tombstones and the recovery metadata.
     pub(crate) fn clear_records(&mut self) {
         self.set_recovery_metadata(&[]);
         (0..2).for_each(|half| self.set_nth(Word::TombstoneBytes, half, 0));

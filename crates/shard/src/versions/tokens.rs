@@ -14,7 +14,7 @@ use crate::items::Items;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::Operation;
 
-/// Memory of items for each token that may be kept, which takes about 50 bytes itself.
+/// Bytes of item memory per allowed token. A token itself takes about 50 bytes.
 const BYTES_PER_TOKEN: usize = 256;
 
 /// A key's hash and an item's version.
@@ -55,7 +55,7 @@ pub(crate) fn asked_for(operation: &Operation<'_>) -> Option<u64> {
     token.filter(|token| *token != 0)
 }
 
-/// Makes `operation` compare with `version` what it was to compare with `token`, and in the same order.
+/// Rewrites a comparison with `token` into one with `version`, preserving the ordering.
 pub(crate) fn compare_versions(operation: &mut Operation<'_>, token: u64, version: u64) {
     let compare = match operation {
         Operation::Store(store) => &mut store.compare,
@@ -69,7 +69,7 @@ pub(crate) fn compare_versions(operation: &mut Operation<'_>, token: u64, versio
 }
 
 impl Versions {
-    /// Whether `operation` may have to do with tokens.
+    /// Whether `operation` may involve tokens.
     #[inline]
     pub(crate) fn concerns_tokens(&self, operation: &Operation<'_>) -> bool {
         !self.tokens.by_owner.is_empty() || asked_for(operation).is_some()
@@ -131,7 +131,7 @@ impl Versions {
         });
     }
 
-    /// Enters the tokens of a memory that is taken over.
+    /// Loads the tokens from inherited memory.
     pub(crate) fn replay_tokens(&mut self, items: &mut Items) {
         let restart_metadata =
             items.slab_mut().restart_metadata.as_mut().expect("its memory lasts");

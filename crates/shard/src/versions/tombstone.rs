@@ -25,34 +25,34 @@ mod table;
 
 pub(crate) use table::{BYTES_RANGE as TABLE_BYTES_RANGE, Tombstone};
 
-/// The index grows for tombstones too, within the pages that it has: a scan shows them by its buckets.
+/// The index also grows for tombstones, within its pages, because scans visit them by bucket.
 const TOMBSTONES_PER_BUCKET: u64 = 16;
 
 /// How tombstones are retained.
 #[derive(Clone, Copy, Debug)]
 pub struct TombstonePolicy {
-    /// At least this long after they were written and after they arrived here, unless `bytes_max` is too little.
+    /// Minimum retention after both the write and its arrival, unless `bytes_max` is too small.
     pub lifetime: Duration,
-    /// Their memory, beside that of items; no less than 256 KiB and no more than 256 MiB are taken.
+    /// Memory for tombstones, in addition to that of items; clamped to 256 KiB to 256 MiB.
     pub bytes_max: u64,
     /// The time of a version.
     pub written: fn(u64) -> Instant,
 }
 
-/// The tombstones of a shard with records.
+/// The tombstones of a replicated shard.
 pub(crate) struct Tombstones {
     pub policy: TombstonePolicy,
     pub table: Table,
-    /// Those that were to be kept no longer than this may go at once.
+    /// Tombstones that expire by this time may be dropped at once.
     released: Instant,
-    /// For them it is this time, as long as they are held.
+    /// The frozen expiry clock, while tombstones are held.
     held_at: Option<Instant>,
-    /// Whether a deletion that finds nothing leaves one.
+    /// Whether deleting a missing key leaves a tombstone.
     buries_missing: bool,
 }
 
 impl Tombstones {
-    /// What remains of a deletion of `version` that arrived at `received`; `None` if its time is over.
+    /// The tombstone for a deletion of `version` that arrived at `received`; `None` if expired.
     pub(crate) fn remains(
         &self,
         version: u64,
@@ -63,7 +63,7 @@ impl Tombstones {
         (until > self.time(now)).then_some(Tombstone { version, until })
     }
 
-    /// The time by which they expire.
+    /// The clock for tombstone expiry.
     pub(crate) fn time(&self, now: Instant) -> Instant {
         self.held_at.unwrap_or(now)
     }
@@ -114,7 +114,7 @@ impl Versions {
         self.tombstones.as_deref_mut().map_or(Instant::default(), written)
     }
 
-    /// A snapshot that is begun now is to have the deletions that arrived after this.
+    /// A snapshot that begins now must include the deletions that arrived after this time.
     pub(crate) fn horizon_to_save(&self) -> Instant {
         let horizon = |kept: &Tombstones| kept.table.surplus_until().before(kept.policy.lifetime);
         self.tombstones.as_deref().map_or(Instant::default(), horizon)
@@ -176,7 +176,7 @@ impl Versions {
         counters.tombstones_dropped += tombstones.table.insert(key, tombstone, now);
     }
 
-    /// Forgets tombstones whose time is over or that are released, one for each of `budget`.
+    /// Drops expired or released tombstones. Each costs one of `budget`.
     pub(crate) fn expire_tombstones(
         &mut self,
         now: Instant,

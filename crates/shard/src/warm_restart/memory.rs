@@ -18,14 +18,14 @@ use ringlane_types::time::{Deadline, Instant};
 /// metadata, buckets, headers, labels, deadline codes and collection elements. A release that
 /// changes any of these must raise the version; a test detects such changes.
 pub const MEMORY_FORMAT: u32 = 2;
-/// The version of what is needed besides to go on with them where they are: the summary, the slots of the TTL wheel,
-/// the hashes of elements, the bits of eviction policies.
+/// The version of the further state needed to reuse items in place: the summary, the slots of the
+/// TTL wheel, the hashes of elements, the bits of eviction policies.
 const STATE_VERSION: u64 = 1;
-/// Processes in a row that may fail with a memory before they have verified it.
+/// Consecutive processes that may fail before verifying inherited memory.
 const DOUBTS_MAX: u64 = 3;
 
-/// A number that differs between releases that would place the same items differently. Slab classes and the hashes of
-/// keys enter it by themselves.
+/// A number that differs between releases that would place the same items differently. It covers
+/// slab classes and key hashes automatically.
 pub fn memory_layout() -> u64 {
     let secret = HashSecret::of_seed(STATE_VERSION);
     let mut facts = Vec::new();
@@ -47,13 +47,13 @@ pub fn memory_layout() -> u64 {
 /// Why the items in a memory are not taken over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryLoss {
-    /// Its process has ended within a change.
+    /// The process died in the middle of a change.
     Caught,
-    /// Its parts do not agree.
+    /// The memory is inconsistent.
     Damaged,
-    /// Several processes have failed with it.
+    /// Several processes failed before verifying it.
     Doubted,
-    /// It is sound, but those of other shards are not, and all were needed.
+    /// The memory is sound, but another shard's is not, and all were needed.
     Forsaken,
 }
 
@@ -70,10 +70,10 @@ impl fmt::Display for MemoryLoss {
     }
 }
 
-/// What a node knows of its databases besides their items.
+/// A node's database state, besides the items.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DatabaseNotes {
-    /// Which have changed places.
+    /// Which databases are swapped.
     pub places: DatabaseMap,
     /// When a flush is due in each.
     pub flush_due: [Option<Instant>; Database::COUNT_MAX],
@@ -130,7 +130,7 @@ impl PersistentMemory {
         [bytes, RestartMetadata::bytes_for(pages, tombstone_bytes as usize)]
     }
 
-    /// The one in regions of such lengths. `None` if they are too short for any shard.
+    /// Wraps regions of those lengths. `None` if they are too short for any shard.
     pub fn new([items, restart_metadata]: [Region; 2]) -> Option<Self> {
         let fits = restart_metadata.len() >= RestartMetadata::bytes_for(0, 0);
         fits.then(|| Self {
@@ -140,10 +140,10 @@ impl PersistentMemory {
         })
     }
 
-    /// What can be said without a look at the items.
+    /// Checks the metadata, without reading any item.
     ///
     /// # Errors
-    /// Why they cannot be taken over.
+    /// Why the items cannot be taken over.
     pub fn check(&self) -> Result<(), MemoryLoss> {
         match self.restart_metadata.get(Word::Settled) {
             0 => Err(MemoryLoss::Caught),
@@ -154,12 +154,12 @@ impl PersistentMemory {
         }
     }
 
-    /// Has its items count as caught within a change: one that has concerned other shards too.
+    /// Marks the memory as caught in a change that also involved other shards.
     pub fn condemn(&mut self) {
         self.restart_metadata.unsettle();
     }
 
-    /// Has its items be dropped even if they are sound.
+    /// Marks the items to be dropped even if sound.
     pub fn forsake(&mut self) {
         self.is_forsaken = true;
     }
@@ -174,18 +174,18 @@ impl PersistentMemory {
         Instant::from_millis(self.restart_metadata.get(Word::Seen))
     }
 
-    /// What it was last given by [`Shard::keep_notes`](crate::Shard::keep_notes), also if its items are lost.
+    /// The data saved by [`Shard::keep_notes`](crate::Shard::keep_notes), even if items are lost.
     pub fn notes(&self) -> DatabaseNotes {
         DatabaseNotes::read(&self.restart_metadata)
     }
 
-    /// The highest version of a tombstone that it has had, also if its items are lost; 0 if there was none.
+    /// The highest tombstone version ever stored, even if the items are lost; 0 if there was none.
     pub fn newest_tombstone(&self) -> u64 {
         let newest = |half| self.restart_metadata.get_nth(Word::TombstonesNewest, half);
         newest(0).max(newest(1))
     }
 
-    /// What it was last given by [`Shard::keep_recovery_metadata`](crate::Shard::keep_recovery_metadata).
+    /// The data saved by [`Shard::keep_recovery_metadata`](crate::Shard::keep_recovery_metadata).
     pub fn recovery_metadata(&self) -> &[u8] {
         self.restart_metadata.recovery_metadata()
     }

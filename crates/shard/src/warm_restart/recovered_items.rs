@@ -16,13 +16,13 @@ use ringlane_types::time::Instant;
 
 /// A memory whose items can be read once.
 pub struct RecoveredItems {
-    /// Only their memory, chains, deadlines and flushes are known.
+    /// Only memory, chains, deadlines and flush state are valid.
     items: Items,
     live: ChunkSet,
 }
 
 impl PersistentMemory {
-    /// The bytes that [`RecoveredItems::drain`] may have shown before it discards any.
+    /// The bytes that [`RecoveredItems::drain`] may visit before it discards any.
     pub fn chained_bytes(&self) -> u64 {
         let has_pieces =
             |(_, role): &(_, _)| matches!(role, PageRole::Chunks { piece_bound: 1.., .. });
@@ -56,7 +56,7 @@ impl RecoveredItems {
         is_sound.then_some(remains).ok_or(MemoryLoss::Damaged)
     }
 
-    /// Shows the records of all items that are alive at `now`, and gives each page to `discard` when it is done with it.
+    /// Visits the records of all items alive at `now`, and passes finished pages to `discard`.
     pub fn drain(
         mut self,
         now: Instant,
@@ -64,7 +64,7 @@ impl RecoveredItems {
         mut discard: impl FnMut(&mut [u8]),
     ) {
         let (mut record, versions) = (Vec::new(), Versions::new(0, 1));
-        // Those with pieces come first, since their pieces may be in any page.
+        // Chained items come first, since their pieces may be in any page.
         for is_chained in [true, false].into_iter().skip(usize::from(self.items.chain_count() == 0))
         {
             for page in 0..self.live.page_count() {

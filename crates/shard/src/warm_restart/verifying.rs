@@ -11,11 +11,11 @@ use crate::restart_metadata::Word;
 use crate::slab::CLASS_INDEX;
 use ringlane_types::request::ItemRef;
 
-/// Chunks that a turn checks, and how many of them a bucket counts for.
+/// Chunks checked per turn, and a bucket's cost in chunks.
 const CHUNKS_PER_TURN: u32 = 128;
 const CHUNKS_PER_BUCKET: u32 = 8;
 
-/// Where the walk is: it takes the buckets first, then the pages.
+/// The position of the check: buckets first, then pages.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Verifying {
     bucket: u32,
@@ -76,7 +76,7 @@ fn verify_chunk(chunk: ItemRef, items: &Items) -> Option<()> {
             head.chain(memory).is_none_or(|chain| items.has_chain(chain))
                 && (!waits || items.wheel().is_linked(memory, chunk, is_item))
         }
-        // Pieces were checked when their chains were made, and the others are of this process.
+        // Pieces were checked when their chains were rebuilt; the rest belong to this process.
         Kind::Item | Kind::Piece | Kind::Staged => true,
     };
     is_sound.then_some(())

@@ -10,7 +10,7 @@ use ringlane_types::time::Instant;
 
 /// The overdraft is at least the limit divided by this, if necessary as headroom.
 const HEADROOM_DIVISOR: u32 = 32;
-/// The minimum for shards that can afford it: their partly used pages vary more than that share.
+/// Minimum headroom, if the shard can afford it: partly used pages vary by more than that share.
 const HEADROOM_PAGES_MIN: u32 = 8;
 
 /// How far a write may exceed the memory limit. Policies that evict any key have no overdraft.
@@ -72,7 +72,7 @@ impl Allocator {
         items.slab().pages_in_use() < self.pages_with(self.compaction.overdraft, items)
     }
 
-    /// Whether a write that should not fail has run out of addresses.
+    /// Whether a write that should not fail has run out of address space.
     pub(super) fn is_last_resort(&self, items: &Items) -> bool {
         self.may_overdraw(items) && items.slab().pages_in_use() == items.slab().capacity_pages()
     }

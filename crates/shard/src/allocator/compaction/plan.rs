@@ -14,11 +14,11 @@ use ringlane_types::time::Instant;
 
 /// Pages of a class among which the sparsest is chosen.
 const CANDIDATE_PAGES: usize = 64;
-/// A spill may waste a page divided by this.
+/// A spill may waste `1 / SPILL_WASTE_DIVISOR` of a page.
 const SPILL_WASTE_DIVISOR: u64 = 4;
 /// Memory counts as full once its free chunks are less than the limit divided by this.
 const FULL_DIVISOR: u64 = 32;
-/// The same while keys can be evicted, because a cache is full all the time.
+/// Replaces `FULL_DIVISOR` while keys can be evicted, because a cache is always full.
 const FULL_DIVISOR_EVICTING: u64 = 10;
 
 /// How badly a page is needed.
@@ -122,7 +122,7 @@ impl Allocator {
         pages.sort_unstable_by_key(|&page| {
             (page < items.slab().pages_max(), items.slab().page(page).used)
         });
-        // The background finds obstacles as it goes. A write would retry the same page forever.
+        // A background drain detects unmovable chunks later. A write would retry the page forever.
         let page = pages.into_iter().find(|&page| !is_urgent || can_empty(page, now, items));
         let Some(page) = page else { return false };
         let drain = self.start_drain(page, None, u64::MAX, items);

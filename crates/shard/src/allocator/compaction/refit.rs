@@ -7,7 +7,7 @@ use crate::items::Items;
 use crate::observers::Observers;
 use ringlane_types::time::Instant;
 
-/// A pass begins when spills have wasted the limit divided by this.
+/// A pass begins when spills have wasted `1 / WASTE_DIVISOR` of the limit.
 const WASTE_DIVISOR: usize = 256;
 
 /// A pass over all chunks.

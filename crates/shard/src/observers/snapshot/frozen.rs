@@ -21,22 +21,22 @@ use ringlane_types::key::Key;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
-/// What is left to write of it.
+/// The unwritten part of a frozen collection.
 pub(crate) struct Frozen {
     /// The number of its chain; `None` once its item has gone.
     pub(crate) chain: Option<u32>,
-    /// What its next record says.
+    /// The metadata of its next record.
     saved: SavedItem,
     /// Its blocks, with the bytes of their elements.
     blocks: BlockList,
     /// Blocks that need no copy: they have been written or copied, or are new.
     settled: Settled,
     copies: BTreeMap<u32, Box<[u8]>>,
-    /// Bytes of those.
+    /// Bytes in `copies`.
     copied_bytes: usize,
 }
 
-/// A set of blocks in many small tables, so that neither making it nor its growth takes long.
+/// A set of blocks, split into small tables so that neither creating nor growing it takes long.
 struct Settled {
     tables: Vec<HashSet<u32, ahash::RandomState>>,
     hasher: ahash::RandomState,
@@ -44,7 +44,7 @@ struct Settled {
 }
 
 impl Settled {
-    /// One for about so many blocks.
+    /// Creates a set for about `blocks` blocks.
     fn new(blocks: usize, hasher: ahash::RandomState) -> Self {
         const TABLE_BLOCKS: usize = 1024;
         // Under the same hasher, the blocks of one table would have some bits of their hashes in common.
@@ -53,7 +53,7 @@ impl Settled {
         Self { tables: vec![empty; 16 + blocks / TABLE_BLOCKS], hasher, count: 0 }
     }
 
-    /// False if it has the block already.
+    /// Returns false if already present.
     fn insert(&mut self, block: u32) -> bool {
         let table = self.hasher.hash_one(block) as usize % self.tables.len();
         let is_new = self.tables[table].insert(block);
@@ -63,7 +63,7 @@ impl Settled {
 }
 
 impl Frozen {
-    /// About the bytes that it holds, if the collection changes all over.
+    /// Estimates the bytes held, assuming that the whole collection changes.
     pub(crate) fn bytes(&self) -> usize {
         self.copied_bytes + 24 * self.blocks.len() + 8 * self.settled.count
     }
@@ -75,7 +75,7 @@ pub(crate) fn freeze(head: &Head, chain: u32, now: Instant, items: &Items) -> Fr
     freeze_blocks((head, chain), collection.element_blocks(), now, items)
 }
 
-/// The same of some of its blocks, in any order.
+/// Freezes only `blocks`, in any order.
 pub(crate) fn freeze_blocks(
     (head, chain): (&Head, u32),
     blocks: BlockList,
@@ -112,7 +112,7 @@ pub(super) fn put_frozen(
     !saved.is_last
 }
 
-/// Shows the strings of its next block. False if no other follows.
+/// Visits the strings of the next block. False if no other follows.
 pub(crate) fn visit_frozen_block(
     frozen: &mut Frozen,
     items: &Items,
@@ -124,7 +124,7 @@ pub(crate) fn visit_frozen_block(
     })
 }
 
-/// The same with its elements as they lie there.
+/// Like `visit_frozen_block`, with the raw bytes.
 pub(crate) fn with_frozen_block(
     frozen: &mut Frozen,
     items: &Items,

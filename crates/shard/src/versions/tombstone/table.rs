@@ -23,7 +23,7 @@ const _: () = assert!(size_of::<Slot>() == 32 && KEY_BYTES_MAX < 1 << 16);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tombstone {
     pub version: u64,
-    /// From then on it may be forgotten.
+    /// When the tombstone may be dropped.
     pub until: Instant,
 }
 
@@ -59,11 +59,11 @@ pub(crate) struct Table {
     /// Bytes of `keys` that have ever been used or skipped.
     key_end: u64,
     len: u64,
-    /// The latest time until which a tombstone that has lost its key was to be kept.
+    /// The latest expiry time of a tombstone that has lost its key.
     keyless_until: Instant,
     /// The newest version among those.
     keyless_version: u64,
-    /// Bytes of keys that have been taken for items that had expired when they were loaded.
+    /// Key bytes used for items that had already expired when loaded.
     expired_bytes: usize,
 }
 
@@ -90,17 +90,17 @@ impl Table {
         }
     }
 
-    /// Tombstones, including those whose time is over and that wait behind a younger one.
+    /// Counts tombstones, including expired ones queued behind a younger one.
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
-    /// Tombstones that were to be kept no longer than this may be missing from scans, or altogether.
+    /// Tombstones that expire by this time may be missing from scans, or altogether.
     pub(super) fn keyless_until(&self) -> Instant {
         self.keyless_until
     }
 
-    /// The newest version that has lost its key. From now on it is as if none had.
+    /// Returns the newest version that has lost its key, and resets the record of losses.
     pub(super) fn take_keyless(&mut self) -> u64 {
         self.keyless_until = Instant::default();
         std::mem::take(&mut self.keyless_version)
@@ -128,7 +128,7 @@ impl Table {
         self.expired_bytes <= self.keys.len() / 5
     }
 
-    /// Notes that some up to this version have not been loaded.
+    /// Records that tombstones up to `version` may be lost.
     pub(crate) fn note_lost(&mut self, version: u64) {
         self.keyless_version = self.keyless_version.max(version);
     }
@@ -137,7 +137,7 @@ impl Table {
         self.slots[self.find(hash)?].tombstone()
     }
 
-    /// The key has been stored again, or is given up. Its slot stays, for a key that comes and goes.
+    /// Removes a key's tombstone. The slot stays, for reuse if the key is deleted again.
     pub(crate) fn remove(&mut self, hash: KeyHash) {
         if let Some(at) = self.find(hash) {
             let version = std::mem::replace(&mut self.slots[at].version, SUPERSEDED);
@@ -145,8 +145,8 @@ impl Table {
         }
     }
 
-    /// Adds a tombstone, or replaces that of the key. Returns how many others have lost their key before their
-    /// time, if not their slot.
+    /// Adds or replaces a key's tombstone. Returns how many unexpired tombstones lost their key,
+    /// and possibly their slot.
     pub(crate) fn insert(
         &mut self,
         (key, hash): (&[u8], KeyHash),
@@ -190,7 +190,7 @@ impl Table {
         displaced
     }
 
-    /// Forgets the oldest whose time is over, one for each of `budget`.
+    /// Drops the oldest expired tombstones. Each costs one of `budget`.
     pub(super) fn expire(&mut self, now: Instant, budget: &mut Budget) {
         while !budget.is_spent()
             && self.first < self.end
@@ -208,7 +208,7 @@ impl Table {
         (self.first, self.first_keyed, self.end, self.key_end, self.len) = (0, 0, 0, 0, 0);
     }
 
-    /// Visits those with a key that belong to `bucket` in an index of `buckets`.
+    /// Visits the tombstones of `bucket`, in an index of `buckets`, that still have keys.
     pub(crate) fn visit_bucket(
         &self,
         (bucket, buckets): (u32, u32),
