@@ -105,7 +105,7 @@ impl Admission {
         if self.loading == LoadingState::Refusals {
             return Some(Refusal::Loading);
         }
-        // Other protocols have no BUSY error, and a command on several keys is not cut in two.
+        // Other protocols have no BUSY error, and a multi-key command is never half refused.
         if is_redis && self.is_busy(*owner) && !reply_context.form.command().keys.are_many() {
             return Some(Refusal::Busy);
         }
@@ -129,7 +129,7 @@ impl Admission {
             return Some(Refusal::Loading);
         }
         if self.busy_cores != 0 {
-            // The keys of a transaction are not known yet, so it is refused only if all are held.
+            // A transaction's keys are not known yet, so it is refused only if all cores are busy.
             let holds_all = (0..core_count).all(|core| self.is_busy(core));
             if is_ping(step, redis) || runs_script(step) || holds_all && is_in_multi(step, redis) {
                 return Some(Refusal::Busy);
@@ -198,7 +198,7 @@ impl Engine {
         self.record_adjustments();
     }
 
-    /// The requests that users had no permission for, for the caller to take.
+    /// Returns the permission denials, for the caller to drain.
     #[inline]
     pub fn denials_mut(&mut self) -> &mut Denials {
         &mut self.admission.denials
@@ -216,7 +216,7 @@ impl Engine {
     }
 
     /// Adjusts a parsed batch and the step `beyond` it, and replies to the commands that may not
-    /// execute. If any is refused, the others of the batch execute here, so that each error keeps
+    /// execute. If any is refused, the rest of the batch executes here, so that each error keeps
     /// its position among the replies.
     #[cold]
     #[inline(never)]
@@ -349,7 +349,7 @@ impl Engine {
         Step::Reply { consumed, reply: ImmediateReply::Silence, skip }
     }
 
-    /// Discards the transaction to which `step` adds a command, or whose EXEC it is.
+    /// Discards the transaction that `step` queues a command in or executes.
     fn discard_transaction(
         &mut self,
         session: &mut Session,
@@ -394,7 +394,7 @@ fn reply_to_admin(
     }
 }
 
-/// Ends the transaction of a refused EXEC, and fails that of a refused WATCH.
+/// Ends the transaction after a refused EXEC, and makes it fail after a refused WATCH.
 fn forget_transaction(session: &mut Session, step: &Step<'_>) {
     if let (Step::Transaction { command, .. }, Decoder::Resp(decoder)) =
         (step, &mut session.decoder)

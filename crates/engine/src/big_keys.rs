@@ -20,16 +20,16 @@ use ringlane_types::ValueType;
 use ringlane_types::key::{Database, MEMCACHED_KEY_BYTES_MAX};
 use ringlane_types::time::Instant;
 
-/// Keys that are listed of each type.
+/// Number of keys listed per type.
 pub const BIG_KEYS_PER_TYPE: usize = 16;
-/// What is longer than this is no prefix.
+/// Maximum length of a prefix.
 const PREFIX_BYTES_MAX: usize = 64;
 /// Number of prefixes that a core reports, largest first. The reports of all cores are merged in a
 /// single turn.
 const PREFIXES_REPORTED: usize = 128;
-/// Items of a slice.
+/// Items scanned per slice.
 const ITEMS_AT_ONCE: usize = 512;
-/// How long a result serves, for each slice beyond the first.
+/// How long a report stays cached, per slice after the first.
 const REST_PER_SLICE: Duration = Duration::from_millis(2);
 /// A scan that has not advanced for this long starts over.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
@@ -37,28 +37,28 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 /// One of the largest keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BigKey {
-    /// Its beginning: all of it, if memcached's clients could name it.
+    /// The key, truncated to memcached's maximum key length.
     pub key: Box<[u8]>,
-    /// Its length.
+    /// The full length of the key.
     pub key_bytes: usize,
-    /// Its database, as clients know it.
+    /// The database number that clients see.
     pub database: Database,
-    /// The kind of its value.
+    /// The type of the value.
     pub value_type: ValueType,
-    /// Its header, key and value.
+    /// The total size of header, key and value.
     pub bytes: u64,
-    /// The elements of its value; a string is one.
+    /// The number of elements; 1 for a string.
     pub elements: u64,
 }
 
-/// What a walk over the keys of one core, or of several, has found.
+/// The result of scanning the keys of one or more cores.
 #[derive(Clone, Debug, Default)]
 pub struct BigKeysReport {
-    /// When the walk began; of several, the first. `None` for none.
+    /// When the earliest of the scans began; `None` if there was no scan.
     pub begun: Option<Instant>,
     /// All live items.
     pub all: Usage,
-    /// Those whose key has no prefix.
+    /// The items whose key has no prefix.
     pub unprefixed: Usage,
     /// Usage by prefix, for as many prefixes as fit in the table.
     pub prefixes: HashMap<Box<[u8]>, Usage>,
@@ -74,7 +74,7 @@ impl BigKeysReport {
         keys
     }
 
-    /// Adds another core's.
+    /// Merges another core's report into this one.
     pub fn add(&mut self, other: &BigKeysReport) {
         self.begun = self.begun.into_iter().chain(other.begun).min();
         self.all.add(&other.all);
@@ -92,7 +92,7 @@ impl BigKeysReport {
         let (key, usage) = (key.bytes, Usage { items: 1, bytes });
         self.all.add(&usage);
         match memchr::memchr(delimiter, &key[..key.len().min(PREFIX_BYTES_MAX + 1)]) {
-            // The walk is in no order, so prefixes with many keys are among the first that it meets.
+            // The scan is unordered, so prefixes with many keys tend to be found first.
             Some(end) => self.count_prefix(&key[..end], &usage, PREFIXES_MAX),
             None => self.unprefixed.add(&usage),
         }
@@ -130,7 +130,7 @@ impl BigKeysReport {
     }
 }
 
-/// The walk that is under way on a core, and the result of the last one.
+/// A core's scan in progress, and its last report.
 #[derive(Debug, Default)]
 pub struct BigKeysScan {
     walk: Option<Walk>,
@@ -143,7 +143,7 @@ pub struct BigKeysScan {
 struct Walk {
     found: BigKeysReport,
     cursor: u64,
-    /// What its slices so far add to the time for which it will serve.
+    /// How long the report will stay cached, given the slices so far.
     rest: Duration,
     continued: Instant,
 }

@@ -20,55 +20,55 @@ use ringlane_types::time::Instant;
 
 mod lines;
 
-/// How often a client renews its places in a cluster.
+/// How often a blocked client renews its queue entries in a cluster.
 pub const RENEW_EVERY: Duration = Duration::from_secs(1);
-/// For how long a place is kept there.
+/// How long a queue entry survives in a cluster without renewal.
 const KEPT_FOR: Duration = Duration::from_secs(3);
-/// How long a client has the turn at most.
+/// How long a woken client has to act before the next one is woken.
 const TURN: Duration = Duration::from_millis(500);
 /// Pause in wake-ups after a woken client found nothing, since this replica may be stale. A change
 /// of the key ends the pause.
 const REST: Duration = Duration::from_millis(20);
 /// If a key has more elements than this, none is reserved for clients that have waited longer.
 const RESERVED_MAX: usize = 64;
-/// In place of a type: for consumers behind the head of their line.
+/// Replaces the value type for consumers that are not at the head of their group's queue.
 const IN_LINE: u8 = u8::MAX;
-/// What a place takes besides its key, in tables here and at the client's core.
+/// Memory per queue entry, excluding the key, on this core and on the client's core.
 pub const PLACE_BYTES: usize = 512;
 
-/// The type of a key's collection, and the number of its elements. `None` if it has none.
+/// The type and length of a key's collection; `None` if the key holds no collection.
 pub type Stock = Option<(ValueType, usize)>;
 
 /// The clients that wait for keys of one core.
 #[derive(Debug, Default)]
 pub struct BlockedClients {
     by_key: BTreeMap<KeyBuf, List>,
-    /// When keys are to be looked at, whether they change or not.
+    /// When each key must be checked next, even if it does not change.
     due: BTreeSet<(Instant, KeyBuf)>,
-    /// In a cluster: the most that the places of other nodes' clients may take.
+    /// In a cluster, the memory limit for the queue entries of other nodes' clients.
     foreign_bytes_max: Option<usize>,
     foreign_bytes: usize,
 }
 
-/// Those that wait for one key.
+/// The clients blocked on one key.
 #[derive(Debug, Default)]
 struct List {
-    /// By the type that they wait for, each with the time of its last word.
+    /// The queue entries, ordered by awaited type, each with the time of its last renewal.
     places: BTreeMap<(u8, Waiter), Instant>,
     /// The time until which no further client is woken, and the currently woken client, if any.
     turn: Option<(Instant, Option<Waiter>)>,
-    /// Readers of a stream that were not called since they came or it changed.
+    /// Stream readers not yet woken since they blocked or the stream changed.
     readers: Vec<Waiter>,
-    /// Readers that were called and have not said anything since, and whether the stream has changed meanwhile. They
-    /// are not called again until they do, or calls would pile up while changes come faster than attempts.
+    /// Woken readers that have not responded yet, and whether the stream has changed since. They
+    /// are not woken again meanwhile, or wake-ups would pile up when changes outpace read attempts.
     reading: BTreeMap<Waiter, bool>,
     lines: lines::Lines,
-    /// Its entry in [`BlockedClients::due`].
+    /// This key's entry in [`BlockedClients::due`].
     due_at: Option<Instant>,
 }
 
 impl List {
-    /// Those that wait for this type, in order.
+    /// Returns the clients that wait for this type, in order.
     fn waiters(&self, value_type: ValueType) -> impl Iterator<Item = Waiter> {
         let first = (value_type as u8, Waiter { since: 0, node: None, core: 0, id: 0 });
         let places = self.places.range(first..).map(|(place, _)| *place);
@@ -80,18 +80,18 @@ impl List {
     }
 }
 
-/// What a place counts against the limit for other nodes. A node bounds its own clients.
+/// The bytes that an entry counts against the remote limit. A node limits its own clients.
 fn foreign_bytes(key: &KeyBuf, waiter: Waiter) -> usize {
     if waiter.node.is_some() { 2 * key.bytes.len() + PLACE_BYTES } else { 0 }
 }
 
 impl BlockedClients {
-    /// Those of a node of a cluster. Clients of other nodes get no place beyond this many bytes.
+    /// Creates the queues of a cluster node, with a memory limit for other nodes' clients.
     pub fn in_cluster(foreign_bytes_max: usize) -> Self {
         Self { foreign_bytes_max: Some(foreign_bytes_max), ..Self::default() }
     }
 
-    /// Gives a client a place, or renews it. If it had the turn, it has found nothing. The `group` is a hash.
+    /// Queues a client or renews its entry, which ends a failed wake-up. `group` is a hash.
     pub fn list(
         &mut self,
         key: &KeyBuf,
@@ -120,7 +120,7 @@ impl BlockedClients {
         }
     }
 
-    /// Takes a client's place away, and its turn.
+    /// Removes a client's queue entry and its pending wake-up.
     pub fn forget(&mut self, key: &KeyBuf, waiter: Waiter) {
         let Some(list) = self.by_key.get_mut(key) else { return };
         for kind in ValueType::ALL.map(|it| it as u8).into_iter().chain([IN_LINE]) {
@@ -140,7 +140,7 @@ impl BlockedClients {
         }
     }
 
-    /// Notes that a key has changed, and has elements.
+    /// Records that a key has changed and has elements.
     pub fn record_change(&mut self, key: &KeyBuf) {
         let Some(list) = self.by_key.get_mut(key) else { return };
         let readers = list.waiters(ValueType::Stream);
@@ -149,7 +149,7 @@ impl BlockedClients {
         list.turn.take_if(|(_, waiter)| waiter.is_none());
     }
 
-    /// Whether elements are left for a client when all that have waited longer have one each.
+    /// Whether an element remains for `waiter` after each earlier client has taken one.
     pub fn leaves_some_for(&self, key: &KeyBuf, waiter: Waiter, stock: Stock) -> bool {
         let (Some(list), Some((value_type, count))) = (self.by_key.get(key), stock) else {
             return true;
@@ -169,7 +169,7 @@ impl BlockedClients {
     ) -> bool {
         let Some(list) = self.by_key.get_mut(key) else { return false };
         let mut readers = std::mem::take(&mut list.readers);
-        // Of a node that has died one after the other becomes the head of its line, and goes.
+        // A dead node's consumers each become the head of their queue and are then removed.
         readers.retain(|reader| list.places.contains_key(&(ValueType::Stream as u8, *reader)));
         match stock {
             Some((ValueType::Stream, _)) => {
@@ -197,7 +197,7 @@ impl BlockedClients {
         is_awaited
     }
 
-    /// When [`BlockedClients::take_due`] has a key next.
+    /// Returns when [`BlockedClients::take_due`] will next return a key.
     #[inline]
     pub fn next_due(&self) -> Option<Instant> {
         self.due.first().map(|(at, _)| *at)

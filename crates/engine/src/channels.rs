@@ -24,11 +24,11 @@ use ringlane_types::time::Instant;
 
 /// Messages queued for subscribers that count as one request.
 pub const MESSAGES_PER_REQUEST: u32 = 8;
-/// What a subscription, or its end, counts besides: several tables change.
+/// Extra cost, in requests, of subscribing or unsubscribing, which changes several tables.
 const SUBSCRIPTION_REQUESTS: u32 = 3;
 
 impl Engine {
-    /// To how many channels, patterns and shard channels a connection has subscribed.
+    /// Returns how many channels, patterns and shard channels a connection is subscribed to.
     pub fn subscriptions(&self, session: &Session) -> [usize; 3] {
         [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard]
             .map(|kind| session.subscriber.map_or(0, |id| self.pubsub.count(id, kind)))
@@ -88,7 +88,7 @@ impl Engine {
         let ReplyForm::Resp(form) = reply_context.form else {
             unreachable!("only Redis has channels")
         };
-        // What was published before comes before the end of the subscription.
+        // Messages published earlier must be delivered before the subscription ends.
         self.deliver(session, out);
         let is_publish = matches!(command, ChannelCommand::Publish { .. });
         // However, no message may come between the replies of a transaction.
@@ -157,7 +157,7 @@ impl Engine {
         true
     }
 
-    /// Ends all subscriptions of a kind, each with a confirmation. False if that goes on in a later turn.
+    /// Ends and confirms all subscriptions of a kind. Returns false if some are left for later.
     fn unsubscribe_all(
         &mut self,
         session: &mut Session,
@@ -221,7 +221,7 @@ impl Engine {
         let work = here / MESSAGES_PER_REQUEST + self.pubsub.pattern_requests();
         session.spend(work);
         let slot = slot_of(channel);
-        // Asked once: others subscribe meanwhile.
+        // Collected once, because other cores may gain subscribers meanwhile.
         let others: Vec<u32> = (0..self.router.config().core_count)
             .filter(|core| *core != self.router.core() && outbox.may_subscribe(*core, slot))
             .collect();
@@ -307,7 +307,7 @@ impl Engine {
             && self.takes_push(session, out)
             && let Some(push) = self.pubsub.next_message(id)
         {
-            // Version 2 has no place for these.
+            // RESP2 cannot carry invalidation pushes.
             if version3 || !ringlane_pubsub::is_invalidation(&push) {
                 self.write_push(session, is_blocked, out, |out| encode_push(&push, version3, out));
             }
@@ -315,8 +315,8 @@ impl Engine {
         }
     }
 
-    /// Queues what another client has redirected to the session of `connection`. In version 2 only a subscriber can
-    /// take it.
+    /// Queues an invalidation that another client has redirected to `connection`. Under RESP2 only
+    /// a subscriber receives it.
     pub fn take_redirected(&mut self, session: &mut Session, connection: u32, push: &[u8]) {
         let Decoder::Resp(decoder) = &session.decoder else { return };
         let version3 = decoder.is_version3();
@@ -342,7 +342,7 @@ impl Engine {
             }
             self.pubsub.start_tracking(id, if tracking.no_loop { client.number() } else { 0 });
             self.pubsub.set_redirect(id, tracking.redirect);
-            // Its next request may come before this core looks around.
+            // The client's next request may arrive before this core next polls for trackers.
             self.storage.shard.track_changes(true);
         } else if let Some(id) = session.subscriber {
             self.pubsub.end_tracking(id);
@@ -354,8 +354,8 @@ impl Engine {
         b"+OK\r\n"
     }
 
-    /// Notes that a connection has made the changes behind the first `from`, if it might not want to hear of
-    /// its own.
+    /// Attributes the changes after the first `from` to a tracking connection, which may have asked
+    /// not to be notified of its own writes (NOLOOP).
     #[inline]
     pub fn set_change_origin(
         &mut self,

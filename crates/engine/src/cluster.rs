@@ -38,17 +38,17 @@ const REPLY_BYTES_KEPT: usize = 256 << 10;
 /// Replaces the core number in the [`ClientRef`] under which a coordinator responds to a
 /// transaction.
 pub(super) const FOR_TRANSACTION: u32 = u32::MAX;
-/// The same for an ack count.
+/// Replaces the core number in responses to an ack count.
 const FOR_ACK_COUNT: u32 = u32::MAX - 1;
 
 /// Identifies the WAIT command that needs an ack count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckCountRequester {
-    /// The core that has the client.
+    /// The client's core.
     pub core: u16,
-    /// Its number for the wait.
+    /// That core's ID for the WAIT command.
     pub wait: u32,
-    /// Which of the wait's keys this is.
+    /// The index of the key among the command's keys.
     pub key: u32,
 }
 
@@ -83,13 +83,13 @@ pub trait PeerOutbox {
         true
     }
 
-    /// The time at this very moment, in a turn that began at `now`.
+    /// Returns the current time within a turn that began at `now`.
     fn present_time(&self, now: Instant) -> Instant {
         now
     }
 }
 
-/// No links at all.
+/// An outbox without links.
 pub struct NoPeers;
 
 impl PeerOutbox for NoPeers {
@@ -105,10 +105,9 @@ pub(super) struct ClusterPart {
     pub(crate) programs: ProgramSetup,
     /// When a cluster-wide flush of each database is due, and its version.
     flush_at: BTreeMap<Database, (Instant, Version)>,
-    /// What was flushed here, of which other nodes' cores must be notified before any further
-    /// request.
+    /// Local flushes that must be announced to other nodes' cores before any further request.
     unannounced: Option<Box<Flushed>>,
-    /// The same, for the cluster manager, which ensures that every node is notified.
+    /// Local flushes to report to the cluster manager, which ensures that every node is notified.
     unreported: Option<Box<Flushed>>,
     /// Connections whose next message waits for capacity on a link.
     pub(crate) held_publishers: BTreeSet<u32>,
@@ -128,7 +127,7 @@ struct Replies {
     bytes: Vec<u8>,
     list: Vec<(ClientRef, usize)>,
     settled: Option<u64>,
-    /// What clients of other nodes have published.
+    /// Messages published by clients of other nodes.
     publications: Vec<Publication>,
     invalidated: Invalidated,
     wait_notes: Vec<WaitNote>,
@@ -242,7 +241,7 @@ impl ClusterPart {
         &self.coordinator
     }
 
-    /// Takes the flush that other nodes must hear of before this core's next request.
+    /// Takes the flush that must be announced to other nodes before this core's next request.
     #[inline]
     pub(crate) fn take_unannounced(&mut self) -> Option<Box<Flushed>> {
         self.unannounced.take()
@@ -283,7 +282,7 @@ impl Engine {
         }));
     }
 
-    /// The coordinator, for settings.
+    /// Returns the coordinator mutably, in cluster mode.
     pub fn coordinator_mut(&mut self) -> Option<&mut Coordinator> {
         self.storage.cluster.as_mut().map(|cluster_part| &mut cluster_part.coordinator)
     }
@@ -331,8 +330,8 @@ impl Engine {
             .coordinate(now, &mut NoPeers, |coordinator, turn| coordinator.flush(&flushed, turn));
     }
 
-    /// What cluster-wide flushes cover that are due. Flushes it here, and notifies the cores linked
-    /// to this one.
+    /// Executes the cluster-wide flushes that are due, and notifies the linked cores. Returns what
+    /// the flushes cover.
     pub fn due_flush(
         &mut self,
         now: Instant,
@@ -349,7 +348,7 @@ impl Engine {
         unreported.map(|flushed| *flushed)
     }
 
-    /// When the coordinator next has work, or without one a flush is due.
+    /// Returns when the coordinator next has work or, on a standalone node, when a flush is due.
     pub fn next_deadline(&self) -> Option<Instant> {
         let Some(cluster_part) = &self.storage.cluster else {
             return self.transactions.next_flush();
@@ -360,9 +359,9 @@ impl Engine {
         due.into_iter().flatten().min()
     }
 
-    /// Handles the body of a frame from another node's core; an empty one if a part of a long
-    /// message has arrived or been consumed there. While one message is handled, the data of the
-    /// next ones is prefetched.
+    /// Handles a frame from another node's core. An empty `body` signals that part of a long
+    /// message has arrived, or that the peer has consumed one. While one message is handled, the
+    /// data of the next ones is prefetched.
     pub fn frame(
         &mut self,
         from: Peer,
@@ -453,7 +452,7 @@ impl Engine {
         cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.wait_notes))
     }
 
-    /// Takes the keys that have changed on other nodes, for the clients of all cores that keep values.
+    /// Takes the keys that have changed on other nodes, for the tracking clients of all cores.
     #[inline]
     pub fn take_invalidated(&mut self) -> Option<Invalidated> {
         let invalidated = &mut self.storage.cluster.as_mut()?.replies.invalidated;
@@ -522,7 +521,7 @@ impl Engine {
         self.storage.is_saturated()
     }
 
-    /// Passes a notice to the coordinator.
+    /// Calls the coordinator, if there is one.
     pub fn coordinate<L: PeerOutbox + ?Sized>(
         &mut self,
         now: Instant,

@@ -21,7 +21,7 @@ pub(super) const COPIED_BYTES_MAX: u32 = (8 << 10) - 1;
 
 /// Number of keys of this core whose replicas are determined at a time.
 const LOOKED_UP_MAX: u32 = 32;
-/// Work of the shard after which other connections have their turn.
+/// Shard work after which a connection yields to the others.
 const WORK_MAX: u32 = 1024;
 
 /// Longest value that is copied if its reply is due but no item may be pinned, because slow readers
@@ -35,7 +35,7 @@ pub enum Awaited {
     Connection,
     /// Lack of connection memory.
     Capacity,
-    /// Other cores, which are busy, or the turn of other connections.
+    /// Other cores are busy, or the connection must yield to other connections.
     Others,
 }
 
@@ -167,7 +167,7 @@ impl Engine {
         awaited
     }
 
-    /// The same for all but those that need slices.
+    /// Issues the deferred requests, except those that must run in slices.
     fn issue_deferred(
         &mut self,
         pipeline: &mut Pipeline,
@@ -229,7 +229,7 @@ impl Engine {
             let is_loose = limited || self.storage.may_be_overtaken();
             let (sequence, deferred) = pipeline.undefer(position, allowed, is_loose);
             let request = codec::decode_request(&deferred.request).expect("decoded above");
-            // One whose length is known has been on its way before.
+            // A request whose value length is known has been sent, and recorded, before.
             if deferred.value_bytes.is_none() {
                 self.storage.hooks.record_awaited(sequence, &request);
             }
@@ -248,8 +248,8 @@ impl Engine {
         Awaited::Connection
     }
 
-    /// What the deferred read at `position` may bring back from another core or node, or what it has
-    /// to wait for.
+    /// Returns the reply limit for the deferred read at `position`, which goes to another core or
+    /// node, or the resource that the read must wait for.
     fn allow(
         &self,
         pipeline: &Pipeline,
@@ -345,7 +345,7 @@ impl<O: Output> Output for Copied<'_, O> {
     }
 }
 
-/// Defers a request: a read whose value has `value_bytes` bytes, or one whose order matters.
+/// Defers a read whose value has `value_bytes` bytes, or a request that must stay in order.
 #[cold]
 pub(super) fn defer(
     request: &Request<'_>,
@@ -356,7 +356,7 @@ pub(super) fn defer(
     pipeline.defer(reply_context, Order::of(request), value_bytes, encoded(request));
 }
 
-/// A request that outlives its input, as encoded by the codec.
+/// Encodes a request, so that it can outlive its input buffer.
 pub(super) fn encoded(request: &Request<'_>) -> Vec<u8> {
     let mut message = vec![0; codec::encoded_request_bytes(request)];
     codec::encode_request(request, &mut message);

@@ -21,9 +21,9 @@ use ringlane_types::time::Instant;
 /// in small items, and that work is only counted after the batch.
 const BATCH_BYTES: usize = 16 << 10;
 
-/// Inputs whose first keys are prefetched together. More would push each other out of the caches.
+/// Maximum inputs whose first keys are prefetched together; more would thrash the CPU caches.
 const INPUTS_AHEAD_MAX: usize = 128;
-/// A shard that has used less memory is in the caches anyway.
+/// A shard smaller than this fits in the CPU caches and needs no prefetching.
 const CACHED_BYTES_MAX: usize = 4 << 20;
 
 impl Engine {
@@ -66,7 +66,7 @@ impl Engine {
             }
             let (before, timed) =
                 (self.storage.shard.work(), timing::before_batch(&self.commands, &batch, outbox));
-            // A step other than a request counts as one, whether there is one or not.
+            // One unit is always charged for a non-request step, even if there is none.
             let mut taken = batch.len() as u32 + 1 + quantum::of_input(at - begun);
             if self.has_locks() {
                 self.execute_among_locks(&mut batch, session, context.now, out, outbox);
@@ -197,7 +197,7 @@ impl Engine {
             return 0;
         }
         let bytes_max = self.pipeline_bytes_max(outbox);
-        // A batch can exceed the limits, so batches are small where that is not allowed.
+        // A batch can overshoot the limits, so batches shrink under memory pressure.
         let restrained = BATCH >> (2 * outbox.pressure_level()).min(4);
         pipeline.capacity(self.router.config().pipeline_requests_max, bytes_max).min(restrained)
     }
@@ -207,8 +207,8 @@ impl Engine {
         self.router.config().pipeline_bytes_max >> outbox.pressure_level()
     }
 
-    /// Prefetches for the first request of each of these inputs, which are about to be fed. It is a guess, and one
-    /// for database 0: nothing is known of their connections.
+    /// Prefetches the first key of each input that is about to be fed. The key is a guess and
+    /// database 0 is assumed, because the connections' state is not known here.
     #[inline(never)]
     pub fn prefetch_inputs<'b>(&self, inputs: impl Iterator<Item = &'b [u8]>) {
         if self.storage.shard.touched_bytes() <= CACHED_BYTES_MAX {
@@ -261,7 +261,7 @@ impl Engine {
                     }
                     step => break Some(step),
                 }
-                // Looked at where it is: a copy would cost each request fifty instructions.
+                // Inspected in place: a copy would cost each request fifty instructions.
                 if batch.last().is_some_and(ParsedRequest::may_take_long) {
                     break None;
                 }
@@ -383,7 +383,7 @@ impl Engine {
         self.storage.points(&keys)
     }
 
-    /// Executes one request of a batch of which others are refused.
+    /// Executes one admitted request of a batch that also contains refused requests.
     pub(crate) fn execute_admitted(
         &mut self,
         asked: ParsedRequest<'_>,

@@ -13,10 +13,10 @@ use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
-/// Requests for each one that is counted, on average.
+/// The average sampling interval, in requests.
 const SAMPLE_EVERY: u32 = 128;
 
-/// The sample.
+/// Counts the keys of a sample of requests.
 #[derive(Debug)]
 pub struct HotKeySampler {
     /// The number of the next request to be counted.
@@ -26,7 +26,7 @@ pub struct HotKeySampler {
 }
 
 impl HotKeySampler {
-    /// Counts per `window`.
+    /// Creates a sampler that counts per `window`.
     pub fn new(window: Duration, secret: &HashSecret) -> Self {
         let settings = HotKeySettings {
             window,
@@ -38,11 +38,11 @@ impl HotKeySampler {
         Self { next: 1, random: 0, counted }
     }
 
-    /// Notes the requests of a batch, the last of which has the number `last`.
+    /// Samples a batch whose last request has the number `last`.
     #[inline]
     pub(super) fn record(&mut self, last: u64, batch: &Batch<'_>, now: Instant) {
         if last >= self.next {
-            // It may have been one that came in no batch: then the first of this one takes its place.
+            // If the request to sample was in no batch, this batch's first request replaces it.
             let from_end = (last - self.next).min(batch.len().saturating_sub(1) as u64);
             if let Some(ParsedRequest { request, .. }) = batch.iter().nth_back(from_end as usize) {
                 self.sample(request.key, request.hash, now);
@@ -53,14 +53,14 @@ impl HotKeySampler {
     #[cold]
     #[inline(never)]
     fn sample(&mut self, bytes: &[u8], hash: KeyHash, now: Instant) {
-        // The rest of a long one is not listed either.
+        // Long keys are truncated, as they are in the list.
         self.counted.count(listed(Key { database: hash.database(), bytes }), now);
-        // Knuth's generator: its upper bits are random enough to break a rhythm.
+        // Knuth's LCG: its upper bits are random enough to avoid periodic sampling.
         self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         self.next += u64::from(SAMPLE_EVERY / 2) + (self.random >> 32) % u64::from(SAMPLE_EVERY);
     }
 
-    /// The keys asked for most, with estimates of their requests in this window or the previous one.
+    /// Returns the hottest keys, with their estimated requests in this window or the previous one.
     pub fn list(&self, now: Instant) -> Vec<HotKey> {
         let mut keys = self.counted.list(now);
         keys.iter_mut().for_each(|key| key.requests = key.requests.saturating_mul(SAMPLE_EVERY));

@@ -118,8 +118,7 @@ pub trait Outbox: PeerOutbox {
         false
     }
 
-    /// Publishes a message on core `core`. The number of its subscribers there comes back under
-    /// `sequence`.
+    /// Publishes a message on core `core`. That core's receiver count returns under `sequence`.
     fn publish(&mut self, _core: u32, _sequence: u32, _publication: &Publication) {
         unreachable!("nobody may have subscribed");
     }
@@ -144,14 +143,14 @@ pub trait Outbox: PeerOutbox {
         true
     }
 
-    /// Whether the connection may hold a value of `bytes` bytes for another core or node. Asked again as
-    /// it arrives.
+    /// Whether the connection may buffer a value of `bytes` bytes for another core or node. Called
+    /// repeatedly while the value arrives.
     fn admits_value(&mut self, _bytes: usize) -> bool {
         true
     }
 
-    /// A value for another core or node, which [`Outbox::admits_value`] has admitted, has wholly arrived and
-    /// is about to leave.
+    /// Signals that a value admitted by [`Outbox::admits_value`] has fully arrived and is about to
+    /// be forwarded.
     fn end_value(&mut self) {}
 
     /// Memory pressure of all connections: the share of each is halved this many times.
@@ -182,11 +181,11 @@ pub struct Session {
     user: Option<Arc<User>>,
     /// What the next bytes belong to.
     upcoming: InputState,
-    /// Its subscriptions, once it had any.
+    /// The connection's pub/sub ID, once it has subscribed.
     subscriber: Option<SubscriberId>,
-    /// Messages wait for it that could not be written yet, see [`Engine::deliver`].
+    /// Whether queued messages remain to be written; see [`Engine::deliver`].
     pub has_messages: bool,
-    /// Its oldest request travels as a transaction. The caller clears this when that comes home.
+    /// The oldest request is in flight as a transaction. The caller clears this on its return.
     pub is_continuation_away: bool,
     /// Requests that the connection may still issue before others get their turn. The caller resets
     /// it for each turn.
@@ -205,12 +204,12 @@ enum InputState {
     Value(Box<StreamingBody>),
     /// A request, once this transaction's replies are written.
     Transaction(Box<Execution>),
-    /// The same, while it is being worked on.
+    /// Like `Transaction`, while the execution is taken out for processing.
     InTransaction,
 }
 
 impl Session {
-    /// Whether it has subscribed to anything.
+    /// Whether the connection has subscribed to anything.
     #[inline]
     pub fn has_subscribed(&self) -> bool {
         self.subscriber.is_some()
@@ -301,13 +300,13 @@ impl Engine {
         &self.storage.shard
     }
 
-    /// [`Engine::shard`], for changes.
+    /// Mutable version of [`Engine::shard`].
     #[inline]
     pub fn shard_mut(&mut self) -> &mut Shard {
         &mut self.storage.shard
     }
 
-    /// Drops all but the shard.
+    /// Consumes the engine and returns its shard.
     pub fn into_shard(self) -> Shard {
         self.storage.shard
     }
@@ -318,7 +317,7 @@ impl Engine {
         &self.pubsub
     }
 
-    /// [`Engine::pubsub`], for changes.
+    /// Mutable version of [`Engine::pubsub`].
     #[inline]
     pub fn pubsub_mut(&mut self) -> &mut PubSub {
         &mut self.pubsub
@@ -330,7 +329,7 @@ impl Engine {
         &self.commands
     }
 
-    /// [`Engine::commands`], for changes.
+    /// Mutable version of [`Engine::commands`].
     #[inline]
     pub fn commands_mut(&mut self) -> &mut CommandStats {
         &mut self.commands
@@ -342,7 +341,7 @@ impl Engine {
         &self.traffic
     }
 
-    /// [`Engine::traffic`], for changes.
+    /// Mutable version of [`Engine::traffic`].
     #[inline]
     pub fn traffic_mut(&mut self) -> &mut Traffic {
         &mut self.traffic
@@ -354,7 +353,7 @@ impl Engine {
         &self.asked_keys
     }
 
-    /// [`Engine::asked_keys`], for changes.
+    /// Mutable version of [`Engine::asked_keys`].
     #[inline]
     pub fn asked_keys_mut(&mut self) -> &mut HotKeySampler {
         &mut self.asked_keys
@@ -366,7 +365,7 @@ impl Engine {
         &self.storage.hooks
     }
 
-    /// [`Engine::response_hooks`], for changes.
+    /// Mutable version of [`Engine::response_hooks`].
     #[inline]
     pub fn response_hooks_mut(&mut self) -> &mut ResponseHooks {
         &mut self.storage.hooks
@@ -378,7 +377,7 @@ impl Engine {
         self.router.config()
     }
 
-    /// The swaps of databases.
+    /// The database mapping that results from SWAPDB.
     #[inline]
     pub fn databases(&self) -> &DatabaseMap {
         self.router.databases()
@@ -390,7 +389,7 @@ impl Engine {
         self.router.core_of(key)
     }
 
-    /// The hash under which the shard stores a key that clients name.
+    /// Returns the shard's hash for a key given with the client's database number.
     pub fn stored_hash(&self, key: Key<'_>) -> KeyHash {
         self.router.stored_hash(key)
     }

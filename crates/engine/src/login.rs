@@ -7,7 +7,7 @@ use ringlane_protocol::{Decoder, Protocols, ReplyForm};
 use ringlane_types::users::{Rights, User};
 
 impl Session {
-    /// A new session that speaks these protocols, and has to log in if it is `guarded`.
+    /// Creates a session for these protocols. A `guarded` session must authenticate.
     pub fn speaking(protocols: Protocols, guarded: bool) -> Self {
         Self { decoder: Decoder::of(protocols, guarded), ..Self::default() }
     }
@@ -18,21 +18,21 @@ impl Session {
         self.user = Some(user);
     }
 
-    /// Lets in a client that has proved to be `user` before its first request, as by a certificate.
+    /// Logs in a client that authenticated before its first request, such as by certificate.
     pub fn begin_as(&mut self, user: Arc<User>, protocols: Protocols) {
         assert!(self.user.is_none() && self.pipeline.is_empty(), "nothing has been asked yet");
         self.decoder = Decoder::of_user(protocols, user.clone());
         self.user = Some(user);
     }
 
-    /// Whether it has logged in, even if it has logged out since.
+    /// Whether the client has ever logged in, even if it has logged out since.
     pub fn has_ever_logged_in(&self) -> bool {
         self.user.is_some()
     }
 
-    /// As whom it has logged in.
+    /// Returns the user that is currently logged in.
     pub fn user(&self) -> Option<&User> {
-        // One of Redis' protocol can log out.
+        // A Redis client can log out.
         self.user.as_deref().filter(|_| !self.decoder.is_unauthenticated())
     }
 

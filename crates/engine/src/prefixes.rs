@@ -9,9 +9,9 @@ pub const PREFIXES_MAX: usize = 1000;
 /// The default delimiter between a prefix and the rest of a key.
 pub const PREFIX_DELIMITER: u8 = b':';
 
-/// Lengths in seconds of the windows over which reads are counted besides. Each reaches back up to half as far again.
+/// Lengths in seconds of the sliding windows for recent reads. Each may cover up to 50% more.
 pub const PREFIX_WINDOWS: [u64; 3] = [10, 60, 300];
-/// Marks that are kept for a window: one for each half of it, and one for the half that has begun.
+/// Counter samples kept per window: one for each half, and one for the half in progress.
 const MARKS: usize = 3;
 
 /// One core's counts by prefix. Keys without a delimiter are not counted. Nothing is counted until
@@ -28,9 +28,9 @@ pub struct PrefixCounters {
 /// Reads of the keys of one prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PrefixReads {
-    /// All of them.
+    /// All reads.
     pub gets: u64,
-    /// Those that found an item.
+    /// Reads that found an item.
     pub hits: u64,
 }
 
@@ -44,9 +44,9 @@ impl PrefixReads {
 /// The requests for the keys of one prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PrefixCounts {
-    /// Since counting began.
+    /// Reads since counting began.
     pub reads: PrefixReads,
-    /// For each window, what `reads` was when its last halves began, the oldest first.
+    /// For each window, `reads` at the start of its latest half-windows, oldest first.
     marks: [[PrefixReads; MARKS]; PREFIX_WINDOWS.len()],
     sets: u64,
     deletes: u64,
@@ -56,7 +56,7 @@ impl PrefixCounts {
     /// The reads within each of [`PREFIX_WINDOWS`].
     pub fn recent(&self) -> [PrefixReads; PREFIX_WINDOWS.len()] {
         self.marks.map(|[oldest, ..]| {
-            // A read that was under way at the mark may have been put off since, or have hit.
+            // A read in flight at the mark may since have been deferred, or have hit.
             let gets = self.reads.gets.saturating_sub(oldest.gets);
             PrefixReads { gets, hits: (self.reads.hits - oldest.hits).min(gets) }
         })
@@ -70,7 +70,7 @@ impl Default for PrefixCounters {
 }
 
 impl PrefixCounters {
-    /// No counts yet; prefixes end at `delimiter`.
+    /// Creates empty counters for prefixes that end at `delimiter`.
     pub fn new(delimiter: u8) -> Self {
         Self { on: false, delimiter, prefixes: HashMap::default(), second: None }
     }

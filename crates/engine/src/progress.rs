@@ -35,6 +35,6 @@ pub enum Stop<'b> {
 pub struct Progress<'b> {
     /// Consumed bytes of the input.
     pub consumed: usize,
-    /// Why it stopped.
+    /// Why the engine stopped.
     pub stop: Stop<'b>,
 }

@@ -9,18 +9,18 @@ use ringlane_types::request::Operation;
 
 /// How many requests an item evicted or moved by a store counts as.
 pub const WORK_WEIGHT: u32 = 2;
-/// Bytes of input that count as one request, beside the requests in them: long keys and values are read,
-/// hashed and copied.
+/// Input bytes that cost one extra request, because long keys and values are read, hashed and
+/// copied.
 const INPUT_BYTES: usize = 512;
-/// The same for replies that need no key, such as COMMAND's: they are composed and copied.
+/// Bytes of a keyless reply, such as COMMAND's, that cost one request to build and copy.
 const REPLY_BYTES: usize = 16;
 
-/// What this many bytes of requests count besides the requests themselves.
+/// Returns the extra cost, in requests, of this many input bytes.
 pub(crate) fn of_input(bytes: usize) -> u32 {
     (bytes / INPUT_BYTES) as u32
 }
 
-/// What a command of this length counts if each of its words may be a request.
+/// Returns the cost of a command of this length if each argument may become a request.
 pub(crate) fn of_words(bytes: usize) -> u32 {
     const WORD_BYTES: usize = 16;
     (bytes / WORD_BYTES) as u32
@@ -33,7 +33,7 @@ pub(crate) fn of_reply(command_bytes: usize, reply_bytes: usize) -> u32 {
 }
 
 impl Session {
-    /// Takes requests, or what counts as such, from the quantum of the connection.
+    /// Charges a cost, in requests, to the connection's quantum.
     pub(crate) fn spend(&mut self, requests: u32) {
         self.quantum.spend(requests);
     }

@@ -6,13 +6,13 @@ use crate::storage::Storage;
 use ringlane_types::time::Instant;
 
 impl Storage {
-    /// What is to be saved with the records as they are now. Empty on a standalone node, and on one that holds nothing
-    /// of a cluster yet.
+    /// Encodes the metadata to save with the current records. Empty on a standalone node, and on a
+    /// node that holds no cluster data yet.
     pub(crate) fn recovery_metadata(&self) -> Vec<u8> {
         self.recovery_metadata_as_of(Instant::from_millis(u64::MAX), self.shard.tombstone_horizon())
     }
 
-    /// The same for a copy that is current until `until` at most, and lacks tombstones before `horizon`.
+    /// The metadata of a copy that is current up to `until` and lacks tombstones before `horizon`.
     pub(crate) fn recovery_metadata_as_of(&self, until: Instant, horizon: Instant) -> Vec<u8> {
         let mut bytes = Vec::new();
         if let Some(mut recovery_metadata) =
@@ -24,7 +24,7 @@ impl Storage {
         bytes
     }
 
-    /// Up to when a copy is current that is begun `now`.
+    /// Returns the time up to which a copy started `now` is current.
     pub(crate) fn current_until(&self, now: Instant) -> Instant {
         let recovery_metadata =
             self.coordinator().and_then(|it| it.recovery_metadata(Instant::default()));

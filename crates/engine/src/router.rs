@@ -60,7 +60,7 @@ impl Router {
         self.pinned = databases;
     }
 
-    /// The swaps of databases.
+    /// The database mapping that results from SWAPDB.
     #[inline]
     pub(crate) fn databases(&self) -> &DatabaseMap {
         &self.databases
@@ -88,13 +88,13 @@ impl Router {
         core_of(request.key, self.config.hash_seed, self.config.core_count)
     }
 
-    /// The hash of a key in the database that clients name.
+    /// The hash of a key under the client's database number.
     #[inline]
     pub(crate) fn hash(&self, key: Key<'_>) -> KeyHash {
         KeyHash::of_key(key, &self.config.hash_secret)
     }
 
-    /// The hash under which the shard stores that key.
+    /// The hash under which the shard stores a client's key.
     pub(crate) fn stored_hash(&self, key: Key<'_>) -> KeyHash {
         self.databases.stored_hash(self.hash(key))
     }

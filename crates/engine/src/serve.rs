@@ -42,14 +42,14 @@ impl Engine {
         let (has_locks, is_followed) = (self.has_locks(), self.storage.shard.is_followed());
         let mut batch = ArrayVec::<(CoreRequest<'b>, Request<'b>), BATCH>::new();
         for asked in requests.take(BATCH) {
-            // By far the most common one is assembled where it stays.
+            // Fast path: a plain GET, by far the most common request, is built in place.
             if let Some((key, hash, reply_limit)) = codec::decode_plain_get(asked.message) {
                 let operation = Operation::Get(Get { reply_limit, ..Get::default() });
                 batch.push((asked, Request { key, hash, operation }));
             } else {
                 let request = codec::decode_request(asked.message);
                 batch.push((asked, request.expect("cores of one process encode requests alike")));
-                // The caller looks at its turn between batches.
+                // End the batch: the caller checks whether to yield only between batches.
                 if let Some((_, Request { operation: Operation::Call(call), .. })) = batch.last()
                     && call.may_take_long()
                 {

@@ -66,7 +66,7 @@ impl Storage {
         reply(&response);
     }
 
-    /// The same, if the mode is not known at compile time.
+    /// Like `execute_here`, for callers that do not know the mode at compile time.
     #[inline]
     pub(super) fn execute_standalone(
         &mut self,
@@ -98,7 +98,7 @@ impl Storage {
         self.cluster.as_ref().is_some_and(|part| part.coordinator().keeps_one_copy())
     }
 
-    /// The coordinator, for views.
+    /// The coordinator, in cluster mode.
     pub(crate) fn coordinator(&self) -> Option<&Coordinator> {
         self.cluster.as_ref().map(|cluster_part| cluster_part.coordinator())
     }
@@ -134,7 +134,7 @@ impl Storage {
     ) {
         let cluster = self.cluster.as_mut().expect("there is a ring");
         if let Some(prefixes) = &mut self.hooks.prefixes {
-            // A hit is counted once it is known to be one.
+            // Counted as a miss for now; a hit is added when the response arrives.
             count_prefix(prefixes, request, &Response::Miss);
         }
         let unannounced = cluster.take_unannounced();

@@ -18,10 +18,10 @@ use ringlane_types::request::{Request, Response, Value};
 use ringlane_types::time::Instant;
 use ringlane_types::{MemoryPressure, ValueType};
 
-/// Makes an empty shard store records for a cluster with these retention times, and tombstones in `bytes_max`.
+/// Makes an empty shard store cluster records, with `retention` and `bytes_max` for tombstones.
 ///
 /// # Panics
-/// If it already has items.
+/// If the shard already has items.
 pub fn enable_tombstones(shard: &mut Shard, retention: &RetentionTimes, bytes_max: u64) {
     let written = |version| Version(version).instant();
     shard.enable_tombstones(TombstonePolicy { lifetime: retention.tombstone, bytes_max, written });
@@ -109,7 +109,7 @@ impl<'s> ShardStore<'s> {
         }
     }
 
-    /// Why `record` is not newer than what is here, if it is not.
+    /// Returns why `record` is rejected, if it is not newer than the local state.
     #[inline]
     fn keeps_out(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Option<Merged> {
         let flushed = Version(self.shard.flushed_records(key.database));

@@ -31,7 +31,7 @@ mod options;
 
 /// Minimum growth in bytes of the buffer of a value for another core.
 const BUFFER_STEP_BYTES: usize = 32 << 10;
-/// Longest end of a data block in bytes.
+/// Maximum length of the trailer that ends a data block.
 const TRAILER_BYTES_MAX: usize = 2;
 
 /// A store whose long value is being received.
@@ -42,7 +42,7 @@ pub(crate) struct StreamingBody {
     /// Its place in the pipeline.
     sequence: u32,
     consistency: Consistency,
-    /// When its deadline was computed, if its TTL is to begin once the value has arrived, as in Redis.
+    /// When the expiry time was computed, if the TTL starts once the value arrives, as in Redis.
     ttl_since: Option<Instant>,
     target: Target,
     /// A part of the item is lent for a direct receive: see [`Engine::lend_target`].
@@ -51,9 +51,9 @@ pub(crate) struct StreamingBody {
     arrived: usize,
     /// Bytes of the whole value.
     value_bytes: usize,
-    /// What has arrived of the end of the data block.
+    /// The received bytes of the data block's trailer.
     trailer: ArrayVec<u8, TRAILER_BYTES_MAX>,
-    /// Length of that end in bytes.
+    /// The full length of the trailer.
     trailer_bytes: usize,
 }
 
@@ -77,7 +77,7 @@ impl Session {
         matches!(self.upcoming, InputState::Value(_))
     }
 
-    /// Whether bytes of it are missing, and not only options behind it.
+    /// Whether bytes of the value itself are missing, not just the options after it.
     pub fn is_amid_value(&self) -> bool {
         self.value().is_some_and(|value| !value.is_complete())
     }
@@ -111,8 +111,8 @@ impl Session {
         }
     }
 
-    /// Where the next bytes of a value can be received directly: a part of its item, if that is at
-    /// least as long as `bytes` begins, and at most as long as it ends.
+    /// Returns the span of the item into which the next bytes of the value can be received
+    /// directly, if one with a length within `bytes` is available.
     pub fn receive_target(&self, bytes: RangeInclusive<usize>) -> Option<Span> {
         let value = self.value()?;
         let mut skip = value.arrived;
@@ -145,8 +145,8 @@ impl Session {
         }
     }
 
-    /// Drops the next `bytes` of the connection, of which `there` have arrived. Returns how many of
-    /// those it dropped.
+    /// Discards the next `bytes` of input, of which `there` have arrived. Returns the number
+    /// discarded now.
     #[cold]
     pub(crate) fn drop_body(&mut self, bytes: u64, there: usize) -> usize {
         let dropped = bytes.min(there as u64);
@@ -306,8 +306,8 @@ impl Engine {
         }
     }
 
-    /// Allocates memory for an item in this core's shard, within the turn's budget. `None` if that
-    /// was not enough.
+    /// Allocates memory for an item in this core's shard. Returns `None` if the turn's eviction
+    /// budget runs out first.
     fn make_space(
         &mut self,
         staging: &mut Staging,
@@ -357,7 +357,7 @@ impl Engine {
         let refused = session.take_value();
         assert!(matches!(refused.target, Target::Buffer(_)), "items need no connection memory");
         session.upcoming = InputState::Refused(refused.missing_bytes() as u64);
-        // Without its length, which may be too much for memcached though it was not for its protocol.
+        // The length is omitted: it may exceed memcached's limit though its own protocol allows it.
         self.hand_over(session, &refused, Body::Refused(0), now, out, outbox);
     }
 
@@ -482,10 +482,10 @@ impl StreamingBody {
         self.missing_bytes() == 0
     }
 
-    /// Whether a transaction has its key, which is one of this core.
+    /// Whether a transaction on this core has locked the store's key.
     #[cold]
     fn is_locked(&self, locks: &Locks) -> bool {
-        // Locked are keys of this core only.
+        // Only this core's keys are in the lock table, so the owner needs no check.
         locks.hold(codec::decode_request(&self.request).expect(OWN).hash)
     }
 
@@ -513,7 +513,7 @@ impl StreamingBody {
     }
 }
 
-/// Copies a part of a value, which begins at its byte `skip`, to where `spans` say.
+/// Copies `part`, which starts at offset `skip` of the value, into the item's `spans`.
 fn write(mut part: &[u8], mut skip: usize, spans: &[Span], memory: &mut [u8]) {
     for span in spans {
         let bytes = span.bytes as usize;

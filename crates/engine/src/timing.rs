@@ -23,7 +23,7 @@ pub struct TimedCalls<'k> {
     /// The number of calls; 0 for further keys of a call that was already reported, and for calls
     /// that are not timed.
     pub count: u32,
-    /// The first key of the first one; empty if it has none.
+    /// The first key of the first call; empty if it has no key.
     pub key: &'k [u8],
     /// The calls are complete when [`Pipeline::replied`] has reached this value.
     pub end: u32,

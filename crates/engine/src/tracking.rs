@@ -9,7 +9,7 @@ use ringlane_protocol::{ReplyContext, ReplyForm};
 use ringlane_pubsub::PubSub;
 use ringlane_types::key::{Key, KeyBuf};
 
-/// Bytes of keys that other nodes may report in one turn. With more, all are taken to have changed.
+/// Maximum bytes of keys that other nodes report per turn. Beyond that, all keys are invalidated.
 const INVALIDATED_BYTES_MAX: usize = 256 << 10;
 
 /// What other nodes have reported as changed.
@@ -17,7 +17,7 @@ const INVALIDATED_BYTES_MAX: usize = 256 << 10;
 pub struct Invalidated {
     /// The keys.
     pub keys: Vec<KeyBuf>,
-    /// Any key may have.
+    /// Whether any key may have changed.
     pub are_all: bool,
     bytes: usize,
 }

@@ -4,13 +4,13 @@
 /// Requests of this core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// Of its own connections.
+    /// Requests from this core's own connections.
     pub taken: u64,
-    /// Those of them that were forwarded to other cores.
+    /// Requests in `taken` that were forwarded to other cores.
     pub forwarded: u64,
     /// Served for other cores.
     pub served: u64,
-    /// Of clients that have logged in, with refused ones and commands without a key.
+    /// Requests of authenticated clients, including refused and keyless ones.
     pub of_users: u64,
 }
 

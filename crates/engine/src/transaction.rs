@@ -89,41 +89,41 @@ const SLICE: usize = 512;
 const SLICE_BYTES: usize = 256 << 10;
 const OWN: &str = "a request, encoded by a core of this process";
 
-/// A transaction on its way.
+/// A transaction that travels between the cores that own its keys.
 #[derive(Debug)]
 pub struct Transaction {
     /// The client that gets the replies.
     pub client: ClientRef,
     /// What each core has to do, by ascending core.
     parts: Vec<Part>,
-    /// The part that is due.
+    /// The index of the current part.
     due: usize,
     phase: Phase,
-    /// Where the phase has come to in the requests of the part that is due, in bytes and in number.
+    /// Progress through the current part's requests, as a byte offset and a request index.
     position: usize,
     number: usize,
     /// The part at which the way down ends.
     last: usize,
     /// The requests only inspect keys, for WATCH.
     is_watch: bool,
-    /// It is a single request of a pipeline.
+    /// Whether this is a continuation: one long request of a pipeline.
     is_continuation: bool,
     in_cluster: cluster_continuation::ClusterContinuation,
-    /// If it is too large to replicate as a unit, its keys are written one by one.
+    /// Whether the keys may be written one by one if they are too large to replicate as a unit.
     may_split_by_key: bool,
-    /// That of its reads, if it fans out.
+    /// The consistency level of the reads, if the transaction fans out.
     consistency: Consistency,
-    /// It is an attempt of the wait with this number.
+    /// The ID of the blocking command, if this is one of its attempts.
     wait: Option<u64>,
     /// The reply to the continuation may come in parts.
     takes_parts: bool,
-    /// The journal has a part of its changes.
+    /// Whether the transaction is partly logged in the journal.
     is_open: bool,
     /// Runs the requests of the parts. Each program has an executor of its own.
     executor: Executor,
     /// The state of the current request, if it has partly executed.
     unfinished: Option<Continuation>,
-    /// It has no requests, but does this to all keys.
+    /// The operation on all keys (flush or swap), which such a transaction has instead of requests.
     on_all_keys: Option<OnAllKeys>,
     /// The order of its requests, if that matters between cores.
     plan: Option<Box<Plan>>,
@@ -137,7 +137,7 @@ pub struct Transaction {
     held_until: Option<usize>,
     /// The reply capacity with which the transaction was started.
     granted: usize,
-    /// The most that it can be given.
+    /// The maximum reply capacity that can be granted.
     capacity_max: usize,
     /// The encoded response that explains why the transaction failed, or why its outcome in a
     /// cluster is unknown.
@@ -154,14 +154,14 @@ struct Part {
     /// execute.
     watched: Vec<WatchedState>,
     requests: Messages,
-    /// Some of them may go through a large collection.
+    /// Whether any request may traverse a large collection.
     may_take_long: bool,
-    /// How far its keys are locked, as a position in the requests.
+    /// The offset in `requests` up to which keys are locked.
     locked: usize,
     replies: Messages,
     planned: PartPlan,
     undo: UndoLog,
-    /// In a cluster.
+    /// The requests to the coordinator and their results, in a cluster.
     asking: Asking,
     /// Offset of the next response whose reply has not been written yet.
     read: usize,
@@ -169,21 +169,21 @@ struct Part {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// On its way up: locks the keys of the part that is due,
+    /// On the way up: locks the keys of the current part.
     Locking,
-    /// and at the last part estimates the replies of a plan.
+    /// After locking: at the last part, estimates the reply sizes of a plan.
     Estimating,
-    /// At the top: goes where its plan leads.
+    /// With all keys locked: executes the plan, moving from core to core.
     Following,
     /// On the way down: executes the current part.
     Executing,
-    /// On its way down: unlocks the keys of that part.
+    /// Commits or rolls back the current part, and unlocks its keys.
     Unlocking,
-    /// On its way home.
+    /// Finished, and returning to the client's core.
     Done,
 }
 
-/// What has become of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Executed,
@@ -195,10 +195,10 @@ enum Verdict {
     Failed,
 }
 
-/// Why a transaction stays where it is.
+/// Why a transaction pauses on its current core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pause {
-    /// Another transaction has a key of it.
+    /// Another transaction has locked one of its keys.
     Locked,
     /// The turn has no time left.
     Turn,
@@ -207,17 +207,17 @@ enum Pause {
 /// The transactions that are at a core.
 pub(crate) struct Transactions {
     pub(crate) locks: Locks,
-    /// In a cluster none takes locks.
+    /// The transactions of a cluster, which take no locks.
     pub(crate) replicating: Replicating,
-    /// On their way up. The first one takes locks.
+    /// Transactions on the way up. Only the first takes locks.
     locking: VecDeque<Box<Transaction>>,
-    /// On their way down.
+    /// Transactions that are past the locking phase.
     executing: VecDeque<Box<Transaction>>,
     /// When flushes of databases are due. Only the first core has any.
     recorded_flushes: BTreeMap<Database, Instant>,
-    /// In a cluster, up to when the records were current when the snapshot under way was begun.
+    /// In a cluster, the time up to which records were current when the running snapshot began.
     saved_until: Option<Instant>,
-    /// On a node that logs its writes.
+    /// The journal state, if the node has a write-ahead log.
     journaling: Option<Box<journaling::Journaling>>,
 }
 
@@ -263,7 +263,7 @@ impl Transactions {
         }
     }
 
-    /// None is here, or has locked anything here.
+    /// Whether no transaction is queued on this core or holds locks here.
     fn are_none(&self) -> bool {
         let are_here = !self.locking.is_empty() || !self.executing.is_empty();
         !are_here && !self.locks.is_closed() && self.locks.are_none()
@@ -281,7 +281,7 @@ impl Transactions {
 }
 
 impl Transaction {
-    /// One without any request yet.
+    /// Creates an empty transaction.
     fn new(client: ClientRef) -> Self {
         Self {
             client,
@@ -315,8 +315,8 @@ impl Transaction {
         }
     }
 
-    /// Adds a condition: what core `core` must find under the key of this request, an inspection.
-    /// Conditions come before all requests.
+    /// Adds a condition: the inspection `request` must find its key in state `seen` on `core`.
+    /// Conditions come before all other requests.
     fn expect(&mut self, core: u32, request: &Request<'_>, seen: WatchedState) {
         let part = self.part(core);
         assert_eq!(part.watched.len(), part.requests.count(), "conditions come first");
@@ -345,7 +345,7 @@ impl Transaction {
         &mut self.parts[at]
     }
 
-    /// The core to which it goes first. If it has no requests, it is done.
+    /// Returns the first core to visit. A transaction without requests is marked done instead.
     fn first_core(&mut self) -> Option<u32> {
         let first = self.parts.first().map(|part| part.core);
         if first.is_none() {
@@ -397,13 +397,13 @@ impl Transaction {
         self.verdict == Verdict::Executed && self.expected_bytes <= self.granted
     }
 
-    /// Leaves the next step to another turn if this one has no time left.
+    /// Pauses a long transaction if the turn's budget is spent.
     fn pause_if_long(&self, budget: &Budget) -> Result<(), Pause> {
         if budget.is_spent() && !self.is_short() { Err(Pause::Turn) } else { Ok(()) }
     }
 
-    /// Ends what there is to do for a part on the way up. Returns the core that is due next; the way down
-    /// begins where the last part is.
+    /// Finishes the current part on the way up, and returns the next core. The way down begins at
+    /// the last part's core.
     fn next_lock_core(&mut self) -> u32 {
         let is_last = self.due + 1 == self.parts.len();
         if self.verdict == Verdict::Executed && !is_last {
@@ -419,7 +419,7 @@ impl Transaction {
         self.parts[self.due].core
     }
 
-    /// Makes a part due, and returns its core.
+    /// Makes `part` the current part, and returns its core.
     fn go_to(&mut self, part: usize, phase: Phase) -> u32 {
         self.due = part;
         self.enter(phase);
@@ -430,7 +430,7 @@ impl Transaction {
         (self.phase, self.position, self.number) = (phase, 0, 0);
     }
 
-    /// Bytes that it holds.
+    /// Returns the transaction's memory use in bytes.
     fn bytes(&self) -> usize {
         let held = |Part { requests, replies, asking, planned, .. }: &Part| {
             requests.bytes() + replies.bytes() + asking.bytes() + planned.bytes()
@@ -439,7 +439,7 @@ impl Transaction {
         plan + self.parts.iter().map(held).sum::<usize>()
     }
 
-    /// Whether it has come home.
+    /// Whether the transaction has finished.
     pub fn is_done(&self) -> bool {
         self.phase == Phase::Done
     }
@@ -460,7 +460,7 @@ impl Engine {
         }
     }
 
-    /// Whether a transaction has keys of this core.
+    /// Whether a transaction holds locks on this core.
     #[inline]
     pub fn has_locks(&self) -> bool {
         !self.transactions.locks.are_none()
@@ -477,7 +477,7 @@ impl Engine {
         }
     }
 
-    /// Lets `work` act on this core's part of transactions.
+    /// Runs `work` with this core's participant state.
     #[inline]
     fn participate<T>(&mut self, work: impl FnOnce(&mut Participant<'_>) -> T) -> T {
         let Self { transactions, storage, router, traffic, .. } = self;
@@ -498,7 +498,7 @@ impl Engine {
         self.transaction_rules.splits_by_tag = splits;
     }
 
-    /// Refuses flushes inside transactions, as the node refuses others.
+    /// Refuses flushes inside transactions, for a node that forbids flushes.
     pub fn forbid_flushes(&mut self) {
         self.transaction_rules.forbids_flushes = true;
     }
@@ -520,7 +520,7 @@ impl Engine {
         self.participate(|participant| participant.advance_all(now, budget, pass_on))
     }
 
-    /// Whether [`Engine::replicate_transactions`] has something to do, or the coordinator for a long one.
+    /// Whether [`Engine::replicate_transactions`] has work, or the coordinator has a slice to run.
     #[inline]
     pub fn has_transactions_to_replicate(&self) -> bool {
         self.transactions.replicating.has_ready()
@@ -540,8 +540,8 @@ impl Engine {
         self.participate(|it| it.replicate_transactions(now, budget, links, pass_on));
     }
 
-    /// The attempt of wait number `wait`, and the core to which it goes first. `capacity` is its
-    /// reply capacity and the most that it may ask for.
+    /// Builds an attempt for the blocking command `wait`, and returns it with its first core.
+    /// `capacity` is the initial and the maximum reply capacity.
     pub fn attempt(
         &mut self,
         wait: (ClientRef, u64),
@@ -553,8 +553,8 @@ impl Engine {
 }
 
 impl Participant<'_> {
-    /// Works on the transactions that are here, for about `budget` requests. `pass_on` takes those that go
-    /// on to another core, or [home](Transaction::client). True if there is more to do at once.
+    /// Advances this core's transactions for about `budget` requests. `pass_on` takes those that
+    /// move to another core, or [home](Transaction::client). Returns whether more work is ready.
     fn advance_all(
         &mut self,
         now: Instant,
@@ -569,7 +569,7 @@ impl Participant<'_> {
         if !self.transactions.recorded_flushes.is_empty() {
             self.begin_recorded_flushes(now);
         }
-        // These have locks that others wait for.
+        // Executing transactions go first, because others wait for their locks.
         while let Some(mut transaction) = self.transactions.executing.pop_front() {
             match self.advance_as_change(&mut transaction, now, budget) {
                 Ok(core) => pass_on(core, transaction),
@@ -582,7 +582,7 @@ impl Participant<'_> {
         while !self.transactions.locks.is_closed()
             && let Some(mut transaction) = self.transactions.locking.pop_front()
         {
-            // Short ones do not look at it themselves.
+            // Short transactions do not check the budget themselves.
             let yields = budget.is_spent() || self.storage.shard.snapshot_awaits_commit();
             if yields || self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding) {
                 self.transactions.locking.push_front(transaction);
@@ -610,7 +610,7 @@ impl Participant<'_> {
         false
     }
 
-    /// Does what a transaction has to do here. Returns the core that it goes to.
+    /// Runs a transaction's work on this core. Returns the next core.
     fn advance(
         &mut self,
         transaction: &mut Transaction,
@@ -641,13 +641,13 @@ impl Participant<'_> {
     }
 }
 
-/// Where the part of `core` is.
+/// Returns the index of the part for `core`.
 fn place_of(parts: &[Part], core: u32) -> usize {
     parts.binary_search_by_key(&core, |part| part.core).expect("every step has its part")
 }
 
-/// A request of a transaction. It has the database that the client knows: others can change places until the
-/// transaction begins.
+/// Decodes a transaction's request and maps its database. Requests carry the client's database
+/// number, because databases can be swapped until the transaction begins.
 fn decoded<'m>(message: &'m [u8], databases: &DatabaseMap) -> Request<'m> {
     let request = codec::decode_request(message).expect(OWN);
     Request { hash: databases.stored_hash(request.hash), ..request }

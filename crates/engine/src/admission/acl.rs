@@ -11,15 +11,15 @@ use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Operation, Request};
 use ringlane_types::users::{Denial, KeyUse, Rights, User};
 
-/// Different refusals that are kept until the caller takes them; further ones are only counted.
+/// Maximum distinct denials kept until the caller takes them; further ones are only counted.
 const KEPT_MAX: usize = 32;
 
 /// Requests that were refused.
 #[derive(Debug, Default)]
 pub struct Denials {
-    /// How many.
+    /// The total number of denials.
     pub count: u64,
-    /// The first different ones, and how often each was made.
+    /// The first distinct denials, each with its count.
     pub kept: Vec<(Denied, u64)>,
 }
 
@@ -30,7 +30,7 @@ pub struct Denied {
     pub user: Arc<User>,
     /// The name of the command.
     pub command: &'static str,
-    /// The right that was missing.
+    /// The missing permission.
     pub denial: Denial,
 }
 
@@ -59,7 +59,7 @@ pub(super) fn check_request(
     reply_context: &ReplyContext<'_>,
 ) -> Result<(), Denial> {
     let spec = reply_context.form.command();
-    // What reads or writes by its options, as `mg` does, counts as what it does this time.
+    // A command such as `mg` reads or writes depending on its options; check the actual access.
     let categories = match request.operation.access() {
         _ if !spec.categories.contain(Categories::READ) => spec.categories,
         Access::Read => spec.categories.without(Categories::WRITE),
@@ -93,7 +93,7 @@ pub(super) fn check_step(
         Step::Transaction { command: TransactionCommand::Program(call), .. } => {
             check_target(rights, *call, database)
         }
-        // Only Redis' protocol has these, and its decoder has checked them.
+        // These steps exist only in the Redis protocol, whose decoder has checked them.
         Step::Transaction { .. } | Step::Channel { .. } => Ok(()),
         Step::Incomplete | Step::Reply { .. } | Step::Close => Ok(()),
     }
@@ -130,7 +130,7 @@ fn check_admin(
         AdminCommand::Dump { .. } | AdminCommand::CacheDump { .. } => {
             all_keys(Databases::FIRST, KeyUse::Read)
         }
-        // Of a small cache they name every key.
+        // In a small cache, these statistics reveal every key.
         AdminCommand::Stats { argument } if names_keys(argument) => {
             all_keys(Databases::ALL, KeyUse::Read)
         }

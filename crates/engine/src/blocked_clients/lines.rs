@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringlane_cluster::message::Waiter;
 
-/// The lines of one stream, by the hashes of their groups.
+/// The consumer queues of one stream, by group hash.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     by_group: BTreeMap<u64, Line>,
@@ -22,7 +22,7 @@ struct Line {
 }
 
 impl Lines {
-    /// Whether another one is the head of this group.
+    /// Whether another consumer is at the head of this group's queue.
     pub(super) fn is_behind(&self, waiter: Waiter, group: u64) -> bool {
         self.by_group.get(&group).is_some_and(|line| line.head != waiter)
     }

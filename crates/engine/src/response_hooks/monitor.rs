@@ -23,15 +23,15 @@ mod line;
 use events::AwaitedReplies;
 use line::Line;
 
-/// Watchers of one node; a further one is refused.
+/// Maximum watchers per node; further ones are refused.
 pub const WATCHERS_MAX: usize = Chosen::BITS as usize;
-/// Bytes of lines that one turn makes for one watcher; further ones are skipped.
+/// Maximum bytes of lines per watcher and turn; further lines are skipped.
 const TURN_BYTES_MAX: usize = 512 << 10;
 
 /// A bit for each tap that gets a line.
 type Chosen = u16;
 
-/// What one core has for one watcher.
+/// One core's filter and line buffer for one watcher.
 #[derive(Debug)]
 pub struct Tap {
     filter: Arc<WatchFilter>,
@@ -39,7 +39,7 @@ pub struct Tap {
     has_capacity: bool,
     /// Skipped lines that have not been reported to the watcher yet.
     unreported: u64,
-    /// Lines that it has missed since [`Tap::take`].
+    /// Lines skipped since the last [`Tap::take`].
     skipped: u64,
 }
 
@@ -49,7 +49,7 @@ impl Tap {
         self.skipped += lines;
     }
 
-    /// Whether it wants events of this kind from a connection of this user, or from none.
+    /// Whether the watcher wants `stream` events of this client, or of no client if `None`.
     fn wants(&self, stream: Stream, client: Option<&WatchedClient>) -> bool {
         let is_meant = |wanted| client.is_none_or(|it| it.user_name() == wanted);
         self.filter.has(stream) && self.filter.user.as_deref().is_none_or(is_meant)
@@ -61,7 +61,7 @@ impl Tap {
     }
 }
 
-/// A connection, as watchers get to know it.
+/// The details of a connection that are reported to watchers.
 #[derive(Debug, Default)]
 pub struct WatchedClient {
     descriptor: i32,
@@ -73,7 +73,7 @@ pub struct WatchedClient {
 }
 
 impl WatchedClient {
-    /// One with this descriptor, from `HOST:PORT` or `unix:PATH`.
+    /// Creates a client with this descriptor and address (`HOST:PORT` or `unix:PATH`).
     pub fn new(descriptor: i32, address: String) -> Self {
         Self { descriptor, address, ..Self::default() }
     }
@@ -83,11 +83,11 @@ impl WatchedClient {
     }
 }
 
-/// What a core does for watchers.
+/// One core's state for MONITOR and `watch`.
 #[derive(Debug, Default)]
 pub struct Monitor {
     taps: Vec<Tap>,
-    /// By their slots; those that have done something since the first watcher came.
+    /// The connections that have been active since the first watcher arrived, by slot.
     clients: Vec<Option<Box<WatchedClient>>>,
     /// The slot of the connection whose requests are executing, if any.
     pub(crate) current: Option<u32>,
@@ -125,7 +125,7 @@ impl Monitor {
         &mut self.taps
     }
 
-    /// Notes that the connection in `slot` is logged in as `user`. `describe` is asked the first time.
+    /// Records the `user` of the connection in `slot`. Calls `describe` for a new connection.
     pub fn meet(
         &mut self,
         slot: u32,
@@ -167,7 +167,7 @@ impl Monitor {
         chosen
     }
 
-    /// Hands the line that was just written to these taps.
+    /// Appends the line just formatted to the chosen taps.
     fn report(&mut self, chosen: Chosen) {
         for (_, tap) in self.taps.iter_mut().enumerate().filter(|(at, _)| chosen >> at & 1 == 1) {
             tap.lines.extend_from_slice(self.line.bytes());
@@ -180,16 +180,16 @@ fn client(clients: &[Option<Box<WatchedClient>>], slot: u32) -> &WatchedClient {
     clients[slot as usize].as_deref().expect("it was met before anything is told of it")
 }
 
-/// Whether a filter lets something about this key pass.
+/// Returns a predicate that tests a filter's pattern against this key.
 fn has_key(key: &[u8]) -> impl Fn(&WatchFilter) -> bool {
     move |filter| filter.pattern.as_ref().is_none_or(|pattern| pattern.matches(key))
 }
 
 impl ResponseHooks {
-    /// Makes lines for the watchers with these filters from now on. Call it between two turns.
+    /// Replaces the watchers' filters. Call this between two turns.
     ///
     /// # Panics
-    /// If they are more than [`WATCHERS_MAX`].
+    /// If there are more than [`WATCHERS_MAX`].
     pub(crate) fn set_watchers(&mut self, filters: &[Arc<WatchFilter>]) {
         assert!(filters.len() <= WATCHERS_MAX, "{} watchers", filters.len());
         let mut monitor = self.monitor.take().unwrap_or_default();
@@ -208,7 +208,7 @@ impl ResponseHooks {
         self.monitor = (!filters.is_empty()).then_some(monitor);
     }
 
-    /// What this core does for watchers, if there are any.
+    /// Returns the monitor, if there are watchers.
     #[inline]
     pub(crate) fn monitor(&mut self) -> Option<&mut Monitor> {
         self.monitor.as_deref_mut()

@@ -17,8 +17,7 @@ use ringlane_types::request::{Chained, Operation, Request, Response, Value};
 use ringlane_types::time::Instant;
 
 impl Engine {
-    /// Executes the `operation` that the options have made of the store, or replies with their
-    /// error.
+    /// Executes the `operation` that results from the store's options, or replies with their error.
     pub(super) fn store_with_options(
         &mut self,
         session: &mut Session,
@@ -34,7 +33,7 @@ impl Engine {
             Ok(Operation::Store(chosen)) => {
                 let Operation::Store(store) = &mut request.operation else { unreachable!("{OWN}") };
                 store.mode = chosen.mode;
-                // Otherwise it keeps the default.
+                // Without an expiry option, the store keeps the default TTL.
                 if !chosen.deadline.is_never() {
                     (store.deadline, arrived.ttl_since) = (chosen.deadline, None);
                 }

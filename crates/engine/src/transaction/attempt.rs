@@ -13,18 +13,18 @@ use ringlane_types::key::{Database, Key};
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Operation, Request, Response};
 
-/// What is attempted.
+/// The non-blocking form of a blocking command.
 #[derive(Clone, Copy, Debug)]
 pub enum WaitAttempt<'b> {
-    /// A function without arguments on a key.
+    /// A key command without arguments.
     Function(KeyCommand, Key<'b>),
     /// A program on keys of a database.
     Program(ProgramCall<'b>, Database),
 }
 
 impl Planner<'_> {
-    /// The attempt of wait number `wait`, and the core to which it goes first. It has `capacity` bytes, and may ask for
-    /// up to `capacity_max`.
+    /// Builds an attempt for the blocking command `wait`, and returns it with its first core. The
+    /// reply capacity starts at `capacity` bytes and may grow to `capacity_max`.
     pub(super) fn attempt(
         &mut self,
         (client, wait): (ClientRef, u64),
@@ -53,7 +53,7 @@ impl Planner<'_> {
 }
 
 impl Transaction {
-    /// The number of the wait whose attempt it is.
+    /// Returns the ID of the blocking command, if this is one of its attempts.
     pub fn wait(&self) -> Option<u64> {
         self.wait
     }

@@ -18,7 +18,7 @@ use ringlane_types::data::{EncodedResp, NextPart};
 use ringlane_types::request::{Consistency, Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
-/// It counts as this many requests: a part is as much work.
+/// The cost, in requests, of one continuation request: the work of producing one reply part.
 const ASKED_REQUESTS: u32 = 256;
 
 /// The state of a continuation in a cluster.

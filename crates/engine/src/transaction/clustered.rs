@@ -29,29 +29,29 @@ use ringlane_types::transaction::{
     Role, STEPS_MAX, TOO_LARGE, TransactionOutcome, TransactionStep, replies_in,
 };
 
-/// Requests of a transaction that is split; sorting them by their tags is one piece of work.
+/// Maximum requests of a split transaction, because they are grouped by tag without yielding.
 const SPLIT_REQUESTS_MAX: usize = 4096;
-/// Its bytes, in those of a transaction on one tag.
+/// Maximum bytes of a split transaction, as a multiple of the limit for one tag.
 const SPLIT_TIMES: usize = 4;
-/// Tags of one transaction that are with the coordinator at a time.
+/// Maximum tags of one transaction in flight to the coordinator.
 const UNDER_WAY_MAX: usize = 64;
-/// A tag that is handed over counts as this many requests.
+/// The cost, in requests, of sending one tag to the coordinator.
 const REQUESTS_PER_TAG: u32 = 8;
 
-/// Redis' words, which clients look for, and what helps.
+/// Redis' error text, which clients match on, followed by a hint.
 const SEVERAL_SLOTS: &[u8] =
     b"-CROSSSLOT Keys in request don't hash to the same slot: give them one {tag}\r\n";
-/// The same for a transaction that could be split.
+/// The error for a transaction that `--split-transactions` would allow.
 const NOT_SPLIT: &[u8] = b"-CROSSSLOT Keys in request don't hash to the same slot: give them one \
                                {tag}, or see --split-transactions\r\n";
 const TOO_LONG: &[u8] = b"-ERR in a cluster a transaction has at most 512 keys and commands of \
                                      one {tag}, and about --max-item-size: nothing was performed\r\n";
 
-/// The transactions that this core's coordinator works for.
+/// The transactions that run through this core's coordinator.
 #[derive(Default)]
 pub(crate) struct Replicating {
     by_number: BTreeMap<u32, Box<Transaction>>,
-    /// Those that can go on.
+    /// The numbers of the transactions that can continue.
     ready: VecDeque<u32>,
     last_number: u32,
 }
@@ -62,7 +62,7 @@ pub(super) struct Asking {
     tags: Vec<Tag>,
     /// For each request except the conditions, the index of the tag that has its response.
     order: Vec<usize>,
-    /// The tags before this one have been looked at on this trip.
+    /// The index of the next tag to consider on this visit to the core.
     next: usize,
     under_way: usize,
 }
@@ -131,7 +131,7 @@ impl Asking {
 }
 
 impl TagState {
-    /// What a coordinator says of at least `commands` commands. Another node may say anything.
+    /// Parses a coordinator's possibly malformed response to at least `commands` commands.
     fn of(response: &Response<'_>, commands: usize) -> Self {
         let is_whole = |replies| {
             let is_reply = |reply: &Result<Response<'_>, _>| reply.is_ok();
@@ -177,7 +177,7 @@ impl Replicating {
         !self.ready.is_empty()
     }
 
-    /// Takes over a transaction whose due part is of this core.
+    /// Takes over a transaction whose current part belongs to this core.
     pub(super) fn accept(&mut self, mut transaction: Box<Transaction>, pinned: Databases) {
         let due = transaction.due;
         let has_steps = !transaction.fans_out() && !transaction.is_continuation;
@@ -418,7 +418,7 @@ impl Transaction {
             (Verdict::Failed, encoded(&Response::Data(EncodedResp(error))));
     }
 
-    /// The keys that it may change.
+    /// Returns the keys that the transaction may change.
     pub(super) fn written_keys(&self) -> impl Iterator<Item = Key<'_>> {
         let requests = self.parts.iter().flat_map(Part::steps).map(|step| step.request);
         let writes = requests.filter(|it| it.operation.may_change());

@@ -26,9 +26,9 @@ const PART_BYTES: u32 = 64 << 10;
 /// The result that a continuation brings back to its connection.
 #[derive(Clone, Copy, Debug)]
 pub enum PartialReply<'a> {
-    /// Its response, as if it came from another core.
+    /// The complete response, handled like one from another core.
     Whole(&'a Response<'a>),
-    /// A part of that.
+    /// One part of the response.
     Part(&'a ReplyPart<'a>),
     /// The rest of the reply is lost, so the connection cannot continue.
     Broken,
@@ -50,7 +50,7 @@ impl Transaction {
     ) -> bool {
         let deferred = session.pipeline.deferred(0);
         let bytes = deferred.value_bytes.expect("it was handed back") & !NEEDS_SLICES;
-        // The request is held already, and stays on the account while it travels.
+        // The request's bytes are already held, and stay charged to the connection in transit.
         let reserved = bytes.saturating_add(deferred.request.len() as u32);
         if !outbox.reserve(bytes as usize, Claim::Known) {
             return false;
@@ -115,7 +115,7 @@ impl Transaction {
             let next = next.as_deref().map(|request| (request, PART_BYTES | NEEDS_SLICES));
             return reply(PartialReply::Part(&ReplyPart { data, is_first, next }));
         };
-        // A little more, since the collection may grow meanwhile, or other elements be drawn.
+        // Add a margin: the collection may grow meanwhile, or other random elements may be drawn.
         let value_bytes = (bytes + bytes / 8) as u32 | NEEDS_SLICES;
         reply(PartialReply::Whole(&Response::ReplyTooLarge {
             value_bytes,

@@ -15,7 +15,7 @@ use ringlane_types::request::{ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::{Budget, DatabaseMap, codec};
 
-/// The requests of the part that is due, before number `end`.
+/// The current part's requests, up to but excluding number `end`.
 #[derive(Debug)]
 struct PartQueue<'t> {
     transaction: &'t mut Transaction,
@@ -69,7 +69,7 @@ impl CommandQueue for PartQueue<'_> {
 }
 
 impl Participant<'_> {
-    /// Executes and unlocks the part that is due. Returns the next core.
+    /// Executes and unlocks the current part. Returns the next core.
     pub(super) fn finish_part(
         &mut self,
         transaction: &mut Transaction,

@@ -29,9 +29,9 @@ use ringlane_types::time::Instant;
 
 /// Reply capacity, in bytes, that a transaction gets before its actual need is known.
 const CAPACITY_BYTES: usize = 32 << 10;
-/// The same when connection memory is scarce: as much as no connection has to account for.
+/// The initial capacity when connection memory is scarce; this much needs no reservation.
 const CAPACITY_BYTES_MIN: usize = 8 << 10;
-/// How many times as long as its commands a transaction may be: short keys of DEL.
+/// Maximum size of a planned transaction relative to its commands. DEL of short keys is the worst.
 const PLANNED_TIMES: usize = 4;
 const NO_CONNECTION_MEMORY: &[u8] = b"-OOM connection memory is used up: nothing was performed\r\n";
 
@@ -40,15 +40,15 @@ const NO_CONNECTION_MEMORY: &[u8] = b"-OOM connection memory is used up: nothing
 pub(crate) struct Execution {
     purpose: Purpose,
     form: RespForm,
-    /// The commands, or the arguments of the only one.
+    /// The queued commands, or the arguments of a single command.
     commands: Vec<u8>,
     count: u32,
     watched: Vec<Watched>,
-    /// The database in which it begins.
+    /// The database selected when the transaction begins.
     database: Database,
-    /// The time of all its commands.
+    /// The time at which all commands execute.
     now: Instant,
-    /// Its conditions are planned.
+    /// Whether all conditions have been planned.
     has_conditions: bool,
     /// An already planned command reads keys only when its reply is due.
     has_looked: bool,
@@ -71,28 +71,28 @@ enum Purpose {
     StoreIfNone,
     /// MSET on one hash tag of a strict cluster.
     StoreAll,
-    /// DEL or UNLINK, likewise.
+    /// DEL or UNLINK on one hash tag of a strict cluster.
     DeleteAll,
-    /// RENAME, LMOVE and its like.
+    /// RENAME, LMOVE and similar commands.
     Program,
-    /// EVAL and its like.
+    /// EVAL and other scripting commands.
     Script,
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// It is being put together.
+    /// The commands are being translated into requests.
     Planning(Box<Transaction>),
     /// The transaction can start once this many bytes are available for its replies.
     AwaitingCapacity(Box<Transaction>, usize),
-    /// It travels.
+    /// The transaction is in flight.
     Away,
     /// The replies are being written.
     Replying(Box<Transaction>),
 }
 
 impl Execution {
-    /// Bytes that it holds.
+    /// Returns the memory use in bytes.
     fn bytes(&self) -> usize {
         let travels = match &self.stage {
             Stage::Away => self.commands.len(),
@@ -144,7 +144,7 @@ impl Session {
         matches!(self.upcoming, InputState::InTransaction | InputState::Transaction(_))
     }
 
-    /// Whether a transaction is on its way, and comes back.
+    /// Whether a transaction is in flight.
     #[inline]
     pub fn is_transaction_away(&self) -> bool {
         matches!(self.stage(), Some(Stage::Away))
@@ -170,11 +170,11 @@ impl Session {
         matches!(self.stage(), Some(Stage::AwaitingCapacity(..)))
     }
 
-    /// Takes back a transaction that is [done](Transaction::is_done). Feed the engine afterwards, even
-    /// without further input.
+    /// Takes back a transaction that is [done](Transaction::is_done). Feed the engine afterwards,
+    /// even without further input.
     ///
     /// # Panics
-    /// If none of this session is away.
+    /// If the session has no transaction in flight.
     pub fn end_transaction(&mut self, transaction: Box<Transaction>) {
         let InputState::Transaction(execution) = &mut self.upcoming else { panic!("none is away") };
         assert!(matches!(execution.stage, Stage::Away), "each comes home once");
@@ -305,7 +305,7 @@ impl Engine {
         }));
     }
 
-    /// Goes on with the transaction of a connection. Returns why it stopped before the end.
+    /// Advances a connection's transaction. Returns the reason if it stopped before the end.
     #[cold]
     pub(crate) fn go_on_with_transaction<'b>(
         &mut self,
@@ -373,8 +373,8 @@ impl Engine {
         Some(stop)
     }
 
-    /// Has the transaction of a connection begin if it waits for connection memory. False if there is not
-    /// enough yet.
+    /// Starts a connection's transaction that waits for connection memory. Returns false if there
+    /// is not enough yet.
     #[inline]
     pub(crate) fn resume_transaction(
         &mut self,
@@ -432,7 +432,7 @@ impl Engine {
             return execution.on_complete(transaction);
         }
         if self.storage.shard.has_journal() && self.storage.cluster.is_none() {
-            // Each request can have a long string logged.
+            // Each request may log a long string.
             let part = &mut transaction.parts[0];
             part.may_take_long |= part.requests.count() > crate::BATCH;
         }
@@ -475,13 +475,13 @@ impl BoundedOutput for NoReply {
     }
 }
 
-/// A look at a key, which changes nothing.
+/// Builds a request that inspects a key without changing anything.
 fn inspection<'k>(key: &'k [u8], database: Database, context: &Context<'_>) -> Request<'k> {
     let hash = KeyHash::of_key(Key { database, bytes: key }, context.hash_secret);
     Request { key, hash, operation: Operation::Get(Get::INSPECT) }
 }
 
-/// The word of a list that begins at `position`, which moves on to the next.
+/// Returns the argument at `position`, and advances `position` to the next one.
 fn take_word<'w>(words: &'w [u8], position: &mut usize) -> Option<&'w [u8]> {
     let mut rest = Arguments(&words[*position..]);
     let word = rest.next();

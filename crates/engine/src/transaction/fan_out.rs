@@ -23,16 +23,16 @@ use ringlane_types::request::{Consistency, ReplyLimit, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::TOO_LARGE;
 
-/// A request that is handed to the coordinator counts as this many.
+/// The cost, in requests, of sending one request to the coordinator.
 const ASKED_REQUESTS: u32 = 8;
 
-/// Why such a program does not go on here.
+/// Why a program that fans out stops on this core.
 pub(super) enum Halt {
-    /// It has asked the coordinator.
+    /// The program waits for the coordinator's response.
     Asked,
     /// The turn has no time left.
     Turn,
-    /// It goes to this core.
+    /// The program continues on the given core.
     Core(u32),
 }
 
@@ -82,7 +82,7 @@ impl<L: PeerOutbox + ?Sized> Keyspace for ReplicaKeys<'_, L> {
 }
 
 impl Planner<'_> {
-    /// What takes the place of a transaction of nothing but `call` if a coordinator has found that too long.
+    /// Builds a fan-out transaction for a read-only `call` that a coordinator refused as too large.
     pub(super) fn fan_out_instead(
         &self,
         refused: &Transaction,

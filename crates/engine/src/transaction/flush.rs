@@ -27,27 +27,27 @@ use ringlane_types::time::Instant;
 /// What is done to all keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum OnAllKeys {
-    /// Those of these databases become misses.
+    /// Flushes these databases.
     Flush(Databases, Begins),
-    /// Those of two databases change places.
+    /// Swaps two databases.
     Swap([Database; 2]),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Begins {
-    /// At once: the client waits for it.
+    /// Immediately; the client waits for the flush.
     Now,
-    /// The same, even while the write-ahead log refuses writes.
+    /// Immediately, even while the write-ahead log refuses writes.
     Forced,
-    /// At this time: the client waits until that is noted.
+    /// At this time; the client waits only until the flush is scheduled.
     At(Instant),
     /// Immediately, because the recorded time has come. No client waits.
     AsRecorded,
 }
 
 impl Transaction {
-    /// One that makes everything in `databases` a miss, at once or `at` a later time, on the cores below
-    /// `core_count`. It goes to core 0 first. A later one for a database replaces one that is not due yet.
+    /// Creates a flush of `databases`, now or `at` a later time, on the cores below `core_count`.
+    /// It goes to core 0 first. A later flush of a database replaces a pending one.
     pub fn flush(
         client: ClientRef,
         databases: Databases,
@@ -64,12 +64,12 @@ impl Transaction {
         Self::on_all_keys(client, OnAllKeys::Flush(databases, Begins::Forced), core_count)
     }
 
-    /// Whether it is a [forced flush](Self::forced_flush).
+    /// Whether this is a [forced flush](Self::forced_flush).
     pub(super) fn is_forced(&self) -> bool {
         matches!(self.on_all_keys, Some(OnAllKeys::Flush(_, Begins::Forced)))
     }
 
-    /// One that exchanges the keys of two databases on the cores below `core_count`. It goes to core 0 first.
+    /// Creates a swap of two databases on the cores below `core_count`. It goes to core 0 first.
     pub fn swap(client: ClientRef, databases: [Database; 2], core_count: u32) -> Box<Self> {
         Self::on_all_keys(client, OnAllKeys::Swap(databases), core_count)
     }
@@ -83,7 +83,7 @@ impl Transaction {
         transaction
     }
 
-    /// Whether it has all keys. Its client awaits nothing but its end.
+    /// Whether this is a flush or a swap, whose client waits only for completion.
     pub fn has_all_keys(&self) -> bool {
         self.on_all_keys.is_some()
     }
@@ -95,7 +95,7 @@ impl Transaction {
 }
 
 impl Participant<'_> {
-    /// Closes this core to further transactions, once none has keys here.
+    /// Closes this core to further transactions, once no transaction holds locks here.
     pub(super) fn close_for(&mut self, what: OnAllKeys) -> Result<(), Pause> {
         if matches!(what, OnAllKeys::Flush(_, Begins::At(_))) {
             return Ok(());
@@ -107,7 +107,7 @@ impl Participant<'_> {
         Ok(())
     }
 
-    /// Does what there is to do here to all keys, and opens this core again.
+    /// Executes or schedules the flush or swap on this core, and reopens the core.
     pub(super) fn execute_on_all_keys(&mut self, what: OnAllKeys) {
         match what {
             OnAllKeys::Flush(databases, Begins::At(at)) => {
@@ -127,13 +127,13 @@ impl Participant<'_> {
         self.transactions.locks.reopen();
     }
 
-    /// Flushes databases here, in place of flushes that are due later.
+    /// Flushes `databases` on this core, and cancels their delayed flushes.
     pub(super) fn flush_now(&mut self, databases: Databases) {
         self.transactions.recorded_flushes.retain(|database, _| !databases.contains(*database));
         self.storage.shard.flush(self.router.databases().stored_in(databases));
     }
 
-    /// Gives each database the keys of the one that `order` names for it.
+    /// Permutes the databases: each gets the keys of the database that `order` maps it to.
     pub(super) fn rearrange_databases(&mut self, order: &DatabaseMap) {
         if !order.is_identity() {
             let mut databases = *self.router.databases();
@@ -143,7 +143,7 @@ impl Participant<'_> {
         }
     }
 
-    /// Sends off the flushes that have become due.
+    /// Dispatches the delayed flushes that are due.
     pub(super) fn begin_recorded_flushes(&mut self, now: Instant) {
         let mut due = Databases::NONE;
         self.transactions.recorded_flushes.retain(|database, at| {

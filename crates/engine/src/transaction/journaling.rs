@@ -23,18 +23,18 @@ use ringlane_types::time::{Deadline, Instant};
 /// The state of a core that has a journal.
 #[derive(Debug, Default)]
 pub(super) struct Journaling {
-    /// No transaction takes locks.
+    /// Whether transactions are held back from taking locks.
     pub(super) is_holding: bool,
     pub(super) refuses: bool,
     layout: JournalLayout,
     /// When the next mark is due.
     pub(super) mark_at: Instant,
-    /// Since the last hand-over: whether that has changed, whether a transaction has logged anything, and
-    /// [`JournalTurn::opened`].
+    /// Since the last hand-over: whether `layout` has changed, whether a transaction has logged
+    /// anything, and [`JournalTurn::opened`].
     has_new_layout: bool,
     has_transacted: bool,
     opened: i32,
-    /// Whether a transaction of the cluster was between two slices then.
+    /// Whether a cluster transaction was between two slices at the last hand-over.
     was_mid_transaction: bool,
 }
 
@@ -110,7 +110,7 @@ impl Participant<'_> {
         outcome
     }
 
-    /// Notes that what a transaction has begun with was logged before it was one.
+    /// Marks a transaction as partly logged, because its script wrote while it still ran inline.
     pub(super) fn open_in_journal(&mut self, transaction: &mut Transaction) {
         if let Some(journaling) = &mut self.transactions.journaling {
             (transaction.is_open, journaling.has_transacted) = (true, true);
@@ -129,12 +129,12 @@ impl Participant<'_> {
 }
 
 impl Transaction {
-    /// Whether it has failed as a whole.
+    /// Whether the transaction has failed as a whole.
     pub fn has_failed(&self) -> bool {
         self.verdict == Verdict::Failed
     }
 
-    /// Whether a client has asked for changes by the part that is due.
+    /// Whether the current part may make changes that a client requested.
     fn writes_here(&self) -> bool {
         let mut requests = self.parts[self.due].requests.iter();
         self.has_all_keys() && !self.is_unasked()

@@ -30,13 +30,13 @@ const ARGUMENT_REQUESTS: u32 = 2;
 pub(super) enum Halt {
     /// The budget is spent.
     Turn,
-    /// The program continues on this core.
+    /// The program continues on the given core.
     Core(u32),
     /// The last write has filled the undo log.
     UndoFull,
 }
 
-/// A program's right to its keys.
+/// How a program's access to its keys is protected.
 pub(super) enum Access<'k> {
     /// No other request runs on this core before the program stops.
     Inline(&'k mut UndoLog),
@@ -50,7 +50,7 @@ pub(super) enum Access<'k> {
         begin: fn() -> Continuation,
         can_pause: bool,
     },
-    /// The same for WATCH, whose requests only inspect keys.
+    /// Like `Part`, for WATCH, whose requests only inspect keys.
     Watch { can_pause: bool },
 }
 

@@ -67,7 +67,7 @@ impl Participant<'_> {
         Ok(())
     }
 
-    /// What is under a request's key, and the length of its value.
+    /// Returns the state of a request's key, and the length of its value.
     fn look_at(&mut self, request: &Request<'_>, now: Instant) -> (WatchedState, usize) {
         let request = Request { operation: Operation::Get(Get::INSPECT), ..*request };
         match self.storage.shard.execute(&request, now) {

@@ -54,7 +54,7 @@ impl Locks {
         self.is_closed = false;
     }
 
-    /// Whether the key with this hash is locked, for whomever.
+    /// Whether any owner has locked the key with this hash.
     #[inline]
     pub(crate) fn hold(&self, hash: KeyHash) -> bool {
         !self.are_none() && (self.owner_of_all.is_some() || self.owners.contains_key(&hash))
@@ -82,8 +82,8 @@ impl Locks {
         self.owners.is_empty() && *self.owner_of_all.get_or_insert(owner) == owner
     }
 
-    /// Notes a request of `owner` that is one of several to the same end. If it changes a collection, that is
-    /// [partial](Locks::is_partial) until the owner unlocks.
+    /// Records one of several requests by `owner` that form a single change. A collection that it
+    /// changes is [partial](Locks::is_partial) until the owner unlocks.
     pub(super) fn record_piece(&mut self, request: &Request<'_>, owner: ClientRef) {
         let changes = request.operation.is_on_collection() && request.operation.may_change();
         if changes && !self.partial.contains(&(owner, request.hash)) {
@@ -95,24 +95,24 @@ impl Locks {
         }
     }
 
-    /// Whether the key may have a part of what a program is to make of it.
+    /// Whether the key may hold only part of a program's result.
     pub(super) fn is_partial(&self, hash: KeyHash) -> bool {
         self.partial.iter().any(|(_, other)| *other == hash)
     }
 
-    /// Notes that the only program of this core has ended.
+    /// Clears all partial keys, because the only program on this core has ended.
     pub(super) fn record_all_whole(&mut self) {
         self.partial.clear();
     }
 
-    /// Unlocks all keys, which one owner has.
+    /// Releases the lock on all keys.
     pub(super) fn give_back_all(&mut self) {
         self.record_all_whole();
         (self.owner_of_all, self.owes_turn) = (None, true);
     }
 
-    /// Whether one that wants all keys has to leave this turn to requests that have waited for the last one. They
-    /// would never have any while such transactions follow each other.
+    /// Whether a transaction that needs all keys must yield this turn to the requests that waited
+    /// for the previous one. Otherwise a series of such transactions would starve them.
     pub(super) fn yields_turn(&mut self) -> bool {
         std::mem::take(&mut self.owes_turn)
     }
@@ -128,7 +128,7 @@ impl Locks {
     }
 }
 
-/// Collections that one command fills at a time: its target, and the key in which its result waits.
+/// Collections that one command fills at a time: its target and its staging key.
 const PARTIAL_MAX: usize = 2;
 /// Capacity that the lock table retains when it is empty.
 const KEPT: usize = 4096;

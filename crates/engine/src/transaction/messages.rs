@@ -50,14 +50,14 @@ impl Messages {
         self.push(bytes, |place| codec::encode_response(response, place));
     }
 
-    /// The message at `position`, 0 being the first one's, and the position of the next.
+    /// Returns the message at byte offset `position`, and the offset of the next one.
     pub(super) fn at(&self, position: usize) -> Option<(&[u8], usize)> {
         let (length, rest) = self.bytes.get(position..)?.split_first_chunk::<4>()?;
         let bytes = u32::from_le_bytes(*length) as usize;
         Some((&rest[..bytes], position + size_of::<u32>() + bytes))
     }
 
-    /// All of them, in order.
+    /// Iterates over the messages in order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let mut position = 0;
         std::iter::from_fn(move || {
@@ -67,7 +67,7 @@ impl Messages {
         })
     }
 
-    /// Their number.
+    /// The number of messages.
     pub(super) fn count(&self) -> usize {
         self.count
     }

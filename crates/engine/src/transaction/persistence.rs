@@ -20,11 +20,11 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::{Deadline, Instant};
 
-/// Shorter than the time after its writing for which recovery metadata covers newer versions.
+/// How often recovery metadata is logged. Must be shorter than the period for which it stays valid.
 const MARK_EVERY: Duration = Duration::from_secs(1);
 
 impl Engine {
-    /// Takes the databases as a replay has left them.
+    /// Restores the database mapping and the delayed flushes from a journal replay.
     pub fn take_replayed_layout(&mut self, replay: &JournalReplay) {
         let mut databases = DatabaseMap::default();
         for (stored, shown) in Database::all().zip(replay.layout.shown) {
@@ -41,9 +41,9 @@ impl Engine {
         }
     }
 
-    /// Records all changes from now on: see [`Shard::begin_journal`](ringlane_shard::Shard::begin_journal). The
-    /// first is a flush of the databases that `are_due`, the same on all cores. Its first turn is to be handed over
-    /// before it serves.
+    /// Records all changes from now on: see
+    /// [`Shard::begin_journal`](ringlane_shard::Shard::begin_journal). The first is a flush of
+    /// `are_due`, equal on all cores. Hand over the first turn before serving requests.
     pub fn begin_journal(&mut self, records_misses: bool, are_due: Databases) {
         self.storage.shard.begin_journal(records_misses);
         if are_due != Databases::NONE {
@@ -57,7 +57,7 @@ impl Engine {
         self.transactions.journaling = Some(Box::new(journaling));
     }
 
-    /// Says whether writes are refused, and whether transactions wait before they take locks.
+    /// Sets whether writes are refused, and whether transactions wait before they take locks.
     pub fn heed_journal(&mut self, refuses: bool, is_holding: bool) {
         if let Some(journaling) = &mut self.transactions.journaling {
             (journaling.refuses, journaling.is_holding) = (refuses, is_holding);
@@ -73,7 +73,7 @@ impl Engine {
         stored.map(|it| self.router.databases().shown(it)).fold(Databases::NONE, Databases::with)
     }
 
-    /// Hands over what has changed since the last call, if anything has. Due before anything leaves the core.
+    /// Hands over any changes since the last call. Call this before any output leaves the core.
     pub fn end_journal_turn(&mut self, now: Instant, hand_over: impl FnOnce(&JournalTurn<'_>)) {
         if self.storage.cluster.is_some() {
             self.mark_recovery_metadata(now);
@@ -82,7 +82,7 @@ impl Engine {
         journaling.end_turn(&mut self.storage.shard, self.router.core() as u16, hand_over);
     }
 
-    /// Logs where the data of a cluster's node comes from, as soon as that is known and then once a second.
+    /// Logs a cluster node's recovery metadata as soon as it is known, and then once a second.
     fn mark_recovery_metadata(&mut self, now: Instant) {
         let Some(journaling) = &self.transactions.journaling else { return };
         if now < journaling.mark_at && self.storage.shard.is_journal_marked() {
@@ -119,7 +119,7 @@ impl Engine {
         })
     }
 
-    /// The collections that a long command has done a part of its work on. Those of programs are known to the locks.
+    /// The collections that a long command has partly processed. The locks track those of programs.
     pub fn unfinished_keys(&self) -> impl Iterator<Item = KeyHash> {
         let transactions = &self.transactions;
         let here = transactions.executing.iter().chain(&transactions.locking);
@@ -152,11 +152,11 @@ impl Engine {
         self.participate(|it| it.keep_notes());
     }
 
-    /// Notes the delayed flushes of a snapshot that were not due at `chosen`, when its records were chosen.
+    /// Schedules a snapshot's delayed flushes not yet due when its records were `chosen`.
     pub fn load_flushes(&mut self, first_core: &CoreSummary, chosen: Instant) {
         for (database, due) in Database::all().zip(first_core.flush_due) {
             if self.router.core() == 0 && !due.is_never() && !due.is_past(chosen) {
-                // One that a client has asked for meanwhile is the later word.
+                // A flush that a client has requested meanwhile takes precedence.
                 let due = Instant::from_millis(due.as_millis());
                 self.transactions.recorded_flushes.entry(database).or_insert(due);
             }
@@ -182,7 +182,7 @@ impl Engine {
         self.participate(|it| it.keep_notes());
     }
 
-    /// Puts that beside the records, if their memory outlives the process.
+    /// Stores the recovery metadata with the records, if they are in persistent memory.
     pub fn keep_recovery_metadata(&mut self) {
         if self.storage.shard.is_persistent() {
             self.storage.shard.keep_recovery_metadata(&self.storage.recovery_metadata());
@@ -202,7 +202,7 @@ impl Engine {
                 }
                 self.storage.coordinate(now, &mut NoPeers, |core, turn| core.restore(it, turn));
             }
-            // In the log, all cores have to say so.
+            // With a journal, every core must log the discard, even an empty core.
             None if self.storage.shard.has_journal() => self.forget_loaded(),
             None if self.storage.shard.record_count() > 0
                 || self.transactions.next_flush().is_some() =>

@@ -22,9 +22,9 @@ use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::Role;
 
-/// Most steps of one that keeps all other clients waiting.
+/// Maximum steps of an exclusive plan, which keeps all other clients waiting.
 const EXCLUSIVE_STEPS_MAX: usize = 1024;
-/// What a step on all keys counts at each core, in requests.
+/// The cost per core, in requests, of a step on all keys.
 const ALL_KEYS_REQUESTS: u32 = 64;
 
 /// The order in which the requests of all parts execute.
@@ -34,40 +34,40 @@ pub(super) struct Plan {
     pub(super) programs: Programs,
     /// The first step of the last stage.
     stage: usize,
-    /// The step that is due, and how many cores have done it if it is for all.
+    /// The current step and, for a step on all keys, the number of cores that have executed it.
     due: (usize, usize),
-    /// It locks all cores as a whole.
+    /// Whether the transaction locks whole cores instead of single keys.
     pub(super) is_exclusive: bool,
-    /// For each database as the next command knows it, which one that was at the beginning.
+    /// Maps the database numbers of the next command to those at the start of the transaction.
     pub(super) databases: DatabaseMap,
-    /// What each [`PlanStep::Count`] has found, the first one last once it is done.
+    /// The result of each [`PlanStep::Count`]; reversed when the plan ends, to pop in order.
     counts: Vec<u64>,
     /// `databases` at each [`PlanStep::Flush`], and how many of those have executed.
     databases_at_flush: Vec<DatabaseMap>,
     flushes: usize,
 }
 
-/// What is done without leaving a core, or on one core after the other.
+/// One step of a plan, which runs on one core or on several in turn.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PlanStep {
     /// The requests of this core's part before the one with the number `end`.
     Requests { core: u32, end: usize },
-    /// All keys of these databases become misses.
+    /// Flushes these databases.
     Flush(Databases),
-    /// The keys of this database are counted.
+    /// Counts the keys of this database.
     Count(Database),
-    /// The program with this number runs, wherever its requests lead.
+    /// Runs the program with this number, on the cores that own its keys.
     Program(usize),
 }
 
-/// What a part keeps for a script.
+/// A part's state for a plan.
 #[derive(Debug, Default)]
 pub(super) struct PartPlan {
-    /// For each request, the length of its key's value when that was locked.
+    /// For each request, the length of its key's value when the key was locked.
     pub(super) held: Vec<u32>,
     /// The ascending numbers of the requests that only lock a key for a program.
     pub(super) claims: Vec<usize>,
-    /// The position and the number of the request that is due.
+    /// The byte offset and index of the next request.
     cursor: (usize, usize),
 }
 
@@ -78,14 +78,14 @@ impl PartPlan {
 }
 
 impl Part {
-    /// What the request with this number is there for.
+    /// Returns whether request `number` is a condition or a command.
     pub(super) fn role(&self, number: usize) -> Role {
         self.watched.get(number).map_or(Role::Command, |seen| Role::Condition(*seen))
     }
 }
 
 impl Plan {
-    /// Notes that the part of `core` has `end` requests now.
+    /// Extends the current stage to the first `end` requests of the part for `core`.
     pub(super) fn extend(&mut self, core: u32, end: usize) {
         let is_there = |step: &&mut PlanStep| matches!(step, PlanStep::Requests { core: it, .. } if *it == core);
         match self.steps[self.stage..].iter_mut().find(is_there) {
@@ -98,19 +98,19 @@ impl Plan {
         size_of_val(&self.steps[..]) + self.programs.bytes()
     }
 
-    /// Has the program with this number run next.
+    /// Appends a step that runs the program with this number.
     pub(super) fn push_program(&mut self, number: usize) {
         self.steps.push(PlanStep::Program(number));
     }
 
-    /// Whether it is nothing but programs that change nothing.
+    /// Whether the plan consists only of read-only programs.
     pub(super) fn only_reads(&self) -> bool {
         let reads =
             |step: &PlanStep| matches!(*step, PlanStep::Program(it) if !self.programs.writes(it));
         !self.steps.is_empty() && self.steps.iter().all(reads) && self.databases.is_identity()
     }
 
-    /// Whether it would keep all other clients waiting while it goes back and forth without end.
+    /// Whether the plan is exclusive and has so many steps that it would stall all other clients.
     pub(super) fn is_too_long(&self) -> bool {
         self.is_exclusive && self.steps.len() > EXCLUSIVE_STEPS_MAX
     }
@@ -130,7 +130,7 @@ impl Transaction {
         plan
     }
 
-    /// Has it lock the cores below `core_count` as a whole, and do `step` on all of them. Returns its plan.
+    /// Plans to lock all cores below `core_count` and run `step` on each. Returns the plan.
     pub(super) fn push_for_all(&mut self, step: Option<PlanStep>, core_count: u32) -> &mut Plan {
         for core in 0..core_count {
             self.part(core);
@@ -150,28 +150,28 @@ impl Transaction {
         self.begin_stage()
     }
 
-    /// Whether it locks all cores as a whole.
+    /// Whether the transaction locks whole cores instead of single keys.
     pub(super) fn is_exclusive(&self) -> bool {
         self.plan.as_ref().is_some_and(|plan| plan.is_exclusive)
     }
 
-    /// Whether one of its programs is due.
+    /// Whether the current step is a program.
     pub(super) fn is_in_program(&self) -> bool {
         let due = self.plan.as_ref().and_then(|plan| plan.steps.get(plan.due.0));
         matches!(due, Some(PlanStep::Program(_)))
     }
 
-    /// How many flushes it has made among other commands.
+    /// Returns how many flushes the transaction has executed among other commands.
     pub fn flushes(&self) -> usize {
         self.plan.as_ref().map_or(0, |plan| plan.flushes)
     }
 
-    /// The swaps of databases that its last flush has committed.
+    /// Returns the database swaps that the transaction's last flush committed.
     pub(super) fn databases_at_last_flush(&self) -> Option<DatabaseMap> {
         Some(self.plan.as_ref()?.databases_at_flush[self.flushes().checked_sub(1)?])
     }
 
-    /// The next number of keys that it has found.
+    /// Takes the result of the next count step.
     pub(super) fn next_count(&mut self) -> u64 {
         self.plan.as_mut().and_then(|plan| plan.counts.pop()).expect("they were counted")
     }
@@ -222,7 +222,7 @@ impl Transaction {
 }
 
 impl Participant<'_> {
-    /// Follows a plan as far as it stays here. Returns the next core.
+    /// Executes a plan until it ends or moves to another core. Returns the next core.
     pub(super) fn advance_plan(
         &mut self,
         transaction: &mut Transaction,

@@ -34,7 +34,7 @@ use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{MIXED_VERSIONS, ReplySizeEstimate};
 
-/// Most keys of one that begins in the turn of its connection, and how many requests it may take of that.
+/// Maximum keys of a program that starts in its connection's turn, and its budget in requests.
 const KEYS_AT_ONCE: usize = 16;
 const REQUESTS_AT_ONCE: u32 = 128;
 
@@ -45,9 +45,9 @@ pub(super) struct Programs {
     replies: Messages,
     /// Offset of the next response whose reply has not been written yet.
     read: usize,
-    /// The only program is all that the transaction does.
+    /// Whether the transaction consists of a single program.
     is_alone: bool,
-    /// Its programs only read, and need not be atomic.
+    /// Whether the programs only read, and need not be atomic.
     may_fan_out: bool,
     /// The cores whose next responses belong to programs that a coordinator has run.
     coordinated: VecDeque<u32>,
@@ -65,7 +65,7 @@ struct Running {
     databases: DatabaseMap,
 }
 
-/// A key that is locked for a program: which request of which part that is.
+/// A key that is locked for a program, with the part and request that lock it.
 #[derive(Clone, Copy, Debug)]
 struct Claim {
     core: u32,
@@ -79,17 +79,17 @@ impl Programs {
         self.replies.bytes() + claims.sum::<usize>()
     }
 
-    /// Whether the one with this number may change anything.
+    /// Whether the program with this number may write.
     pub(super) fn writes(&self, number: usize) -> bool {
         self.running[number].needs.writes
     }
 
-    /// Whether a cluster cannot run them.
+    /// Whether the programs need locks, so that a cluster cannot run them.
     pub(super) fn need_locks(&self) -> bool {
         !self.running.is_empty() && !self.fan_out()
     }
 
-    /// Whether a cluster runs the only one without locks.
+    /// Whether there is a single program that a cluster can run without locks.
     pub(super) fn fan_out(&self) -> bool {
         self.is_alone && self.may_fan_out
     }
@@ -123,7 +123,7 @@ impl Programs {
 }
 
 impl Transaction {
-    /// Whether it is a program that a cluster runs without locks.
+    /// Whether the transaction is a program that a cluster runs without locks.
     pub(super) fn fans_out(&self) -> bool {
         self.plan.as_ref().is_some_and(|plan| plan.programs.fan_out())
     }
@@ -132,7 +132,7 @@ impl Transaction {
         &mut self.plan.as_mut().expect("programs are steps").programs
     }
 
-    /// Notes that its only program is all that it does.
+    /// Marks the transaction as consisting of a single program.
     pub(super) fn leave_program_alone(&mut self) {
         self.programs().is_alone = true;
     }
@@ -198,7 +198,7 @@ impl Planner<'_> {
         self.plan_travelling(transaction, call, database);
     }
 
-    /// The same of one that is run from this node, whatever its keys are.
+    /// Adds a multi-key command that runs from this node, whatever the tags of its keys.
     pub(super) fn plan_travelling(
         &self,
         transaction: &mut Transaction,
@@ -214,7 +214,7 @@ impl Planner<'_> {
             needs.reach = needs.reach.min(LockScope::Cores);
         }
         self.plan_program(transaction, (program, needs), keys, database);
-        // One without keys only says what is wrong with it.
+        // A program without keys only returns an error.
         transaction.programs().may_fan_out = !needs.writes || call.keys().next().is_none();
     }
 
@@ -275,8 +275,8 @@ impl Planner<'_> {
 }
 
 impl Participant<'_> {
-    /// Runs the program with this number as far as it stays here. Returns the core that it goes to, if it is
-    /// not done.
+    /// Runs program `number` until it ends or needs another core. Returns that core, or `None` if
+    /// the program has ended.
     pub(super) fn run_program(
         &mut self,
         transaction: &mut Transaction,
@@ -329,8 +329,8 @@ impl Participant<'_> {
         }
     }
 
-    /// Begins a transaction here and now if it is nothing but a program on a few keys of this core, and no other
-    /// is here. Most end at once, which saves them two turns. Returns for how many requests that counts.
+    /// Starts a transaction immediately if it is one program on a few local keys and no other
+    /// transaction is here. Most finish at once, which saves two turns. Returns the cost.
     pub(super) fn begin_at_once(&mut self, transaction: &mut Transaction, now: Instant) -> u32 {
         let is_alone = transaction.plan.as_ref().is_some_and(|it| it.programs.is_alone);
         let is_few =
@@ -341,7 +341,7 @@ impl Participant<'_> {
             return 0;
         }
         let mut budget = Budget::new(REQUESTS_AT_ONCE);
-        // Wherever it has come to, it can be accepted there.
+        // The result can be ignored: `accept` resumes the transaction wherever it stopped.
         let _ = self.advance_as_change(transaction, now, &mut budget);
         REQUESTS_AT_ONCE - budget.left()
     }

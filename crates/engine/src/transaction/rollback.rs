@@ -23,12 +23,12 @@ const AFTER_FLUSH: &[u8] =
     b"-OOM the transaction exceeded a limit: the commands after its last flush were rolled back\r\n";
 
 impl Transaction {
-    /// Whether a limit aborts it. A single command on one key fails on its own.
+    /// Whether a limit aborts the transaction. A single command on one key fails on its own.
     pub(super) fn can_roll_back(&self) -> bool {
         !self.is_continuation && !self.is_watch && (self.wait.is_none() || self.plan.is_some())
     }
 
-    /// Stops its execution. The client gets `reason` as its only reply.
+    /// Aborts the transaction. The client gets `reason` as its only reply.
     pub(super) fn abort(&mut self, reason: &Response<'_>) {
         assert_eq!(self.verdict, Verdict::Executed, "only a running transaction is aborted");
         match reason {
@@ -67,7 +67,7 @@ impl Storage {
 }
 
 impl Participant<'_> {
-    /// Commits or rolls back the part that is due.
+    /// Commits or rolls back the current part.
     pub(super) fn commit_or_roll_back_part(
         &mut self,
         transaction: &mut Transaction,

@@ -23,7 +23,7 @@ impl Participant<'_> {
             .keep_notes(&DatabaseNotes { places, flush_due: std::array::from_fn(due) });
     }
 
-    /// Does what a transaction has to do here, as a part of one change.
+    /// Runs a transaction's work on this core as part of a single change.
     pub(super) fn advance_as_change(
         &mut self,
         transaction: &mut Transaction,
@@ -35,7 +35,7 @@ impl Participant<'_> {
         if self.storage.shard.is_persistent() {
             let here = &self.transactions;
             let is_closed = here.locks.is_closed();
-            // A flush that has been sent off stays in the notes until all cores have done it.
+            // A dispatched flush stays in the saved state until all cores have executed it.
             let is_flushing = is_closed || here.locking.iter().any(|it| it.is_unasked());
             if !is_flushing && (transaction.has_all_keys() || transaction.plan.is_some()) {
                 self.keep_notes();

@@ -13,7 +13,7 @@ use ringlane_types::command::Categories;
 use ringlane_types::key::{Database, Key};
 
 impl ResponseHooks {
-    /// Shows the requests of a batch that is not adjusted yet, and with which `input` begins.
+    /// Reports the requests of a batch before it is adjusted. `input` starts with the batch.
     #[cold]
     pub(crate) fn monitor_batch(&mut self, batch: &Batch<'_>, input: &[u8]) {
         if let Some(monitor) = self.monitor() {
@@ -21,7 +21,7 @@ impl ResponseHooks {
         }
     }
 
-    /// Shows a step that is being taken and is no part of a batch. `input` begins with it.
+    /// Reports a step that executes outside a batch. `input` starts with the step.
     #[inline]
     pub(crate) fn monitor_step(
         &mut self,
@@ -35,8 +35,8 @@ impl ResponseHooks {
         }
     }
 
-    /// The same for a command to the node. A login is a command in Redis' protocol only: SASL's has no row in any
-    /// table, and others borrow the form of a request.
+    /// Reports an admin command. Only Redis logins are reported: a SASL login is in no command
+    /// table, and other logins reuse the form of a request.
     #[inline]
     pub(crate) fn monitor_admin(
         &mut self,
@@ -107,8 +107,8 @@ impl Monitor {
         }
     }
 
-    /// Shows the command with which `input` begins, unless another one is `expected`: then these are further
-    /// arguments of that.
+    /// Reports the command at the start of `input`. If it differs from the `expected` command, the
+    /// input holds further arguments of that command and nothing is reported.
     #[cold]
     fn monitor_raw_command(
         &mut self,

@@ -22,10 +22,10 @@ use ringlane_types::time::{Deadline, Instant};
 /// Maximum bytes of requests that are kept until their responses arrive; further requests are
 /// skipped.
 const AWAITED_BYTES_MAX: usize = 2 << 20;
-/// What one takes besides its key.
+/// Memory per kept request, excluding its key.
 const AWAITED_BYTES: usize = 96;
 
-/// What is shown of a request, besides its key.
+/// The reported details of a request, other than its key.
 #[derive(Clone, Copy, Debug)]
 struct Asking {
     stream: Stream,
@@ -37,16 +37,16 @@ struct Asking {
 
 #[derive(Clone, Copy, Debug)]
 enum Name {
-    /// A plain read, for which memcached shows none.
+    /// A plain read, for which memcached prints no command name.
     Get,
     Known(&'static str),
     Function(KeyCommand),
 }
 
-/// The key of a request, and what it asks.
+/// The key and summary of a request.
 type Awaited = (Box<[u8]>, Asking);
 
-/// Requests that other cores and nodes have, by slot and sequence number.
+/// Requests in flight to other cores and nodes, by slot and sequence number.
 #[derive(Debug, Default)]
 pub(super) struct AwaitedReplies {
     requests: BTreeMap<(u32, u32), Awaited>,
@@ -147,7 +147,7 @@ impl Monitor {
         }
     }
 
-    /// The same for one of a transaction, which names its database as its client does.
+    /// Reports a request of a transaction, which carries the client's database number.
     #[cold]
     pub(crate) fn transacted(&mut self, request: &Request<'_>, response: &Response<'_>) {
         if let Some(slot) = self.current {
@@ -260,7 +260,7 @@ impl ResponseHooks {
         }
     }
 
-    /// Shows the items that were evicted since the last time.
+    /// Reports the items that were evicted since the last call.
     pub(crate) fn monitor_evictions(
         &mut self,
         shard: &mut Shard,

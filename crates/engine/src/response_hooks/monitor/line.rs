@@ -7,9 +7,9 @@ use ringlane_protocol::resp::RawCommandWord;
 use ringlane_protocol::text::url_encode;
 use ringlane_types::key::Database;
 
-/// Bytes of a key or word that are shown.
+/// Maximum bytes printed of a key or argument.
 const WORD_BYTES_MAX: usize = 1024;
-/// The same once a line has [`LONG_BYTES`], so that a command of many long words takes no longer than it did.
+/// The limit once a line has [`LONG_BYTES`], so that formatting costs no more than the command.
 const LATE_WORD_BYTES_MAX: usize = 32;
 const LONG_BYTES: usize = 4 << 10;
 
@@ -37,7 +37,7 @@ impl Line {
         self.add(&itoa::Buffer::new().format(1_000_000 + micros % 1_000_000)[1..])
     }
 
-    /// Begins a line of memcached. It lacks its `gid`, which the watcher's core adds.
+    /// Begins a memcached `watch` line, without the `gid`, which the watcher's core adds.
     pub(super) fn event(&mut self, micros: u64, kind: &str) -> &mut Self {
         self.begin("ts=", micros).text("type", kind)
     }
@@ -56,7 +56,7 @@ impl Line {
         self
     }
 
-    /// Where a client is.
+    /// Appends the client's address and transport.
     pub(super) fn place(&mut self, client: &WatchedClient) -> &mut Self {
         match client.address.rsplit_once(':').filter(|_| !client.address.starts_with("unix:")) {
             Some((host, port)) => {
@@ -67,7 +67,7 @@ impl Line {
         }
     }
 
-    /// Ends it with what memcached does not have, where there is such a thing.
+    /// Ends the line with the fields that memcached lacks, database and user, where they apply.
     pub(super) fn end_event(&mut self, database: Database, user: Option<&[u8]>) {
         if database != Database::FIRST {
             self.number("db", database.number());
@@ -83,7 +83,7 @@ impl Line {
         self.add("skipped=").add_number(count).add("\n");
     }
 
-    /// Begins a line of Redis.
+    /// Begins a Redis MONITOR line.
     pub(super) fn command(&mut self, micros: u64, database: Database, address: &str) {
         self.begin("+", micros).add(" [").add_number(database.number());
         self.add(" ").add(address).add("]");
@@ -126,7 +126,7 @@ impl Line {
         self.add("\r\n");
     }
 
-    /// Redis never skips any, so this has the form of a command, which its clients can read.
+    /// Reports skipped lines as a pseudo-command that clients can parse; Redis never skips lines.
     pub(super) fn skipped_commands(&mut self, micros: u64, count: u64) {
         self.command(micros, Database::FIRST, "0.0.0.0:0");
         self.add(" \"skipped\" \"").add_number(count).add("\"").end_command();

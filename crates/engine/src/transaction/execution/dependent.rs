@@ -22,7 +22,7 @@ const NOT_IN_CLUSTER: &str =
 const TOO_MANY_STEPS: &str = "ERR too many commands depend on each other beside one on all keys: \
                              nothing was performed";
 
-/// What a transaction makes of such a command.
+/// How a transaction executes a command that is not a plain single-key request.
 #[derive(Clone, Copy)]
 pub(super) enum Dependent<'b> {
     Program(ProgramCall<'b>),
@@ -80,7 +80,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Adds what such a command of a connection with this `database` does. The error refuses the transaction.
+    /// Plans a dependent command in `database`. An error fails the whole transaction.
     pub(super) fn plan_dependent(
         &self,
         dependent: Dependent<'_>,

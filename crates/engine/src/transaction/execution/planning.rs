@@ -66,7 +66,7 @@ impl Planner<'_> {
         true
     }
 
-    /// Adds what the next command does. False if there are no more.
+    /// Plans the next command. Returns false if there are no more.
     fn plan_command(
         &mut self,
         execution: &mut Execution,
@@ -97,7 +97,7 @@ impl Planner<'_> {
         true
     }
 
-    /// The same for the commands of EXEC. The error refuses all of them.
+    /// Plans the next queued command of EXEC. An error fails the whole transaction.
     fn plan_collected(
         &mut self,
         execution: &mut Execution,
@@ -108,7 +108,7 @@ impl Planner<'_> {
         let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
         let decoder = resp(&mut session.decoder);
         if transaction.verdict == Verdict::Failed {
-            // A command on several keys may have been left in its middle.
+            // Planning may have stopped in the middle of a multi-key command.
             decoder.forget_keys();
         }
         let chosen = decoder.database();
@@ -167,7 +167,7 @@ impl Planner<'_> {
         Ok(true)
     }
 
-    /// Notes the keys of a program: for a client that wants to hear when what it has read changes, and for WAIT.
+    /// Records a program's keys for client-side caching and for WAIT.
     pub(super) fn record_keys_of(
         &mut self,
         session: &mut Session,
@@ -187,7 +187,7 @@ impl Planner<'_> {
         transaction: &mut Transaction,
         context: &Context<'_>,
     ) {
-        // The core that executes the request applies the swaps of that moment.
+        // The executing core applies the database mapping that is current then.
         self.router.adjust(&mut request, &DatabaseMap::default(), context.now);
         transaction.push(self.router.owner(&request), &request);
     }

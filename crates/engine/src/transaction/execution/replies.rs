@@ -25,7 +25,7 @@ use ringlane_types::request::Response;
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::transaction::{WatchedState, seen_in};
 
-/// What no key ever has: the item would have expired.
+/// A state that never matches a key, because such an item would have expired.
 const NEVER_SEEN: WatchedState = WatchedState::Item(0, Deadline::from_millis(1));
 
 impl Engine {
@@ -82,7 +82,7 @@ impl Engine {
     ) -> Option<Stop<'b>> {
         if self.reply_at_once(execution, context.now, out) {
             if execution.purpose == Purpose::Watch {
-                // It has failed, and its client may have sent EXEC already.
+                // WATCH failed, and the client may have sent EXEC already: make that fail.
                 let key = take_word(&execution.commands, &mut 0).expect("at least one");
                 let hash = inspection(key, execution.database, context).hash;
                 resp(&mut session.decoder).watch(Watched {
@@ -159,7 +159,7 @@ impl Engine {
             Step::Channel { consumed, command, reply_context } => {
                 let now = context.now;
                 if !self.execute_on_channel(session, command, &reply_context, now, out, outbox) {
-                    // It ends all subscriptions of a kind, and is decoded again for the rest.
+                    // An unsubscribe-all has paused, and is decoded again to continue.
                     return ControlFlow::Continue(());
                 }
                 *position += consumed;
@@ -247,7 +247,7 @@ impl Engine {
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
     ) {
-        // What is no response of a shard, and not the same in both versions of the protocol.
+        // Holds a reply that is not a shard's response and may differ between RESP2 and RESP3.
         let mut bytes = Vec::new();
         let data = |data: &[u8]| Some(encoded(&Response::Data(EncodedResp(data))));
         let response = match dependent {
@@ -283,7 +283,7 @@ impl Engine {
     }
 }
 
-/// The next step of the `commands` of an EXEC that has this form.
+/// Decodes the next step of the queued `commands`. `form` is the reply form of the EXEC.
 fn next_step<'b>(
     session: &mut Session,
     form: RespForm,
@@ -291,11 +291,11 @@ fn next_step<'b>(
     context: &Context<'b>,
 ) -> Step<'b> {
     let step = resp(&mut session.decoder).next_collected(commands, context);
-    // What waits for others is written elsewhere.
+    // Replies that wait in the pipeline are written elsewhere, so suppress them in the step.
     if form.has_reply() { step } else { step.without_reply() }
 }
 
-/// Hands a command to the node, as if it had just arrived. It borrows from the turn, not from the connection.
+/// Passes an admin command to the node as if newly arrived, copied to the turn's scratch memory.
 fn for_node<'b>(
     session: &mut Session,
     form: RespForm,
@@ -303,7 +303,7 @@ fn for_node<'b>(
     context: &Context<'b>,
 ) -> Stop<'b> {
     match next_step(session, form, context.scratch.alloc_slice_copy(command), context) {
-        // As in Redis, WAIT only counts within a transaction, which is what waiting for none does.
+        // As in Redis, WAIT in a transaction only counts replicas, like waiting for 0 of them.
         Step::Admin {
             command: AdminCommand::Resp(RespQuery::AwaitReplicas { millis, .. }),
             reply_context,

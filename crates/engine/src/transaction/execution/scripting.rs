@@ -22,7 +22,7 @@ mod step;
 
 pub(crate) use runner::{Runner, published_and_reply};
 
-/// Interpreters that a core keeps: one for scripts, and one for a library that is loaded meanwhile.
+/// Idle interpreters kept per core: one for scripts, and one for a library loaded concurrently.
 const IDLE_MAX: usize = 2;
 
 /// What all cores of a node need to run scripts.
@@ -48,12 +48,12 @@ pub(crate) struct ScriptCall<A> {
     pub(crate) database: Database,
     /// The user, if its rights are limited.
     pub(crate) user: Option<Arc<User>>,
-    /// The cores whose keys it holds, as [`Scripts::busy_cores`] names them.
+    /// The cores that the script locks, as a bit mask like [`Scripts::busy_cores`].
     pub(crate) cores: u64,
 }
 
 impl ScriptHost {
-    /// For a node whose decoders have these limits and this secret.
+    /// Creates the host for a node whose decoders use these limits and this secret.
     pub fn new(
         scripts: Arc<Scripts>,
         limits: Limits,
@@ -74,7 +74,7 @@ impl ScriptHost {
         self.scripts.settings().memory_bytes
     }
 
-    /// An interpreter of `core` that has begun a call.
+    /// Takes an interpreter from the pool of `core`, and starts `call` on it.
     pub(crate) fn begin(&self, core: u32, call: ScriptCall<Arguments<'_>>) -> Box<Runner> {
         let mut runner = self.take(core);
         runner.begin(call, None);
@@ -86,7 +86,7 @@ impl ScriptHost {
         idle.unwrap_or_else(|| Box::new(Runner::new(Arc::clone(&self.scripts))))
     }
 
-    /// Takes it back.
+    /// Returns an interpreter to the pool of `core`, if it is reusable and the pool is not full.
     pub(crate) fn end(&self, core: u32, mut runner: Box<Runner>) {
         if runner.end() {
             let mut idle = self.pools[core as usize].0.lock().expect("a panic ends the process");
@@ -97,7 +97,7 @@ impl ScriptHost {
     }
 }
 
-/// The interpreter of a program, once that has taken one. It goes back to the pool of `core` with this.
+/// A program's interpreter, once it has one. Returned to the pool of `core` on drop.
 struct LentRunner {
     host: Arc<ScriptHost>,
     core: u32,
@@ -163,7 +163,7 @@ impl Program for InlineScript<'_> {
 /// A script that runs as a part of a transaction.
 #[derive(Debug)]
 pub(crate) struct ScriptProgram {
-    /// It takes an interpreter when it is due.
+    /// The interpreter, which is taken only when the script starts.
     lent: LentRunner,
     call: Option<ScriptCall<Vec<u8>>>,
 }
@@ -174,7 +174,7 @@ impl ScriptProgram {
         Self { lent: LentRunner { host, core, runner: None }, call: Some(call.with(arguments)) }
     }
 
-    /// One that has begun already.
+    /// Wraps a script that has already started.
     pub(crate) fn of(host: Arc<ScriptHost>, core: u32, runner: Box<Runner>) -> Self {
         Self { lent: LentRunner { host, core, runner: Some(runner) }, call: None }
     }

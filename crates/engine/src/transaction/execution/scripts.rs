@@ -39,11 +39,11 @@ use ringlane_types::time::Instant;
 
 pub(super) const SWITCHED_OFF: &str =
     "ERR scripts are switched off: start the server with --scripts on";
-/// Requests after which a script that has begun at once leaves the rest to other turns.
+/// Budget, in requests, of a script that starts inline. The rest runs in later turns.
 const AT_ONCE_REQUESTS: u32 = 512;
 
 impl Planner<'_> {
-    /// What a connection asks of scripts.
+    /// Builds the call for a connection's scripting command, and records its keys.
     fn script_call<'b>(
         &mut self,
         session: &mut Session,
@@ -69,7 +69,7 @@ impl Planner<'_> {
         call
     }
 
-    /// The keys whose cores it has. Any key stands for a pinned database.
+    /// Returns the keys whose cores the script locks. A dummy key stands for a pinned database.
     fn script_keys<'b>(
         &self,
         call: &ScriptCall<Arguments<'b>>,
@@ -80,7 +80,7 @@ impl Planner<'_> {
         declared.chain(any)
     }
 
-    /// Adds a command about scripts, behind all others.
+    /// Adds a scripting command after all other commands.
     pub(super) fn plan_script(
         &mut self,
         transaction: &mut Transaction,
@@ -128,7 +128,7 @@ impl Planner<'_> {
         capacity_min: usize,
     ) {
         let (keys, database) = (self.script_keys(&call), call.database);
-        // It begins at the last core that it locks.
+        // The script starts on the last core that it locks.
         let (reach, core) =
             match keys.clone().map(|bytes| self.router.core_of(Key { database, bytes })).max() {
                 Some(core) => (LockScope::Cores, core),
@@ -143,7 +143,7 @@ impl Planner<'_> {
         self.plan_program(transaction, (program, needs), keys, database);
     }
 
-    /// Makes a transaction of a command about scripts. Returns the stage of its connection.
+    /// Builds the transaction for a scripting command. Returns the connection's new stage.
     fn send_script(
         &self,
         host: &Arc<ScriptHost>,
@@ -170,7 +170,7 @@ impl Planner<'_> {
         if needs_locks {
             return Stage::Planning(transaction);
         }
-        // It has no keys, neither here nor at replicas.
+        // The command uses no keys, locally or on replicas, so it skips locking.
         transaction.start(CAPACITY_BYTES_MIN);
         transaction.enter(Phase::Following);
         outbox.transact(self.router.core(), transaction);
@@ -221,7 +221,7 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) {
         let (form, database) = (asked.0, resp(&mut session.decoder).database());
-        // Lent, not shared: all cores would write to its count of references.
+        // Taken rather than cloned, because all cores would write to the reference count.
         let Some(host) = self.scripts.take() else {
             let error = format!("-{SWITCHED_OFF}\r\n");
             let response = Response::Data(EncodedResp(error.as_bytes()));
@@ -273,7 +273,7 @@ impl Engine {
     fn may_begin_at_once(&self, call: &ScriptCall<Arguments<'_>>) -> bool {
         if !call.command.runs_script() {
             use RespCommand::*;
-            // What needs an interpreter stands in line, so that few are at work. So does what may wait for the disk.
+            // Queue commands that need an interpreter (so few are in use) or may wait for the disk.
             return !matches!(
                 call.command,
                 ScriptLoad | FunctionLoad | FunctionRestore | FunctionDelete | FunctionFlush
@@ -290,7 +290,7 @@ impl Engine {
             && !self.storage.shard.snapshot_awaits_commit()
     }
 
-    /// Puts the transaction of a script that has begun at once into the state that it would have by now.
+    /// Puts the transaction of a script that started inline into the state it would have reached.
     fn take_over(&mut self, transaction: &mut Transaction, executor: Executor, logged: usize) {
         transaction.leave_program_alone();
         transaction.start(CAPACITY_BYTES_MIN);
@@ -336,7 +336,7 @@ impl Engine {
             } = step
             else {
                 if let Step::Admin { reply_context, .. } = step {
-                    // Only to have it logged.
+                    // Called only to record the denial.
                     let _ = self.admission.authorize_nested(
                         session,
                         self.router.databases(),
@@ -368,7 +368,7 @@ fn needs_of(call: &ScriptCall<Arguments<'_>>, reach: LockScope) -> ProgramNeeds 
     }
 }
 
-/// Has a connection wait for the transaction of its script.
+/// Makes a connection wait for its script's transaction.
 fn await_script(
     session: &mut Session,
     (form, _, arguments): (RespForm, RespCommand, Arguments<'_>),

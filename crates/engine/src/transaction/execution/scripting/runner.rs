@@ -25,7 +25,7 @@ use ringlane_types::program::{Ask, EventOverride, Program, ProgramContext, Progr
 use ringlane_types::request::{ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
-/// Most messages of a script, and their bytes: they are published at once when it has ended.
+/// Maximum count and bytes of a script's messages, which are published together when it ends.
 const MESSAGES_MAX: (usize, usize) = (256, 2 << 20);
 /// Prefix of a reply that carries published messages. The messages' length follows, then the
 /// messages as commands.
@@ -34,7 +34,7 @@ const WITH_MESSAGES: u8 = b'>';
 const SHORT_BYTES: usize = 256;
 /// Buffer capacity that is retained between scripts.
 const KEPT_BYTES: usize = 64 << 10;
-/// How often the limits of a script are looked at while its commands take the time.
+/// How often a script's limits are checked while the time is spent in its commands.
 const WATCH_PERIOD: Duration = Duration::from_millis(10);
 const TOO_LONG: &str = "OOM the answer of a command is longer than --script-memory allows";
 const ABORTED: &str = "ERR the script was aborted";
@@ -54,19 +54,19 @@ pub(crate) struct Runner {
     /// The form of the pending reply, and the time of its request.
     form: ReplyForm,
     now: Instant,
-    /// When its limits are looked at next.
+    /// When the script's limits are checked next.
     watch_at: Option<Instant>,
     /// Merges the responses of a multi-key command. If one response is an error, `failure` holds it
     /// and becomes the reply.
     parts: Pipeline,
     failure: Vec<u8>,
-    /// The command is a program, which is at work unless it is done.
+    /// The program of the current command, if it needs one. It runs until `is_nested_done`.
     nested: Option<Box<dyn Program>>,
     is_nested_done: bool,
-    /// What it has published so far.
+    /// The messages that the script has published so far.
     messages: Vec<u8>,
     message_count: usize,
-    /// The first command that its user had no right to, for the log of those.
+    /// The first command denied to the script's user, for ACL LOG.
     denied: Vec<u8>,
     /// The reply to an admitted command has not been checked for a limit error yet.
     is_reply_unchecked: bool,
@@ -109,19 +109,19 @@ impl Runner {
         }
     }
 
-    /// For how many requests it counts to begin a command with this many bytes of arguments.
+    /// Returns the cost, in requests, of starting a command with this many bytes of arguments.
     pub(crate) fn beginning_requests(command: RespCommand, bytes: usize) -> u32 {
         use RespCommand::*;
         match command {
             EvalSha | EvalShaRo | FCall | FCallRo => 2 + quantum::of_input(bytes),
-            // Digests are slow.
+            // Hashing the source is slow.
             Eval | EvalRo => 2 + quantum::of_words(bytes) / 8,
             // These may go through all libraries.
             _ => 256 + quantum::of_words(bytes) / 8,
         }
     }
 
-    /// Begins a call, which comes with a `foreign` text and a seed if what it runs is another node's.
+    /// Starts a call. `foreign` holds the source and random seed of a script from another node.
     pub(super) fn begin(&mut self, call: ScriptCall<Arguments<'_>>, foreign: Option<(&[u8], u64)>) {
         self.decoder = RespDecoder::of_script(call.user, call.database);
         (self.is_reply_unchecked, self.limit_error, self.is_aborted) = Default::default();
@@ -142,13 +142,13 @@ impl Runner {
         self.is_aborted
     }
 
-    /// Lets go of what the last script has needed. False if that is not done, so that it cannot be used again.
+    /// Frees the last script's resources. Returns false if it is unfinished, which prevents reuse.
     pub(super) fn end(&mut self) -> bool {
         self.run.shrink();
         if self.command.capacity() + self.scratch.allocated_bytes() > KEPT_BYTES {
             (self.command, self.scratch, self.position) = Default::default();
         }
-        // A coordinator may give up on a script that is done before it has taken these.
+        // A coordinator may abandon a finished script before taking these.
         (self.messages, self.message_count, self.denied, self.watch_at) = Default::default();
         self.run.is_done()
     }
@@ -333,7 +333,7 @@ impl Runner {
             _ if self.form.is_part() => self.parts.push_part(self.form, response, out),
             _ => encode(&ReplyContext::plain(self.form), response, self.now, out),
         }
-        // An error for one of several keys is that of the command.
+        // An error for one of several keys becomes the reply of the whole command.
         if let Response::Data(data) = response
             && data.is_error()
             && self.form.command().keys.are_many()

@@ -22,11 +22,11 @@ use ringlane_types::key::Database;
 use ringlane_types::program::Program;
 use ringlane_types::users::{Rights, User};
 
-/// Stands for rights without limits, which no list of rules begins like.
+/// Encodes unlimited permissions. No list of ACL rules starts with this.
 const UNLIMITED: &str = "*";
 
 impl ScriptHost {
-    /// The arguments of the step for a call. The error is one for the client.
+    /// Encodes a call as the arguments of a step. An error is the text of the client's reply.
     pub(crate) fn step_of(
         &self,
         call: &ScriptCall<Arguments<'_>>,
@@ -54,7 +54,7 @@ impl ScriptHost {
         Ok(step)
     }
 
-    /// The program of a step, which may be anything, for the coordinator of `core`.
+    /// Decodes a step into a program for the coordinator of `core`; `None` if it is malformed.
     pub(crate) fn program_of(
         self: &Arc<Self>,
         core: u32,
