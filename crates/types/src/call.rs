@@ -16,7 +16,7 @@ mod numbers;
 
 pub use numbers::integer;
 
-/// A function and its arguments.
+/// A key command and its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call<'b> {
     /// What to do with the key.
@@ -33,8 +33,8 @@ impl<'b> Call<'b> {
         Self { function, arguments, reply_limit: ReplyLimit::FULL }
     }
 
-    /// Whether it may take as long as hundreds of others: it looks at a whole value, or can create one of any
-    /// length by an offset.
+    /// Whether the call may take as long as hundreds of others: it reads a whole value, or can
+    /// create a long value through a large offset.
     #[inline]
     pub fn may_take_long(&self) -> bool {
         !self.function.is_brief() && self.asks_for_much()
@@ -68,7 +68,7 @@ impl<'b> Call<'b> {
             || (self.function.is(COUNTED) && !self.arguments.0.is_empty())
     }
 
-    /// Whether it names more elements than can be handled without a pause.
+    /// Whether the call names more elements than can be handled without yielding.
     pub fn has_many_arguments(&self) -> bool {
         const FEW: usize = 256;
         self.arguments.0.len() > FEW * b"$0\r\n\r\n".len() && { self.arguments }.nth(FEW).is_some()
@@ -83,32 +83,32 @@ impl<'b> Call<'b> {
     }
 }
 
-// The last column of the table: what a function does with any number of a collection's elements.
-/// The command returns them,
+// The table's last column: how a command handles a collection's elements, and memory.
+/// The command may return any number of elements.
 const MANY: u8 = 1;
-/// or does so if it is given a count,
+/// The command may return any number of elements if it is given a count.
 const COUNTED: u8 = 2;
-/// or does so, and in parts if they are too many for one reply.
+/// Like `MANY`, and a long reply is sent in parts.
 const PARTS: u8 = 4;
-/// It goes through them,
+/// The command may traverse any number of elements.
 const WALKS: u8 = 8;
-/// or does so, and in a cluster from a backlog if that takes long.
+/// Like `WALKS`, and in a cluster a long traversal runs from a backlog.
 const QUEUED: u8 = 16;
-/// It removes data or leads to that, so it is allowed when memory is full.
+/// The command removes data, now or later, so it is allowed when memory is full.
 const FREES: u8 = 32;
 
 macro_rules! functions {
     ($(#[doc = $summary:literal] $variant:ident = $code:literal, $access:ident $(, $extent:expr)?;)*) => {
-        /// What can be done with one key besides the operations that have a type.
+        /// A single-key command that has no operation type of its own.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(u16)]
         pub enum KeyCommand { $(#[doc = $summary] $variant = $code,)* }
 
         impl KeyCommand {
-            /// All of them, by ascending code.
+            /// All commands, by ascending code.
             pub const ALL: &'static [KeyCommand] = &[$(KeyCommand::$variant,)*];
 
-            /// The function with this code.
+            /// Returns the command with this code.
             pub const fn from_code(code: u16) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$variant),)*
@@ -116,7 +116,7 @@ macro_rules! functions {
                 }
             }
 
-            /// Whether its last column has any of these.
+            /// Whether the command has any of these flags.
             const fn is(self, any: u8) -> bool {
                 let extent = match self {
                     $(Self::$variant => 0 $(| $extent)?,)*
@@ -124,7 +124,7 @@ macro_rules! functions {
                 extent & any != 0
             }
 
-            /// What it does to its key.
+            /// How the command accesses its key.
             pub const fn access(self) -> Access {
                 match self {
                     $(Self::$variant => Access::$access,)*
@@ -135,7 +135,7 @@ macro_rules! functions {
 }
 
 impl KeyCommand {
-    /// The kind of value that it works on; strings for those that take any.
+    /// The value type that the command works on; `String` if it accepts any type.
     pub const fn value_type(self) -> ValueType {
         match self as u16 {
             32..64 => ValueType::List,
@@ -152,12 +152,12 @@ impl KeyCommand {
         self.is(PARTS)
     }
 
-    /// Whether it goes into a backlog if it is long. None of these needs more memory than for one element.
+    /// Whether a long run goes into a backlog. Such commands need memory for one element at most.
     pub const fn may_be_queued(self) -> bool {
         self.is(QUEUED)
     }
 
-    /// Whether it may take more memory than it frees: Redis' flag `denyoom`.
+    /// Whether the command may allocate more memory than it frees: Redis' `denyoom` flag.
     pub fn may_grow(self) -> bool {
         self.access() != Access::Read && !self.is(FREES)
     }
@@ -169,12 +169,12 @@ impl KeyCommand {
         matches!(self, Self::IncrBy | Self::Expire | Self::Persist)
     }
 
-    /// Whether it is XGROUP or its like, whose first argument is the time.
+    /// Whether this is XGROUP or a related command, whose first argument is the current time.
     pub const fn is_about_groups(self) -> bool {
         matches!(self as u16, 238..=250)
     }
 
-    /// Whether it is HEXPIRE or its like.
+    /// Whether this is HEXPIRE or one of its variants.
     pub const fn sets_deadlines_of_fields(self) -> bool {
         matches!(self, Self::HExpire | Self::HPExpire | Self::HExpireAt | Self::HPExpireAt)
     }
@@ -186,7 +186,7 @@ impl KeyCommand {
     }
 }
 
-// Nodes of different releases exchange these codes: none is ever given to another function.
+// Nodes of different releases exchange these codes, so a code is never reused.
 functions! {
     /// Returns the value and removes the item.
     GetDel = 1, Write, FREES;
@@ -212,13 +212,13 @@ functions! {
     SetBit = 11, Write;
     /// Counts bits.
     BitCount = 12, Read;
-    /// Finds the first bit of a kind.
+    /// Finds the first set or clear bit.
     BitPos = 13, Read;
     /// Reads and changes numbers of any width.
     BitField = 14, Write;
     /// Reads numbers of any width.
     BitFieldRead = 15, Read;
-    /// Describes how Redis would keep the value.
+    /// Reports the encoding that Redis would use for the value.
     Object = 16, Read;
     /// Returns the hash of a value.
     Digest = 17, Read;
@@ -228,7 +228,7 @@ functions! {
     StrLen = 19, Read;
     /// Returns a copy of a collection, for another core.
     CopyOut = 20, Read;
-    /// Stores such a copy, with its deadline.
+    /// Stores a copy from `CopyOut`, with its deadline.
     CopyIn = 21, Write;
     /// Executes its arguments, the [steps](crate::transaction), atomically in a cluster.
     Transaction = 22, Write;
@@ -236,7 +236,7 @@ functions! {
     Dump = 23, Read, WALKS;
     /// Returns the next part of a long reply.
     ContinueReply = 24, Read;
-    /// Returns how long an element of a collection may be, whatever the key has.
+    /// Returns the maximum length of a collection element, whatever the key holds.
     ElementBytesMax = 30, Read;
     /// Counts the replicas that hold the latest write, in a cluster.
     AckCount = 31, Read;
@@ -244,9 +244,9 @@ functions! {
     LPush = 32, Write;
     /// Adds to the end of a list.
     RPush = 33, Write;
-    /// Adds to the beginning of a list that there is.
+    /// Adds to the beginning of a list, only if the list exists.
     LPushX = 34, Write;
-    /// Adds to the end of a list that there is.
+    /// Adds to the end of a list, only if the list exists.
     RPushX = 35, Write;
     /// Takes the first elements of a list.
     LPop = 36, Write, COUNTED | FREES;
@@ -270,9 +270,9 @@ functions! {
     LPos = 45, Read, MANY | QUEUED;
     /// Stores fields of a hash.
     HSet = 64, Write;
-    /// Stores a field of a hash that has no value.
+    /// Stores a field of a hash, only if the field does not exist.
     HSetNx = 65, Write;
-    /// Stores fields of a hash, and says only that.
+    /// Stores fields of a hash, and replies OK instead of a count.
     HMSet = 66, Write;
     /// Returns a field of a hash.
     HGet = 67, Read;
@@ -296,25 +296,25 @@ functions! {
     HIncrBy = 76, Write;
     /// Adds to a decimal number in a field of a hash.
     HIncrByFloat = 77, Write;
-    /// Returns fields of a hash by chance.
+    /// Returns random fields of a hash.
     HRandField = 78, Read, COUNTED | WALKS;
-    /// Returns some fields of a hash and where to go on.
+    /// Returns some fields of a hash and the next cursor.
     HScan = 79, Read, MANY;
-    /// Has fields of a hash expire in some seconds.
+    /// Sets the TTL of hash fields in seconds.
     HExpire = 80, Write, FREES;
-    /// The same in milliseconds.
+    /// Sets the TTL of hash fields in milliseconds.
     HPExpire = 81, Write, FREES;
-    /// The same at a second.
+    /// Sets the expiry time of hash fields in Unix seconds.
     HExpireAt = 82, Write, FREES;
-    /// The same at a millisecond.
+    /// Sets the expiry time of hash fields in Unix milliseconds.
     HPExpireAt = 83, Write, FREES;
-    /// Returns in how many seconds fields of a hash expire.
+    /// Returns the TTL of hash fields in seconds.
     HTtl = 84, Read;
-    /// The same in milliseconds.
+    /// Returns the TTL of hash fields in milliseconds.
     HPTtl = 85, Read;
-    /// Returns at which second fields of a hash expire.
+    /// Returns the expiry time of hash fields in Unix seconds.
     HExpireTime = 86, Read;
-    /// The same in milliseconds.
+    /// Returns the expiry time of hash fields in Unix milliseconds.
     HPExpireTime = 87, Read;
     /// Removes the deadlines of fields of a hash.
     HPersist = 88, Write, FREES;
@@ -322,7 +322,7 @@ functions! {
     HSweep = 89, Write, FREES;
     /// Stores fields of a hash with their deadlines, as a snapshot has them.
     HLoad = 90, Write;
-    /// Does what another function would have done to a hash at a certain time.
+    /// Executes another hash command as of a given time.
     HAt = 91, Write;
     /// Adds members to a set.
     SAdd = 96, Write;
@@ -336,11 +336,11 @@ functions! {
     SCard = 100, Read;
     /// Returns all members of a set.
     SMembers = 101, Read, PARTS;
-    /// Takes members of a set by chance.
+    /// Removes and returns random members of a set.
     SPop = 102, Write, COUNTED | FREES;
-    /// Returns members of a set by chance.
+    /// Returns random members of a set.
     SRandMember = 103, Read, COUNTED;
-    /// Returns some members of a set and where to go on.
+    /// Returns some members of a set and the next cursor.
     SScan = 104, Read, MANY;
     /// Adds members to a sorted set, or changes their scores.
     ZAdd = 128, Write;
@@ -354,25 +354,25 @@ functions! {
     ZScore = 132, Read;
     /// Returns the scores of members of a sorted set.
     ZMScore = 133, Read;
-    /// Returns how many members of a sorted set are before one.
+    /// Returns a member's rank in a sorted set, by ascending score.
     ZRank = 134, Read;
-    /// Returns how many members of a sorted set are behind one.
+    /// Returns a member's rank in a sorted set, by descending score.
     ZRevRank = 135, Read;
-    /// Counts members of a sorted set within some scores.
+    /// Counts members of a sorted set in a score range.
     ZCount = 136, Read;
-    /// Counts members of a sorted set within some names.
+    /// Counts members of a sorted set in a lexicographic range.
     ZLexCount = 137, Read;
     /// Returns members of a sorted set.
     ZRange = 138, Read, PARTS;
-    /// Returns members of a sorted set within some scores.
+    /// Returns members of a sorted set in a score range.
     ZRangeByScore = 139, Read, PARTS;
-    /// Returns members of a sorted set within some names.
+    /// Returns members of a sorted set in a lexicographic range.
     ZRangeByLex = 140, Read, PARTS;
     /// Returns members of a sorted set, the last one first.
     ZRevRange = 141, Read, PARTS;
-    /// Returns members of a sorted set within some scores, the last one first.
+    /// Returns members of a sorted set in a score range, in reverse order.
     ZRevRangeByScore = 142, Read, PARTS;
-    /// Returns members of a sorted set within some names, the last one first.
+    /// Returns members of a sorted set in a lexicographic range, in reverse order.
     ZRevRangeByLex = 143, Read, PARTS;
     /// Takes the first members of a sorted set.
     ZPopMin = 144, Write, COUNTED | FREES;
@@ -380,17 +380,17 @@ functions! {
     ZPopMax = 145, Write, COUNTED | FREES;
     /// Removes members of a sorted set by their ranks.
     ZRemRangeByRank = 146, Write, QUEUED | FREES;
-    /// Removes members of a sorted set within some scores.
+    /// Removes members of a sorted set in a score range.
     ZRemRangeByScore = 147, Write, QUEUED | FREES;
-    /// Removes members of a sorted set within some names.
+    /// Removes members of a sorted set in a lexicographic range.
     ZRemRangeByLex = 148, Write, QUEUED | FREES;
-    /// Returns members of a sorted set by chance.
+    /// Returns random members of a sorted set.
     ZRandMember = 149, Read, COUNTED;
-    /// Returns some members of a sorted set and where to go on.
+    /// Returns some members of a sorted set and the next cursor.
     ZScan = 150, Read, MANY;
-    /// Adds places to a sorted set.
+    /// Adds geo members to a sorted set.
     GeoAdd = 166, Write;
-    /// Returns where members of a sorted set are.
+    /// Returns the coordinates of geo members.
     GeoPos = 167, Read;
     /// Returns the distance between two members of a sorted set.
     GeoDist = 168, Read;
@@ -398,15 +398,15 @@ functions! {
     GeoHash = 169, Read;
     /// Returns the members of a sorted set within a circle or box.
     GeoSearch = 170, Read, MANY;
-    /// Returns the members of a sorted set around a place.
+    /// Returns the geo members within a radius of a point.
     GeoRadius = 171, Read, MANY;
-    /// Returns the members of a sorted set around one of them.
+    /// Returns the geo members within a radius of a member.
     GeoRadiusByMember = 172, Read, MANY;
     /// Returns what GEOSEARCHSTORE stores: members with their scores.
     GeoSearchScored = 173, Read, MANY;
-    /// The same for GEORADIUS with STORE or STOREDIST.
+    /// Returns what GEORADIUS stores with STORE or STOREDIST.
     GeoRadiusScored = 174, Read, MANY;
-    /// The same for GEORADIUSBYMEMBER.
+    /// Returns what GEORADIUSBYMEMBER stores with STORE or STOREDIST.
     GeoRadiusByMemberScored = 175, Read, MANY;
     /// Adds elements to a HyperLogLog.
     PfAdd = 192, Write;
@@ -432,29 +432,29 @@ functions! {
     XLastId = 236, Read;
     /// Adds elements to a stream as they were saved.
     XLoad = 237, Write;
-    /// Gives a stream a consumer group.
+    /// Creates a consumer group.
     XGroupCreate = 238, Write;
     /// Sets the last id that a group has delivered.
     XGroupSetId = 239, Write, FREES;
     /// Removes a group.
     XGroupDestroy = 240, Write, QUEUED | FREES;
-    /// Gives a group a consumer.
+    /// Creates a consumer in a group.
     XGroupCreateConsumer = 241, Write;
     /// Removes a consumer, and what is pending for it.
     XGroupDelConsumer = 242, Write, WALKS | FREES;
     /// Delivers entries of one stream to a consumer.
     XReadGroup = 243, Write, MANY | FREES;
-    /// Notes that entries are no longer pending.
+    /// Acknowledges pending entries.
     XAck = 244, Write, WALKS | FREES;
     /// Hands certain pending entries to another consumer.
     XClaim = 245, Write, MANY | FREES;
-    /// Hands those to it that have been pending for long.
+    /// Transfers entries that have been pending too long to another consumer.
     XAutoClaim = 246, Write, MANY | FREES;
     /// Describes what is pending for a group.
     XPending = 247, Read, MANY;
     /// Describes a stream.
     XInfoStream = 248, Read, MANY;
-    /// Describes its groups.
+    /// Describes the consumer groups of a stream.
     XInfoGroups = 249, Read, MANY;
     /// Describes the consumers of a group.
     XInfoConsumers = 250, Read, MANY;
@@ -463,13 +463,13 @@ functions! {
 /// How the bits of several values are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BitOperation {
-    /// Those set in all values.
+    /// Bits set in all values.
     And,
-    /// Those set in any.
+    /// Bits set in any value.
     Or,
-    /// Those set in an odd number of them.
+    /// Bits set in an odd number of values.
     Xor,
-    /// Those not set in the only one.
+    /// Bits not set in the single value.
     Not,
 }
 
@@ -482,27 +482,27 @@ impl BitOperation {
     }
 }
 
-/// What is asked of the longest common subsequence of two values.
+/// The result that LCS (longest common subsequence) returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommonForm {
     /// The subsequence.
     Bytes,
     /// Its length.
     Length,
-    /// Where its parts are in each value, the last one first, and its length.
+    /// The matching ranges in each value, last first, and the total length.
     Matches {
-        /// Shorter parts are left out.
+        /// The minimum length of a reported range (MINMATCHLEN).
         bytes_min: u32,
-        /// With the length of each part.
+        /// Whether each range's length is included (WITHMATCHLEN).
         with_lengths: bool,
     },
 }
 
-/// Arguments of a function: byte strings, each as `$LENGTH\r\n`, its bytes, and two more, `\r\n`, which
-/// are ignored.
+/// Arguments of a key command: byte strings, each as `$LENGTH\r\n`, its bytes, and a trailing
+/// `\r\n`, which is ignored.
 ///
-/// That is how clients of Redis' protocol send them, so theirs are passed on without being taken
-/// apart first. What comes from elsewhere may be malformed: then the arguments end before it.
+/// Redis clients send this format, so their arguments are passed on without parsing. Arguments from
+/// other sources may be malformed; iteration then ends before the malformed one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Arguments<'b>(pub &'b [u8]);
 
@@ -533,8 +533,8 @@ impl<'b> Iterator for Arguments<'b> {
     }
 }
 
-/// The length that `$LENGTH\r\n` at the beginning of `bytes` announces, and where its bytes begin.
-/// `None` if there is no such line, or not all of it.
+/// Parses `$LENGTH\r\n` at the start of `bytes`. Returns the length and the offset of the data, or
+/// `None` if the line is malformed or incomplete.
 #[inline(always)]
 pub fn bulk_length(bytes: &[u8]) -> Option<(usize, usize)> {
     let digit = |byte: u8| usize::from(byte - b'0');

@@ -12,15 +12,15 @@ pub struct CommandSpec {
     /// What follows the name: `KEY` in capitals is given by the client, `[...]` can be omitted, `...`
     /// repeats.
     pub arguments: &'static str,
-    /// What it does to its keys when it is given no options.
+    /// How the command accesses its keys when it has no options.
     pub access: Access,
-    /// The most that any request of it does to them, whatever its options: what permissions go by.
+    /// The strongest access with any options. Permissions are checked against this.
     pub access_max: Access,
     /// Where its keys are.
     pub keys: Keys,
     /// How the replies for several keys are combined.
     pub gather: Gather,
-    /// What a user must be allowed to run it.
+    /// The command's ACL categories.
     pub categories: Categories,
     /// The first release of Ringlane that has it.
     pub since: &'static str,
@@ -28,17 +28,17 @@ pub struct CommandSpec {
     pub summary: &'static str,
 }
 
-/// What a command does to its keys; it decides how the command is replicated. What asks more of the
-/// replicas is greater.
+/// How a command accesses its keys, which decides how it is replicated. Greater variants demand
+/// more of the replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
-    /// It has no keys.
+    /// The command has no keys.
     None,
-    /// It changes nothing but the marks of use.
+    /// The command changes nothing except usage marks.
     Read,
-    /// It replaces whatever is stored.
+    /// The command replaces whatever is stored.
     Overwrite,
-    /// It changes what is stored, and its result depends on that.
+    /// The command changes the stored value, and its result depends on that value.
     Write,
 }
 
@@ -51,13 +51,13 @@ pub struct Keys {
     pub last: i8,
     /// Distance from one key to the next.
     pub step: i8,
-    /// The word that says how many more keys follow it; 0 if there is none.
+    /// The position of the argument that counts the keys after it (`numkeys`); 0 if none.
     pub counted: i8,
-    /// The option that more keys follow, wherever it stands.
+    /// An option, at any position, that is followed by more keys.
     pub keyword: Option<Keyword>,
 }
 
-/// An option that keys follow.
+/// An option that is followed by keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keyword {
     /// `STREAMS`: the first half of all further words.
@@ -71,7 +71,7 @@ impl Keys {
     pub const NONE: Keys = Keys::from(0, 0, 0);
     /// The first argument.
     pub const FIRST: Keys = Keys::from(1, 1, 1);
-    /// The argument behind a subcommand.
+    /// The argument after a subcommand.
     pub const SECOND: Keys = Keys::from(2, 2, 1);
     /// All arguments.
     pub const ALL: Keys = Keys::from(1, -1, 1);
@@ -81,24 +81,24 @@ impl Keys {
         Keys { first, last, step, counted: 0, keyword: None }
     }
 
-    /// As many as the word at this position says, behind it.
+    /// A key count at `position`, followed by that many keys.
     pub const fn counted(position: i8) -> Keys {
         Keys::NONE.and_counted(position)
     }
 
-    /// These, and then as many as the word at this position says.
+    /// Adds a key count at `position`, followed by that many keys.
     #[must_use]
     pub const fn and_counted(self, position: i8) -> Keys {
         Keys { counted: position, ..self }
     }
 
-    /// These, and those behind an option.
+    /// Adds the keys that follow the option `keyword`.
     #[must_use]
     pub const fn and_behind(self, keyword: Keyword) -> Keys {
         Keys { keyword: Some(keyword), ..self }
     }
 
-    /// Whether there can be more than one, besides one that gets a result.
+    /// Whether there can be several keys, not counting the destination of a `STORE` option.
     pub const fn are_many(self) -> bool {
         self.first != self.last
             || self.counted != 0
@@ -116,15 +116,15 @@ impl Keys {
 pub enum Gather {
     /// There is one key, or each key has its own reply.
     Each,
-    /// The sum of their numbers.
+    /// The sum of the integer replies.
     Sum,
-    /// A list with one element for each, in order.
+    /// An array with one element per key, in order.
     List,
     /// Success if all succeed, otherwise the first failure.
     All,
 }
 
-/// A set of categories of commands. Those that Redis has too are called as there.
+/// A set of ACL categories. Categories that Redis also has use Redis' names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Categories(u32);
 
@@ -192,7 +192,7 @@ impl Categories {
         Categories(self.0 | other.0)
     }
 
-    /// These without those of `other`.
+    /// Returns this set without the categories of `other`.
     #[must_use]
     pub const fn without(self, other: Categories) -> Categories {
         Categories(self.0 & !other.0)
@@ -204,12 +204,12 @@ impl Categories {
         Self::NAMES.iter().find(is_it).map(|(category, _)| *category)
     }
 
-    /// Whether all of `other` are among them.
+    /// Whether this set contains all categories of `other`.
     pub const fn contain(self, other: Categories) -> bool {
         self.0 & other.0 == other.0
     }
 
-    /// The names of those in the set.
+    /// Returns the names of the categories in the set.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         Self::NAMES.iter().filter(move |(one, _)| self.contain(*one)).map(|(_, name)| *name)
     }

@@ -20,7 +20,7 @@ pub enum Consistency {
 }
 
 impl Consistency {
-    /// How many there are.
+    /// The number of consistency levels.
     pub const COUNT: usize = 5;
 
     /// The consistency with this code.
@@ -35,7 +35,7 @@ impl Consistency {
         }
     }
 
-    /// The consistency that clients call so.
+    /// Returns the level that clients select by this name.
     pub fn named(name: &[u8]) -> Option<Self> {
         match name {
             b"default" => Some(Self::Configured),
@@ -47,7 +47,7 @@ impl Consistency {
         }
     }
 
-    /// Whether it asks for the quorums of the cluster.
+    /// Whether the level uses the cluster's configured quorums.
     pub const fn is_configured(self) -> bool {
         matches!(self, Self::Configured | Self::Stale)
     }

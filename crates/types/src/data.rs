@@ -16,15 +16,15 @@ pub struct EncodedResp<'s>(pub &'s [u8]);
 /// One item of a reply. A list, map or set is followed by its elements.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum DataItem<'s> {
-    /// Nothing.
+    /// A null.
     Null,
     /// A whole number.
     Integer(i64),
-    /// Any number, as text.
+    /// A floating-point number, as text.
     Double(&'s [u8]),
-    /// Yes or no.
+    /// A boolean.
     Boolean(bool),
-    /// A short word of the server, such as OK.
+    /// A simple string, such as OK.
     Word(&'s [u8]),
     /// An error: an upper-case code, a space and a sentence.
     Error(&'s [u8]),
@@ -42,22 +42,22 @@ pub enum DataItem<'s> {
 /// part of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NextPart {
-    /// What its shard calls it; never 0.
+    /// The shard's ID for the pending reply; never 0.
     pub number: u64,
-    /// The key of the node of that shard, if it is another one.
+    /// The key of the node that holds the reply, if that is another node.
     pub holder: Option<u64>,
 }
 
-/// Bytes of a ticket: its number, whether it has a holder, and which.
+/// Length of an encoded ticket: its number, a flag for the holder, and the holder.
 const TICKET_BYTES: usize = 17;
 
 impl NextPart {
-    /// The one that these arguments ask for.
+    /// Decodes a ticket from the arguments of `ContinueReply`.
     pub fn named_by(mut arguments: Arguments<'_>) -> Option<Self> {
         Self::read(arguments.next()?)
     }
 
-    /// The arguments that ask for it.
+    /// Encodes the ticket as the arguments of `ContinueReply`.
     pub fn arguments(self) -> Vec<u8> {
         let mut list = Vec::new();
         Arguments::push(&mut list, &Self::written(Some(self)));
@@ -87,7 +87,7 @@ impl<'s> EncodedResp<'s> {
         Some((EncodedResp(items), NextPart::read(ticket)))
     }
 
-    /// A copy that, if it is a part, names the node that has the next one.
+    /// Returns a copy whose ticket, if it has one, names `holder` as the node with the next part.
     pub fn held_by(self, holder: u64) -> Vec<u8> {
         let Some((items, next)) = self.part() else { return self.0.to_vec() };
         let next = next.map(|next| NextPart { holder: Some(holder), ..next });
@@ -139,7 +139,7 @@ impl<'s> Iterator for EncodedResp<'s> {
 pub struct DataWriter<'v>(pub &'v mut Vec<u8>);
 
 impl DataWriter<'_> {
-    /// Nothing.
+    /// Writes a null.
     pub fn null(&mut self) {
         self.line(b'_', b"");
     }
@@ -148,23 +148,23 @@ impl DataWriter<'_> {
     #[inline(always)]
     pub fn integer(&mut self, number: i64) {
         match number {
-            // Most say yes or no.
+            // Fast path: most integer replies are 0 or 1.
             0..10 => self.0.extend_from_slice(&[b':', b'0' + number as u8, b'\r', b'\n']),
             _ => self.line(b':', itoa::Buffer::new().format(number).as_bytes()),
         }
     }
 
-    /// Any number, as text.
+    /// Writes a floating-point number, given as text.
     pub fn double(&mut self, number: &str) {
         self.line(b',', number.as_bytes());
     }
 
-    /// Yes or no.
+    /// Writes a boolean.
     pub fn boolean(&mut self, yes: bool) {
         self.line(b'#', if yes { b"t" } else { b"f" });
     }
 
-    /// A short word of the server, without line breaks.
+    /// Writes a simple string, which must not contain line breaks.
     pub fn word(&mut self, word: &str) {
         self.line(b'+', word.as_bytes());
     }
@@ -177,7 +177,7 @@ impl DataWriter<'_> {
     /// A byte string.
     #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
-        // Most are short, and come by the hundred.
+        // Fast path: most strings are short, and a reply may have hundreds.
         match bytes.len() as u8 {
             _ if bytes.len() >= 100 => self.begin_bytes(bytes.len()),
             length @ ..10 => self.0.extend_from_slice(&[b'$', b'0' + length, b'\r', b'\n']),
@@ -202,7 +202,7 @@ impl DataWriter<'_> {
         self.0.extend_from_slice(b"\r\n");
     }
 
-    /// The beginning of a byte string of `length` bytes. They follow, and a line break.
+    /// Writes the header of a string of `length` bytes. The caller appends the bytes and `\r\n`.
     pub fn begin_bytes(&mut self, length: usize) {
         self.line(b'$', itoa::Buffer::new().format(length).as_bytes());
     }

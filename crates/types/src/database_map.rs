@@ -7,7 +7,7 @@
 use crate::hash::KeyHash;
 use crate::key::{Database, Databases};
 
-/// For each database that clients know, the number that its items have.
+/// Maps each database number that clients use to the number stored in its items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DatabaseMap {
     stored: [Database; Database::COUNT_MAX],
@@ -15,7 +15,7 @@ pub struct DatabaseMap {
 }
 
 impl Default for DatabaseMap {
-    /// All have their own.
+    /// Returns the identity mapping.
     fn default() -> Self {
         let mut databases = Database::all();
         let stored = std::array::from_fn(|_| databases.next().expect("as many as there can be"));
@@ -24,7 +24,7 @@ impl Default for DatabaseMap {
 }
 
 impl DatabaseMap {
-    /// Whether each has its own.
+    /// Whether every database maps to itself.
     #[inline]
     pub fn is_identity(&self) -> bool {
         self.is_identity
@@ -36,7 +36,7 @@ impl DatabaseMap {
         self.record_identity();
     }
 
-    /// Makes all the exchanges that have been made of `order`.
+    /// Applies all the swaps that `order` represents.
     pub fn rearrange(&mut self, order: &Self) {
         self.stored = order.stored.map(|database| self.stored(database));
         self.record_identity();
@@ -51,7 +51,7 @@ impl DatabaseMap {
         self.stored[database.index()]
     }
 
-    /// The database as clients know it whose items have the number `stored`.
+    /// Returns the client's number for the database whose items have the number `stored`.
     pub fn shown(&self, stored: Database) -> Database {
         Database::all().find(|database| self.stored(*database) == stored).expect("all are in use")
     }
@@ -71,7 +71,7 @@ impl DatabaseMap {
             return hash;
         }
         let database = hash.database();
-        // Done twice, it leads back to the first database.
+        // `in_database` is an XOR, so the first call restores the hash for database 0.
         hash.in_database(database).in_database(self.stored(database))
     }
 }

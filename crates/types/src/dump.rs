@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 /// Longest value that is dumped, in bytes: its hash is computed at once, which holds up a core.
 pub const DUMPED_BYTES_MAX: usize = 4 << 20;
-/// By how much a dumped value is longer than the value.
+/// Length of the trailer that DUMP appends to a value.
 pub const TAIL_BYTES: usize = ":rl1:00000007:0123456789abcdef".len();
 
 /// What a dumped value is.
@@ -29,7 +29,7 @@ pub enum Dumped {
     Collection(ValueType),
 }
 
-/// What follows a value.
+/// Builds the trailer that follows a value.
 fn tail<'v>(parts: impl Iterator<Item = &'v [u8]>, kind: Dumped) -> String {
     let head = match kind {
         Dumped::String(flags) => format!(":rl1:{flags:08x}"),
@@ -49,7 +49,7 @@ pub fn write<'v>(parts: impl Iterator<Item = &'v [u8]>, kind: Dumped, reply: &mu
     reply.bytes_of(length, parts.iter().copied().chain([tail.as_bytes()]));
 }
 
-/// What DUMP returns of a string with these client flags.
+/// Returns the DUMP payload of a string with these client flags.
 pub fn dumped(value: &[u8], flags: u32) -> Vec<u8> {
     [value, tail([value].into_iter(), Dumped::String(flags)).as_bytes()].concat()
 }
@@ -71,7 +71,7 @@ pub fn read(payload: &[u8]) -> Option<(&[u8], Dumped)> {
     (tail([value].into_iter(), kind).as_bytes() == found).then_some((value, kind))
 }
 
-/// The same of a string, with its client flags.
+/// Returns the string in `payload` and its client flags; `None` if it is no valid string dump.
 pub fn restored(payload: &[u8]) -> Option<(&[u8], u32)> {
     let (value, Dumped::String(flags)) = read(payload)? else { return None };
     Some((value, flags))

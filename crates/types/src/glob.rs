@@ -9,11 +9,11 @@ use memchr::memmem::Finder;
 
 /// Longest pattern that clients may give, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 1024;
-/// Most bytes that a text must have between the first `*` and the last one, unless they are fixed.
+/// Maximum pattern positions between the first `*` and the last, unless they are all literal.
 pub const PLACES_MAX: usize = 64;
 
-/// Whether Redis gives up on a pattern, which then matches nothing: more than 1,000 times it has something
-/// behind a star. Only the first 8 KiB are looked at.
+/// Whether the pattern exceeds Redis' nesting limit, and so matches nothing: more than 1,000 stars
+/// are followed by a non-star. Only the first 8 KiB are checked.
 pub fn is_too_deep(pattern: &[u8]) -> bool {
     const DEPTH_MAX: usize = 1000;
     let pattern = &pattern[..pattern.len().min(8 << 10)];
@@ -22,8 +22,8 @@ pub fn is_too_deep(pattern: &[u8]) -> bool {
     parts(pattern).filter(is_last_star).nth(DEPTH_MAX).is_some()
 }
 
-/// A pattern: `*` stands for any bytes, `?` for one, `[a-c_]` for one of these, `[^a]` for another one, and
-/// `\` takes the next byte as it is.
+/// A glob pattern: `*` matches any bytes, `?` any one byte, `[a-c_]` one byte of a class, `[^a]`
+/// one byte outside a class, and `\` escapes the next byte.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     /// What comes before the first star.
@@ -32,40 +32,40 @@ pub struct Pattern {
     rest: Option<Rest>,
 }
 
-/// What begins with a star.
+/// The part of a pattern from its first star on.
 #[derive(Clone, Debug)]
 struct Rest {
     between: Between,
-    /// What comes behind the last star.
+    /// The part after the last star.
     tail: Box<[u8]>,
-    /// The number of bytes that it matches.
+    /// The number of bytes that `tail` matches.
     tail_places: usize,
 }
 
 /// What has to be found between the first star and the last one.
 #[derive(Clone, Debug)]
 enum Between {
-    /// There is only one.
+    /// Nothing lies between the stars, or there is only one star.
     Nothing,
-    /// These bytes.
+    /// A literal substring.
     Text(Box<Finder<'static>>),
     Places(Box<Places>),
 }
 
-/// Up to 64 places of a pattern, each of which matches one byte.
+/// Up to 64 positions of a pattern, each of which matches one byte, as bit masks.
 #[derive(Clone, Debug)]
 struct Places {
-    /// For each byte the places that it matches.
+    /// For each byte value, the positions that it matches.
     matching: [u64; 256],
-    /// The places before which there is a star.
+    /// The positions that follow a star.
     behind_star: u64,
-    /// The last one.
+    /// The last position.
     last: u64,
 }
 
 impl Pattern {
-    /// Takes a pattern apart. `None` if there are more than [`PLACES_MAX`] places between its stars, and not
-    /// just fixed bytes.
+    /// Compiles a pattern. Returns `None` if it has more than [`PLACES_MAX`] positions between its
+    /// stars, unless they are all literal.
     pub fn new(pattern: &[u8]) -> Option<Self> {
         let stars: Vec<usize> = parts(pattern)
             .filter_map(|(at, length)| (pattern[at..at + length] == *b"*").then_some(at))
@@ -83,7 +83,7 @@ impl Pattern {
         Some(Self { head: pattern[..first].into(), rest: Some(rest) })
     }
 
-    /// Whether it matches all of `text`.
+    /// Whether the pattern matches all of `text`.
     pub fn matches(&self, text: &[u8]) -> bool {
         let Some(behind_head) = behind(&self.head, text) else { return false };
         let Some(Rest { between, tail, tail_places }) = &self.rest else {
@@ -121,7 +121,7 @@ impl Between {
         Some(Self::Places(Box::new(places)))
     }
 
-    /// Whether it is in `text`, with anything around.
+    /// Whether this part matches anywhere in `text`.
     fn is_in(&self, text: &[u8]) -> bool {
         match self {
             Self::Nothing => true,
@@ -132,7 +132,7 @@ impl Between {
 }
 
 impl Places {
-    /// Notes what a part of the pattern matches.
+    /// Records the bytes that `part` matches at position `place`.
     fn add(&mut self, part: &[u8], place: u64) {
         match part {
             [b'?'] => self.matching.iter_mut().for_each(|places| *places |= place),
@@ -150,9 +150,9 @@ impl Places {
         }
     }
 
-    /// Follows all ways through the pattern at once.
+    /// Searches `text` with a bit-parallel NFA (shift-and).
     fn are_in(&self, text: &[u8]) -> bool {
-        // The places that may match the next byte.
+        // The positions that may match the next byte.
         let mut next = 1u64;
         for &byte in text {
             let matched = next & self.matching[usize::from(byte)];
@@ -181,7 +181,7 @@ fn parts(pattern: &[u8]) -> impl Iterator<Item = (usize, usize)> {
     })
 }
 
-/// What of `text` follows behind a part that matches a pattern without stars.
+/// Matches a pattern without stars at the start of `text`, and returns the rest of `text`.
 fn behind<'t>(mut pattern: &[u8], mut text: &'t [u8]) -> Option<&'t [u8]> {
     while !pattern.is_empty() {
         let (&byte, rest) = text.split_first()?;
@@ -207,8 +207,8 @@ fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// Names the bytes of a class, which begins behind its `[`, as ranges. Returns its length, and whether it
-/// means all others.
+/// Calls `each` for every byte range of a class; `class` starts after the `[`. Returns the class's
+/// length, and whether it is negated.
 fn ranges(class: &[u8], mut each: impl FnMut(u8, u8)) -> (usize, bool) {
     let negated = class.first() == Some(&b'^');
     let mut at = usize::from(negated);
@@ -221,7 +221,7 @@ fn ranges(class: &[u8], mut each: impl FnMut(u8, u8)) -> (usize, bool) {
         each(low, high);
         at += length;
     }
-    // A class that does not end lasts to the end of the pattern.
+    // An unterminated class extends to the end of the pattern.
     ((at + 1).min(class.len()), negated)
 }
 

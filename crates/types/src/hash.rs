@@ -55,8 +55,8 @@ pub fn core_of(key: &[u8], seed: u64, core_count: u32) -> u32 {
     if core_count == 1 { 0 } else { core_among(key, seed, core_count) }
 }
 
-/// Out of line: inlined, XXH3 prepares constants for keys of all lengths before a loop over
-/// requests, also where none of them asks for a core.
+/// Not inlined: XXH3 would set up its constants for all key lengths before a loop over requests,
+/// even if no request needs a core.
 #[inline(never)]
 fn core_among(key: &[u8], seed: u64, core_count: u32) -> u32 {
     (((xxh3_64_with_seed(hash_tag(key), seed) >> 32) * u64::from(core_count)) >> 32) as u32
@@ -107,7 +107,7 @@ impl HashSecret {
         Self::drawn(|| split_mix(&mut seed))
     }
 
-    /// A number that follows from the secret and `purpose`, for generators and other hashes.
+    /// Derives a seed for generators and other hashes from the secret and `purpose`.
     pub fn seed(&self, purpose: u64) -> u64 {
         KeyHash::of(&purpose.to_le_bytes(), self).0
     }
@@ -120,7 +120,7 @@ impl HashSecret {
     }
 }
 
-/// Shows nothing of the secret.
+/// Omits the secret.
 impl std::fmt::Debug for HashSecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("HashSecret")
@@ -142,7 +142,7 @@ impl KeyHash {
     #[inline(always)]
     pub fn of(key: &[u8], secret: &HashSecret) -> Self {
         let len = key.len();
-        // Of keys of one length, different ones differ in some word: words may overlap.
+        // The words may overlap, but different keys of equal length always differ in some word.
         let (first, second) = match len {
             17.. => return Self(long(key, secret)),
             8.. => (word(key, 0), word(key, len - 8)),
@@ -156,14 +156,14 @@ impl KeyHash {
         Self(finish(head(secret, first, second, len)))
     }
 
-    /// Hashes `key` as one of its database.
+    /// Hashes `key` together with its database.
     #[inline]
     pub fn of_key(key: Key<'_>, secret: &HashSecret) -> Self {
         Self::of(key.bytes, secret).in_database(key.database)
     }
 
-    /// The hash of the same key in `database`, from its hash in the first one. The difference shows
-    /// in every four bits: one key has other buckets and tags in every database.
+    /// Converts a key's hash in database 0 to its hash in `database`. Every four-bit group changes,
+    /// so the key has a different bucket and tag in each database.
     #[inline]
     pub const fn in_database(self, database: Database) -> Self {
         Self(self.0 ^ (database.number() as u64 * 0x1111_1111_1111_1111))
@@ -175,7 +175,7 @@ impl KeyHash {
         Database::from_bits((self.0 >> HASH_BITS) as u8)
     }
 
-    /// What other processes may know of it: the database alone.
+    /// Returns the part that other processes may see: only the database bits.
     #[inline]
     pub const fn public(self) -> Self {
         Self(0).in_database(self.database())
@@ -200,15 +200,15 @@ impl KeyHash {
         (self.0 >> 32) as u16
     }
 
-    /// The lower 32 bits, from which the index takes as many as it has buckets.
+    /// The lower 32 bits, of which the index uses as many as its bucket count needs.
     #[inline]
     pub const fn bucket_bits(self) -> u32 {
         self.0 as u32
     }
 }
 
-/// Whole blocks from the front, and the last 16 bytes. Out of line, so that short keys need few
-/// registers.
+/// Hashes a key above 16 bytes: whole blocks from the front, then the last 16 bytes. Not inlined,
+/// so that short keys need few registers.
 #[inline(never)]
 fn long(key: &[u8], secret: &HashSecret) -> u64 {
     if key.len() > PART {

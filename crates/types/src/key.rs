@@ -18,9 +18,9 @@ pub const KEY_BYTES_MAX: usize = u16::MAX as usize;
 /// to this length.
 pub const MEMCACHED_KEY_BYTES_MAX: usize = 250;
 
-/// The part of a key that decides its core and its position on every ring: what is between the first
-/// `{` and the next `}`, unless that is nothing; otherwise the whole key. So a client can have keys
-/// kept together: `{user:7}:cart` and `{user:7}:name`.
+/// Returns the part of a key that decides its core and ring positions: the bytes between the first
+/// `{` and the next `}`, if there are any; otherwise the whole key. Clients use this to keep keys
+/// together: `{user:7}:cart` and `{user:7}:name`.
 #[inline]
 pub fn hash_tag(key: &[u8]) -> &[u8] {
     if has_brace(key) { tag_in_braces(key) } else { key }
@@ -30,7 +30,7 @@ pub fn hash_tag(key: &[u8]) -> &[u8] {
 /// begin with `{tag}` and 12 bytes that number them.
 pub const INTENT_SUFFIX: &[u8] = b"\0ringlane-intent";
 
-/// Whether `key` is such a key. It is not listed, announced or replicated.
+/// Whether `key` is a reserved intent key. Such keys are not listed, announced or replicated.
 #[inline]
 pub fn is_intent(key: &[u8]) -> bool {
     key.ends_with(INTENT_SUFFIX)
@@ -45,7 +45,7 @@ fn has_brace(key: &[u8]) -> bool {
     }
 }
 
-/// The same for keys of any length. Out of line, so that short ones need few registers.
+/// Like `has_brace`, for keys of any length. Not inlined, so that short keys need few registers.
 #[inline(never)]
 fn has_brace_far(key: &[u8]) -> bool {
     match key.last_chunk() {
@@ -57,8 +57,8 @@ fn has_brace_far(key: &[u8]) -> bool {
     }
 }
 
-/// Not 0 if a `{` is among the eight bytes. A byte that follows one may be taken for one too, which
-/// changes nothing.
+/// Returns non-zero if a `{` is among the eight bytes. The byte after a `{` may be a false
+/// positive, which is harmless.
 #[inline]
 fn braces(word: &[u8; 8]) -> u64 {
     const ONES: u64 = u64::MAX / 255;
@@ -107,7 +107,7 @@ impl Database {
         Self(bits & 0xf)
     }
 
-    /// All of them, in order.
+    /// Iterates over all databases in order.
     pub fn all() -> impl Iterator<Item = Self> {
         (0..Self::COUNT_MAX as u8).map(Self)
     }
@@ -136,20 +136,20 @@ impl Databases {
     /// No database.
     pub const NONE: Self = Self(0);
 
-    /// The first one alone.
+    /// Only database 0.
     pub const FIRST: Self = Self(1);
 
-    /// These, one bit each.
+    /// Creates a set from a bit mask, one bit per database.
     pub const fn from_bits(bits: u16) -> Self {
         Self(bits)
     }
 
-    /// One bit for each.
+    /// Returns the bit mask, one bit per database.
     pub const fn to_bits(self) -> u16 {
         self.0
     }
 
-    /// These and `database`.
+    /// Returns this set with `database` added.
     #[must_use]
     pub const fn with(self, database: Database) -> Self {
         Self(self.0 | 1 << database.index())
@@ -161,7 +161,7 @@ impl Databases {
         Self(1 << database.index())
     }
 
-    /// Whether `database` is one of them.
+    /// Whether the set contains `database`.
     #[inline]
     pub const fn contains(self, database: Database) -> bool {
         self.0 >> database.index() & 1 != 0
@@ -178,14 +178,14 @@ impl Databases {
     }
 }
 
-/// None.
+/// The empty set.
 impl Default for Databases {
     fn default() -> Self {
         Self::NONE
     }
 }
 
-/// Their numbers, with commas between them.
+/// Formats the database numbers, separated by commas.
 impl std::fmt::Display for Databases {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let numbers: Vec<String> = self.iter().map(|it| it.number().to_string()).collect();
@@ -196,21 +196,21 @@ impl std::fmt::Display for Databases {
 /// A key with its database. Dereferences to the key's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key<'b> {
-    /// Where the key is.
+    /// The key's database.
     pub database: Database,
     /// The key itself.
     pub bytes: &'b [u8],
 }
 
-/// What stands for all keys of a pinned database.
+/// The hash tag that all keys of a pinned database share, by database.
 const PINNED_TAGS: [&[u8; 4]; Database::COUNT_MAX] = [
     b"db00", b"db01", b"db02", b"db03", b"db04", b"db05", b"db06", b"db07", b"db08", b"db09",
     b"db10", b"db11", b"db12", b"db13", b"db14", b"db15",
 ];
 
 impl<'b> Key<'b> {
-    /// The bytes from which its core and its position on the ring are computed: its own, or the same for all keys
-    /// of its database if that is among the `pinned` ones.
+    /// Returns the bytes that determine the key's core and ring position: the key itself, or one
+    /// fixed tag per database if its database is `pinned`.
     #[inline]
     pub fn placed_as(self, pinned: Databases) -> &'b [u8] {
         if pinned.contains(self.database) { PINNED_TAGS[self.database.index()] } else { self.bytes }
@@ -251,7 +251,7 @@ impl<'b, const N: usize> From<&'b [u8; N]> for Key<'b> {
 /// An owned [`Key`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyBuf {
-    /// Where the key is.
+    /// The key's database.
     pub database: Database,
     /// The key itself.
     pub bytes: Vec<u8>,

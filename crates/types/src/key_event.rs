@@ -9,16 +9,16 @@ use crate::request::{Operation, Store, StoreMode};
 
 macro_rules! events {
     ($(#[doc = $meaning:literal] $variant:ident = $name:literal, $class:literal;)*) => {
-        /// What has become of a key.
+        /// A keyspace notification event.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u8)]
         pub enum KeyEvent { $(#[doc = $meaning] $variant,)* }
 
         impl KeyEvent {
-            /// All of them, in the order of their numbers.
+            /// All events, in the order of their numbers.
             const ALL: &'static [KeyEvent] = &[$(KeyEvent::$variant,)*];
 
-            /// What Redis calls it.
+            /// The event's name in Redis.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
@@ -32,136 +32,136 @@ macro_rules! events {
 }
 
 events! {
-    /// It has a value, and had none.
+    /// The key was created.
     New = "new", 'n';
-    /// It has another value.
+    /// The value was set.
     Set = "set", '$';
-    /// Something was added to its value, at either end.
+    /// Bytes were appended or prepended to the value.
     Append = "append", '$';
     /// A part of its value was overwritten.
     SetRange = "setrange", '$';
     /// Bits of its value were changed.
     SetBit = "setbit", '$';
-    /// Its number has changed.
+    /// An integer value was incremented or decremented.
     IncrBy = "incrby", '$';
-    /// Its decimal number has changed.
+    /// A floating-point value was incremented.
     IncrByFloat = "incrbyfloat", '$';
-    /// Its HyperLogLog has seen more elements.
+    /// Elements were added to a HyperLogLog.
     PfAdd = "pfadd", '$';
-    /// It has more elements at its beginning.
+    /// Elements were pushed to the head of a list.
     LPush = "lpush", 'l';
-    /// It has more elements at its end.
+    /// Elements were pushed to the tail of a list.
     RPush = "rpush", 'l';
-    /// Its first elements were taken.
+    /// Elements were popped from the head of a list.
     LPop = "lpop", 'l';
-    /// Its last elements were taken.
+    /// Elements were popped from the tail of a list.
     RPop = "rpop", 'l';
-    /// One of its elements was replaced.
+    /// A list element was replaced.
     LSet = "lset", 'l';
-    /// It has an element more in between.
+    /// An element was inserted into a list.
     LInsert = "linsert", 'l';
-    /// Some of its elements were removed.
+    /// Elements were removed from a list.
     LRem = "lrem", 'l';
-    /// Only a part of it was left.
+    /// A list was trimmed.
     LTrim = "ltrim", 'l';
-    /// Some of its fields have other values.
+    /// Hash fields were set.
     HSet = "hset", 'h';
-    /// Some of its fields were removed.
+    /// Hash fields were removed.
     HDel = "hdel", 'h';
-    /// Some of its fields have other deadlines.
+    /// The expiry time of hash fields was set.
     HExpire = "hexpire", 'h';
-    /// Some of its fields have no deadlines any more.
+    /// The expiry time of hash fields was removed.
     HPersist = "hpersist", 'h';
-    /// The deadlines of some of its fields have passed.
+    /// Hash fields expired.
     HExpired = "hexpired", 'h';
-    /// The number in one of its fields has changed.
+    /// An integer hash field was incremented.
     HIncrBy = "hincrby", 'h';
-    /// The decimal number in one of its fields has changed.
+    /// A floating-point hash field was incremented.
     HIncrByFloat = "hincrbyfloat", 'h';
-    /// It has more members.
+    /// Members were added to a set.
     SAdd = "sadd", 's';
-    /// Some of its members were removed.
+    /// Members were removed from a set.
     SRem = "srem", 's';
-    /// Some of its members were taken.
+    /// Members were popped from a set.
     SPop = "spop", 's';
-    /// It has more members, or other scores.
+    /// Members were added to a sorted set, or their scores changed.
     ZAdd = "zadd", 'z';
-    /// One of its members has another score.
+    /// A member's score was incremented.
     ZIncr = "zincr", 'z';
-    /// Some of its ranked members were removed.
+    /// Members were removed from a sorted set.
     ZRem = "zrem", 'z';
-    /// Its lowest members were taken.
+    /// The lowest-scored members were popped.
     ZPopMin = "zpopmin", 'z';
-    /// Its highest members were taken.
+    /// The highest-scored members were popped.
     ZPopMax = "zpopmax", 'z';
     /// Members were removed by their ranks.
     ZRemRangeByRank = "zremrangebyrank", 'z';
     /// Members were removed by their scores.
     ZRemRangeByScore = "zremrangebyscore", 'z';
-    /// Members were removed by their names.
+    /// Members were removed by lexicographic range.
     ZRemRangeByLex = "zremrangebylex", 'z';
-    /// It is the intersection of sets.
+    /// An intersection of sets was stored.
     SInterStore = "sinterstore", 's';
-    /// It is their union.
+    /// A union of sets was stored.
     SUnionStore = "sunionstore", 's';
-    /// It is their difference.
+    /// A difference of sets was stored.
     SDiffStore = "sdiffstore", 's';
-    /// It is the intersection of sorted sets.
+    /// An intersection of sorted sets was stored.
     ZInterStore = "zinterstore", 'z';
-    /// It is their union.
+    /// A union of sorted sets was stored.
     ZUnionStore = "zunionstore", 'z';
-    /// It is their difference.
+    /// A difference of sorted sets was stored.
     ZDiffStore = "zdiffstore", 'z';
-    /// It is a part of a sorted set.
+    /// A range of a sorted set was stored.
     ZRangeStore = "zrangestore", 'z';
-    /// It is what was sorted.
+    /// The result of SORT was stored.
     SortStore = "sortstore", 'l';
-    /// It is what a search for places has found.
+    /// The result of a geo search was stored.
     GeoSearchStore = "geosearchstore", 'z';
-    /// It is what was found within a radius.
+    /// The result of a geo radius query was stored.
     GeoRadiusStore = "georadiusstore", 'z';
-    /// Its stream has an entry more.
+    /// An entry was added to a stream.
     XAdd = "xadd", 't';
-    /// Its oldest entries were removed.
+    /// A stream was trimmed.
     XTrim = "xtrim", 't';
-    /// Some of its entries were removed.
+    /// Entries were removed from a stream.
     XDel = "xdel", 't';
-    /// It was removed.
+    /// The key was removed.
     Deleted = "del", 'g';
-    /// It has another deadline.
+    /// The key's expiry time was set.
     Expire = "expire", 'g';
-    /// It has no deadline any more.
+    /// The key's expiry time was removed.
     Persist = "persist", 'g';
-    /// Its value is another key's now.
+    /// The key was the source of a rename.
     RenameFrom = "rename_from", 'g';
-    /// It has the value of a key that was renamed.
+    /// The key was the destination of a rename.
     RenameTo = "rename_to", 'g';
-    /// Its value is in another database now.
+    /// The key was moved to another database.
     MoveFrom = "move_from", 'g';
-    /// It has the value that it had in another database.
+    /// The key was moved here from another database.
     MoveTo = "move_to", 'g';
-    /// It has a copy of another key's value.
+    /// The key was the destination of a copy.
     CopyTo = "copy_to", 'g';
-    /// It has a collection that was dumped.
+    /// A collection was restored from a dump.
     Restore = "restore", 'g';
-    /// Its deadline has passed.
+    /// The key expired.
     Expired = "expired", 'x';
-    /// Others needed its memory.
+    /// The key was evicted.
     Evicted = "evicted", 'e';
-    /// Its stream has a group more.
+    /// A consumer group was created.
     XGroupCreate = "xgroup-create", 't';
-    /// One of its groups reads on from another id.
+    /// A consumer group's last delivered id was set.
     XGroupSetId = "xgroup-setid", 't';
-    /// One of its groups was removed.
+    /// A consumer group was removed.
     XGroupDestroy = "xgroup-destroy", 't';
-    /// One of its groups has a consumer more.
+    /// A consumer was created.
     XGroupCreateConsumer = "xgroup-createconsumer", 't';
-    /// One of its consumers was removed.
+    /// A consumer was removed.
     XGroupDelConsumer = "xgroup-delconsumer", 't';
 }
 
 impl KeyEvent {
-    /// What a request is called if it has changed an item.
+    /// Returns the event for an operation that has changed an item.
     pub fn of(operation: &Operation<'_>) -> Self {
         match operation {
             Operation::Store(Store { mode: StoreMode::Append | StoreMode::Prepend, .. }) => {
@@ -188,7 +188,7 @@ impl KeyEvent {
                 KeyCommand::XGroupSetId => Self::XGroupSetId,
                 KeyCommand::XGroupDestroy => Self::XGroupDestroy,
                 KeyCommand::XGroupDelConsumer => Self::XGroupDelConsumer,
-                // The others are silent unless they make one.
+                // Other group commands produce an event only if they create a consumer.
                 function if function.is_about_groups() => Self::XGroupCreateConsumer,
                 KeyCommand::LSet => Self::LSet,
                 KeyCommand::LInsert => Self::LInsert,
@@ -219,7 +219,7 @@ impl KeyEvent {
         }
     }
 
-    /// The change if no value is left. What takes a value elsewhere, or its last elements, has a name of its own.
+    /// The change if no value is left. Moving a value, or emptying a collection, has its own event.
     pub fn without_value(self) -> KeyChange {
         use KeyEvent::*;
         match self {
@@ -248,11 +248,11 @@ fn increments(arguments: Arguments<'_>) -> bool {
 pub struct KeyChange {
     /// What has happened.
     pub event: KeyEvent,
-    /// The key had no value.
+    /// Whether the key was created.
     pub is_new: bool,
     /// The value came with a deadline.
     pub sets_deadline: bool,
-    /// The key is gone with its last element.
+    /// Whether the key was removed with its last element.
     pub is_emptied: bool,
 }
 
@@ -269,14 +269,14 @@ impl KeyChange {
         self.is_new.then_some(KeyEvent::New).into_iter().chain([self.event]).chain(then)
     }
 
-    /// In two bytes, never both 0.
+    /// Encodes the change in two bytes, which are never both 0.
     pub const fn to_bytes(self) -> [u8; 2] {
         let marks =
             self.is_new as u8 | (self.sets_deadline as u8) << 1 | (self.is_emptied as u8) << 2;
         [1 + self.event as u8, marks]
     }
 
-    /// What [`KeyChange::to_bytes`] has made these of; `None` of zeros.
+    /// Decodes the result of [`KeyChange::to_bytes`]; `None` for zeros.
     pub fn from_bytes([event, marks]: [u8; 2]) -> Option<Self> {
         Some(Self {
             event: KeyEvent::ALL[event.checked_sub(1)? as usize],
@@ -287,10 +287,10 @@ impl KeyChange {
     }
 }
 
-/// The letters of Redis' setting `notify-keyspace-events`, in the order in which it shows them. That for
+/// The letters of `notify-keyspace-events`, in the order in which Redis prints them. The letter for
 /// modules has no events here.
 const LETTERS: &str = "g$lshzxetdnKE";
-/// How many of them `A` stands for.
+/// The number of leading letters that `A` stands for.
 const ALL_LETTERS: u32 = 10;
 
 /// Which events are published, and on which channels: Redis' `notify-keyspace-events` setting.

@@ -54,7 +54,7 @@ pub enum LogKind {
     Subscriber,
     /// A client could not log in.
     Login,
-    /// A user lacked a right.
+    /// A user lacked a permission.
     Denial,
     /// A client has changed a user.
     Users,
@@ -62,7 +62,7 @@ pub enum LogKind {
     Handshake,
     /// The TLS files were read again.
     Certificates,
-    /// An operator has steered the cluster, or tried to.
+    /// An operator has run a cluster administration command, or tried to.
     Operator,
     /// An address has exceeded its quota.
     Quota,
@@ -95,7 +95,7 @@ impl LogKind {
         LogKind::Settings,
     ];
 
-    /// Its name in the field `kind`, on which programs rely.
+    /// The value of the log field `kind`, on which programs rely.
     pub const fn name(self) -> &'static str {
         match self {
             LogKind::Refused => "refused",
@@ -157,7 +157,7 @@ pub struct LogLimiter {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Window {
-    /// When it began; meaningless while nothing is counted.
+    /// When the window began; meaningless while nothing is counted.
     since: Instant,
     written: u32,
     withheld: u64,

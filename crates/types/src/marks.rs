@@ -19,7 +19,7 @@ impl Marks {
     pub const BINARY_KEY: Self = Self(1 << 4);
     /// Read without a quorum, and perhaps outdated.
     pub const UNCONFIRMED: Self = Self(1 << 5);
-    /// All of them.
+    /// All marks.
     pub const ALL: Self = Self((1 << 6) - 1);
 
     /// [`Marks::FETCHED`] as a stored bit, in an item.
@@ -31,7 +31,7 @@ impl Marks {
     /// [`Marks::BINARY_KEY`] as a stored bit.
     pub const BINARY_KEY_BIT: u8 = 128;
 
-    /// What the stored bits of an item say. They have the order of the marks, without
+    /// Converts an item's stored bits to marks. The bits are in the order of the marks, without
     /// [`Marks::WON`], which is not stored.
     #[inline]
     pub const fn stored(bits: u8) -> Self {
@@ -50,13 +50,13 @@ impl Marks {
         self.0
     }
 
-    /// Whether `mark` is among them.
+    /// Whether `mark` is set.
     #[inline]
     pub const fn has(self, mark: Self) -> bool {
         self.0 & mark.0 != 0
     }
 
-    /// The same with `mark`, or without it.
+    /// Returns these marks with `mark` set or cleared.
     #[inline]
     #[must_use]
     pub const fn with(self, mark: Self, is_set: bool) -> Self {

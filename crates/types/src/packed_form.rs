@@ -1,12 +1,12 @@
 //! The encodings of a small collection that is packed into a single value, like Redis' listpack and
 //! intset.
 
-/// What the highest four bits of the first two bytes, little-endian, say of the rest.
+/// The encoding of a packed value: the top four bits of its little-endian two-byte header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PackedForm {
-    /// Each string is behind its length.
+    /// Each string is prefixed with its length.
     Plain,
-    /// The same of a hash with fields that expire.
+    /// Like `Plain`, for a hash with fields that expire.
     Timed,
     /// All elements have the same lengths, which are stored once.
     Even,

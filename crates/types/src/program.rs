@@ -23,12 +23,12 @@ mod stream_reading;
 pub use call::{LockScope, ProgramCall, ProgramKind, is_staging, key_count};
 pub use stream_reading::StreamReading;
 
-/// A command on several keys, at work.
+/// A running multi-key command.
 pub trait Program: Debug + Send {
-    /// What it wants next. Each call does little work. None follows [`ProgramStep::Done`].
+    /// Returns the next step, doing little work per call. Not called after [`ProgramStep::Done`].
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_>;
 
-    /// Takes the response to the request that it has just asked for.
+    /// Receives the response to the program's last request.
     fn replied(&mut self, response: &Response<'_>);
 
     /// Whether its requests are commands that a client wrote, whose reads count as hits and misses.
@@ -36,7 +36,7 @@ pub trait Program: Debug + Send {
         false
     }
 
-    /// Whether it has ended at a limit, given its `reply`. Its transaction is then rolled back.
+    /// Whether `reply` means that the program hit a limit. Its transaction is then rolled back.
     fn is_aborted(&self, reply: &Response<'_>) -> bool {
         crate::limit_errors::reports_limit(reply)
     }
@@ -54,50 +54,50 @@ pub struct ProgramContext {
     pub now: Instant,
     /// Bytes that the program may hold, including its reply.
     pub capacity: usize,
-    /// The most that it can have by [`ProgramStep::NeedsCapacity`].
+    /// The maximum capacity that [`ProgramStep::NeedsCapacity`] can obtain.
     pub capacity_max: usize,
     /// Maximum reply size.
     pub reply_bytes_max: usize,
     /// The TTL of values that are stored without one.
     pub default_ttl: Option<Duration>,
-    /// By which keys are spread over cores: requests for one core are cheaper in a row.
+    /// The seed that maps keys to cores. Consecutive requests for one core are cheaper.
     pub hash_seed: u64,
-    /// The number of those.
+    /// The number of cores.
     pub core_count: u32,
 }
 
 /// What must be known of a program before it runs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProgramNeeds {
-    /// The keys that it may ask for.
+    /// The keys that the program may access.
     pub reach: LockScope,
-    /// Whether it may change any.
+    /// Whether the program may change any key.
     pub writes: bool,
-    /// Bytes that it holds until it runs.
+    /// Bytes that the program holds until it runs.
     pub own_bytes: usize,
     /// The capacity that the program needs at its start.
     pub capacity_min: usize,
     /// The maximum size of the reply, as a multiple of the size of the keys' values.
     pub reply_times: usize,
-    /// The same of what it holds while it runs.
+    /// The maximum working memory, as a multiple of the size of the keys' values.
     pub work_times: usize,
     /// The upper bound of that working memory; `None` for the size of one value.
     pub work_bytes_max: Option<usize>,
-    /// Which of its keys gets elements of the others, and how many times as long they may be there.
+    /// The index of the key that receives the other keys' elements, and their growth factor.
     pub target: Option<(usize, usize)>,
 }
 
-/// What a program wants.
+/// The next step of a program.
 #[derive(Clone, Copy, Debug)]
 pub enum ProgramStep<'p> {
-    /// The response to a request.
+    /// The program needs the response to this request.
     Ask(Ask<'p>),
-    /// To go on: it has computed for as long as this many requests take.
+    /// The program has done work worth this many requests, and can continue.
     Worked(u32),
-    /// This much capacity. The program has changed nothing and starts again; other requests may use
-    /// its keys meanwhile.
+    /// The program needs this much capacity. It has changed nothing and starts again; other
+    /// requests may use its keys meanwhile.
     NeedsCapacity(usize),
-    /// Nothing more: this is the command's response.
+    /// The program has finished with this response.
     Done(Response<'p>),
 }
 
@@ -110,7 +110,7 @@ pub struct Ask<'p> {
     pub database: Option<Database>,
     /// What to do with it.
     pub operation: Operation<'p>,
-    /// What clients hear of the change.
+    /// The keyspace notification for the change.
     pub reported: EventOverride,
     /// Whether statistics count a write as one change with the previous write.
     pub completes_change: bool,
@@ -119,11 +119,11 @@ pub struct Ask<'p> {
 /// What a change is called in keyspace notifications.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EventOverride {
-    /// As if a client had asked for it.
+    /// The same event as for a client's request.
     #[default]
     AsUsual,
-    /// By this name.
+    /// The given event.
     As(KeyEvent),
-    /// Nothing: another request stands for it.
+    /// No event: another request reports the change.
     Not,
 }

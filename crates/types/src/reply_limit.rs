@@ -18,7 +18,7 @@ impl ReplyLimit {
     /// Like `IN_SLICES`, but the requester also takes a reply in parts.
     pub const IN_PARTS: Self = Self(u32::MAX - 1);
 
-    /// Whether it is one of those two.
+    /// Whether this is `IN_SLICES` or `IN_PARTS`.
     #[inline]
     pub fn has_time(self) -> bool {
         self == Self::IN_SLICES || self == Self::IN_PARTS

@@ -52,8 +52,8 @@ impl<'b> Request<'b> {
     }
 }
 
-/// What to do with the key. Its tag is a byte of its own: one hidden in a field of a variant takes five
-/// instructions to read, several times a request.
+/// The operation on a key. The enum tag is a separate byte: a tag hidden in a variant's field (a
+/// niche) takes five instructions to read, several times per request.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub enum Operation<'b> {
@@ -65,7 +65,7 @@ pub enum Operation<'b> {
     Delete(Delete),
     /// Add to or subtract from a decimal number.
     Arithmetic(Arithmetic),
-    /// Run a function of the shard.
+    /// Run a key command on the shard.
     Call(Call<'b>),
 }
 
@@ -115,9 +115,9 @@ impl Operation<'_> {
         }
     }
 
-    /// What it does to the item, beyond the side effects of reading. A read that would take a lease is
-    /// one, although it [may change](Self::may_change) the item: whether it does is known only when the
-    /// newest record is found.
+    /// How the operation accesses the item, beyond the side effects of reading. A read that would
+    /// take a lease counts as a read, although it [may change](Self::may_change) the item: whether
+    /// it does is known only when the newest record is found.
     pub fn access(&self) -> Access {
         match self {
             Operation::Store(store) if store.mode == StoreMode::Set && store.compare.is_none() => {
@@ -138,7 +138,7 @@ impl Operation<'_> {
         matches!(self, Operation::Call(call) if call.function != KeyCommand::GetDel && !call.function.is_brief())
     }
 
-    /// Whether it is a command on a list, set, hash or sorted set, or may turn out to be one.
+    /// Whether this is a command on a collection, or may turn out to be one.
     #[inline]
     pub fn is_on_collection(&self) -> bool {
         matches!(self, Operation::Call(call) if call.function.value_type() != crate::ValueType::String
@@ -182,7 +182,7 @@ pub struct Get {
 }
 
 impl Get {
-    /// A read that is no use of the item and returns facts only.
+    /// A read that returns only metadata, and does not count as a use of the item.
     pub const INSPECT: Get = Get {
         purpose: Purpose::Inspect,
         touch: None,
@@ -195,7 +195,7 @@ impl Get {
         reply_limit: ReplyLimit::FULL,
     };
 
-    /// The same read, which leaves leases to others.
+    /// Returns the same read without taking a lease.
     #[must_use]
     pub fn without_lease(self) -> Self {
         Self { lease: false, ..self }
@@ -372,7 +372,7 @@ impl Arithmetic {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ItemRef(pub u32);
 
-/// The shard's response. Its tag is a byte of its own, as that of [`Operation`].
+/// The shard's response. The enum tag is a separate byte, as in [`Operation`].
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub enum Response<'s> {
@@ -429,9 +429,9 @@ pub enum Response<'s> {
     /// Any operation on a key of another node: that node went away before responding, so the
     /// operation may or may not have been executed.
     Uncertain,
-    /// Any operation on a key of other nodes: too much waits for them. It has not been executed.
+    /// Any operation on a remote key: too much is queued for its nodes. It has not been executed.
     Busy,
-    /// Any operation: the client's user may not ask for it. It has not been executed.
+    /// Any operation: the client's user lacks the permission. It has not been executed.
     Forbidden,
     /// Any operation: the node is loading its items. It has not been executed.
     Loading,
@@ -468,7 +468,7 @@ pub struct Hit<'s> {
     pub key: &'s [u8],
     /// The value; empty if the read [omits](Get::omits_value) it.
     pub value: Value<'s>,
-    /// Length of the value in bytes, also of one that is left out.
+    /// Length of the value in bytes, even if the value is omitted.
     pub value_bytes: u32,
     /// Client flags.
     pub flags: u32,
@@ -515,7 +515,7 @@ pub struct Number<'s> {
     pub binary_key: bool,
 }
 
-/// A value in memory: in one piece, or in chunks of one memory.
+/// A value in memory: contiguous, or in chunks of one memory region.
 #[derive(Clone, Copy, Debug)]
 pub enum Value<'s> {
     /// One piece.
@@ -524,7 +524,7 @@ pub enum Value<'s> {
     Chained(Chained<'s>),
 }
 
-/// Pieces of one memory that make up a value.
+/// The chunks of one memory region that make up a value.
 #[derive(Clone, Copy, Debug)]
 pub struct Chained<'s> {
     /// The memory the spans point into.
@@ -533,7 +533,7 @@ pub struct Chained<'s> {
     pub spans: &'s [Span],
 }
 
-/// A piece of a memory.
+/// A byte range of a memory region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     /// Where it starts, in bytes.

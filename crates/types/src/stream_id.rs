@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The error for a word that is none.
+/// The error for an argument that is not a valid stream id.
 pub const INVALID_STREAM_ID: &str = "ERR Invalid stream ID specified as stream command argument";
 
 /// A time in milliseconds in the upper half, and a sequence number within that in the lower one.
@@ -10,10 +10,10 @@ pub const INVALID_STREAM_ID: &str = "ERR Invalid stream ID specified as stream c
 pub struct StreamId(pub u128);
 
 impl StreamId {
-    /// The last one that there can be.
+    /// The greatest possible id.
     pub const MAX: Self = Self(u128::MAX);
 
-    /// The one with these halves.
+    /// Creates an id from its time and sequence number.
     pub fn new(millis: u64, sequence: u64) -> Self {
         Self(u128::from(millis) << 64 | u128::from(sequence))
     }
@@ -32,7 +32,7 @@ impl StreamId {
         (self.0 >> 64) as u64
     }
 
-    /// The next one, unless it is the last that there can be.
+    /// Returns the next id; `None` after the greatest.
     pub fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
     }

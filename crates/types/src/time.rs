@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Unix times. The rule and the number are memcached's.
 pub const EXPTIME_RELATIVE_MAX_SECONDS: i64 = 60 * 60 * 24 * 30;
 
-/// A moment, in Unix milliseconds. The edge advances it once per turn. It goes back only on a
+/// A moment, in Unix milliseconds. The I/O shell advances it once per turn. It goes back only on a
 /// standalone node whose system clock is set back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(u64);

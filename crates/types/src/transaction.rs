@@ -21,9 +21,9 @@ mod expected;
 
 pub use expected::{ReplySizeEstimate, SHORT_REPLY_BYTES};
 
-/// Most steps of a transaction, and keys that they name: some of its work goes through all in one turn.
+/// Maximum steps of a transaction, and keys that they name: some work visits all in one turn.
 pub const STEPS_MAX: usize = 512;
-/// Most keys, with those that its programs come upon.
+/// Maximum keys of a transaction, including those that its programs discover.
 pub const KEYS_MAX: usize = 16 << 10;
 
 /// The error for a transaction that is too large for its coordinator to hold or to send to the
@@ -35,12 +35,12 @@ pub const TOO_LARGE: &[u8] =
 pub const MIXED_VERSIONS: &str =
     "TRYAGAIN this command is available again when all nodes have been upgraded";
 
-/// What was found under a key.
+/// The state of a watched key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchedState {
     /// No item.
     Nothing,
-    /// No item, and this mark of the key's last removal. A later one has a higher mark.
+    /// No item, with the mark of the key's last removal. Later removals have higher marks.
     NothingSince(u64),
     /// An item with this CAS token and deadline.
     Item(u64, Deadline),
@@ -66,7 +66,7 @@ pub fn absence(mark: u64) -> Vec<u8> {
     data
 }
 
-/// What a request is there for.
+/// The role of a request in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// The request is not executed. The transaction executes only if the request's key is in this
@@ -84,14 +84,14 @@ pub enum Role {
 /// One request of a transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionStep<'b> {
-    /// What it is there for.
+    /// The role of the request.
     pub role: Role,
-    /// Of its hash only the database travels.
+    /// The request. Only the database bits of its hash are encoded.
     pub request: Request<'b>,
 }
 
 impl<'b> TransactionStep<'b> {
-    /// Appends it to a list of steps.
+    /// Appends this step to a list of steps.
     pub fn write(&self, steps: &mut Vec<u8>) {
         let request = Request { hash: self.request.hash.public(), ..self.request };
         let (role, numbers): (u8, &[u64]) = match self.role {
@@ -111,12 +111,12 @@ impl<'b> TransactionStep<'b> {
         codec::encode_request(&request, &mut steps[start..]);
     }
 
-    /// The steps of a list, which may be anything.
+    /// Decodes the steps of a list, which may hold arbitrary bytes.
     pub fn read_all(steps: &'b [u8]) -> impl Iterator<Item = Result<Self, CodecError>> {
         Reader::new(steps).longs().map(|step| Self::read(step?))
     }
 
-    /// The step that begins at byte `at` of a list, and where the next one does.
+    /// Returns the step at byte offset `at` of a list, and the offset of the next step.
     pub fn at(steps: &'b [u8], at: usize) -> Option<(Self, usize)> {
         let mut reader = Reader::new(steps.get(at..)?);
         let step = Self::read(reader.long().ok()?).ok()?;

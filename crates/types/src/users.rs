@@ -18,12 +18,12 @@ pub const NAME_BYTES_MAX: usize = 255;
 /// See [`NAME_BYTES_MAX`].
 pub const PASSWORD_BYTES_MAX: usize = 1024;
 
-/// Most passwords that rules or slow hashes give one user.
+/// Maximum passwords per user, from rules or slow hashes.
 const PASSWORDS_MAX: usize = 8;
-/// With this many users, no command makes another.
+/// Maximum users, beyond which no command creates another.
 const USERS_MAX: usize = 1024;
 
-/// What a client says to be let in.
+/// The user name and password that a client logs in with.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Credentials<'b> {
     /// The name of a user.
@@ -39,7 +39,7 @@ impl fmt::Debug for Credentials<'_> {
 }
 
 impl<'b> Credentials<'b> {
-    /// Those of `USER:PASSWORD`, as HTTP has them, or of the default user's password alone.
+    /// Parses `USER:PASSWORD`, as in HTTP basic authentication, or the default user's password.
     pub fn of_login(login: &'b [u8]) -> Self {
         match login.iter().position(|&byte| byte == b':') {
             Some(colon) => Self { user: &login[..colon], password: &login[colon + 1..] },
@@ -47,7 +47,7 @@ impl<'b> Credentials<'b> {
         }
     }
 
-    /// What is kept of them while a client waits for their verification.
+    /// Returns the form in which the credentials are kept while they await verification.
     pub fn attempt(&self) -> Attempt {
         let user = &self.user[..self.user.len().min(NAME_BYTES_MAX + 1)];
         Attempt { user: user.into(), hash: self.hash() }
@@ -85,12 +85,12 @@ impl User {
         Arc::new(Self { name: name.into(), is_limited: !rights.are_unlimited(), rights })
     }
 
-    /// What it may do.
+    /// The user's permissions.
     pub fn rights(&self) -> &Rights {
         &self.rights
     }
 
-    /// The same, unless it may do everything.
+    /// The user's permissions, unless they are unlimited.
     #[inline]
     pub fn limited_rights(&self) -> Option<&Rights> {
         self.is_limited.then_some(&self.rights)
@@ -114,7 +114,7 @@ struct Account {
     is_enabled: bool,
     /// A user may have several passwords, so that clients can change theirs one by one.
     fast_hashes: Vec<blake3::Hash>,
-    /// Those of passwords that no client has presented yet, in the PHC string format.
+    /// The slow hashes of passwords that no client has presented yet, in the PHC string format.
     slow_hashes: Vec<Arc<str>>,
 }
 
@@ -124,7 +124,7 @@ impl Account {
         Self { user, is_enabled, fast_hashes: Vec::new(), slow_hashes: Vec::new() }
     }
 
-    /// Applies a rule of `ACL SETUSER` to it, or to the `rights` that it is to get.
+    /// Applies a rule of `ACL SETUSER` to the account, or to its future `rights`.
     fn apply(
         &mut self,
         rule: &[u8],
@@ -203,13 +203,13 @@ impl fmt::Display for UsersError {
 }
 
 impl Users {
-    /// The users of a file as memcached's `--auth-file` has it: lines of the form `user:password`. Empty
-    /// lines and lines that begin with `#` are ignored. The users may do everything.
+    /// Parses a file in the format of memcached's `--auth-file`: lines of `user:password`. Empty
+    /// lines and lines that begin with `#` are ignored. The users get all permissions.
     ///
-    /// Blanks at the end of a line may be an editor's or the password's, so both forms log in.
+    /// Trailing blanks may or may not be part of the password, so both forms are accepted.
     ///
     /// # Errors
-    /// The first line that is wrong.
+    /// The first invalid line.
     pub fn parse(file: &[u8]) -> Result<Self, UsersError> {
         let (mut users, everything) = (Self::default(), Arc::new(Rights::all()));
         for (line, number) in file.split(|&byte| byte == b'\n').zip(1..) {
@@ -249,7 +249,7 @@ impl Users {
     /// Adds a user whose passwords are known by slow hashes.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The name is invalid, or there are too many passwords.
     pub fn add(
         &mut self,
         name: &[u8],
@@ -303,12 +303,12 @@ impl Users {
         self.accounts.len()
     }
 
-    /// Their names, in order.
+    /// Returns the user names, in order.
     pub fn names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.accounts.keys().map(|name| &**name)
     }
 
-    /// Each as a line of `ACL LIST`, without passwords.
+    /// Returns each user as a line of `ACL LIST`, without passwords.
     pub fn descriptions(&self) -> impl ExactSizeIterator<Item = String> {
         self.accounts.values().map(|Account { user, is_enabled, .. }| {
             let (name, state) =
@@ -322,7 +322,7 @@ impl Users {
         self.enabled(name).map(|account| &account.user)
     }
 
-    /// The user whose password this is known to be.
+    /// Returns the user if the attempt matches one of its fast hashes.
     fn find(&self, attempt: &Attempt) -> Option<&Arc<User>> {
         let account = self.enabled(&attempt.user)?;
         account.fast_hashes.contains(&attempt.hash).then_some(&account.user)
@@ -334,7 +334,7 @@ impl Users {
         own.filter(|own| !own.is_empty()).unwrap_or_else(|| self.decoy.iter().cloned().collect())
     }
 
-    /// Notes that the password of an attempt has this slow hash. False if that is not its user's.
+    /// Records that an attempt matches `slow_hash`. Returns false if its user lacks that hash.
     fn learn(&mut self, attempt: &Attempt, slow_hash: &str) -> bool {
         let Some(account) = self.accounts.get_mut(&attempt.user) else { return false };
         let Some(at) = account.slow_hashes.iter().position(|own| **own == *slow_hash) else {

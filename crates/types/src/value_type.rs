@@ -7,29 +7,29 @@ pub enum ValueType {
     /// A byte string: the only kind that memcached's clients know.
     #[default]
     String = 0,
-    /// Strings in a row.
+    /// A sequence of strings.
     List = 1,
-    /// Different strings.
+    /// Unique strings.
     Set = 2,
     /// Fields with a string each.
     Hash = 3,
-    /// Different strings in the order of their scores.
+    /// Unique strings, ordered by score.
     SortedSet = 4,
     /// Entries of fields and values, in the order of their ids.
     Stream = 5,
 }
 
 impl ValueType {
-    /// All of them, in the order of their numbers.
+    /// All types, in the order of their numbers.
     pub const ALL: [Self; 6] =
         [Self::String, Self::List, Self::Set, Self::Hash, Self::SortedSet, Self::Stream];
 
-    /// The one with this number.
+    /// Returns the type with this number, or `String` if there is none.
     pub const fn from_bits(bits: u8) -> Self {
         Self::ALL[if (bits as usize) < Self::ALL.len() { bits as usize } else { 0 }]
     }
 
-    /// What Redis calls it.
+    /// The type's name in Redis.
     pub const fn name(self) -> &'static str {
         match self {
             Self::String => "string",

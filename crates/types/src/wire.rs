@@ -102,7 +102,7 @@ impl<'b> Reader<'b> {
         self.take(count as usize)
     }
 
-    /// All the rest, as a list of such. It ends with the first that is truncated.
+    /// Reads the rest as strings with four-byte length prefixes. Ends at the first truncated one.
     pub fn longs(mut self) -> impl Iterator<Item = Result<&'b [u8], CodecError>> {
         std::iter::from_fn(move || {
             (self.left() > 0).then(|| self.long().inspect_err(|_| _ = self.rest()))
@@ -216,8 +216,8 @@ pub trait Writer {
         }
     }
 
-    /// A key with its database, behind one byte for most: `length u8 | key` in the first database up
-    /// to [`MEMCACHED_KEY_BYTES_MAX`], otherwise `255 u8 | database u8 | length u16 | key`.
+    /// Writes a key with its database: `length u8 | key` in database 0 for keys up to
+    /// [`MEMCACHED_KEY_BYTES_MAX`], otherwise `255 u8 | database u8 | length u16 | key`.
     #[inline]
     fn put_key(&mut self, key: Key<'_>) {
         debug_assert!((1..=KEY_BYTES_MAX).contains(&key.len()));
@@ -266,10 +266,10 @@ impl<'o> SliceWriter<'o> {
         Self { out }
     }
 
-    /// The whole slice must be filled.
+    /// Checks that the whole slice has been filled.
     ///
     /// # Panics
-    /// When it is not.
+    /// If bytes are left over.
     #[inline]
     pub fn finish(self) {
         assert!(self.out.is_empty(), "{} bytes left over in the slot", self.out.len());

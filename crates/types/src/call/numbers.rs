@@ -10,7 +10,7 @@ pub fn integer(text: &[u8]) -> Option<i64> {
 }
 
 fn any_integer(text: &[u8]) -> Option<i64> {
-    /// So many always fit into 64 bits without a sign.
+    /// This many digits always fit in a `u64`.
     const DIGITS_MAX: usize = 19;
     let (is_negative, digits) = match text {
         [b'1'..=b'9', ..] => (false, text),
@@ -30,13 +30,13 @@ fn any_integer(text: &[u8]) -> Option<i64> {
     if is_negative { 0i64.checked_sub_unsigned(size) } else { size.try_into().ok() }
 }
 
-/// The number that eight bytes are if all are digits: a time has thirteen. Neighbours are joined to numbers of two,
-/// four and eight digits, all at once.
+/// Parses eight digits at once (a timestamp has thirteen); `None` if any byte is not a digit.
+/// Adjacent digits are combined in parallel into numbers of two, four and eight digits.
 #[inline(always)]
 fn eight_digits(bytes: [u8; 8]) -> Option<u64> {
     const EACH: u64 = u64::from_le_bytes([1; 8]);
     let digits = u64::from_le_bytes(bytes) ^ (EACH * b'0' as u64);
-    // What is above 9 has its highest bit set, before or after the addition.
+    // A byte above 9 has its highest bit set, before or after the addition.
     if (digits | digits.wrapping_add(EACH * (0x80 - 10))) & (EACH * 0x80) != 0 {
         return None;
     }

@@ -29,7 +29,7 @@ pub(super) mod ask {
     pub(crate) const ARITHMETIC: u8 = 0x05;
     /// A plain get with a reply limit.
     pub(crate) const LIMITED_GET: u8 = 0x06;
-    /// Its options are the function's code.
+    /// A key command. The options field holds the command's code.
     pub(crate) const CALL: u8 = 0x07;
 }
 

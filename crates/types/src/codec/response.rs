@@ -62,7 +62,7 @@ pub fn encoded_response_bytes(response: &Response<'_>) -> usize {
 pub fn encode_response(response: &Response<'_>, out: &mut [u8]) {
     let mut writer = SliceWriter::new(out);
     match response {
-        // These take the writer itself: one that is lent stays in memory.
+        // These take the writer by value: a borrowed writer could not stay in registers.
         Response::Hit(hit) => return write_hit(hit, writer),
         Response::Number(number) => return write_number(number, writer),
         Response::Stored { cas, value_bytes } => {

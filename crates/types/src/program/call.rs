@@ -17,16 +17,16 @@ pub struct ProgramCall<'b> {
 /// The keys that a program may ask for, and which therefore are locked while it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum LockScope {
-    /// Those that it names.
+    /// The keys that the program names.
     #[default]
     Keys,
-    /// All keys of their cores.
+    /// All keys of the cores that own the named keys.
     Cores,
     /// All keys of the node.
     Node,
 }
 
-/// Which arguments are read, behind a target that comes first.
+/// Which arguments are source keys, after skipping a leading target.
 #[derive(Clone, Copy)]
 enum Sources {
     None,
@@ -37,9 +37,9 @@ enum Sources {
     Pairs,
     /// The arguments after an operator and the target.
     Operands,
-    /// As many as the first one says.
+    /// A key count, followed by that many keys.
     Counted,
-    /// The first half of those behind `STREAMS`.
+    /// The first half of the arguments after `STREAMS`.
     Streams,
 }
 
@@ -49,7 +49,7 @@ enum Target {
     None,
     First,
     Second,
-    /// The one behind the last `STORE` among the options.
+    /// The argument after the last `STORE` option.
     Optional,
 }
 
@@ -61,7 +61,7 @@ macro_rules! kinds {
         pub enum ProgramKind { $(#[doc = $name] $kind = $code,)* }
 
         impl ProgramKind {
-            /// The one with this code.
+            /// Returns the kind with this code.
             pub const fn from_code(code: u8) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$kind),)*
@@ -81,7 +81,7 @@ macro_rules! kinds {
     };
 }
 
-// Nodes of different releases exchange these codes: none is ever given to another command.
+// Nodes of different releases exchange these codes, so a code is never reused.
 kinds! {
     LMove = 1, "lmove", One, Second;
     RPopLPush = 2, "rpoplpush", One, Second;
@@ -127,10 +127,10 @@ kinds! {
     BZPopMax = 71, "bzpopmax", All, None;
 }
 
-/// What makes the name of a target that of the key where a large result waits.
+/// The suffix that turns a target's name into its staging key, which holds a large result.
 const STAGING_SUFFIX: &[u8] = b"\0staging";
 
-/// Whether a key has the name of one [where a large result waits](ProgramCall::staging).
+/// Whether a key has the name of a [staging key](ProgramCall::staging).
 pub fn is_staging(key: &[u8]) -> bool {
     key.ends_with(STAGING_SUFFIX)
 }
@@ -161,7 +161,7 @@ impl ProgramKind {
 }
 
 impl<'b> ProgramCall<'b> {
-    /// The arguments of [`KeyCommand::Program`] that stand for it: the code of its kind, and its own.
+    /// Encodes the call as the arguments of [`KeyCommand::Program`]: its code, then its arguments.
     pub fn to_step(self) -> Vec<u8> {
         let mut list = Vec::new();
         Arguments::push(&mut list, &[self.kind.code()]);
@@ -179,7 +179,7 @@ impl<'b> ProgramCall<'b> {
         Some(Self { kind: ProgramKind::from_code(code)?, arguments })
     }
 
-    /// The keys that it reads or takes from. Of malformed arguments these may be any of them.
+    /// Returns the source keys. If the arguments are malformed, any of them may be returned.
     pub fn sources(self) -> impl Iterator<Item = &'b [u8]> + Clone {
         let (mut rest, (sources, target)) = (self.arguments, self.kind.keys());
         if target == Target::First {
@@ -214,7 +214,7 @@ impl<'b> ProgramCall<'b> {
         }
     }
 
-    /// All keys that it names, in the order of its arguments.
+    /// Returns all keys that the command names, in argument order.
     pub fn keys(self) -> impl Iterator<Item = &'b [u8]> + Clone {
         let (before, behind) = match self.kind.keys() {
             (_, Target::First) | (Sources::Operands, _) => (self.target(), None),
@@ -239,7 +239,7 @@ impl<'b> ProgramCall<'b> {
         self.sources().map(move |bytes| Key { database, bytes }).chain(self.target_in(database))
     }
 
-    /// Whether it may change any key.
+    /// Whether the command may change any key.
     pub fn writes(self) -> bool {
         self.kind.takes() || self.target().is_some()
     }
@@ -257,7 +257,7 @@ impl<'b> ProgramCall<'b> {
         patterns.into_iter().flatten().filter(|pattern| pattern.contains(&b'*'))
     }
 
-    /// The keys that it may ask for.
+    /// Returns the scope of the keys that the command may access.
     pub fn reach(self) -> LockScope {
         let reach = |pattern: &[u8]| {
             let fixed = pattern.split(|&byte| byte == b'*').next().unwrap_or_default();
@@ -268,8 +268,8 @@ impl<'b> ProgramCall<'b> {
         self.patterns().map(reach).max().unwrap_or(LockScope::Keys)
     }
 
-    /// Where a large result waits while the target is still being read; `None` if it is not read. The key is
-    /// locked with the others, and gone before they are unlocked.
+    /// Returns the staging key, which holds a large result while the target is still being read;
+    /// `None` if it is not read. The key is locked with the others, and removed before unlocking.
     pub fn staging(self) -> Option<Vec<u8>> {
         use ProgramKind::{BitOp, Copy, PfMerge};
         let stores_in_batches = !self.kind.takes() && !matches!(self.kind, PfMerge | Copy | BitOp);
@@ -279,7 +279,7 @@ impl<'b> ProgramCall<'b> {
         is_read.then(|| [kept, STAGING_SUFFIX].concat())
     }
 
-    /// What follows the options with these names, of SORT, GEORADIUS or COPY.
+    /// Returns the values of the named options of SORT, GEORADIUS or COPY.
     fn values_of(self, names: &'static [&'static str]) -> impl Iterator<Item = &'b [u8]> {
         let before_options = match self.kind {
             ProgramKind::GeoRadius => 5,
@@ -304,7 +304,7 @@ impl<'b> ProgramCall<'b> {
     }
 }
 
-/// The number of keys that a word announces; 0 if it is no such number.
+/// Parses a `numkeys` argument; 0 if it is not a valid count.
 pub fn key_count(word: Option<&[u8]>) -> usize {
     word.and_then(integer).and_then(|count| count.try_into().ok()).unwrap_or(0)
 }

@@ -7,13 +7,13 @@ use crate::call::{Arguments, integer};
 pub struct StreamReading<'b> {
     /// The group and its consumer.
     pub group: Option<(&'b [u8], &'b [u8])>,
-    /// What that gets is not pending.
+    /// NOACK: delivered entries are not added to the pending entries list.
     pub skips_acks: bool,
-    /// Most entries of each stream.
+    /// COUNT: the maximum entries per stream.
     pub count: Option<u64>,
-    /// How long to wait for any; 0 is forever.
+    /// BLOCK: the timeout in milliseconds; 0 is forever.
     pub millis: Option<u64>,
-    /// The keys, and then for each the id behind which it is read.
+    /// The keys, followed by the id after which each stream is read.
     pub streams: Arguments<'b>,
     /// The number of keys.
     pub key_count: usize,
@@ -25,10 +25,10 @@ impl<'b> StreamReading<'b> {
         self.group.map(|(group, _)| xxhash_rust::xxh3::xxh3_64(group))
     }
 
-    /// Reads them.
+    /// Parses the arguments.
     ///
     /// # Errors
-    /// What Redis says of them.
+    /// Redis' error message for invalid arguments.
     pub fn of(mut arguments: Arguments<'b>) -> Result<Self, &'static str> {
         const SYNTAX: &str = "ERR syntax error";
         let mut reading = Self::default();

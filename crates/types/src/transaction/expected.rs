@@ -15,7 +15,7 @@ pub const SHORT_REPLY_BYTES: usize = 64;
 /// Estimates the reply sizes of one transaction's requests, in request order.
 #[derive(Debug, Default)]
 pub struct ReplySizeEstimate {
-    /// By how much its requests may lengthen the values that later ones of it read.
+    /// By how many bytes earlier requests may have grown the values that later requests read.
     growth: HashMap<KeyHash, usize>,
     /// The most that programs may have added to keys.
     gained: HashMap<KeyHash, usize>,
@@ -65,7 +65,7 @@ impl ReplySizeEstimate {
         held: impl FnOnce() -> usize,
     ) -> usize {
         let (is_read, is_list) = returns(&mut { request.operation });
-        // A number is no longer than the question for it.
+        // Each number in the reply is no longer than the arguments that request it.
         let mut expected = if is_list { bytes } else { 0 };
         if is_read {
             let of = |map: &HashMap<KeyHash, usize>| map.get(&request.hash).copied().unwrap_or(0);
@@ -105,7 +105,7 @@ fn part_bytes(operation: &Operation<'_>, value_bytes: usize, most: usize) -> usi
         return element_bytes(call, value_bytes).min(most);
     }
     if call.function == KeyCommand::Dump {
-        // It may be a collection, and a longer one is refused.
+        // The value may be a collection. A dump above this limit is refused.
         return (value_bytes.saturating_mul(MEMBER_TIMES)).min(most + (64 << 10))
             + SHORT_REPLY_BYTES;
     }
@@ -123,7 +123,7 @@ fn part_bytes(operation: &Operation<'_>, value_bytes: usize, most: usize) -> usi
     }
 }
 
-/// The same of a collection, which may be asked for one element again and again.
+/// Like `part_bytes`, for a collection, of which one element may be requested repeatedly.
 fn element_bytes(call: &Call<'_>, value_bytes: usize) -> usize {
     use KeyCommand::*;
     let times = |count: usize, bytes: usize| count.saturating_mul(bytes + SHORT_REPLY_BYTES);

@@ -18,7 +18,7 @@ use crate::time::Instant;
 
 /// Different wrong logins that an address may try within [`WRONG_LOGINS_SPAN`].
 pub const WRONG_LOGINS_MAX: usize = 16;
-/// The span over which they are counted.
+/// The window over which wrong logins are counted.
 pub const WRONG_LOGINS_SPAN: Duration = Duration::from_secs(60);
 /// Addresses whose wrong logins are counted. When there are more, all are forgotten.
 const SOURCES_MAX: usize = 4096;
@@ -29,7 +29,7 @@ const VERIFICATIONS_MAX: usize = 64;
 pub struct Logins {
     users: Users,
     wrong: HashMap<Option<IpAddr>, Tried, ahash::RandomState>,
-    /// In order; the first may be under way.
+    /// The queue of pending verifications; the first may be in progress.
     verifications: VecDeque<Verification>,
     revision: u64,
 }
@@ -56,11 +56,11 @@ struct Tried {
 pub enum LoginRefusal {
     /// No user has this name and password.
     Wrong,
-    /// Too many different ones came from this address: nothing was compared.
+    /// The address has tried too many different wrong logins: nothing was compared.
     TooMany,
-    /// Too many passwords wait to be verified. It counts as a wrong one, but may be tried again.
+    /// Too many passwords await verification. The login counts as wrong, but may be retried.
     Busy,
-    /// The user has as many connections as it may, or is far above its rate.
+    /// The user is at its connection limit, or far above its rate limit.
     OverQuota,
 }
 
@@ -77,7 +77,7 @@ impl LoginRefusal {
 }
 
 impl Logins {
-    /// Lets these users in.
+    /// Creates the login state for these users.
     pub fn new(users: Users) -> Self {
         let hasher = ahash::RandomState::with_seeds(1, 2, 3, 4);
         Self {
@@ -93,7 +93,7 @@ impl Logins {
         &self.users
     }
 
-    /// Differs whenever the users may have changed.
+    /// A counter that changes whenever the users may have changed.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -105,7 +105,7 @@ impl Logins {
         change(&mut self.users)
     }
 
-    /// Lets these users in from now on. Returns the former ones, which take a while to drop.
+    /// Replaces the users. Returns the old users, which take a while to drop.
     #[must_use = "drop them where nobody waits"]
     pub fn replace(&mut self, mut users: Users) -> Users {
         // Credentials that were already verified need not queue behind password guesses.
@@ -115,8 +115,8 @@ impl Logins {
         self.change(|known| mem::replace(known, users))
     }
 
-    /// The user whom these credentials from `source` belong to, or why there is none; a source of `None` is a
-    /// client of this host. `None` if they have to be verified first: ask [`Logins::outcome`] afterwards.
+    /// Authenticates credentials from `source` (`None` for a client on this host). Returns `None`
+    /// if the password must be verified first: call [`Logins::outcome`] afterwards.
     pub fn check(
         &mut self,
         credentials: &Credentials<'_>,
@@ -140,8 +140,8 @@ impl Logins {
         let (hashes, password) = (self.users.slow_hashes(credentials.user), credentials.password);
         if outcome.is_some() && !hashes.is_empty() && password.len() <= PASSWORD_BYTES_MAX {
             if self.verifications.len() >= VERIFICATIONS_MAX {
-                // It has been compared with the passwords that are known, so it was a guess. Under another hash
-                // it does not pass for one that was found wrong.
+                // The password was compared with the known ones, so it counts as a guess. It is
+                // recorded under another hash, so that a retry is not taken for a known wrong one.
                 let unverified = blake3::hash(attempt.hash.as_bytes());
                 if !tried.contains(&unverified) {
                     self.record_wrong(source, unverified, now);
@@ -151,7 +151,7 @@ impl Logins {
             let (attempt, password) = (attempt.clone(), password.to_vec().into());
             self.verifications.push_back(Verification { attempt, password, hashes });
         }
-        // It counts as wrong until it is found right, so that one address cannot fill the queue.
+        // The login counts as wrong until verified, so that one address cannot fill the queue.
         self.record_wrong(source, attempt.hash, now);
         self.outcome(&attempt)
     }
@@ -164,7 +164,7 @@ impl Logins {
         self.wrong.entry(source).or_insert_with(first).hashes.push(hash);
     }
 
-    /// What has come of an attempt that was checked; `None` while it is being verified.
+    /// Returns the result of a checked attempt; `None` while it is being verified.
     pub fn outcome(&self, attempt: &Attempt) -> Option<Result<Arc<User>, LoginRefusal>> {
         match self.users.find(attempt) {
             Some(user) => Some(Ok(user.clone())),
@@ -173,12 +173,12 @@ impl Logins {
         }
     }
 
-    /// What is to be verified next. It stays that until [`Logins::end_verification`].
+    /// Returns the next verification, which stays queued until [`Logins::end_verification`].
     pub fn next_verification(&self) -> Option<&Verification> {
         self.verifications.front()
     }
 
-    /// Ends it, with the hash that is the password's, if any.
+    /// Ends the current verification. `matching` is the hash that the password matched, if any.
     pub fn end_verification(&mut self, matching: Option<&str>) {
         let Verification { attempt, .. } = self.verifications.pop_front().expect("one was begun");
         if matching.is_some_and(|hash| self.users.learn(&attempt, hash)) {
@@ -189,7 +189,7 @@ impl Logins {
     }
 }
 
-/// What one party usually has to itself: an address, or a network of IPv6.
+/// Returns the unit that one party usually controls: an IPv4 address, or an IPv6 /64 network.
 pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {

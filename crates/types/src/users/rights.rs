@@ -13,45 +13,45 @@ use crate::command::Categories;
 use crate::glob::Pattern;
 use crate::key::{Database, Databases};
 
-/// Most rules of one user, and bytes of a rule: each request may be compared with all of them.
+/// Maximum rules per user, and bytes per rule: each request may be compared with all rules.
 const RULES_MAX: usize = 64;
 const RULE_BYTES_MAX: usize = 128;
-/// Most patterns with several stars: each searches the whole of a name, however long that is.
+/// Maximum patterns with several stars: each searches the whole name, however long it is.
 const SEARCHES_MAX: usize = 4;
 
 /// The rights of a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rights {
-    /// Of those that concern a command, the last one says whether it is allowed.
+    /// The command rules. The last rule that matches a command decides whether it is allowed.
     commands: Vec<(Commands, bool)>,
     keys: Vec<(Names, KeyUse)>,
     channels: Vec<Names>,
     databases: Databases,
-    /// Connections to one node that may be logged in as the user. One more login is refused.
+    /// Maximum connections to one node that are logged in as the user. Further logins are refused.
     pub connections_max: Option<NonZeroU32>,
-    /// Requests a second to one node, each key of a command being one. Further ones wait.
+    /// Maximum requests per second to one node, counting each key as one. Further requests wait.
     pub rate_max: Option<NonZeroU32>,
 }
 
 /// What is done with a key. The right to write includes the right to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyUse {
-    /// It is read.
+    /// The key is read.
     Read,
-    /// It may be changed.
+    /// The key may be changed.
     Write,
 }
 
-/// What a user lacks the right to.
+/// The permission that a user lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denial {
     /// The command.
     Command,
-    /// One of its keys.
+    /// One of the command's keys.
     Key,
-    /// One of its channels.
+    /// One of the command's channels.
     Channel,
-    /// Its database.
+    /// The command's database.
     Database,
 }
 
@@ -60,16 +60,16 @@ pub enum Denial {
 enum Commands {
     All,
     Category(Categories),
-    /// With their subcommands.
+    /// One command, with its subcommands.
     Named(String),
 }
 
-/// A pattern of keys or channels, as it was written and ready to be compared.
+/// A key or channel pattern, as written and compiled.
 #[derive(Clone, Debug)]
 struct Names(String, Pattern);
 
 impl Rights {
-    /// Those of a new user: no command, key or channel, in any database.
+    /// The permissions of a new user: no command, key or channel, in any database.
     pub const NONE: Self = Self {
         commands: Vec::new(),
         keys: Vec::new(),
@@ -79,7 +79,7 @@ impl Rights {
         rate_max: None,
     };
 
-    /// The right to everything.
+    /// Returns unlimited permissions.
     pub fn all() -> Self {
         let mut rights = Self::NONE;
         for rule in ["+@all", "~*", "&*"] {
@@ -88,10 +88,10 @@ impl Rights {
         rights
     }
 
-    /// Adds a rule. `is_command` knows the names of commands.
+    /// Adds a rule. `is_command` recognises the names of commands.
     ///
     /// # Errors
-    /// What is wrong with it. The rights are of no use then.
+    /// The reason why the rule is invalid. The permissions must then be discarded.
     pub fn apply(&mut self, rule: &str, is_command: fn(&str) -> bool) -> Result<(), &'static str> {
         if rule.len() > RULE_BYTES_MAX || rule.contains(char::is_whitespace) {
             return Err("a rule has at most 128 bytes and no spaces");
@@ -150,7 +150,7 @@ impl Rights {
         require(self.keys_for(wanted).any(|Names(_, pattern)| pattern.matches(key)), Denial::Key)
     }
 
-    /// Checks the use of whatever keys there are.
+    /// Checks access to all keys.
     pub fn check_all_keys(&self, wanted: KeyUse) -> Result<(), Denial> {
         require(self.keys_for(wanted).any(|Names(text, _)| text == "*"), Denial::Key)
     }
@@ -179,7 +179,7 @@ impl Rights {
     }
 }
 
-/// Rules that give these rights to a new user, each behind a space.
+/// Formats the ACL rules that give these permissions to a new user, each preceded by a space.
 impl fmt::Display for Rights {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (Names(text, _), given) in &self.keys {
