@@ -5,17 +5,17 @@ use std::collections::VecDeque;
 use ringlane_types::data::DataWriter;
 use ringlane_types::time::Instant;
 
-/// Different refusals that are kept, as in Redis; a further one replaces the oldest.
+/// Distinct denials kept, as in Redis; a new entry evicts the oldest.
 const ENTRIES_MAX: usize = 128;
 
-/// The log, the latest first.
+/// The ACL log, newest entry first.
 #[derive(Debug, Default)]
 pub struct AuditLog(VecDeque<Entry>);
 
-/// What was refused.
+/// A denied login or command.
 #[derive(Debug, PartialEq, Eq)]
 pub struct AuditEvent {
-    /// `auth`, or the right that was missing.
+    /// `auth`, or the missing permission.
     pub reason: &'static str,
     /// The refused command.
     pub command: &'static str,
@@ -31,7 +31,7 @@ struct Entry {
 }
 
 impl AuditLog {
-    /// Notes that something has happened `count` times more.
+    /// Records `count` more occurrences of `event`.
     pub fn record(&mut self, event: AuditEvent, count: u64, now: Instant) {
         let same = self.0.iter().position(|entry| entry.event == event);
         let earlier = same.and_then(|at| self.0.remove(at)).map_or(0, |entry| entry.count);

@@ -40,9 +40,9 @@ mod notes;
 mod queues;
 pub(crate) mod replica_waits;
 
-/// Keys whose times a turn attends to.
+/// Maximum keys whose timers are processed per turn.
 const KEYS_PER_TURN: usize = 64;
-/// An element up to this length is taken without asking for connection memory.
+/// An element up to this length is popped without reserving connection memory.
 const SHORT: ReplyLimit = ReplyLimit(UNCOUNTED_BYTES as u32);
 /// In a cluster, every fifth renewal retries the pop: the node that queues the client may have
 /// missed a write.
@@ -55,19 +55,19 @@ const WRONG_TYPE: &[u8] = b"-WRONGTYPE Operation against a key holding the wrong
 /// This core's blocked clients, and the clients blocked on this core's keys.
 #[derive(Default)]
 pub(crate) struct BlockedPops {
-    /// A client is due at its timeout, or when it has to renew its places.
+    /// A client is due at its timeout, or when it must renew its wait queue entries.
     waiters: WaitQueue<u64, BlockedClient>,
-    /// The number of the last one.
+    /// The last wait id issued.
     last: u64,
-    /// What all of them count.
+    /// Total bytes charged to the blocked clients.
     bytes: usize,
-    /// Those that wait for this many bytes of connection memory, to take a long element.
+    /// Connection memory that each client waits for, to pop a long element; by wait id.
     for_capacity: BTreeMap<u64, u32>,
     queues: KeyQueues,
     /// Pops from keys that a transaction has locked, retried once per turn. As messages to this
     /// core they would starve the message that ends the transaction.
     postponed: Vec<WaitMessage>,
-    /// Attempts that have come home in this turn.
+    /// Pop attempts that returned to this core in this turn.
     attempts: VecDeque<Box<Transaction>>,
     /// Notes to send to other nodes at the end of the turn.
     notes: Vec<(Peer, WaitNote)>,
@@ -86,17 +86,17 @@ impl BlockedPops {
         Self { queues: KeyQueues::new(config), ..Self::default() }
     }
 
-    /// How many clients of this core wait.
+    /// The number of blocked clients on this core.
     pub(crate) fn len(&self) -> usize {
         self.waiters.len()
     }
 
-    /// Keeps an attempt that has come home until the end of the turn.
+    /// Queues a returned pop attempt until the end of the turn.
     pub(crate) fn take_attempt(&mut self, transaction: Box<Transaction>) {
         self.attempts.push_back(transaction);
     }
 
-    /// Takes elements for a client, or has it wait.
+    /// Pops elements for a client, or blocks the client.
     pub(crate) fn begin_wait(
         &mut self,
         cx: &mut CoreContext<'_>,
@@ -138,7 +138,7 @@ impl BlockedPops {
         self.attempt(cx, id, 0, mesh);
     }
 
-    /// No key has had anything for a client: it is listed, or renews its places.
+    /// Ends a round that found no element: registers the client, or renews its queue entries.
     fn end_round(&mut self, cx: &mut CoreContext<'_>, id: u64, mesh: &mut Mesh) {
         let client = self.waiters.at(id);
         client.asked = None;
@@ -160,7 +160,7 @@ impl BlockedPops {
         self.allow(cx.clients, id, SHORT);
     }
 
-    /// Handles a message about clients that wait.
+    /// Handles a message about blocked clients.
     pub(crate) fn on_wait(
         &mut self,
         cx: &mut CoreContext<'_>,
@@ -226,7 +226,7 @@ impl BlockedPops {
             .is_some_and(|(_, bytes)| clients.memory().has_capacity(*bytes as usize))
     }
 
-    /// Ends waits that are over and renews places, as many as a turn has time for.
+    /// Ends timed-out waits and renews queue entries, up to the turn's budget.
     fn attend_to_due(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
         let mut keys = 0;
         while keys < KEYS_PER_TURN
@@ -236,7 +236,7 @@ impl BlockedPops {
             keys += client.keys.len();
             client.renewals += 1;
             if client.asked.is_some() {
-                // What is being asked for comes first.
+                // The attempt in flight must finish first.
             } else if client.is_over(cx.now) || client.has_left(cx.clients) {
                 self.end_wait(cx, id, None, mesh);
             } else if client.renewals.is_multiple_of(RENEWALS_PER_ROUND) {
@@ -295,7 +295,7 @@ impl BlockedPops {
         }
     }
 
-    /// Ends the wait of a connection, if it has one that goes on.
+    /// Unblocks a connection. Returns false if it has no active wait.
     pub(crate) fn unblock(&mut self, now: Instant, token: Token, is_error: bool) -> bool {
         let found = self
             .waiters
@@ -315,7 +315,7 @@ impl BlockedPops {
         ended.into_iter().for_each(|id| self.waiters.schedule(id, Some(now)));
     }
 
-    /// How long it is until something is due for a client that waits.
+    /// The time until the next timer of a blocked client.
     #[inline]
     pub(crate) fn due_in(&self, node: &SharedNode) -> Option<Duration> {
         let at = self.waiters.next_due().into_iter().chain(self.queues.next_due()).min()?;
@@ -324,11 +324,11 @@ impl BlockedPops {
     }
 }
 
-/// What takes elements for a client.
+/// The operation that pops elements for a blocked client.
 pub(crate) enum Taking {
-    /// A function, on one key after the other.
+    /// A key command, tried on each key in order.
     Function(KeyCommand),
-    /// A program with its arguments, on all keys as one.
+    /// A program with its arguments, run atomically on all keys.
     Program(ProgramKind, Database, Vec<u8>),
 }
 
@@ -360,7 +360,7 @@ impl Taking {
         }
     }
 
-    /// The hash of the consumer group for which it reads.
+    /// The hash of the consumer group, for `XREADGROUP`.
     fn group(&self) -> Option<u64> {
         let Self::Program(ProgramKind::XReadGroup, _, arguments) = self else { return None };
         StreamReading::of(Arguments(arguments)).ok()?.group_hash()
@@ -374,13 +374,13 @@ impl Taking {
     }
 }
 
-/// A client of this core that waits.
+/// A blocked client of this core.
 struct BlockedClient {
     to: ReplyTo,
     waiter: Waiter,
     taking: Taking,
     keys: Vec<KeyBuf>,
-    /// What it counts in [`BlockedPops::bytes`].
+    /// This client's share of [`BlockedPops::bytes`].
     bytes: usize,
     until: Option<Instant>,
     renewals: u32,
@@ -388,12 +388,12 @@ struct BlockedClient {
     asked: Option<usize>,
     /// The largest reply that the client can take now.
     reply_limit: ReplyLimit,
-    /// Some key has got elements since the first one was asked.
+    /// A key has received elements since the current round began.
     has_news: bool,
-    /// Another client has ended its wait, with an error or not.
+    /// Set by `CLIENT UNBLOCK`; true if the reply is an error.
     is_unblocked: Option<bool>,
     is_listed: bool,
-    /// It wants to hear when what it has read changes.
+    /// Client tracking is on for the keys that this command reads.
     is_tracked: bool,
 }
 
@@ -410,7 +410,7 @@ impl BlockedClient {
     }
 }
 
-/// Notes what a wait that ends has read, and what it may have changed if it `has_reply`.
+/// Records the keys that a finished wait has read and, if `has_reply`, may have written.
 fn record_keys_of_wait(
     engine: &mut Engine,
     clients: &mut Clients,

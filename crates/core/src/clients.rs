@@ -26,7 +26,7 @@ mod replies;
 
 /// Capacity that an output buffer may retain between uses.
 const OUTPUT_BYTES_KEPT: usize = 64 << 10;
-/// Output buffers kept for reuse, and the same after a quiet period.
+/// Output buffers kept for reuse: normally, and after a quiet period.
 const OUTPUT_BUFFERS_KEPT: usize = 256;
 const OUTPUT_BUFFERS_KEPT_LONG: usize = 16;
 
@@ -132,7 +132,7 @@ impl Clients {
         &self.memory
     }
 
-    /// Charges a connection for what it holds now.
+    /// Charges a connection for the memory that it holds now.
     #[inline]
     pub(crate) fn reconcile(&mut self, index: u32) {
         let connection = self.table.at(index);
@@ -166,7 +166,7 @@ impl Clients {
         for index in 0..self.table.slots() {
             if let Some(connection) = self.table.get_mut(index) {
                 connection.life.advance(if hurry { Life::Aborted } else { Life::Draining });
-                // The core that has it may have stopped.
+                // The core that runs the transaction may have stopped.
                 connection.session.abandon_transaction();
                 self.mark_dirty(index);
             }
@@ -220,12 +220,12 @@ impl Clients {
     }
 }
 
-/// The number of a connection: unique on its node, never 0.
+/// The `CLIENT ID` of a connection: unique on its node, never 0.
 pub(crate) fn client_id(core: u32, token: Token) -> i64 {
     ReplyTo { token, sequence: 0 }.requester(core).number() as i64
 }
 
-/// The core and the slot that a connection with this number would have.
+/// The core and the slot encoded in a client id.
 pub(crate) fn place_of(id: i64) -> (u32, u32) {
     ClientRef::place_of(id as u64)
 }

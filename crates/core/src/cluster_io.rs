@@ -33,10 +33,10 @@ use ringlane_protocol::command_stats::Failure;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
-/// A key with this many times the requests that make it hot is worth further nodes.
+/// A key with this multiple of the hot-key threshold is worth serving from more nodes.
 const STAYS_HOT: u32 = 60;
 
-/// An event that a core learns between two turns.
+/// A cluster update that a core applies between two turns.
 #[derive(Clone, Debug)]
 enum CoreUpdate {
     /// A link was established or lost.
@@ -54,7 +54,7 @@ pub(crate) struct CoreCluster {
     commands: VecDeque<CoreCommand>,
     /// When hot keys and lost tombstones are next reported to the cluster manager.
     report_at: Instant,
-    /// What it has last heard of the latter.
+    /// The tombstone horizon last reported to the cluster manager.
     horizon: Instant,
     /// Failures among the responses from other nodes, until they are counted. Misses are among
     /// them, so the buffer is kept between turns.
@@ -86,12 +86,12 @@ impl CoreCluster {
         })
     }
 
-    /// Takes a command, which is carried out at the beginning of the turn.
+    /// Queues a command, to be executed at the start of the turn.
     pub(crate) fn accept(&mut self, command: CoreCommand) {
         self.commands.push_back(command);
     }
 
-    /// The next news; call it until there is none, before the turn's frames.
+    /// Returns the next update. Call until `None`, before handling the turn's frames.
     fn next_update(&mut self) -> Option<CoreUpdate> {
         loop {
             if let Some(event) = self.links.next_event() {
@@ -110,8 +110,7 @@ impl CoreCluster {
         }
     }
 
-    /// Carries out the control executor's commands, and handles what became of links. True if there
-    /// was anything.
+    /// Executes the control executor's commands and handles link events. True if there were any.
     pub(crate) fn handle_updates(&mut self, cx: &mut CoreContext<'_>) -> bool {
         let (engine, now) = (&mut *cx.engine, cx.now);
         let mut any = false;
@@ -236,8 +235,8 @@ impl CoreCluster {
         }
     }
 
-    /// Ends the turn: one send per link with output. True if there is news already: the core must
-    /// not sleep.
+    /// Ends the turn: one send per link with output. True if events are already pending, so the
+    /// core must not sleep.
     pub(crate) fn flush(&mut self, io: &mut IoQueue, mesh: &mut Mesh) -> bool {
         self.links.flush(io);
         let (core, node) = (self.core, &self.node);

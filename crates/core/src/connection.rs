@@ -37,9 +37,9 @@ pub(super) use state::{Input, Life, List, Lists, Receive};
 pub(super) struct Connection {
     socket: OwnedFd,
     host: Host,
-    /// Its id in I/O requests and the mesh.
+    /// The connection's id in I/O requests and the mesh.
     pub token: Token,
-    /// What stands between the socket's bytes and those of the session.
+    /// The transport between the socket and the session: plain, or a layer such as TLS.
     pub transport: Transport,
     /// Decoder and pipeline.
     pub session: Session,
@@ -50,35 +50,34 @@ pub(super) struct Connection {
     /// Length of a reply collected from all cores that is still to be written to `out`. Counted in
     /// [`COLLECTED_UNIT`]s, rounded up, because every connection stores this field.
     collected: u8,
-    /// Its receive operation.
+    /// The state of the receive operation.
     pub receive: Receive,
-    /// What happens to its input.
+    /// Whether input is processed or held back.
     pub input: Input,
-    /// How far its end has come.
+    /// The lifecycle stage, from open to aborted.
     pub life: Life,
-    /// The lists on which it is.
+    /// The core's lists that contain this connection.
     pub lists: Lists,
     /// Turns for which the connection still counts as a sender of long values: it uses single
     /// receives, so that the next value can be received directly into its item.
     pub bulk: u8,
-    /// Number of receives for which it is paced.
+    /// Remaining receives for which the connection is paced.
     paced: u8,
-    /// Turns for which its replies have waited for the rest of their batch.
+    /// Turns for which replies have waited for the rest of their batch.
     pub deferrals: u8,
-    /// Its share of connection memory.
+    /// The connection memory charged to this connection.
     pub charge: Charge,
-    /// What the listener offers that has accepted it.
+    /// The kind of listener that accepted the connection.
     pub listener: ListenerKind,
-    /// When it was accepted, in Unix seconds.
+    /// The accept time, in Unix seconds.
     opened: u32,
-    /// When something last arrived; for a client that reads slowly, when it last received
-    /// something.
+    /// When input last arrived or, for a slow reader, when a send last made progress.
     pub last_active: Instant,
-    /// Bytes transferred when it was last found idle in the middle of a receive or send; wraps.
+    /// Bytes transferred as of the last idle check during a receive or send; wraps.
     moved: u32,
 }
 
-// With its slot and what the allocator adds, an idle one takes 400 bytes.
+// With its slot and allocator overhead, an idle connection takes 400 bytes.
 #[cfg(target_pointer_width = "64")]
 const _: () = assert!(size_of::<Connection>() <= 376);
 
@@ -122,7 +121,7 @@ impl Connection {
         self.socket.as_raw_fd()
     }
 
-    /// For how many seconds it has been open.
+    /// The connection's age in seconds.
     pub(super) fn age_seconds(&self, now: Instant) -> u64 {
         now.as_secs().saturating_sub(self.opened.into())
     }
@@ -152,7 +151,7 @@ impl Connection {
         self.local_address().ok()?.tcp()
     }
 
-    /// The address of the client, and the one to which it has connected, as Redis writes them.
+    /// The client's address and the local address, formatted as in Redis.
     pub(super) fn addresses(&self) -> [String; 2] {
         let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
         let local = self.local_address().ok();
@@ -223,8 +222,8 @@ impl Connection {
         self.input != Input::Flowing || self.life >= Life::Draining
     }
 
-    /// Whether a part of a request has arrived that is not a long value of its own. It may be the
-    /// options of one.
+    /// Whether an incomplete request is buffered, other than the body of a long value. The buffered
+    /// part may be such a value's options.
     pub(super) fn awaits_rest_of_line(&self) -> bool {
         !self.pending.is_empty() && !self.is_stalled() && !self.session.is_amid_value()
     }
@@ -235,12 +234,12 @@ impl Connection {
         self.pending.len() > UNCOUNTED_BYTES && self.awaits_rest_of_line()
     }
 
-    /// Bytes that have arrived and are not received.
+    /// Bytes waiting in the socket's receive queue.
     fn unread_bytes(&self) -> u64 {
         self.host.unread_bytes(self.socket()).unwrap_or(u64::MAX)
     }
 
-    /// Bytes that have arrived and are not taken.
+    /// Bytes that have arrived but are not yet processed.
     fn untaken_bytes(&self) -> u64 {
         let received = self.transport.unread_bytes() + self.pending.len();
         self.unread_bytes().saturating_add(received as u64)
@@ -260,7 +259,7 @@ impl Connection {
             && self.unread_bytes() == 0
     }
 
-    /// Whether the client, which will send no more, has not sent the whole of a long value.
+    /// Whether a half-closed client has left a long value incomplete.
     pub(super) fn is_cut_off(&self) -> bool {
         let missing = self.session.buffered_value_bytes() - self.session.buffered_bytes();
         self.untaken_bytes() < missing as u64
@@ -290,7 +289,7 @@ impl Connection {
         waits && !self.lists.contains(List::Ready) && !self.is_aborted()
     }
 
-    /// Bytes that it holds outside any shard.
+    /// Bytes that the connection holds outside any shard.
     pub(super) fn bytes_held(&self) -> usize {
         let Session { pipeline, .. } = &self.session;
         let value_bytes = self.session.buffered_bytes() + self.session.transaction_bytes();
@@ -321,7 +320,7 @@ impl Connection {
         self.is_unauthenticated() && !self.session.has_ever_logged_in()
     }
 
-    /// What it holds, and what is on its way to it.
+    /// The memory that the connection holds, and has reserved for data in transit.
     pub(super) fn holding(&self) -> Holding {
         if self.is_new_unauthenticated() {
             return Holding::default();
@@ -347,7 +346,7 @@ impl Connection {
                     self.input != Input::HeldBack && !waits && is_sent()
                 }
                 Life::Draining => is_sent(),
-                // What its transaction holds is charged to it.
+                // The connection stays while its transaction's memory is charged to it.
                 Life::Aborted => {
                     !self.out.is_sending()
                         && !self.session.is_transaction_away()
@@ -363,9 +362,9 @@ impl Connection {
             || self.input == Input::AwaitingNode
     }
 
-    /// Whether it has been idle for longer than `timeout`. One with a request in progress is not,
-    /// nor one that waits for memory, nor a subscriber, which waits for others; one in the middle
-    /// of a long value is if none of it was transferred for that long.
+    /// Whether the connection has been idle for longer than `timeout`. Subscribers, and connections
+    /// with a request in progress or waiting for memory, are never idle. A long transfer is idle if
+    /// no bytes moved for that long.
     pub(super) fn is_silent(&mut self, timeout: Duration, now: Instant) -> bool {
         let is_recent = now.since(self.last_active) <= timeout;
         let waits = self.owes_replies()

@@ -44,7 +44,7 @@ pub struct ReplyTo {
 }
 
 impl ReplyTo {
-    /// How the engine names a request of a client of core `core`.
+    /// The engine's reference to this request, for a client of core `core`.
     #[inline]
     pub fn requester(self, core: u32) -> ClientRef {
         let Token { index, generation } = self.token;
@@ -81,24 +81,24 @@ pub enum CoreMessage {
     /// Messages for the receiver's subscribers, each with the destination of the subscriber count,
     /// if any.
     Publications(Vec<(Option<ReplyTo>, Publication)>),
-    /// How many subscribers messages of the receiver's clients have had.
+    /// Subscriber counts for messages that the receiver's clients have published.
     Receivers(Vec<(ReplyTo, u32)>),
-    /// Keys that have changed, for clients of the receiver that keep their values.
+    /// Changed keys, to invalidate for the receiver's tracking clients.
     Changes(ChangedKeys),
-    /// Clients that keep values are to forget all; these databases were flushed, if any.
+    /// Invalidate all keys of tracking clients. Carries the flushed databases, if any.
     Flushed(Databases),
     /// A push that a tracking client has redirected to another connection.
     Redirected {
-        /// Its id, unless it need not hear that the other one has left.
+        /// The tracking client's id, if it must be notified that the target has disconnected.
         from: Option<i64>,
-        /// The other one.
+        /// The target connection.
         to: Recipient,
         /// The encoded push.
         push: Box<[u8]>,
     },
-    /// About clients that wait for an element.
+    /// A message about clients blocked on a key.
     Wait(WaitMessage),
-    /// About the replicas of a key that a client has written.
+    /// An ack count request or result, for `WAIT`.
     Census(CensusMessage),
     /// A cluster command from the control executor to a core.
     Command(CoreCommand),
@@ -111,18 +111,18 @@ pub enum CoreMessage {
 pub enum CensusMessage {
     /// Count the replicas of this key.
     Ask(AckCountRequester, KeyBuf, AckCount),
-    /// These have been counted.
+    /// The resulting count.
     Counted(AckCountRequester, AckCount),
 }
 
 /// Messages between a blocked client's core (its home) and the cores that own its keys.
 #[derive(Clone, Debug)]
 pub enum WaitMessage {
-    /// Take an element of a key for a client.
+    /// Pop an element from a key for a client.
     Pop {
         /// The client.
         waiter: Waiter,
-        /// What takes the element.
+        /// The command that pops the element.
         function: KeyCommand,
         /// The key.
         key: KeyBuf,
@@ -143,37 +143,37 @@ pub enum WaitMessage {
         /// The reply.
         element: Option<Vec<u8>>,
     },
-    /// About its place in a list.
+    /// A note about a client's entry in a wait queue.
     Note(WaitNote),
 }
 
 /// A query to a core.
 #[derive(Clone, Debug)]
 pub enum CoreQuery {
-    /// Its statistics.
+    /// Report the core's statistics.
     Stats,
-    /// Some of its connections, from a slot on.
+    /// List a batch of the core's connections.
     Connections {
-        /// The slot.
+        /// The slot to start from.
         from: usize,
     },
-    /// Its counters by key prefix.
+    /// Report the core's counters by key prefix.
     Prefixes,
-    /// Its big-keys scan, first requested at this time.
+    /// Report the core's big-keys scan, first requested at this time.
     Survey(Instant),
     /// Start or stop counting by prefix.
     CountPrefixes(bool),
-    /// Set its counters to zero.
+    /// Reset the core's counters to zero.
     ResetCounters,
     /// At this time, invalidate everything stored there before it, on all nodes of the cluster.
     FlushAll(Databases, Instant),
-    /// Issue a version, which is newer than all of its writes.
+    /// Issue a version newer than all of the core's writes.
     NextVersion,
     /// Like `FlushAll`, and also invalidate everything up to this version.
     FlushUpTo(Databases, Instant, Version),
-    /// Leave requests of clients alone until this time.
+    /// Pause client requests until this time.
     Pause(Instant),
-    /// Follow the settings of the node as they are now.
+    /// Apply the node's current settings.
     FollowSettings,
     /// Move a page between slab classes.
     ReassignPage(i32, i32),
@@ -183,20 +183,20 @@ pub enum CoreQuery {
     Keys(KeysQuery),
     /// List channels with subscribers.
     Channels(ChannelsQuery),
-    /// The number of its subscribers to each of these names, which are a command's arguments.
+    /// Count the core's subscribers to each of these names, encoded as command arguments.
     Subscribers(ChannelKind, Vec<u8>),
-    /// Describe or close some of its connections.
+    /// Describe or close some of the core's connections.
     Clients(ClientsQuery),
-    /// Whether this is one of its connections.
+    /// Check whether the core has this connection.
     HasClient(Recipient),
     /// End the wait of the connection with this id, with an error or not.
     Unblock(i64, bool),
 }
 
-/// A connection, as long as it has a certain user.
+/// Identifies a connection, as long as its user stays the same.
 #[derive(Clone, Debug)]
 pub struct Recipient {
-    /// What CLIENT ID says of it.
+    /// The connection's `CLIENT ID`.
     pub id: i64,
     /// The name of the user; `None` on a node without users.
     pub user: Option<Arc<[u8]>>,
@@ -207,9 +207,9 @@ pub struct Recipient {
 pub struct ClientsQuery {
     /// What to do.
     pub action: ClientAction,
-    /// Which are meant.
+    /// Selects the connections.
     pub filter: Arc<ClientFilter>,
-    /// The number of the connection that asks.
+    /// The client id of the requester.
     pub asker: i64,
     /// Slot to continue from.
     pub from: usize,
@@ -218,9 +218,9 @@ pub struct ClientsQuery {
 /// Which names with subscribers to list: those that match a pattern, or all.
 #[derive(Clone, Debug)]
 pub struct ChannelsQuery {
-    /// Their kind.
+    /// The kind of channel.
     pub kind: ChannelKind,
-    /// What they must match.
+    /// The pattern that names must match.
     pub pattern: Option<Vec<u8>>,
     /// Position to continue from.
     pub from: usize,
@@ -233,13 +233,13 @@ pub struct KeysQuery {
     pub database: Database,
     /// Position of the walk to continue from; 0 for its beginning.
     pub position: u64,
-    /// Instead, begin after this share of the walk, in 2^32ths.
+    /// Start at this fraction of the scan instead, in units of 2^-32.
     pub share: Option<u32>,
-    /// What keys must match.
+    /// The pattern that keys must match.
     pub pattern: Option<Vec<u8>>,
-    /// What kind of value they must have.
+    /// The type that values must have.
     pub value_type: Option<ValueType>,
-    /// Slots that are wanted.
+    /// The hash slots to include.
     pub slots: KeySlots,
     /// How many keys to return at most.
     pub keys_max: usize,
@@ -266,19 +266,19 @@ impl KeysQuery {
     }
 }
 
-/// The slots of Redis' cluster mode in which keys are wanted.
+/// The Redis Cluster hash slots whose keys are listed.
 #[derive(Clone, Debug)]
 pub enum KeySlots {
-    /// Any.
+    /// All slots.
     All,
-    /// This one.
+    /// A single slot.
     One(u16),
-    /// Those for which clients are sent to this node.
+    /// The slots for which clients are routed to this node.
     Own(Arc<SlotMap>),
 }
 
 impl KeySlots {
-    /// Whether `key` is in one of them.
+    /// Whether `key` hashes to one of these slots.
     pub fn include(&self, key: &[u8]) -> bool {
         match self {
             Self::All => true,
@@ -301,53 +301,53 @@ pub struct ItemsQuery {
     pub limit: u32,
 }
 
-/// Some of what a core lists.
+/// One batch of a core's listing.
 #[derive(Debug)]
 pub struct Slice {
     /// A part of the reply.
     pub bytes: Vec<u8>,
     /// The number of entries in this part.
     pub count: usize,
-    /// Position to continue from, unless those were all.
+    /// Position to continue from; `None` at the end.
     pub next: Option<u64>,
 }
 
-/// A reply.
+/// A core's reply to a query.
 #[derive(Debug)]
 pub enum CoreReply {
     /// Done.
     Done,
-    /// The version that it has issued.
+    /// The version that the core has issued.
     Version(Version),
-    /// Its statistics.
+    /// The core's statistics.
     Stats(Box<CoreStats>),
-    /// The result of its big-keys scan; `None` if the scan has only advanced by a slice and the
-    /// query must be repeated.
+    /// The result of the core's big-keys scan; `None` if the scan has only advanced by a slice and
+    /// the query must be repeated.
     Survey(Option<Arc<BigKeysReport>>),
-    /// Some of its connections, and the slot to continue from unless those were all.
+    /// A batch of the core's connections.
     Connections {
         /// The connections.
         connections: Vec<ConnectionStats>,
-        /// Slot to continue from.
+        /// Slot to continue from; `None` at the end.
         next: Option<usize>,
     },
-    /// Its counters by key prefix.
+    /// The core's counters by key prefix.
     Prefixes(Box<PrefixCounters>),
-    /// Whether it has the connection that was asked about.
+    /// Whether the core has the requested connection.
     Found(bool),
     /// Whether a page moves.
     Reassigned(ReassignOutcome),
-    /// The number of its subscribers to each name.
+    /// The core's subscriber count for each name.
     Subscribers(Vec<usize>),
-    /// Some of its keys, channels or connections.
+    /// A batch of the core's keys, channels or connections.
     Slice(Slice),
-    /// Lines for some items, and the position to continue from unless those were all.
+    /// A batch of item lines.
     Items {
         /// The lines.
         lines: Vec<u8>,
-        /// How many.
+        /// The number of items.
         count: u32,
-        /// Position to continue from.
+        /// Position to continue from; `None` at the end.
         next: Option<ScanCursor>,
     },
 }
@@ -368,9 +368,9 @@ pub enum CoreCommand {
 pub enum CoreEvent {
     /// A link of this core is gone.
     Lost {
-        /// Its two ends.
+        /// The link's two ends.
         link: LinkId,
-        /// The dial it came from.
+        /// The serial number of the dial that created the link.
         serial: u64,
     },
     /// All data assigned to the core up to the roster of this epoch has arrived.
@@ -384,18 +384,18 @@ pub enum CoreEvent {
     Released {
         /// The core.
         core: u16,
-        /// The epoch in which no node does.
+        /// The epoch in which no node depends on the core, if any.
         epoch: Option<u64>,
     },
-    /// Its clients ask very often for the key at this point.
+    /// The key at this ring point is hot on the core.
     Hot(ringlane_ring::Point),
-    /// What the clients of this core ask for most.
+    /// The most requested keys of this core, with their request rates.
     Asked(u16, ringlane_cluster::manager::KeyRates),
-    /// Its tombstones that arrived before this may be missing.
+    /// The core may have lost tombstones that arrived before this time.
     TombstonesLost(Instant),
     /// The writes that this core has coordinated in this time have reached all their replicas.
     Replicated(u16, ringlane_cluster::manager_notice::Replicated),
-    /// A client flushes everything up to this, on all nodes.
+    /// A client has requested a cluster-wide flush up to this point.
     Flush(Flushed),
 }
 

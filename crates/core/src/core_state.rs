@@ -128,7 +128,7 @@ impl CoreState {
         &self.poll_policy
     }
 
-    /// The poll policy, and the view whose settings and host it works with.
+    /// The poll policy, with the node view that provides its settings and host.
     #[inline]
     pub(crate) fn poll_policy_mut(&mut self) -> (&mut PollPolicy, &NodeView) {
         (&mut self.poll_policy, &self.view)

@@ -13,7 +13,7 @@ use ringlane_types::key::Databases;
 
 const NO_FLUSH: u64 = u64::MAX;
 
-/// What the cores and the threads that write share about a full disk.
+/// The disk-full state shared by the cores and the persistence threads.
 #[derive(Debug)]
 pub struct FullDisk {
     /// The last write of the log has failed for lack of space.

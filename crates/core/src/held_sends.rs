@@ -13,7 +13,7 @@ use ringlane_io::{SendBuffer, Token};
 pub(super) struct HeldSends {
     /// The position for the sends of this turn; `None` if they may leave.
     pub(super) until: Option<u64>,
-    /// Their positions never decrease.
+    /// The held sends, in order of non-decreasing log position.
     sends: VecDeque<(u64, Token, SendBuffer)>,
 }
 
@@ -24,18 +24,18 @@ impl HeldSends {
         self.sends.push_back((self.until.expect("sends are being held"), token, output));
     }
 
-    /// The position that the first one waits for.
+    /// The log position that the oldest send waits for.
     pub(super) fn awaited(&self) -> Option<u64> {
         self.sends.front().map(|(position, ..)| *position)
     }
 
-    /// Takes the first one, if it may leave.
+    /// Takes the oldest send, if its position is synced.
     pub(super) fn next_cleared(&mut self, synced: u64) -> Option<(Token, SendBuffer)> {
         self.awaited().filter(|position| *position <= synced)?;
         self.sends.pop_front().map(|(_, token, output)| (token, output))
     }
 
-    /// Takes the last one, if it may not.
+    /// Takes the newest send, if its position is not synced.
     pub(super) fn last_uncleared(&mut self, synced: u64) -> Option<(Token, SendBuffer)> {
         self.sends.back().filter(|(position, ..)| *position > synced)?;
         self.sends.pop_back().map(|(_, token, output)| (token, output))

@@ -49,8 +49,8 @@ pub(super) struct LinkSettings {
     pub queue_bytes_max: usize,
     /// Longest accepted message; the start of a longer one closes the link.
     pub message_bytes_max: usize,
-    /// Bytes of long messages that wait on all links together, besides one for each; and as many
-    /// that arrive, besides what may come unasked.
+    /// Maximum bytes of long messages queued on all links together, plus one message per link. The
+    /// same limit applies to incoming long messages, besides those that need no credit.
     pub bytes_max: usize,
 }
 
@@ -61,16 +61,16 @@ pub struct NewLink {
     pub socket: OwnedFd,
     /// The result of the handshake.
     pub session: Box<LinkSession>,
-    /// The dial it came from; 0 if the other side dialled.
+    /// The serial number of the dial that created the link; 0 if the peer dialled.
     pub serial: u64,
 }
 
 /// A lost link, for the dialler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LostLink {
-    /// The peer it reached.
+    /// The link's peer.
     pub peer: Peer,
-    /// The dial it came from; 0 if the other side dialled.
+    /// The serial number of the dial that created the link; 0 if the peer dialled.
     pub serial: u64,
 }
 
@@ -89,7 +89,7 @@ pub(super) struct LinkTable {
     last: Option<(Peer, u32)>,
     /// Links with work at the end of the turn.
     due: Vec<u32>,
-    /// Bytes of long messages that wait on all of them.
+    /// Bytes of long messages queued on all links.
     long_bytes: usize,
     arrivals: Arrivals<u32>,
     events: VecDeque<LinkEvent>,
@@ -125,7 +125,7 @@ struct Link {
     opener: Opener,
     sending: Sending,
     gathering: Gathering,
-    /// Bytes of it in [`LinkTable::long_bytes`].
+    /// This link's share of [`LinkTable::long_bytes`].
     long_bytes: usize,
     /// An incomplete frame.
     gathered: Vec<u8>,
@@ -138,8 +138,7 @@ struct Link {
     due: bool,
     /// Sends that have begun; wraps.
     sends: u32,
-    /// The number of the send that is timed, and the end of the first turn that had something for
-    /// it.
+    /// The number of the timed send, and the end of the first turn that queued data for it.
     timed: Option<(u32, u32)>,
 }
 
@@ -260,7 +259,7 @@ impl LinkTable {
         self.bad.drain(..)
     }
 
-    /// Moves to `times` how long some frames have waited until the kernel had taken them.
+    /// Moves the sampled send queue latencies of frames to `times`.
     pub(super) fn take_queue_times(&mut self, times: &mut LatencyHistogram) {
         times.take_from(&mut self.queue_times);
     }
@@ -323,7 +322,7 @@ impl LinkTable {
         takes
     }
 
-    /// Other nodes may hand on requests of this many bytes now, for this core to coordinate.
+    /// Sets how many bytes of requests other nodes may now forward for this core to coordinate.
     pub(super) fn set_forward_capacity(&mut self, bytes: usize) {
         let refused = self.arrivals.refuses_forwards();
         self.arrivals.set_forward_capacity(bytes);
@@ -333,7 +332,7 @@ impl LinkTable {
         }
     }
 
-    /// Bytes of long messages that may be added to those that wait.
+    /// Bytes of long messages that can still be queued.
     fn bytes_left(&self) -> usize {
         self.settings.bytes_max.saturating_sub(self.long_bytes)
     }
@@ -343,7 +342,7 @@ impl LinkTable {
         self.nonfull.pop_front()
     }
 
-    /// Whether there is such a peer.
+    /// Whether `next_nonfull` would return a peer.
     pub(super) fn has_nonfull(&self) -> bool {
         !self.nonfull.is_empty()
     }
@@ -395,8 +394,8 @@ impl LinkTable {
                 let Some(index) = self.index(token) else { return };
                 self.link(index).receiving = false;
                 self.list(index);
-                // Without free buffers it is rearmed at the end of the turn, after a pause at the
-                // end of that.
+                // The receive is rearmed at the end of the turn if buffers ran out, or when the
+                // pause ends if it was cancelled.
                 if !matches!(end, ReceiveEnd::NoBuffers | ReceiveEnd::Cancelled) {
                     self.end(index);
                 }

@@ -22,7 +22,7 @@ use ringlane_metrics::stats::announcements::{moving, successors};
 use ringlane_protocol::Decoder;
 use ringlane_protocol::resp::MovingEndpoint;
 
-/// Connections that a turn looks at, and bytes that it writes for them.
+/// Maximum connections scanned, and bytes written, per turn.
 const SLOTS_PER_TURN: u32 = 512;
 const BYTES_PER_TURN: usize = 256 << 10;
 
@@ -33,17 +33,17 @@ pub(crate) struct MaintenanceNotifications {
     migrated: Option<(u64, Arc<[u8]>)>,
     /// Where clients can go, once this node leaves.
     successors: Option<Vec<ClientEndpoint>>,
-    /// For whom the present walk is: clients of the cluster mode, and others.
+    /// The recipients of the current scan: Redis Cluster clients, and other clients.
     is_for_cluster_mode: bool,
     is_for_others: bool,
-    /// The slot at which it goes on.
+    /// The slot at which the scan continues.
     next: Option<u32>,
     /// Slots of connections that are still to be notified.
     late: BTreeSet<u32>,
 }
 
 impl MaintenanceNotifications {
-    /// Looks for news, a few times a second.
+    /// Checks for new notifications and retries late ones. Called a few times a second.
     pub(crate) fn look_for_news(&mut self, cx: &mut CoreContext<'_>) {
         let node = cx.node;
         let migrated = node.slot_map().and_then(|map| map.migrated.clone());

@@ -71,7 +71,7 @@ struct Peer {
 }
 
 /// Builds the meshes of all cores, and the control executor's lanes to them, in core order.
-/// `ring_bytes` is the size of each byte ring.
+/// `ring_bytes` limits the bytes that each lane collects, and has in transit.
 pub fn build(core_count: usize, ring_bytes: usize, host: &Host) -> (Vec<Mesh>, Vec<MessageLane>) {
     let interests: Arc<[Interest]> = (0..core_count).map(|_| Interest::default()).collect();
     let mut meshes: Vec<Mesh> = (0..core_count)
@@ -158,7 +158,7 @@ impl Mesh {
         self.full |= sender.staged_bytes() > limit;
     }
 
-    /// The number by which the control executor takes part.
+    /// The mesh index of the control executor.
     pub fn control(&self) -> u32 {
         self.peers.len() as u32
     }
@@ -168,7 +168,7 @@ impl Mesh {
         self.waiting_messages(to).push_back(message);
     }
 
-    /// The messages that wait for core `to`, which may be added to.
+    /// The mutable queue of unsent messages for core `to`.
     pub(super) fn waiting_messages(&mut self, to: u32) -> &mut VecDeque<CoreMessage> {
         match &mut self.lanes[to as usize] {
             Some(lane) => lane.waiting(),
@@ -176,7 +176,7 @@ impl Mesh {
         }
     }
 
-    /// Notes whether this core wants messages of a slot of channels.
+    /// Records whether this core wants the messages of a channel slot.
     pub fn record_interest(&self, slot: usize, is_wanted: bool) {
         self.interests[self.core as usize].set(slot, is_wanted);
     }
@@ -193,7 +193,7 @@ impl Mesh {
         self.interests[core as usize].wants_changes(events)
     }
 
-    /// Whether any core has.
+    /// Whether any core has clients that are notified of key changes.
     #[inline]
     pub fn want_changes(&self, events: bool) -> bool {
         self.interests.iter().any(|interest| interest.wants_changes(events))
@@ -215,7 +215,7 @@ impl Mesh {
         self.interests.iter().any(Interest::is_behind)
     }
 
-    /// Moves to `times` how long some buffers of other cores have waited for this one.
+    /// Moves the sampled queue latencies of buffers from other cores to `times`.
     pub fn take_queue_times(&mut self, times: &mut LatencyHistogram) {
         for peer in self.peers.iter_mut().flatten() {
             times.take_from(&mut peer.requests_in.queue_times);

@@ -17,12 +17,12 @@ use ringlane_protocol::{AdminReply, Decoder};
 /// Bytes after which no further lines are added to a send.
 const SEND_BYTES: usize = 32 << 10;
 
-/// A core's part in being watched.
+/// A core's state for `MONITOR` and `watch`.
 #[derive(Default)]
 pub(crate) struct MonitorClients {
-    /// Of the node's watchers, when `all` was copied.
+    /// The revision of the node's watchers when `all` was copied.
     revision: u64,
-    /// In the order of the engine's taps.
+    /// All watchers of the node, in the order of the engine's taps.
     all: Vec<Arc<Watcher>>,
     own: Vec<OwnWatcher>,
 }
@@ -31,9 +31,9 @@ pub(crate) struct MonitorClients {
 struct OwnWatcher {
     index: u32,
     watcher: Arc<Watcher>,
-    /// Whose right it uses.
+    /// The user whose permission allowed the watch.
     user: Option<Box<[u8]>>,
-    /// Events that it has been sent.
+    /// The number of events sent to the watcher.
     events: u64,
 }
 
@@ -43,7 +43,7 @@ impl MonitorClients {
         self.own.len()
     }
 
-    /// Has a connection be sent what passes `filter`, in place of what it has watched so far.
+    /// Starts sending a connection the events that pass `filter`, replacing any previous watch.
     pub(crate) fn begin_watch(
         &mut self,
         cx: &mut CoreContext<'_>,
@@ -232,7 +232,7 @@ pub(crate) fn monitor_disconnect(cx: &mut CoreContext<'_>, index: u32) {
     monitor_connection(cx.engine, cx.clients, index, Some(reason));
 }
 
-/// Copies lines, and gives each event its `gid` behind its time.
+/// Copies lines, inserting each event's `gid` after its timestamp.
 fn number_events(lines: &[u8], events: &mut u64, out: &mut Vec<u8>) {
     let mut begin = 0;
     for end in memchr::memchr_iter(b'\n', lines) {

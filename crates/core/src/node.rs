@@ -41,9 +41,9 @@ pub struct SharedNode {
     /// The settings at the start. Those that can change are read from [`SharedNode::settings`].
     pub config: Config,
     settings: Mutex<Arc<Config>>,
-    /// Counts their changes.
+    /// Counts changes of `settings`.
     settings_news: AtomicU64,
-    /// File descriptors that it needs besides those of connections.
+    /// File descriptors that the node needs besides those of connections.
     other_files: u64,
     /// The time.
     pub clock: Clock,
@@ -53,19 +53,19 @@ pub struct SharedNode {
     pub host: Host,
     /// The source of TLS sessions, if any port is encrypted.
     pub(crate) layers: Option<Arc<dyn LayerAcceptor>>,
-    /// Its snapshots, if it takes any.
+    /// The node's snapshots, if enabled.
     pub snapshots: Option<SharedSnapshots>,
     /// The node's write-ahead log, if it has one.
     pub journal: Option<Arc<SharedJournal>>,
-    /// Its scripts and functions, if it runs any.
+    /// The node's scripts and functions, if enabled.
     pub scripts: Option<Arc<Scripts>>,
     /// Statistics of each core.
     pub cores: Box<[CoreLoad]>,
     /// Open connections of all cores.
     pub connections: AtomicU32,
-    /// Those of them that are to the Redis port, if these have a limit.
+    /// Open connections to the Redis port; counted only if that port has a limit.
     redis_connections: AtomicU32,
-    /// What addresses and users with limits have in use.
+    /// The quota usage of addresses and users.
     pub(crate) quotas: Quotas,
     /// The clients of `watch` and MONITOR.
     pub(crate) watchers: Watchers,
@@ -80,7 +80,7 @@ pub struct SharedNode {
     audit: Mutex<AuditLog>,
     /// Copied on write while it has a reader, so that no core waits for a reader.
     slow_log: Mutex<Arc<SlowLog>>,
-    /// Its threshold, which every turn reads.
+    /// The slow log's threshold, which every turn reads.
     slow_micros: AtomicU64,
     stalls: Mutex<StallHistory>,
     /// The members of the cluster, as last published by the control executor.
@@ -125,12 +125,12 @@ pub struct NodeParts {
 pub struct CoreLoad {
     /// Open connections, including those being handed to this core.
     pub connections: AtomicU32,
-    /// Changes of its items, as of its last heartbeat.
+    /// The number of changes to the core's items, as of its last heartbeat.
     pub changes: AtomicU64,
 }
 
 impl SharedNode {
-    /// The scripts and functions that it knows.
+    /// The counts of the node's scripts and functions.
     pub fn script_counts(&self) -> ringlane_scripts::ScriptCounts {
         self.scripts.as_ref().map(|scripts| scripts.counts()).unwrap_or_default()
     }
@@ -241,8 +241,8 @@ impl SharedNode {
         self.log_fields(level, (kind, source), &[], line);
     }
 
-    /// The same with fields for programs, whose names stay as they are. None may have a key or a
-    /// value.
+    /// Like `log`, with structured fields, whose names are stable. No field may contain a cache key
+    /// or value.
     pub fn log_fields(
         &self,
         level: log::Level,
@@ -287,7 +287,7 @@ impl SharedNode {
         self.wake_all();
     }
 
-    /// How often that was.
+    /// The number of `announce_user_news` calls so far.
     #[inline]
     pub fn user_news(&self) -> u64 {
         self.user_news.load(Ordering::Acquire)
@@ -313,13 +313,13 @@ impl SharedNode {
         let mut slow_log = self.slow_log.lock().expect("a panic ends the process");
         change(Arc::make_mut(&mut slow_log));
         let least = slow_log.config().least_micros();
-        // A store would take the line from all cores for each entry.
+        // An unconditional store would invalidate the cache line on all cores for each entry.
         if least != self.slow_micros() {
             self.slow_micros.store(least, Ordering::Relaxed);
         }
     }
 
-    /// The least time of a slow call now, in microseconds.
+    /// The current slow log threshold, in microseconds.
     #[inline]
     pub fn slow_micros(&self) -> u64 {
         self.slow_micros.load(Ordering::Relaxed)
@@ -341,13 +341,13 @@ impl SharedNode {
         self.log_fields(log::Level::Warn, (LogKind::Login, source), &[("client", &whence)], line);
     }
 
-    /// The state of its snapshots, if it takes any.
+    /// The snapshot status, if snapshots are enabled.
     pub fn snapshot_status(&self) -> Option<SnapshotStatus> {
         let journal = self.journal.as_deref().map(SharedJournal::status);
         Some(SnapshotStatus { journal, ..self.snapshots.as_ref()?.status() })
     }
 
-    /// When the first of its TLS certificates expires, in Unix seconds.
+    /// The earliest expiry of the node's TLS certificates, in Unix seconds.
     pub fn certificate_expiry(&self) -> Option<u64> {
         self.layers.as_ref()?.expires_at()
     }
@@ -465,7 +465,7 @@ impl SharedNode {
         self.wake_all();
     }
 
-    /// Whether they are.
+    /// Whether other nodes are still to be notified that this node stops.
     pub fn owes_goodbye(&self) -> bool {
         self.owes_goodbye.load(Ordering::SeqCst)
     }
@@ -497,7 +497,7 @@ impl SharedNode {
         self.ended.load(Ordering::SeqCst)
     }
 
-    /// How long it has been shutting down.
+    /// How long the node has been shutting down.
     pub fn stopping_for(&self) -> Duration {
         let since = Duration::from_millis(self.stopping_since_millis.load(Ordering::Relaxed));
         self.clock.uptime().saturating_sub(since)

@@ -59,19 +59,19 @@ const COLLECTING_MAX: usize = 8;
 /// The node commands whose clients are on this core.
 #[derive(Default)]
 pub(crate) struct NodeCommands {
-    /// Those in progress, by the number under which cores reply.
+    /// Commands in progress, by the number that the cores' replies carry.
     pending: Slab<PendingCommand>,
-    /// How many of them collect statistics.
+    /// The number of pending commands that collect statistics.
     collecting: usize,
-    /// Those that will when it is their turn.
+    /// Commands that are queued to collect statistics.
     awaiting_others: VecDeque<PendingCommand>,
-    /// Long parts of lists that they have asked for.
+    /// The number of long slices requested but not yet received.
     long_slices: usize,
-    /// Those among them whose client must read before they go on.
+    /// Pending commands that wait for their client to read.
     awaiting_reader: Vec<u32>,
-    /// Those that wait for the TLS files to be read again, one per connection.
+    /// Commands that wait for a reload of the TLS files, one per connection.
     reloads: Vec<(ReplyTo, Reload)>,
-    /// Those that wait for a snapshot, likewise.
+    /// Commands that wait for a snapshot, one per connection.
     saves: Vec<(ReplyTo, SaveTicket)>,
     /// Delayed replies of a test-only command, with their due times.
     #[cfg(test)]
@@ -104,9 +104,9 @@ pub(crate) enum Gather {
     Info(Vec<u8>, bool),
     /// LATENCY HISTOGRAM of the commands with these names.
     Histograms(Vec<u8>),
-    /// What this writes of the statistics.
+    /// A report that this function writes from the statistics.
     Report(fn(&Snapshot<'_>, &mut DataWriter<'_>)),
-    /// What walks over the keys find, asked for at this time.
+    /// The result of a big-keys scan that was requested at this time.
     BigKeys(KeysTopic, Instant),
     /// DBSIZE.
     ItemCount(Database),
@@ -121,11 +121,11 @@ pub(crate) enum Gather {
     Crawl {
         classes: Vec<u8>,
     },
-    /// Written as the cores list it, one after the other.
+    /// A listing, streamed from one core after another.
     List(Listing),
-    /// Collected from one core after the other.
+    /// A reply collected from one core after another.
     Walk(WalkInProgress),
-    /// Written as the client reads.
+    /// A complete reply, written as the client reads.
     Delivery(Delivery),
 }
 
@@ -254,7 +254,7 @@ impl NodeCommands {
         }
     }
 
-    /// Begins to collect statistics for the next client that waits for that and has not left.
+    /// Starts collecting statistics for the next queued command whose client is still connected.
     fn collect_for_next(&mut self, engine: &Engine, clients: &mut Clients, mesh: &mut Mesh) {
         while let Some(command) = self.awaiting_others.pop_front() {
             if clients.named(command.to.token).is_none() {
@@ -262,7 +262,7 @@ impl NodeCommands {
             }
             self.collecting += 1;
             let number = self.pending.insert(command) as u32;
-            // This core has its turn like the others: many may wait.
+            // Query this core by message too, like the others: many commands may be queued.
             for core in 0..engine.config().core_count {
                 mesh.send(core, CoreMessage::Query(number, CoreQuery::Stats));
             }
@@ -366,7 +366,7 @@ fn reply_to_reassign(outcome: Option<ReassignOutcome>) -> AdminReply {
     }
 }
 
-/// Gives `look` the node's statistics.
+/// Calls `look` with the node's statistics.
 fn with_snapshot(
     node: &SharedNode,
     now: Instant,

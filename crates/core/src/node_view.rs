@@ -94,7 +94,7 @@ impl NodeView {
 
     #[cold]
     fn take_settings(&mut self, engine: &mut Engine) {
-        // First, so that a change in between is taken twice rather than not at all.
+        // Read the counter first, so that a concurrent change is applied twice, never missed.
         self.settings_news = self.node.settings_news();
         let old = mem::replace(&mut self.settings, self.node.settings());
         let new = &*self.settings;

@@ -31,7 +31,7 @@ const DELIVERED_BYTES: usize = 256 << 10;
 /// Maximum queued publications. Local clients can have only a bounded number in flight. Publishers
 /// on other nodes do not wait, so their excess is dropped.
 const PUBLICATIONS_MAX: usize = 64 << 10;
-/// The same of their bytes, which the cores share.
+/// Maximum bytes of queued publications. The cores share these bytes.
 const PUBLICATION_BYTES_MAX: usize = 32 << 20;
 
 /// Publications from other cores that are still to be queued for subscribers here, each with the
@@ -49,7 +49,7 @@ impl Publications {
         self.waiting.is_empty()
     }
 
-    /// False if it is dropped.
+    /// Queues a publication. False if it is dropped.
     fn push(&mut self, requester: Requester, publication: Publication) -> bool {
         let has_capacity =
             self.waiting.len() < PUBLICATIONS_MAX && self.bytes < PUBLICATION_BYTES_MAX;
@@ -115,7 +115,7 @@ impl Publications {
         changes: &mut KeyChanges,
         mesh: &mut Mesh,
     ) -> bool {
-        // Before a subscription is confirmed.
+        // Publish the interest before a subscription is confirmed.
         while let Some((slot, is_wanted)) = cx.engine.pubsub_mut().next_change() {
             mesh.record_interest(slot, is_wanted);
         }
@@ -156,7 +156,7 @@ impl Publications {
 pub(crate) fn release_publishers(cx: &mut CoreContext<'_>) {
     for index in cx.engine.take_held_publishers() {
         if let Some(connection) = cx.clients.get_mut(index) {
-            // It is not idle, but waits for us.
+            // The publisher was waiting for the server, so it is not idle.
             connection.last_active = cx.now;
             cx.clients.wake(index);
         }
@@ -187,7 +187,7 @@ pub(crate) fn deliver_rest(engine: &mut Engine, clients: &mut Clients, index: u3
     }
 }
 
-/// Completes a PUBLISH by the number of subscribers that another core has.
+/// Completes a `PUBLISH` with another core's subscriber count.
 pub(crate) fn count_receivers(cx: &mut CoreContext<'_>, to: ReplyTo, receivers: u32) {
     let count = encoded(|data| data.integer(receivers.into()));
     cx.complete(to, &Response::Data(EncodedResp(&count)));

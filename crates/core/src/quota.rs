@@ -15,9 +15,9 @@ use ringlane_types::time::Instant;
 
 /// How far requests may be ahead of their rate.
 const BURST: Duration = Duration::from_millis(100);
-/// No command, however many keys it has, uses up more of the future than this.
+/// The most that an owner can be ahead of its rate, however many keys a command has.
 const DEBT_MAX: Duration = Duration::from_secs(60);
-/// Fewer owners are not searched for those that can be forgotten.
+/// Idle owners are not pruned until there are twice this many owners.
 const OWNERS_KEPT: usize = 64;
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
@@ -40,15 +40,15 @@ pub(super) enum Resource {
 
 const RESOURCES: usize = Resource::Bytes as usize + 1;
 
-/// The usage of all owners. It holds at most twice as many as have a connection or are ahead of
-/// their rate.
+/// The usage of all owners. Holds at most twice as many owners as are connected or ahead of their
+/// rate.
 #[derive(Default)]
 pub(super) struct Quotas(Mutex<Owners>);
 
 #[derive(Default)]
 struct Owners {
     usage: HashMap<Owner, Arc<Usage>>,
-    /// How many were left when idle ones were last forgotten.
+    /// The number of owners left after the last pruning.
     kept: usize,
 }
 
@@ -89,8 +89,7 @@ impl Quotas {
 }
 
 impl QuotaShare {
-    /// Sets what the connection uses. False if that is more than before, and the owner is above
-    /// `max` with it.
+    /// Sets the connection's usage. False if the usage grew and the owner now exceeds `max`.
     pub(super) fn set(&mut self, resource: Resource, amount: u64, max: Option<u64>) -> bool {
         let before = std::mem::replace(&mut self.own[resource as usize], amount);
         if amount == before {
@@ -101,13 +100,13 @@ impl QuotaShare {
         amount < before || max.is_none_or(|max| others + amount <= max)
     }
 
-    /// What all connections of the owner use.
+    /// The total usage of the owner's connections.
     pub(super) fn total(&self, resource: Resource) -> u64 {
         self.usage.amounts[resource as usize].load(Relaxed)
     }
 
     /// Counts requests against a `rate` per second. Returns when the connection may make more:
-    /// behind all that were counted before, so the connections of an owner take turns.
+    /// after all requests counted earlier, so an owner's connections take turns.
     pub(super) fn spend(&self, requests: u64, rate: NonZeroU32, now: Instant) -> Instant {
         let cost = requests * 1000 * NANOS_PER_MILLI / u64::from(rate.get());
         self.usage.earned_at.fetch_max(nanos(now), Relaxed);

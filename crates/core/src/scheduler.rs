@@ -20,7 +20,7 @@ pub(crate) mod poll_policy;
 /// Quantum of one connection: requests processed before the others get their turn. The cost of one
 /// is bounded by the buffer limits; most cost less than a tenth of a microsecond.
 const QUANTUM: u32 = 1024;
-/// The same once the turn has already processed [`TURN_REQUESTS`].
+/// The quantum once the turn has already processed [`TURN_REQUESTS`].
 pub(crate) const QUANTUM_MIN: u32 = 128;
 /// Requests after which a turn is long: further requests of connections wait for the next one.
 pub(crate) const TURN_REQUESTS: u32 = 4096;
@@ -205,10 +205,10 @@ impl Scheduler {
     }
 }
 
-/// What a connection that begins to wait for connection memory has shown so far.
+/// Classifies a connection that begins to wait for connection memory, by its history.
 fn standing(connection: &Connection) -> Standing {
     let moved = connection.bytes_moved();
-    // Only local clients have sockets that do not count.
+    // Only unix sockets have no byte counters, and their clients are local.
     if moved.is_none_or(|moved| moved.acked + moved.received >= PROVEN_BYTES) {
         Standing::Proven
     } else if connection.charge.total() == 0 {

@@ -37,7 +37,7 @@ const CLOSING_PER_TURN: Duration = Duration::from_micros(200);
 /// microseconds for each.
 const RELEASED_PER_TURN: usize = 64;
 
-/// The parts of a core that take note of a sent reply or a closed connection.
+/// The parts of a core that record a sent reply or a closed connection.
 pub(super) struct SendContext<'c> {
     pub(super) core: CoreContext<'c>,
     pub(super) request_timer: &'c mut RequestTimer,
@@ -61,8 +61,8 @@ pub(super) struct Sending {
     deferred: Vec<u32>,
     /// Connections whose send or close has to wait for the next turn.
     postponed: Vec<u32>,
-    /// Long outputs, and their next byte: they leave in several sends, each after the short ones of
-    /// its turn.
+    /// Long outputs, each with its next offset. They take several sends, each after the short sends
+    /// of its turn.
     long: VecDeque<(Token, SendBuffer, usize)>,
     /// Bytes that this turn may still send.
     bytes_left: usize,
@@ -203,7 +203,7 @@ impl Sending {
             }
             self.arm_or_close(cx, index, io);
         }
-        // Those with output left come first in the next turn.
+        // Connections with output left come first in the next turn.
         mem::swap(&mut dirty, &mut self.postponed);
         cx.core.clients.replace_dirty(dirty);
         self.send_long(cx.core.clients, io);
@@ -269,7 +269,7 @@ impl Sending {
         self.held.awaited()
     }
 
-    /// Closes the connections whose sends wait for more than `synced`.
+    /// Closes the connections whose held sends wait for a log position beyond `synced`.
     #[cold]
     pub(super) fn give_up(&mut self, synced: u64, core: &mut CoreContext<'_>) {
         while let Some((token, output)) = self.held.last_uncleared(synced) {
@@ -336,13 +336,13 @@ impl Sending {
             return true;
         }
         assert!(connection.lists.enter(List::AwaitingSync), "one send at a time");
-        // A layer has had its work with it.
+        // Held output counts against the turn too, since a layer may have processed it.
         self.bytes_left = self.bytes_left.saturating_sub(output.len());
         self.held.push(connection.token, output);
         false
     }
 
-    /// Starts or continues long sends in turn: at least one, however much the short ones were.
+    /// Starts or continues long sends round-robin: at least one, even if the budget is spent.
     fn send_long(&mut self, clients: &mut Clients, io: &mut IoQueue) {
         self.bytes_left = self.bytes_left.max(1);
         while self.bytes_left > 0

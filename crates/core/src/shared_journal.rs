@@ -19,37 +19,37 @@ use ringlane_config::{Fsync, JournalConfig};
 use ringlane_journal::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
 use ringlane_metrics::stats::persistence::JournalStatus;
 
-/// Bytes in the queue beyond which cores take no requests.
+/// Queued bytes beyond which cores accept no requests.
 const QUEUE_BYTES_MAX: u64 = 32 << 20;
-/// Beyond these they also interrupt what they have taken: a few bytes of a request can have a long
-/// string logged.
+/// Queued bytes beyond which cores also suspend accepted requests: a short request can cause a long
+/// string to be logged.
 const OVERRUN_BYTES: u64 = 2 * QUEUE_BYTES_MAX;
-/// Bytes in the queue for which the writer is woken before its time.
+/// Queued bytes at which the writer is woken early.
 const GROUP_BYTES: u64 = 512 << 10;
-/// Bytes of the rings of all lanes while the writer keeps up, and the least of one.
+/// Total size of all lanes' rings while the writer keeps up, and the minimum size of one ring.
 const RINGS_BYTES: usize = 4 << 20;
 const RING_BYTES_MIN: usize = 512 << 10;
 /// Why no mutex is ever poisoned.
 pub const POISON: &str = "a panic ends the process";
 
-/// What all threads of a node know of its journal.
+/// The journal state shared by all threads of a node.
 #[derive(Debug)]
 pub struct SharedJournal {
     /// The log's settings.
     pub config: JournalConfig,
     /// The records that wait for the writer.
     pub queue: JournalQueue,
-    /// Its other end, until the writer starts.
+    /// The queue's receiving end, until the writer starts and takes it.
     pub intake: Mutex<Option<JournalIntake>>,
-    /// What the writer has counted. A core looks at it only for statistics.
+    /// The writer's counters. Cores read them only for statistics.
     counted: Mutex<JournalStatus>,
     /// Wakes the writer.
     pub writer: OnceLock<Waker>,
-    /// The writer sleeps until it is woken or its time has come.
+    /// Whether the writer is asleep, until it is woken or its timer expires.
     pub is_writer_idle: AtomicBool,
     /// For each core, whether it wants to be woken after the next sync.
     pub awaits_sync: Box<[AtomicBool]>,
-    /// The same for when transactions are no longer held back.
+    /// For each core, whether it wants to be woken when transactions are admitted again.
     pub awaits_admission: Box<[AtomicBool]>,
     /// The position up to which the writer has taken the queue.
     taken: AtomicU64,
@@ -60,14 +60,14 @@ pub struct SharedJournal {
     /// The state of a flush on a full disk.
     pub full_disk: FullDisk,
     is_full: AtomicBool,
-    /// How often it has become so.
+    /// How many times the queue has become full.
     delays: AtomicU64,
-    /// How many wait for a position at which no transaction is half logged.
+    /// The number of callers that wait for a position at which no transaction is half logged.
     holders: AtomicU32,
 }
 
 impl SharedJournal {
-    /// One that nothing has been appended to.
+    /// Creates the state of a journal with an empty queue.
     pub fn new(config: &JournalConfig, cores: usize) -> Self {
         let (queue, intake) = JournalQueue::new((RINGS_BYTES / cores).max(RING_BYTES_MIN));
         Self {
@@ -89,7 +89,7 @@ impl SharedJournal {
         }
     }
 
-    /// Its state now.
+    /// Returns the journal's current status.
     pub fn status(&self) -> JournalStatus {
         let (queued_bytes, delays) = (self.queued_bytes(), self.delays.load(Relaxed));
         JournalStatus { queued_bytes, delays, ..self.counted().clone() }
@@ -100,13 +100,13 @@ impl SharedJournal {
         self.is_failing.load(Acquire)
     }
 
-    /// Whether requests have to wait. While the disk fails the queue may grow further, by what is
-    /// no write of a client: an expiry, an eviction or a lease for each item at most.
+    /// Whether requests have to wait. While the disk fails, the queue may still grow, but not by
+    /// client writes: by at most an expiry, an eviction or a lease per item.
     pub fn is_full(&self) -> bool {
         self.is_full.load(Relaxed) && !self.is_failing()
     }
 
-    /// Whether what is under way has to wait too, also while the disk fails.
+    /// Whether work in progress has to wait too, even while the disk fails.
     pub fn is_overrun(&self) -> bool {
         self.is_full.load(Relaxed) && self.queued_bytes() > OVERRUN_BYTES
     }
@@ -116,8 +116,8 @@ impl SharedJournal {
         self.holders.load(Relaxed) > 0
     }
 
-    /// Begins or ends to hold transactions back, for a caller that remembers whether it does. True
-    /// if it was the last one that did.
+    /// Acquires or releases the caller's hold on transactions; `is_holding` tracks its state. True
+    /// if the last hold was released.
     pub fn hold(&self, is_holding: &mut bool, wants: bool) -> bool {
         match (std::mem::replace(is_holding, wants), wants) {
             (false, true) => _ = self.holders.fetch_add(1, Relaxed),
@@ -127,7 +127,7 @@ impl SharedJournal {
         false
     }
 
-    /// Has `core` be woken when transactions are no longer held back. True if that is so already.
+    /// Requests a wake-up of `core` when transactions are admitted again. True if they already are.
     pub fn await_admission(&self, core: usize) -> bool {
         self.awaits_admission[core].store(true, SeqCst);
         self.holders.load(SeqCst) == 0
@@ -147,14 +147,13 @@ impl SharedJournal {
         }
     }
 
-    /// Has `core` be woken after the next sync. Returns the position up to which all is synced
-    /// already.
+    /// Requests a wake-up of `core` after the next sync. Returns the position synced so far.
     pub fn await_sync(&self, core: usize) -> u64 {
         self.awaits_sync[core].store(true, SeqCst);
         self.synced.load(SeqCst)
     }
 
-    /// The writer has taken all up to `position`. True if the queue was full and no longer is.
+    /// Records that the writer has consumed up to `position`. True if the queue is no longer full.
     pub fn record_taken(&self, position: u64) -> bool {
         self.taken.store(position, Relaxed);
         self.queued_bytes() <= QUEUE_BYTES_MAX && self.is_full.swap(false, Relaxed)
@@ -165,7 +164,7 @@ impl SharedJournal {
         self.queue.handed().saturating_sub(self.taken.load(Relaxed))
     }
 
-    /// Whether the writer is not to wait for more than this.
+    /// Whether the writer should write `queued_bytes` now instead of waiting for more.
     pub fn is_urgent(&self, queued_bytes: u64) -> bool {
         queued_bytes >= GROUP_BYTES || self.config.fsync == Fsync::Always
     }

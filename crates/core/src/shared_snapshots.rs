@@ -7,7 +7,7 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 
 use ringlane_metrics::stats::persistence::SnapshotStatus;
 
-/// What all threads of a node know of its snapshots.
+/// The snapshot state shared by all threads of a node.
 #[derive(Debug, Default)]
 pub struct SharedSnapshots {
     state: Mutex<State>,
@@ -32,25 +32,25 @@ pub struct State {
     pub succeeded: u64,
 }
 
-/// Stands for the first snapshot that begins after it was asked for.
+/// Identifies the first snapshot that begins after a request.
 #[derive(Clone, Copy, Debug)]
 pub struct SaveTicket(u64);
 
 impl SharedSnapshots {
-    /// Those of a node that has yet to load one.
+    /// Creates the state of a node that has yet to load a snapshot.
     pub fn new() -> Self {
         let shared = Self::default();
         shared.state().status.loading_percent = Some(0);
         shared
     }
 
-    /// Their state now.
+    /// Returns the current snapshot status.
     pub fn status(&self) -> SnapshotStatus {
         let state = self.state();
         SnapshotStatus { is_scheduled: state.is_wanted, ..state.status.clone() }
     }
 
-    /// Whether one is being taken, or about to be.
+    /// Whether a snapshot is in progress or scheduled.
     pub fn is_busy(&self) -> bool {
         let state = self.state();
         state.is_wanted || state.begun > state.ended
@@ -65,7 +65,7 @@ impl SharedSnapshots {
         SaveTicket(state.begun + 1)
     }
 
-    /// Whether it is on the disk, or why not. `None` until that is known.
+    /// Returns the outcome of the ticket's snapshot; `None` until it has ended.
     pub fn outcome(&self, SaveTicket(number): SaveTicket) -> Option<Result<(), String>> {
         let state = self.state();
         let failure = state.status.failure.as_ref().filter(|_| state.succeeded < number);

@@ -162,7 +162,7 @@ impl Statistics {
         }
     }
 
-    /// Notes the counters from which windows are computed. Call it several times a second.
+    /// Records the counters from which time windows are computed. Call it several times a second.
     pub(crate) fn record_outcomes(&mut self, engine: &mut Engine, now: Instant) {
         self.history.record(now.as_secs(), command_stats(engine));
         if let Some(prefixes) = &mut engine.response_hooks_mut().prefixes {
@@ -199,7 +199,7 @@ impl Statistics {
     }
 }
 
-/// Counts of items of each database, by the numbers that clients know.
+/// Item counts per database, indexed by the database numbers that clients see.
 fn by_known_numbers(
     engine: &Engine,
     items: [u64; Database::COUNT_MAX],

@@ -42,7 +42,7 @@ pub(super) fn report(
     });
 }
 
-/// A standalone node as the only one.
+/// Describes a standalone node as the topology's only node.
 fn itself(node: &SharedNode, core_count: u16, hash_seed: u64) -> TopologyNode<'static> {
     let config: &Config = &node.config;
     let ClientEndpoint { ip, port, shard_ports, .. } = config.client_endpoint();

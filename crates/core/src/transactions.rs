@@ -17,7 +17,7 @@ use ringlane_types::time::Instant;
 /// Requests of transactions per turn. What is left waits for the next one.
 const REQUESTS_PER_TURN: u32 = 1024;
 
-/// Takes a transaction that has arrived here, or come home.
+/// Accepts a transaction that has arrived at this core, or returned to its client's core.
 pub(crate) fn take(
     cx: &mut CoreContext<'_>,
     pops: &mut BlockedPops,
@@ -61,7 +61,7 @@ pub(crate) fn take(
     }
 }
 
-/// Has everything in `databases` become a miss at a time, for a client that waits.
+/// Starts a flush of `databases` that takes effect at `at`, for a waiting client.
 pub(crate) fn send_off_flush(
     cx: &mut CoreContext<'_>,
     client: ReplyTo,
@@ -82,7 +82,7 @@ pub(crate) fn send_off_flush(
     mesh.send(0, CoreMessage::Transaction(flush));
 }
 
-/// Works on the transactions that are here. True if there is more to do.
+/// Advances the transactions on this core. True if there is more to do.
 pub(crate) fn advance(
     cx: &mut CoreContext<'_>,
     pops: &mut BlockedPops,

@@ -38,7 +38,7 @@ pub use idling::IdlePlan;
 /// connections. Half a level of the TTL wheel's first ring, so that items expire within a second of
 /// their deadline.
 const HEARTBEAT_MILLIS: u32 = 250;
-/// The same on a cluster node, which has deadlines for other nodes to meet.
+/// The heartbeat interval on a cluster node, which has to meet deadlines for other nodes.
 const COORDINATION_MILLIS: u32 = 25;
 /// Longest wait of a stopping node for a pause between requests.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ const LOWERING_PER_TURN: u32 = 4;
 /// Maximum node command messages, and connections from other cores, handled per turn: some make a
 /// core list all its items.
 const MESSAGES_PER_TURN: u32 = 8;
-/// After this long, one more is handled.
+/// Once messages have taken this long, only one more is handled in the turn.
 const MESSAGES_TIME: Duration = Duration::from_micros(500);
 
 /// One core of a node.
@@ -61,9 +61,9 @@ const MESSAGES_TIME: Duration = Duration::from_micros(500);
 pub struct Core {
     core: CoreState,
     mesh: Mesh,
-    /// Its links, on a cluster node.
+    /// The core's links, on a cluster node.
     cluster: Option<Box<CoreCluster>>,
-    /// Its end of the write-ahead log, if there is one.
+    /// The core's end of the write-ahead log, if there is one.
     journal: Option<journaling::CoreJournal>,
     publications: Publications,
     key_changes: KeyChanges,
@@ -299,12 +299,12 @@ impl Core {
         while left > 0
             && let Some((from, message)) = self.mesh.next_message()
         {
-            // Some compare long keys with long patterns.
+            // Check the time too: some messages match long keys against long patterns.
             let uptime = self.node().clock.uptime();
             if uptime - *since.get_or_insert(uptime) > MESSAGES_TIME {
                 left = 1;
             }
-            // These have a budget of their own.
+            // Transactions have a budget of their own.
             left -= u32::from(!matches!(message, CoreMessage::Transaction(_)));
             self.message(from, message);
         }
@@ -373,7 +373,7 @@ impl Core {
         self.sending.send(&mut self.core.send_context(), &mut self.io);
         self.await_journal();
         let is_late = self.node().stopping_for() > Duration::from_secs(4);
-        // A collection that a long command has changed in part could not be saved.
+        // A collection that a long command has only partly changed cannot be saved.
         (self.core.context().clients.table().count() == 0 && !self.core.engine().has_locks()
             || is_late)
             && self.core.engine().unfinished_keys().next().is_none()

@@ -19,14 +19,14 @@ const WAITING_BYTES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct Watchers {
     all: Mutex<Vec<Arc<Watcher>>>,
-    /// Counts their changes: all that a turn looks at while there are none.
+    /// Counts changes of the list. While there are no watchers, a turn reads nothing else.
     revision: AtomicU64,
 }
 
-/// One of them.
+/// A client of `watch` or `MONITOR`.
 pub(super) struct Watcher {
     pub(super) filter: Arc<WatchFilter>,
-    /// The core of its connection.
+    /// The core of the watcher's connection.
     pub(super) core: u32,
     /// Whole lines, oldest first.
     waiting: Mutex<VecDeque<Vec<u8>>>,
@@ -34,7 +34,7 @@ pub(super) struct Watcher {
 }
 
 impl Watchers {
-    /// Adds one, unless there are too many.
+    /// Adds a watcher, unless there are too many.
     pub(super) fn add(&self, filter: WatchFilter, core: u32) -> Option<Arc<Watcher>> {
         let mut all = self.all();
         if all.len() == WATCHERS_MAX {
@@ -66,7 +66,7 @@ impl Watcher {
         self.waiting_bytes.load(Ordering::Relaxed) < WAITING_BYTES_MAX
     }
 
-    /// Adds lines. True if none were waiting: then its core may be asleep.
+    /// Adds lines. True if the queue was empty, so the watcher's core may be asleep.
     pub(super) fn push(&self, lines: Vec<u8>) -> bool {
         let mut waiting = self.waiting();
         self.waiting_bytes.fetch_add(lines.capacity(), Ordering::Relaxed);

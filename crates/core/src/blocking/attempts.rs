@@ -58,7 +58,7 @@ impl BlockedPops {
         mesh.send(core, CoreMessage::Transaction(transaction));
     }
 
-    /// Takes an attempt that has come home as a transaction.
+    /// Handles the result of an attempt that ran as a transaction.
     pub(super) fn end_attempt(
         &mut self,
         cx: &mut CoreContext<'_>,
@@ -92,7 +92,7 @@ impl BlockedPops {
                 }
                 _ => self.end_wait(cx, id, Some(data.0), mesh),
             },
-            // Nothing was done, and it is called again.
+            // Nothing was executed; the client will be woken again.
             (Response::Busy, _) if client.is_listed => self.take_element(cx, id, None, mesh),
             (response, _) => self.end_wait_with(cx, id, Some(&response), mesh),
         }
@@ -108,7 +108,7 @@ impl BlockedPops {
     ) {
         let Some(client) = self.waiters.get_mut(id) else { return };
         let next_key = client.asked.map_or(0, |asked| asked + 1);
-        // A key that gets another type meanwhile ends no wait, as in Redis.
+        // As in Redis, a key that changes type does not unblock the client.
         match element.filter(|element| !client.is_listed || *element != WRONG_TYPE) {
             None => self.attempt(cx, id, next_key, mesh),
             Some(element) => {
@@ -117,7 +117,7 @@ impl BlockedPops {
         }
     }
 
-    /// Has a client wait for this many bytes of connection memory, and then try again.
+    /// Makes a client wait for `bytes` of connection memory before it retries.
     pub(super) fn await_capacity(&mut self, clients: &mut Clients, id: u64, bytes: u32) {
         let Some(client) = self.waiters.get_mut(id) else { return };
         client.asked = None;

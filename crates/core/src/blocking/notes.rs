@@ -39,7 +39,7 @@ impl BlockedPops {
         }
     }
 
-    /// Takes a note of any core of any node.
+    /// Handles a note from any core of any node.
     pub(super) fn on_wait_note(
         &mut self,
         cx: &mut CoreContext<'_>,
@@ -56,7 +56,7 @@ impl BlockedPops {
                 self.queues.call_next(cx.engine, cx.now, &key, mesh);
             }
             WaitNote::Ready(id) => match self.waiters.get_mut(id) {
-                // The owner is about to hear that it has left, and calls the next one then.
+                // The client has left; the key's owner will soon learn that and wake the next.
                 None => {}
                 Some(client) if client.asked.is_some() => client.has_news = true,
                 Some(_) => self.attempt(cx, id, 0, mesh),

@@ -22,13 +22,13 @@ use ringlane_types::{DatabaseMap, ValueType};
 /// The clients blocked on this core's keys.
 #[derive(Default)]
 pub(super) struct KeyQueues {
-    /// By the keys as clients know them.
+    /// The wait queues, by key as clients name it.
     lists: BlockedClients,
     /// The database mapping at the time these keys were registered with the shard.
     databases: DatabaseMap,
-    /// The first key that has not been looked at since they changed places.
+    /// The first key not yet checked since the last `SWAPDB`.
     unseen: Option<KeyBuf>,
-    /// Clients of other nodes whose turn it is for a key.
+    /// Clients of other nodes to wake, each with its key.
     called: Vec<(Peer, Waiter, KeyBuf)>,
 }
 
@@ -102,7 +102,7 @@ impl KeyQueues {
             element = popped(&key.bytes, *data);
         })?;
         if element.as_ref().is_some_and(|reply| !reply.starts_with(b"-")) {
-            // The next one need not wait until its home has heard of it.
+            // Dequeue now, so that the next client need not wait for this one's home core.
             self.lists.forget(key, waiter);
         }
         Some(refusal.unwrap_or(WaitMessage::Popped { id, element }))
@@ -131,8 +131,8 @@ impl KeyQueues {
         engine.shard_mut().await_elements(hash, is_awaited);
     }
 
-    /// Calls clients of keys that have got elements, or whose turn is over. Returns whether some
-    /// are left for the next turn.
+    /// Wakes clients of keys that received elements or whose timer has expired. Returns whether
+    /// keys are left for the next turn.
     #[inline]
     pub(super) fn notify_ready_keys(
         &mut self,

@@ -23,37 +23,37 @@ use ringlane_types::data::DataWriter;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
 
-/// Longest time between two questions about a key.
+/// Longest pause between two ack counts of a key.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// Keys that one review asks about again. Further ones wait for the next.
+/// Maximum keys recounted per review. The rest wait for the next review.
 const KEYS_PER_REVIEW: usize = 256;
 
-/// What a client waits for.
+/// The condition that a `WAIT` blocks on.
 pub(crate) struct ReplicaQuery {
-    /// The keys that it has written.
+    /// The keys that the client has written.
     keys: Vec<KeyBuf>,
-    /// How many replicas are to hold each of them.
+    /// The number of replicas that must hold each key.
     wanted: u8,
     /// The timeout, at which the client gets the count even if it is too low.
     until: Option<Instant>,
 }
 
-/// The clients of this core that wait, one per connection at most.
+/// This core's clients blocked in `WAIT`, at most one wait per connection.
 #[derive(Default)]
 pub(crate) struct ReplicaWaits {
     /// A client is due when its keys are to be counted again.
     waiters: WaitQueue<u32, ReplicaWaiter>,
-    /// The number of the last one.
+    /// The last wait id issued.
     last: u32,
 }
 
 impl ReplicaWaits {
-    /// How many there are.
+    /// The number of blocked clients.
     pub(crate) fn len(&self) -> usize {
         self.waiters.len()
     }
 
-    /// Has a client wait.
+    /// Blocks a client until `query` is satisfied or times out.
     pub(crate) fn await_replicas(
         &mut self,
         cx: &mut CoreContext<'_>,
@@ -75,7 +75,7 @@ impl ReplicaWaits {
         self.ask_for_ack_counts(cx.engine, id, mesh);
     }
 
-    /// Asks about the keys that too few are known to hold. Returns their number.
+    /// Requests ack counts for the keys with too few known replicas. Returns their number.
     fn ask_for_ack_counts(&mut self, engine: &Engine, wait: u32, mesh: &mut Mesh) -> usize {
         let core = engine.config().core as u16;
         let ReplicaWaiter { query, counted, asked, .. } = self.waiters.at(wait);
@@ -178,7 +178,7 @@ impl ReplicaWaits {
 struct ReplicaWaiter {
     to: ReplyTo,
     query: ReplicaQuery,
-    /// What is known of each key.
+    /// The best known ack count of each key.
     counted: Vec<AckCount>,
     /// The number of outstanding ack counts.
     asked: usize,

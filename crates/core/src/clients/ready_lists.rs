@@ -53,7 +53,7 @@ impl Clients {
         &self.ready.dirty
     }
 
-    /// Exchanges the list of [`Self::dirty`] for another.
+    /// Replaces the [`Self::dirty`] list, and returns the old list.
     #[inline]
     pub(crate) fn replace_dirty(&mut self, dirty: Vec<u32>) -> Vec<u32> {
         mem::replace(&mut self.ready.dirty, dirty)
@@ -66,7 +66,7 @@ impl Clients {
         }
     }
 
-    /// Holds back a connection that has asked for little, to run before the others.
+    /// Defers a connection with little input, and schedules it ahead of the others.
     pub(crate) fn run_first(&mut self, index: u32) {
         let connection = self.table.at(index);
         connection.input.hold_back();
@@ -107,8 +107,8 @@ impl Clients {
         self.ready.starved.push(index);
     }
 
-    /// Lists a connection whose receive has ended to start the next one: at the end of this turn,
-    /// or in rotation if it has sent much.
+    /// Schedules a connection's next receive: at the end of this turn, or round-robin if the
+    /// connection is paced.
     pub(crate) fn receive_again(&mut self, index: u32) {
         let connection = self.table.at(index);
         if !connection.is_paced() {

@@ -29,13 +29,13 @@ const LOOKS_MAX: usize = 1024;
 /// Connections whose stream has ended without being noticed.
 #[derive(Debug, Default)]
 pub(crate) struct MissedEnds {
-    /// Their receive is to be cancelled: the next one finds the end.
+    /// Connections whose receive must be cancelled, so that the next receive sees EOF.
     pub(crate) cancelled: Vec<Token>,
     /// Connections whose client is no longer there to read a reply or to complete a request.
     pub(crate) gone: Vec<Token>,
 }
 
-/// Connections that have received something since they were last looked at.
+/// Connections that have received data since their last probe.
 #[derive(Debug, Default)]
 pub(crate) struct EofProbeQueue(VecDeque<u32>);
 
@@ -48,7 +48,7 @@ impl EofProbeQueue {
         }
     }
 
-    /// Connections whose stream has ended without being noticed, as far as one look reaches.
+    /// Probes one batch of connections, and returns those whose end of stream was missed.
     pub(crate) fn eof_probe(
         &mut self,
         connections: &mut ConnectionTable,
@@ -83,8 +83,8 @@ impl EofProbeQueue {
         missed
     }
 
-    /// Takes some that are quiet, which give back what they hold for bursts; returns those that
-    /// receive, and those that wait.
+    /// Dequeues a batch of quiet connections and frees their burst capacity. Returns those with an
+    /// armed receive or under backpressure.
     fn take_quiet(&mut self, connections: &mut ConnectionTable, now: Instant) -> Vec<u32> {
         let mut quiet = Vec::new();
         for _ in 0..self.0.len().min(LOOKS_MAX) {

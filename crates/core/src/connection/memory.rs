@@ -41,7 +41,7 @@ const UNDER_WAY_BYTES: usize = 4 << 20;
 /// Minimum peak, and time below it, after which returning memory pays off.
 const MUCH_BYTES: usize = 1 << 20;
 const EBB: Duration = Duration::from_secs(2);
-/// How much one may be in arrears of reading input that waits, at most.
+/// Maximum unprocessed input buffered for a stalled connection.
 const PENDING_BYTES_MAX: usize = 64 << 10;
 
 /// How much of the share each use may take, in 32nds.
@@ -67,7 +67,7 @@ mod part {
     const _: () = assert!(UPLOADS < LONG && LONG < HELD && HELD < 32 && 32 + QUEUED < ALL);
 }
 
-/// One core's account. Its connections share it.
+/// One core's connection memory account, shared by its connections.
 #[derive(Debug)]
 pub(crate) struct ConnectionMemory {
     /// Limit of held and reserved bytes.
@@ -76,7 +76,7 @@ pub(crate) struct ConnectionMemory {
     output_bytes_max: usize,
     held: Cell<usize>,
     reserved: Cell<usize>,
-    /// Bytes of uploads that have begun, with what is still to come.
+    /// Bytes of admitted uploads, including the parts not yet received.
     uploads: Cell<usize>,
     /// Bytes that clients had sent before they had to wait.
     queued: Cell<usize>,
@@ -88,7 +88,7 @@ pub(crate) struct ConnectionMemory {
     /// or has reserved.
     exempt: Cell<Option<u32>>,
     exempt_bytes: Cell<usize>,
-    /// The connection whose turn it is among those that wait.
+    /// The waiting connection that is next in line.
     turn: Cell<Option<u32>>,
     /// The connection whose reply was admitted although too many were in transit.
     first: Cell<Option<u32>>,
@@ -106,14 +106,14 @@ pub(crate) struct ConnectionMemory {
 pub(crate) struct Charge {
     held: u32,
     reserved: u32,
-    /// Bytes of its upload, if that has begun, with what is still to come.
+    /// Bytes of the admitted upload, including the part not yet received.
     upload: u32,
     /// Bytes that had arrived before the connection had to wait.
     queued: u32,
 }
 
 impl Charge {
-    /// Bytes that others may have if the connection closes.
+    /// Bytes released if the connection closes.
     pub(crate) fn total(&self) -> usize {
         [self.held, self.reserved, self.upload, self.queued]
             .map(|bytes| bytes as usize)
@@ -122,23 +122,23 @@ impl Charge {
     }
 }
 
-/// What a connection holds, and what is on its way to it, in bytes.
+/// The bytes that a connection holds or has reserved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Holding {
     /// Bytes held, excluding the fields below.
     pub bytes: usize,
-    /// What the next receive may add to a long line: many may go on before it shows what that
-    /// takes.
+    /// Bytes that the next receive may add to a long line. Charged in advance, since many
+    /// connections may resume before their real usage is known.
     pub next: usize,
     /// Bytes reserved for replies from other cores.
     pub reserved: usize,
-    /// Held or to come of an upload.
+    /// Bytes of an upload, received or still expected.
     pub upload: usize,
-    /// Arrived before it had to wait.
+    /// Bytes that arrived before the connection was held back.
     pub queued: usize,
 }
 
-/// Whether connections wait for memory, by what for.
+/// The kinds of transfer that are waiting for memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Waiters {
     /// Long replies.
@@ -187,7 +187,7 @@ impl ConnectionMemory {
         self.held.get() + self.uploads.get() + self.queued.get()
     }
 
-    /// How often the share of each connection is halved because of total usage.
+    /// How many times total usage has halved the per-connection limits.
     #[inline]
     pub(crate) fn pressure_level(&self) -> u32 {
         self.pressure_level.get()
@@ -256,8 +256,8 @@ impl ConnectionMemory {
         }
     }
 
-    /// Bytes that are held or expected. What waits has a quarter of its own, so that it cannot keep
-    /// itself waiting.
+    /// Bytes held or expected. Queued input has a separate quarter of the share, so that it cannot
+    /// block its own processing.
     fn used(&self) -> usize {
         let queued = self.queued.get().saturating_sub(self.part(part::QUEUED));
         self.held.get() + self.reserved.get() + self.uploads.get() + queued
@@ -269,13 +269,13 @@ impl ConnectionMemory {
         self.waiters.set(waiters);
     }
 
-    /// The connections for which others wait, because there is one such exemption at a time: they
-    /// go on first.
+    /// The connections that hold the two exclusive exemptions. They resume first, since others wait
+    /// for them.
     pub(crate) fn privileged(&self) -> [Option<u32>; 2] {
         [self.exempt.get(), self.first.get()]
     }
 
-    /// Names the connection whose turn it is among those that wait: it may have the exemption.
+    /// Sets the waiting connection that is next in line, and so may take the exemption.
     #[inline]
     pub(crate) fn set_turn(&self, index: Option<u32>) {
         self.turn.set(index);
@@ -327,7 +327,7 @@ impl ConnectionMemory {
             }
         };
         if fits {
-            // What is given back later is what the charge says.
+            // Add only what fits in the charge, since the charge is what is released later.
             let bytes = bytes.min((u32::MAX - charge.reserved) as usize);
             self.reserved.set(self.reserved.get() + bytes);
             charge.reserved += bytes as u32;
@@ -386,8 +386,8 @@ impl ConnectionMemory {
         }
     }
 
-    /// A connection that `goes_on` with a long line keeps its exemption, however little it holds so
-    /// far.
+    /// Updates the totals. With `goes_on`, a connection in the middle of a long line keeps its
+    /// exemption, however little it holds so far.
     fn change(&self, index: u32, before: Charge, now: Charge, goes_on: bool) {
         let held = self.held.get() - before.held as usize + now.held as usize;
         self.held.set(held);
@@ -410,7 +410,7 @@ impl ConnectionMemory {
         }
         if self.exempt.get() == Some(index) {
             self.exempt_bytes.set(now.total());
-            // What it holds besides must not keep the others waiting.
+            // The connection's remaining memory must not keep the others waiting.
             let rest = now.total() - now.queued as usize;
             if rest <= SHORT_BYTES && !goes_on || self.used() <= self.part(part::LONG) {
                 self.end_exemption();
@@ -421,7 +421,7 @@ impl ConnectionMemory {
         }
     }
 
-    /// Notes memory that clients hold under another limit, and that is to be returned likewise.
+    /// Records a peak of client memory under another limit, so that it is trimmed too.
     pub(crate) fn record_peak(&self, bytes: usize) {
         self.recent_peak.set(self.recent_peak.get().max(bytes));
     }
@@ -466,7 +466,7 @@ impl ConnectionMemory {
         self.freed.get()
     }
 
-    /// Bytes to release until some capacity is free again.
+    /// Bytes that must be released before any capacity is free.
     pub(crate) fn excess(&self) -> usize {
         self.used().saturating_sub(self.part(part::LONG))
     }
@@ -477,8 +477,8 @@ impl ConnectionMemory {
         self.total_held().max(self.used()).saturating_sub(self.part(part::GENEROUS))
     }
 
-    /// The connection that has the exemption waits for its client: others may have it meanwhile.
-    /// False if so much is held already that they would only keep each other from finishing.
+    /// Ends the exemption of a connection that waits for its client, so that another can take it.
+    /// False if so much is held that the connections would only block each other.
     pub(crate) fn pass_on_exemption(&self) -> bool {
         let passes = self.total_held() <= self.part(part::ALL - part::QUEUED);
         if passes {

@@ -47,7 +47,7 @@ impl Outgoing {
         }
     }
 
-    /// Ensures that it has a buffer, taken from `spare` if possible.
+    /// Allocates the output buffer if needed, from `spare` if possible.
     #[inline]
     pub(crate) fn ensure_buffer(&mut self, spare: &mut Vec<Vec<u8>>) {
         if self.output.buffer.capacity() == 0
@@ -73,7 +73,7 @@ impl Outgoing {
         self.sends = self.sends.wrapping_add(1);
     }
 
-    /// Number of completed sends, with those of a part of the output; wraps.
+    /// Number of completed sends, including partial sends; wraps.
     pub(crate) fn sends(&self) -> u8 {
         self.sends
     }
@@ -95,12 +95,12 @@ impl Outgoing {
         self.sending_pinned = 0;
     }
 
-    /// Bytes it holds, including those being sent, excluding pinned values.
+    /// Bytes held, including those being sent, excluding pinned values.
     pub(crate) fn bytes_held(&self) -> usize {
         self.output.buffer.len() + self.sending_bytes as usize
     }
 
-    /// Bytes of its pinned values, including those being sent.
+    /// Bytes of pinned values, including those being sent.
     pub(crate) fn bytes_pinned(&self) -> usize {
         self.output.pinned.bytes() + usize::from(self.sending_pinned) * PINNED_UNIT
     }

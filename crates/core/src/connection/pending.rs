@@ -13,8 +13,8 @@ const USED_BYTES_KEPT: usize = 16 << 10;
 const LONG_BYTES: usize = 512 << 10;
 const LONG_CAPACITY_BYTES: usize = (8 << 20) + (512 << 10);
 
-/// An incomplete request, or whole ones that were held back. One word for a connection that never
-/// had any, as most.
+/// An incomplete request, or whole requests that were held back. Takes one word until first used;
+/// most connections never use it.
 #[derive(Debug, Default)]
 pub(crate) struct Pending(Option<Box<Input>>);
 

@@ -14,9 +14,9 @@ const BULK_TURNS: u8 = 16;
 const BULK_HEAD_BYTES: u32 = 512;
 /// Number of receives for which a connection that has sent too much at once is paced.
 const PACED_RECEIVES: u8 = 32;
-/// Bytes received at a time meanwhile: no more than a receive buffer holds.
+/// Bytes per paced receive; in effect, at most one receive buffer.
 const PACED_BYTES: u32 = 1 << 20;
-/// What that is by default.
+/// The default size of a receive buffer.
 const RECEIVE_BUFFER_BYTES: usize = 16 << 10;
 /// Bytes of a long value that are received directly into its item at a time. Fewer are copied from
 /// the receive buffers, which saves a change of mode; the kernel copies all that has arrived in one
@@ -24,25 +24,25 @@ const RECEIVE_BUFFER_BYTES: usize = 16 << 10;
 const FILLED_BYTES: RangeInclusive<usize> = 32 << 10..=128 << 10;
 
 impl Connection {
-    /// Has it send one receive buffer at a time for a while. Otherwise the kernel receives half a
-    /// megabyte of each connection in one go, and the others wait while it and the core copy that.
+    /// Limits the connection to one buffer per receive for a while. Otherwise the kernel receives
+    /// half a megabyte per connection at once, and others wait while the kernel and core copy it.
     pub(crate) fn pace(&mut self) {
         self.paced = PACED_RECEIVES;
     }
 
-    /// Whether it is.
+    /// Whether the connection is paced.
     #[inline]
     pub(crate) fn is_paced(&self) -> bool {
         self.paced > 0
     }
 
-    /// Bytes that its next receive may bring at once.
+    /// Maximum bytes that the next receive can deliver at once.
     pub(crate) fn next_receive_bytes(&self) -> usize {
         if self.may_fill(FILLED_BYTES) { *FILLED_BYTES.end() } else { RECEIVE_BUFFER_BYTES }
     }
 
-    /// Starts the first receive, of one buffer: what the client sends may be long, and others may
-    /// be about to send the same.
+    /// Starts the first receive, limited to one buffer: many new clients may be about to send long
+    /// requests at the same time.
     pub(crate) fn arm_first(&mut self, io: &mut IoQueue) {
         self.paced = 1;
         self.receive.arm_once();
@@ -57,7 +57,7 @@ impl Connection {
             return;
         }
         let is_new_unauthenticated = self.is_new_unauthenticated();
-        // One with a place in a queue has sent enough to go on with.
+        // A queued connection already has enough input to resume with.
         let stalled = self.is_stalled()
             && (self.pending.len() > pending_bytes_max || is_new_unauthenticated)
             || self.lists.has_place_in_queue()
@@ -80,7 +80,7 @@ impl Connection {
         } else if !stalled {
             if self.bulk > 0 {
                 self.bulk -= 1;
-                // What comes behind long values may be long, too, and much of it has arrived.
+                // The input after long values may be long too, and much of it has arrived.
                 self.paced = self.paced.max(2);
                 self.receive.arm_once();
                 io.push_back(IoRequest::ReceiveOnce(self.fd(), self.token, BULK_HEAD_BYTES));

@@ -7,16 +7,16 @@
 /// The receive operation that the kernel has for a connection: one at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Receive {
-    /// None.
+    /// No receive is in flight.
     #[default]
     Idle,
-    /// One into provided buffers, as many as arrive.
+    /// A multishot receive into provided buffers.
     Armed,
-    /// One into a single provided buffer.
+    /// A single-shot receive into one provided buffer.
     ArmedOnce,
-    /// Either of them, and its cancellation.
+    /// A receive into provided buffers is being cancelled.
     Cancelling,
-    /// One into the item of a long value.
+    /// A receive directly into the item of a long value.
     IntoItem,
 }
 
@@ -69,7 +69,7 @@ impl Receive {
         self.is_armed() || self == Receive::Cancelling
     }
 
-    /// The same, and no cancellation is in flight.
+    /// Whether a receive into provided buffers is active and not being cancelled.
     #[inline]
     pub(crate) fn is_armed(self) -> bool {
         matches!(self, Receive::Armed | Receive::ArmedOnce)
@@ -79,7 +79,7 @@ impl Receive {
 /// What happens to bytes that arrive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Input {
-    /// They are processed at once.
+    /// The bytes are processed at once.
     #[default]
     Flowing,
     /// The bytes wait until replies are sent, other cores have capacity, or other connections have
@@ -90,13 +90,13 @@ pub(crate) enum Input {
 }
 
 impl Input {
-    /// Further input has to wait.
+    /// Holds back further input.
     pub(crate) fn hold_back(&mut self) {
         assert_ne!(*self, Input::AwaitingNode, "nothing is processed meanwhile");
         *self = Input::HeldBack;
     }
 
-    /// What waits may be processed again, if it was held back.
+    /// Lets held-back input be processed again.
     pub(crate) fn release(&mut self) {
         if *self == Input::HeldBack {
             *self = Input::Flowing;
@@ -120,7 +120,7 @@ impl Input {
     }
 }
 
-/// How far the end of a connection has come. It only ever advances.
+/// The lifecycle stage of a connection. It only ever advances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Life {
     /// The client may send.
@@ -135,7 +135,7 @@ pub(crate) enum Life {
 }
 
 impl Life {
-    /// Advances to `stage`, unless it has come further.
+    /// Advances to `stage`, unless already past it.
     #[inline]
     pub(crate) fn advance(&mut self, stage: Life) {
         *self = stage.max(*self);
@@ -146,7 +146,7 @@ impl Life {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub(crate) enum List {
-    /// To be looked at at the end of the turn: to send, receive or close.
+    /// Needs a send, receive or close at the end of the turn.
     Dirty = 1,
     /// May be able to continue.
     Ready = 2,
@@ -158,9 +158,9 @@ pub(crate) enum List {
     Uploading = 16,
     /// Has received something, and its receive may have missed the end of the stream.
     EofProbeQueue = 32,
-    /// Its transport waits for an expensive step.
+    /// Waits for an expensive step of its transport, such as a TLS handshake.
     AwaitingStep = 64,
-    /// Has sent much, and receives again when it is its turn.
+    /// Has sent much; its receives are restarted round-robin.
     Paced = 128,
     /// Its upload waits for connection memory.
     AwaitingUploadCapacity = 256,
@@ -168,34 +168,34 @@ pub(crate) enum List {
     LoggedOut = 512,
     /// Waits for an element, perhaps forever.
     Blocked = 1024,
-    /// Its address or its user has a quota.
+    /// Has a quota, by address or by user.
     Metered = 2048,
-    /// Waits because its user is above its rate.
+    /// Waits because its user has exceeded a rate limit.
     Throttled = 4096,
     /// Its send waits for a sync of the write-ahead log.
     AwaitingSync = 8192,
-    /// Is sent what other clients do.
+    /// Monitors other clients, with `MONITOR` or `watch`.
     Watching = 32768,
 }
 
-/// The lists on which a connection is.
+/// The set of lists that contain a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lists(u16);
 
 impl Lists {
-    /// Whether it is on `list`.
+    /// Whether the connection is on `list`.
     #[inline]
     pub(crate) fn contains(self, list: List) -> bool {
         self.0 & list as u16 != 0
     }
 
-    /// Whether its input goes on when it is its turn on one of these lists, and not before.
+    /// Whether the connection is queued for memory, so that its input resumes only in queue order.
     #[inline]
     pub(crate) fn has_place_in_queue(self) -> bool {
         self.contains(List::AwaitingItem) || self.contains(List::AwaitingUploadCapacity)
     }
 
-    /// Enters it. False if it was there already: then its entry stays as it is.
+    /// Marks the connection as on `list`. False if it already was; its entry then stays.
     #[inline]
     #[must_use]
     pub(crate) fn enter(&mut self, list: List) -> bool {
@@ -204,7 +204,7 @@ impl Lists {
         is_new
     }
 
-    /// Leaves it. Entries can outlive the connection that made them, so it need not be there.
+    /// Clears the mark for `list`, which need not be set: entries can outlive their connection.
     #[inline]
     pub(crate) fn leave(&mut self, list: List) {
         self.0 &= !(list as u16);

@@ -58,7 +58,7 @@ impl ConnectionTable {
         self.slots[index as usize].connection.as_deref()
     }
 
-    /// The same, to be changed.
+    /// Like `get`, but returns a mutable reference.
     #[inline]
     pub(crate) fn get_mut(&mut self, index: u32) -> Option<&mut Connection> {
         self.slots[index as usize].connection.as_deref_mut()

@@ -17,12 +17,12 @@ use ringlane_io::layer::{Layer, LayerAcceptor};
 /// connections.
 const PASSED_BYTES_MAX: usize = 256 << 10;
 
-/// What a connection has below its protocol.
+/// The transport below a connection's protocol.
 #[derive(Debug)]
 pub(crate) enum Transport {
-    /// Nothing.
+    /// The bare socket.
     Plain,
-    /// A layer.
+    /// A layer such as TLS.
     Layered(Box<Layered>),
 }
 
@@ -31,7 +31,7 @@ pub(crate) enum Transport {
 pub(crate) struct Layered {
     pub(crate) layer: Box<dyn Layer>,
     replies: SendBuffer,
-    /// How many of their bytes have passed.
+    /// Bytes of `replies` that have passed through the layer.
     passed_bytes: usize,
     /// The layer has been notified that the connection is closing.
     has_ended: bool,

@@ -31,7 +31,7 @@ impl CoreState {
         self.rate_limiters.admit_address(cx, socket, kind)
     }
 
-    /// Holds a new connection to the quota of its address.
+    /// Subjects a new connection to the quota of its address.
     pub(crate) fn meter_address(&mut self, index: u32, share: QuotaShare) {
         self.rate_limiters.meter_address(&mut self.clients, index, share);
     }
@@ -188,7 +188,7 @@ impl CoreState {
         );
     }
 
-    /// Resumes layers that wait for expensive steps, in order, before others take this turn's.
+    /// Resumes layers that wait for expensive steps, in order, before others use the turn's budget.
     #[inline]
     pub(crate) fn resume_layers(&mut self, outbound: &mut Outbound<'_>) {
         if let count @ 1.. = self.layers.begin_turn() {

@@ -34,7 +34,7 @@ impl CoreState {
             return;
         }
         let is_first = connection.pending.is_empty();
-        // Few bytes can ask for much, so even these have to wait once the turn is twice as long.
+        // Short input can cause much work, so it waits too once the turn is twice its budget.
         let can_wait =
             !is_first || bytes.len() > SHORT_INPUT_BYTES || self.scheduler.is_overdrawn();
         if is_first && !connection.is_stalled() && (!can_wait || self.scheduler.has_time()) {
@@ -70,7 +70,7 @@ impl CoreState {
         self.clients.mark_dirty(index);
     }
 
-    /// Keeps what a client sends while all of them wait, unless it ends that.
+    /// Buffers input while clients are paused, unless the input ends the pause.
     #[cold]
     fn hold_input(&mut self, index: u32, bytes: &[u8], outbound: &mut Outbound<'_>) {
         let connection = self.clients.at(index);
@@ -98,7 +98,7 @@ impl CoreState {
         self.clients.mark_dirty(index);
     }
 
-    /// Has a connection go on in a later turn, after others.
+    /// Reschedules a connection for a later turn, after the others.
     fn yield_turn(&mut self, index: u32) {
         self.clients.at(index).input.hold_back();
         self.clients.wake(index);
@@ -129,20 +129,20 @@ impl CoreState {
             return;
         }
         if memory.admits(index, connection.next_receive_bytes()) {
-            // Others may be about to ask in the same turn.
+            // Charge now: other connections may request memory in the same turn.
             self.clients.reconcile(index);
         } else {
             self.scheduler.await_upload_capacity(connection);
         }
     }
 
-    /// Charges input of a connection that does not count as requests to the turn.
+    /// Charges the turn for input that is not counted as requests.
     pub(super) fn charge_input(&mut self, index: u32, bytes: usize) {
         let connection = self.clients.at(index);
         let requests = if connection.session.is_receiving_value() {
             bytes / VALUE_BYTES_PER_REQUEST
         } else if connection.pending.is_empty() || connection.is_stalled() {
-            // It consisted of requests.
+            // The input consisted of whole requests.
             return;
         } else {
             bytes.min(connection.pending.len()) / LINE_BYTES_PER_REQUEST
@@ -226,7 +226,7 @@ impl CoreState {
         }
     }
 
-    /// Has the engine take from `input` until something stops it, and accounts for that.
+    /// Feeds `input` to the engine until the engine stops, and accounts for the work.
     #[inline]
     fn feed<'b>(
         &mut self,

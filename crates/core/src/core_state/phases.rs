@@ -74,13 +74,13 @@ impl CoreState {
         self.monitors.poll_watchers(&mut self.engine, self.view.node());
     }
 
-    /// Takes a transaction that has arrived here, or come home.
+    /// Accepts a transaction that has arrived at this core, or returned to its client's core.
     pub(crate) fn take_transaction(&mut self, transaction: Box<Transaction>) {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         transactions::take(cx, &mut self.blocked_pops, transaction);
     }
 
-    /// Works on the transactions that are here. True if there is more to do.
+    /// Advances the transactions on this core. True if there is more to do.
     pub(crate) fn advance_transactions(&mut self, outbound: Outbound<'_>) -> bool {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         transactions::advance(cx, &mut self.blocked_pops, outbound.mesh, outbound.links)
@@ -145,13 +145,13 @@ impl CoreState {
             || (self.clients.memory().is_freed() && self.scheduler.has_waiters())
     }
 
-    /// How long until a connection that waits for its rate may go on.
+    /// The time until the next rate-limited connection may resume.
     #[inline]
     pub(crate) fn throttled_for(&self) -> Option<Duration> {
         self.rate_limiters.throttled_for(self.view.now())
     }
 
-    /// How long until something is due for a blocked client.
+    /// The time until the next timer of a blocked client.
     #[inline]
     pub(crate) fn waits_due_in(&self) -> Option<Duration> {
         self.blocked_pops.due_in(self.view.node())
@@ -176,7 +176,7 @@ impl CoreState {
         self.node_commands.reply_to_saves(cx);
     }
 
-    /// Attends to the clients that wait for other nodes, at each heartbeat.
+    /// Checks the clients that wait for other nodes, at each heartbeat.
     pub(crate) fn review_cluster_clients(&mut self, mesh: &mut Mesh) {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         self.replica_waits.review(cx, mesh);

@@ -29,7 +29,7 @@ impl CoreState {
         if self.scheduler.is_paused(self.view.now()) || self.scheduler.is_held_back() {
             return;
         }
-        // These get their share even if others came first.
+        // Waiting connections get a share of the turn even if new input has used it up.
         self.scheduler.guarantee(TURN_REQUESTS / 4);
         if self.clients.memory().is_wanted() {
             self.refuse_standing(None, self.clients.memory().excess(), outbound);
@@ -50,7 +50,7 @@ impl CoreState {
             self.pass_on_exemption();
         }
         self.make_space(outbound);
-        // At least one of these goes on in any case: those above may wait for it.
+        // Always resume at least one runnable connection: the waiters above may depend on it.
         self.scheduler.guarantee(QUANTUM_MIN);
         let mut ready = self.clients.take_runnable();
         let mut count = 0;
@@ -113,7 +113,7 @@ impl CoreState {
 
     /// Resumes connections waiting for connection memory, while there is some.
     fn admit_waiting(&mut self, outbound: &mut Outbound<'_>) {
-        // Wherever they stand in the queue: what they have keeps the others waiting.
+        // These go first regardless of queue position: their exemption blocks the others.
         for index in self.clients.memory().privileged().into_iter().flatten() {
             if self.awaits_capacity(index) && self.admit(index, outbound) {
                 self.scheduler.reply_queue().remove(index);
@@ -168,7 +168,7 @@ impl CoreState {
             }
             connection.lists.leave(List::AwaitingUploadCapacity);
             connection.input.release();
-            // That nothing has arrived meanwhile was not its client's choice.
+            // The connection was held back, so the silence does not count as idleness.
             connection.last_active = self.view.now();
             let bytes = connection.pending.len();
             if !connection.is_stalled() {
@@ -196,7 +196,7 @@ impl CoreState {
         awaited
     }
 
-    /// The same, and lists the connection for what the rest waits for.
+    /// Like `resume`, and queues the connection for whatever its remaining requests wait for.
     fn resume_or_wait(&mut self, index: u32, outbound: &mut Outbound<'_>) {
         match self.resume(index, outbound) {
             Awaited::Connection => {}

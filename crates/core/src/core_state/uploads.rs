@@ -24,7 +24,7 @@ impl CoreState {
         has_found
     }
 
-    /// Refuses stalled uploads until they have released `bytes` bytes, as far as one check reaches.
+    /// Refuses stalled uploads until `bytes` bytes are released or the search limit is reached.
     /// Returns the number of released bytes.
     pub(super) fn refuse_standing(
         &mut self,

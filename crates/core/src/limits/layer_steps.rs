@@ -39,7 +39,7 @@ impl Default for LayerTurn {
     }
 }
 
-/// What a layer has made of received bytes.
+/// The result of passing received bytes through a layer.
 pub(crate) struct LayerInput {
     /// The client's plain bytes. The buffer goes back to [`LayerTurn::recycle`].
     pub(crate) bytes: Vec<u8>,
@@ -86,7 +86,7 @@ impl LayerTurn {
         self.input = input;
     }
 
-    /// Takes the slot that has waited longest for a step, if the turn has one left.
+    /// Takes the slot that has waited longest for a step, if the turn has budget left.
     pub(crate) fn next_postponed(&mut self) -> Option<u32> {
         if self.steps.are_left() { self.postponed.pop_front() } else { None }
     }

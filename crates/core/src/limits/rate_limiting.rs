@@ -26,7 +26,7 @@ use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 use ringlane_types::users::{User, network};
 
-/// A connection makes at most this part of a second's requests before they are counted.
+/// A connection may use 1/N of its per-second rate before its requests are counted.
 const SLICES_PER_SECOND: u32 = 1000;
 /// A connection that would wait longer for its rate is closed: its client may be long gone by then.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -36,11 +36,11 @@ const LOGIN_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The meters of a core's connections.
 pub(crate) struct RateLimiters {
     limits: AddressLimits,
-    /// By slot, for those on [`List::Metered`].
+    /// The meters of the connections on [`List::Metered`], by slot.
     meters: HashMap<u32, Meter, ahash::RandomState>,
     /// The slots on [`List::Throttled`], each due at its [`Meter::due`].
     throttled: WaitQueue<u32, ()>,
-    /// The engine's count of requests when the connection that is being fed began.
+    /// The engine's request count before the current connection was fed.
     counted: u64,
 }
 
@@ -77,7 +77,7 @@ impl RateLimiters {
         self.meters.values_mut().for_each(|meter| meter.due = meter.due.before(step));
     }
 
-    /// Gives back the shares of a connection that has ended.
+    /// Releases the quota shares of a closed connection.
     pub(crate) fn remove(&mut self, index: u32) {
         self.meters.remove(&index);
         self.throttled.remove(index);
@@ -150,7 +150,7 @@ impl RateLimiters {
         (capacity as u32).max(u32::from(!connection.owes_replies()))
     }
 
-    /// Counts what a connection holds now. False if that is more than its address may.
+    /// Updates a connection's usage. False if its address exceeds the memory limit.
     fn reconcile(&mut self, connection: &mut Connection) -> bool {
         self.capacity(connection);
         let max = self.limits.memory_bytes;
@@ -158,7 +158,7 @@ impl RateLimiters {
         address.set(Resource::Handshakes, connection.is_unauthenticated().into(), None);
         let held = connection.holding();
         let bytes = (held.bytes + held.queued + held.upload).saturating_sub(UNCOUNTED_BYTES);
-        // What a closed one holds is about to be free: no other need be closed for it.
+        // An aborted connection's memory is about to be freed: close no other because of it.
         address.set(Resource::Bytes, if connection.is_aborted() { 0 } else { bytes as u64 }, max)
     }
 
@@ -173,7 +173,7 @@ impl RateLimiters {
         if !limits.apply() {
             return Ok(None);
         }
-        // One that has been reset has no address any more, but what it sent could still be read.
+        // A reset connection has no peer address, but its input could still be read.
         let peer = cx.node.host.peer_address(socket.as_fd()).or(Err(OverQuota))?;
         let Some(source) = peer.tcp().map(|peer| network(peer.ip())) else { return Ok(None) };
         let Some(mut share) =
@@ -202,12 +202,12 @@ impl RateLimiters {
         Ok(Some(Box::new(share)))
     }
 
-    /// Holds a new connection to the quota of its address.
+    /// Subjects a new connection to the quota of its address.
     pub(crate) fn meter_address(&mut self, clients: &mut Clients, index: u32, share: QuotaShare) {
         self.of(clients.at(index)).address = Some(share);
     }
 
-    /// Holds a connection to the quota of the user as whom it is about to log in.
+    /// Subjects a connection to the quota of the user that is about to log in.
     pub(crate) fn meter_user(
         &mut self,
         cx: &mut CoreContext<'_>,
@@ -235,7 +235,7 @@ impl RateLimiters {
             return Err(OverQuota);
         };
         let meter = self.of(cx.clients.at(index));
-        // A login is a request, too: else each new connection would have its first ones at once.
+        // A login counts as a request, or each new connection would get a free first batch.
         meter.due = rate.map_or(cx.now, |rate| share.spend(1, rate, cx.now));
         meter.user = Some(UserShare { name: user.name.clone(), share, rate });
         Ok(())
@@ -269,7 +269,7 @@ impl RateLimiters {
         }
     }
 
-    /// How long until a connection that waits for its rate may go on.
+    /// The time until the next rate-limited connection may resume.
     #[inline]
     pub(crate) fn throttled_for(&self, now: Instant) -> Option<Duration> {
         self.throttled.next_due().map(|due| due.since(now))

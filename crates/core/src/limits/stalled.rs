@@ -25,8 +25,8 @@ const LOOKS_MAX: usize = 512;
 const CLOSED_MAX: usize = 256;
 /// In how many seconds a connection must be able to finish at its pace.
 const SECONDS_MAX: u64 = 10;
-/// For so long after a request for memory was denied others may be closed for it: some requests are
-/// refused instead of waiting, and made again.
+/// How long after a denied memory request stalled connections may still be closed: some requests
+/// are refused and retried instead of waiting.
 const WANTED_FOR: Duration = Duration::from_secs(3);
 /// Minimum interval between log lines.
 const LOGGED_EVERY: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ const LOGGED_EVERY: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct SlowClientTracker {
     seen: HashMap<u32, LastProgress>,
-    /// When others last needed some.
+    /// When another connection last needed memory.
     wanted: Instant,
     /// Where the next check starts.
     from: u32,
@@ -52,7 +52,7 @@ struct LastProgress {
     since: Instant,
 }
 
-/// Changes with any progress.
+/// Counters that change whenever a connection makes progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Progress {
     /// Completed sends.
@@ -78,7 +78,7 @@ impl SlowClientTracker {
         }
         let lacks_pins = is_wanted && cx.engine.shard().pin_shortage() > 0;
         let mut stalled = self.look_for_stalled(cx.clients, cx.now, lacks_pins);
-        // All others wait for those that may exceed the share.
+        // Exempt connections are closed first, since all others wait for them.
         let privileged = cx.clients.memory().privileged();
         stalled.sort_unstable_by_key(|&(since, index)| {
             (!privileged.contains(&Some(index)), since, index)
@@ -90,7 +90,7 @@ impl SlowClientTracker {
         for (_, index) in stalled {
             let connection = cx.clients.at(index);
             let freed = connection.charge.total().min(shortage);
-            // All of these: a value is unpinned only when the last of its readers has gone.
+            // Close all that hold pins: a value is unpinned only when its last reader has gone.
             let holds_pins = lacks_pins && connection.bytes_pinned() > 0;
             if (freed == 0 && !holds_pins) || closed == CLOSED_MAX {
                 continue;
@@ -112,7 +112,7 @@ impl SlowClientTracker {
         }
     }
 
-    /// The stalled connections with the time since when, as far as one check reaches.
+    /// Checks one batch of connections. Returns the stalled ones, each with the stall's start time.
     fn look_for_stalled(
         &mut self,
         clients: &Clients,

@@ -24,13 +24,13 @@ const REPLY_BYTES_MAX: usize = UNCOUNTED_BYTES;
 #[derive(Default)]
 pub(crate) struct UnauthenticatedClients {
     queue: VecDeque<(Token, Instant)>,
-    /// Entries added since those were last removed.
+    /// Entries added since stale entries were last removed.
     added: usize,
 }
 
 impl UnauthenticatedClients {
-    /// Notes a connection that has to log in from now on. With more than `max` such
-    /// connections, the oldest one is closed.
+    /// Records a connection that now has to log in. With more than `max` such connections, the
+    /// oldest one is closed.
     pub(crate) fn record(&mut self, clients: &mut Clients, now: Instant, token: Token, max: usize) {
         let Self { queue, added } = self;
         queue.push_back((token, now));
@@ -48,7 +48,7 @@ impl UnauthenticatedClients {
         }
     }
 
-    /// Closes those that have not logged in in time.
+    /// Closes the connections whose login timeout has expired.
     pub(crate) fn close_expired(
         &mut self,
         clients: &mut Clients,

@@ -20,7 +20,7 @@ const STANDING_AFTER: Duration = Duration::from_secs(1);
 const LOOKS_MAX: usize = 16;
 
 impl Connection {
-    /// Whether it holds so much of an upload that refusing that releases memory.
+    /// Whether the connection has buffered enough of an upload that refusing it frees memory.
     fn holds_upload(&self) -> bool {
         self.session.buffered_bytes() > UNCOUNTED_BYTES && !self.is_aborted()
     }

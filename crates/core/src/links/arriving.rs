@@ -12,7 +12,7 @@ use ringlane_cluster::link::Peer;
 pub(super) struct BadFrame;
 
 impl LinkTable {
-    /// Opens the frames in `bytes`, the first of which may have begun earlier.
+    /// Decodes the frames in `bytes`; the first may have begun in an earlier receive.
     pub(super) fn receive(
         &mut self,
         index: u32,

@@ -7,8 +7,8 @@ use super::{LINKS_FROM, LinkTable};
 use ringlane_io::{IoQueue, IoRequest, Token};
 
 impl LinkTable {
-    /// Sends the frames that have waited for no more than `synced`. Those of this turn wait `until`
-    /// a position, if any.
+    /// Sends the held frames whose log position is at most `synced`. This turn's frames are held
+    /// for position `until`, if any.
     pub(crate) fn release(&mut self, synced: u64, until: Option<u64>, io: &mut IoQueue) {
         while let Some((token, output)) = self.held.next_cleared(synced) {
             let index = self.index(token).expect("a link outlives its sends");
@@ -22,7 +22,7 @@ impl LinkTable {
         self.held.awaited()
     }
 
-    /// Stops receiving on all links, or goes on. To other nodes it looks like a core that is slow.
+    /// Pauses or resumes receiving on all links. To other nodes, a paused core just looks slow.
     pub(crate) fn pause(&mut self, is_paused: bool, io: &mut IoQueue) {
         if std::mem::replace(&mut self.is_paused, is_paused) == is_paused {
             return;

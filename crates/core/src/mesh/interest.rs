@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ringlane_pubsub::{BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT};
 
-/// The slots that one core wants.
+/// The channel slots that one core is interested in.
 #[derive(Debug)]
 pub(super) struct Interest([AtomicU64; INTEREST_SLOTS.div_ceil(64)]);
 
@@ -20,7 +20,7 @@ impl Default for Interest {
 }
 
 impl Interest {
-    /// Notes whether the core wants the messages of `slot`. Only that core does so.
+    /// Records whether the core wants the messages of `slot`. Only the owning core calls this.
     pub(super) fn set(&self, slot: usize, is_wanted: bool) {
         let (word, bit) = (&self.0[slot / 64], 1 << (slot % 64));
         if is_wanted {
@@ -30,7 +30,7 @@ impl Interest {
         }
     }
 
-    /// Whether it may have subscribers to a channel of `slot`, or to a pattern.
+    /// Whether the core may have subscribers to a channel of `slot`, or to a pattern.
     #[inline]
     pub(super) fn wants(&self, slot: usize) -> bool {
         self.has(slot) || self.has(PATTERNS_SLOT)
@@ -43,7 +43,7 @@ impl Interest {
         self.has(TRACKERS_SLOT) || (events && self.has(LISTENERS_SLOT))
     }
 
-    /// Whether it has subscribers that have to hear of every change.
+    /// Whether the core has subscribers that must be notified of every change.
     #[inline]
     pub(super) fn has_listeners(&self) -> bool {
         self.has(LISTENERS_SLOT)

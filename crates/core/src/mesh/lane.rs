@@ -26,7 +26,7 @@ const FULL_BYTES: usize = 16 << 10;
 /// One of this many buffers is timed, since that takes two readings of the clock.
 const TIMED_EVERY: u32 = 32;
 
-/// What precedes a message, besides its length. Four little-endian numbers of 32 bits:
+/// A message's header, apart from its length. Encoded as four little-endian 32-bit numbers:
 ///
 /// | length of the message | connection (24 bits), consistency (8 bits) | generation | sequence |
 /// | --- | --- | --- | --- |
@@ -115,7 +115,7 @@ impl Buffer {
         }
     }
 
-    /// Empties it and frees capacity beyond [`SPARE_BYTES`].
+    /// Empties the buffer and frees capacity beyond [`SPARE_BYTES`].
     fn clear(&mut self) {
         self.used = 0;
         self.capacity.truncate(SPARE_BYTES);

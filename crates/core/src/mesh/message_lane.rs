@@ -37,7 +37,7 @@ impl MessageLane {
         Self { outgoing, waiting: VecDeque::new(), incoming, has_made_space: false }
     }
 
-    /// Messages that wait for [`MessageLane::publish`], to be added to.
+    /// The mutable queue of messages that wait for [`MessageLane::publish`].
     pub fn waiting(&mut self) -> &mut VecDeque<CoreMessage> {
         &mut self.waiting
     }

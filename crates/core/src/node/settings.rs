@@ -22,17 +22,16 @@ impl SharedNode {
         self.settings.lock().expect("a panic ends the process").clone()
     }
 
-    /// How often they have changed.
+    /// How many times the settings have changed.
     #[inline]
     pub fn settings_news(&self) -> u64 {
         self.settings_news.load(Ordering::Acquire)
     }
 
-    /// Changes all of these settings, or none, and logs what has changed. `by` is the way they
-    /// came.
+    /// Changes all of these settings or none, and logs the changes. `by` names their source.
     ///
     /// # Errors
-    /// Why not, in one sentence.
+    /// A sentence that says why they cannot be changed.
     pub fn change_settings(
         &self,
         wanted: &[Assignment],
@@ -48,8 +47,8 @@ impl SharedNode {
         Ok(self.publish(settings, new, by))
     }
 
-    /// Shows the quorums of a new roster among the settings. The coordinators take them from the
-    /// roster itself.
+    /// Copies the quorums of a new roster into the settings, for display. The coordinators take
+    /// them from the roster itself.
     pub fn record_quorums(&self, agreed: AgreedQuorums) {
         let settings = self.settings.lock().expect("a panic ends the process");
         let mut new = Config::clone(&settings);
@@ -88,10 +87,10 @@ impl SharedNode {
         changes
     }
 
-    /// Whether these settings could be changed.
+    /// Checks whether these settings could be changed.
     ///
     /// # Errors
-    /// Why not, in one sentence.
+    /// A sentence that says why they cannot be changed.
     pub fn check_settings(&self, wanted: &[Assignment]) -> Result<Config, String> {
         self.checked(&self.settings(), wanted)
     }
@@ -124,7 +123,7 @@ impl SharedNode {
     }
 }
 
-/// A copy that is cheap to copy again: the users as they are now are elsewhere.
+/// Returns a cheaply cloned copy of `config` without users; the current users are stored elsewhere.
 pub(super) fn without_users(config: &Config) -> Config {
     let mut config = config.clone();
     config.auth_file.iter_mut().for_each(|file| file.users = Users::default());

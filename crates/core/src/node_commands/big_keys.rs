@@ -12,7 +12,7 @@ use ringlane_metrics::stats::tree;
 use ringlane_protocol::encode_stats_end;
 
 impl NodeCommands {
-    /// Asks a core whose walk has not ended again. False if the client has left.
+    /// Repeats the query to a core whose scan is unfinished. False if the client has left.
     pub(super) fn continue_big_keys_scan(
         &mut self,
         clients: &mut Clients,

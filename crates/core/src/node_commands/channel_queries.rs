@@ -12,7 +12,7 @@ use ringlane_types::channel::ChannelKind;
 use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::glob::Pattern;
 
-/// Parts of the set of names, of which one grows at a time: all at once would take too long.
+/// The set of names is partitioned, since rehashing all of it at once would take too long.
 const PARTS: usize = 64;
 
 /// PUBSUB CHANNELS, SHARDCHANNELS or NUMPAT.
@@ -72,8 +72,8 @@ impl Walk for ChannelsWalk {
     }
 }
 
-/// Names that several cores may have, as 128 bits each: two that are equal in them would take more
-/// names than any node has.
+/// Deduplicates names across cores by 128-bit fingerprints: a collision would take more names than
+/// any node has.
 #[derive(Default)]
 struct KnownNames {
     parts: Vec<HashSet<(u64, u64)>>,
@@ -92,7 +92,7 @@ impl KnownNames {
 /// Some names of one core that have subscribers.
 pub(crate) fn list(pubsub: &PubSub, query: &ChannelsQuery) -> Slice {
     let (mut bytes, mut count) = (Vec::new(), 0);
-    // It was checked when it was read.
+    // The pattern was validated when it was parsed.
     let pattern = query.pattern.as_deref().and_then(Pattern::new);
     let next = pubsub.some_names(query.kind, query.from, |name, _| {
         if pattern.as_ref().is_none_or(|pattern| pattern.matches(name)) {

@@ -19,7 +19,7 @@ use ringlane_types::users::DEFAULT_USER;
 
 /// Connections examined per slice. Each address costs a system call.
 const CLIENTS_AT_ONCE: usize = 64;
-/// Slots of connections that it looks at for them, since few of many may be in use.
+/// Slots scanned per slice, since most slots may be empty.
 const SLOTS_AT_ONCE: usize = 4096;
 
 /// CLIENT LIST or KILL.

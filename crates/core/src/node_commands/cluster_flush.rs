@@ -59,7 +59,7 @@ impl NodeCommands {
             }
             Stage::RemoteVersions => {
                 let version = coordinator.next_version(now);
-                // Not the present time: the turn of another core may have begun before it.
+                // Not the current time: another core's turn may have begun earlier.
                 let at = flush.delayed_until.unwrap_or_default();
                 let query = CoreQuery::FlushUpTo(flush.databases, at, version);
                 for core in 0..core_count {

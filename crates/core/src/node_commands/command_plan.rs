@@ -27,7 +27,7 @@ pub(crate) enum CommandPlan {
     Ask(Gather, Vec<CoreQuery>),
     /// Work that [`NodeCommands`](super::NodeCommands) does by itself.
     Job(Job),
-    /// A flush of these databases, which no transaction finds half done.
+    /// A flush of these databases, atomic with respect to transactions.
     Flush(Databases, Instant),
     /// An exchange of the keys of two databases.
     Swap([Database; 2]),
@@ -47,13 +47,13 @@ pub(crate) enum CommandPlan {
 pub(crate) enum Job {
     /// The topology, for HELLO.
     Topology,
-    /// These bytes, which other clients get too.
+    /// A reply whose bytes are shared with other clients.
     Shared(Arc<[u8]>),
     /// A list of this many items at most.
     ListItems(ItemsQuery, u32),
     /// A list of all connections, in this form.
     ListConnections(ReplyForm),
-    /// What this walk collects, beginning with this core.
+    /// The result of this walk, starting at this core.
     Walk(Box<dyn Walk>, u32),
     /// The outcome of reading the TLS files again.
     Reload(Reload),

@@ -16,10 +16,10 @@ use ringlane_types::key::{Database, is_intent};
 use ringlane_types::program::is_staging;
 use ringlane_types::time::Instant;
 
-/// Records that a core looks at before it continues serving, and how many bytes of their keys.
+/// Maximum records, and key bytes, that a core scans before it resumes serving.
 const RECORDS_AT_ONCE: u32 = 512;
 const COMPARED_AT_ONCE: usize = 256 << 10;
-/// Records looked at before these bytes are counted.
+/// Records scanned between two checks of the byte limit.
 const RECORDS_COUNTED: usize = 4;
 /// Bits of a bucket's number in a cursor. 2^28 buckets are 16 GiB, half of the largest shard.
 const BUCKET_BITS: u32 = 28;
@@ -31,14 +31,14 @@ pub(super) struct KeysWalk {
     left: Option<u32>,
 }
 
-/// The cursor of a client for a position of a core's walk; `None` at the end of its last record.
+/// Encodes a core and a position in its scan as a client's cursor.
 fn cursor(core: u32, position: u64) -> u64 {
     let (buckets, bucket) = (position >> 31, position & (u64::from(u32::MAX) >> 1));
     debug_assert!(buckets < 1 << BUCKET_BITS && bucket < 1 << BUCKET_BITS);
     u64::from(core) << (2 * BUCKET_BITS) | buckets << BUCKET_BITS | bucket
 }
 
-/// The core and the position of its walk that a cursor names, whatever it claims.
+/// Decodes a cursor into a core and a scan position, without validating them.
 fn position(cursor: u64) -> (u32, u64) {
     let mask = (1 << BUCKET_BITS) - 1;
     let (buckets, bucket) = (cursor >> BUCKET_BITS & mask, cursor & mask);
@@ -46,7 +46,7 @@ fn position(cursor: u64) -> (u32, u64) {
 }
 
 impl KeysWalk {
-    /// SCAN, and the core with which it goes on.
+    /// Returns the walk for a `SCAN`, and the core at which it continues.
     pub(super) fn some(database: Database, scan: Scan<'_>, slots: KeySlots) -> (Self, u32) {
         let (core, position) = position(scan.cursor);
         let pattern = scan.pattern.map(<[u8]>::to_vec);
@@ -95,17 +95,17 @@ impl Walk for KeysWalk {
     }
 }
 
-/// Candidates per core for RANDOMKEY. With one, a key right behind another would rarely be chosen.
+/// Candidates per core for `RANDOMKEY`. With one, a key right after another would rarely be chosen.
 const CANDIDATES: u64 = 8;
 
-/// RANDOMKEY. Each core finds a few keys behind a random place, and chance decides between all of
-/// them: cores have about equally many.
+/// `RANDOMKEY`. Each core finds a few keys after a random position, and one of all these is chosen
+/// at random: cores have about equally many keys.
 pub(super) struct RandomKeyWalk {
     host: Host,
     query: KeysQuery,
-    /// The core's walk has come to its end, and begins once more: all keys lie before that place.
+    /// The core's scan has wrapped around, to find the keys before the random position.
     has_turned: bool,
-    /// How many keys all cores have found, and how many the one that is being asked.
+    /// Keys found on all cores, and on the current core.
     found: u64,
     found_on_core: u64,
     chosen: Vec<u8>,
@@ -120,7 +120,7 @@ impl RandomKeyWalk {
 
 impl Walk for RandomKeyWalk {
     fn query(&self, bytes_max: usize) -> CoreQuery {
-        // A few keys are enough, but in a database with few they are far apart.
+        // A few keys are enough, but in a sparse database they are far apart.
         let limit = if self.query.share.is_some() { CANDIDATES as _ } else { RECORDS_AT_ONCE };
         CoreQuery::Keys(KeysQuery { limit, bytes_max, ..self.query.clone() })
     }
@@ -213,7 +213,7 @@ impl Walk for SlotKeysWalk {
 /// Some of this core's keys.
 pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Slice {
     let (mut keys, mut count, mut compared) = (Vec::new(), 0, 0);
-    // It was checked when it was read.
+    // The pattern was validated when it was parsed.
     let pattern = query.pattern.as_deref().and_then(Pattern::new);
     let begin = match query.share {
         Some(share) => engine.shard().scan_position(share),

@@ -25,9 +25,9 @@ use ringlane_types::time::Instant;
 
 /// Items that a core lists before it continues serving.
 const ITEMS_AT_ONCE: u32 = 64;
-/// Connections that it lists: each costs about two microseconds, most of them in the kernel.
+/// Connections listed at a time: each costs about two microseconds, mostly in the kernel.
 const CONNECTIONS_AT_ONCE: usize = 64;
-/// Slots of connections that it looks at for them, since few of many may be in use.
+/// Slots scanned at a time, since most slots may be empty.
 const SLOTS_AT_ONCE: usize = 4096;
 
 /// Maximum bytes of a reply to `stats cachedump`, as in memcached: tools request a whole slab class
@@ -37,17 +37,17 @@ const CACHE_DUMP_BYTES_MAX: usize = 2 << 20;
 /// A list on its way to a client.
 pub(crate) struct Listing {
     listed: Listed,
-    /// The core that lists.
+    /// The core being queried.
     core: u32,
 }
 
-/// What is listed, and where the next lines begins.
+/// What is listed, and where the next lines begin.
 pub(super) enum Listed {
     Items {
         query: ItemsQuery,
-        /// Most items still to be listed.
+        /// Maximum items still to be listed.
         left: u32,
-        /// Bytes of those that have been.
+        /// Bytes of the items listed so far.
         bytes: usize,
     },
     Connections {
@@ -56,7 +56,7 @@ pub(super) enum Listed {
     },
 }
 
-/// Some lines: what is to be written, and whether the core has no more of it.
+/// A batch of lines: the function that writes them, and whether it is the core's last batch.
 struct Lines<'s> {
     write: &'s dyn Fn(&mut Outgoing),
     is_last: bool,
@@ -150,7 +150,7 @@ impl NodeCommands {
         self.on_lines(cx, number, Lines { write: &write, is_last: next.is_none() }, mesh);
     }
 
-    /// Writes some lines; asks for the next one, or waits until the client has read some.
+    /// Writes a batch of lines, then requests the next batch or waits for the client to read.
     fn on_lines(
         &mut self,
         cx: &mut CoreContext<'_>,
@@ -203,8 +203,8 @@ impl NodeCommands {
     }
 }
 
-/// Some of this core's connections from slot `from` on, at the beginning its listeners,
-/// too; and the slot to continue from.
+/// Lists a batch of this core's connections from slot `from`, preceded by its listeners if `from`
+/// is 0. Also returns the slot to continue from.
 pub(crate) fn list_connections(
     clients: &Clients,
     now: Instant,

@@ -80,7 +80,7 @@ fn address_for(node: &SharedNode, connection: &Connection) -> SocketAddr {
     SocketAddr::new(ip.unwrap_or([127, 0, 0, 1].into()), port)
 }
 
-/// What this node is called; without a cluster, each start has a name of its own.
+/// This node's id. A standalone node gets a new id at each start.
 fn node_id(node: &SharedNode) -> String {
     let cluster = node.config.cluster.as_ref();
     cluster.map_or_else(|| node.boot.0.to_string(), |cluster| cluster.node_id.clone())

@@ -11,7 +11,7 @@ use ringlane_io::layer::Reload;
 use ringlane_protocol::admin_command::AdminReply;
 
 impl NodeCommands {
-    /// Has a client wait for the end of `reload`.
+    /// Blocks a client until `reload` has finished.
     pub(super) fn await_reload(&mut self, clients: &mut Clients, to: ReplyTo, reload: Reload) {
         clients.at(to.token.index).input.await_node();
         self.reloads.push((to, reload));

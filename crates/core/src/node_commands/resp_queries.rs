@@ -58,14 +58,14 @@ pub(super) fn reply_to_slow_log(node: &SharedNode, query: SlowLogQuery) -> Vec<u
     bytes
 }
 
-/// CONFIG GET: what Redis has too and is true here, and all that CONFIG SET takes.
+/// `CONFIG GET`: the Redis parameters that apply here, and all that `CONFIG SET` accepts.
 pub(super) fn reply_to_config(node: &SharedNode, patterns: Arguments<'_>) -> Vec<u8> {
     let mut settings = redis::parameters(&node.settings());
     settings.push((
         "latency-monitor-threshold",
         (ringlane_metrics::latency::STALL_MICROS / 1000).to_string(),
     ));
-    // They were checked when they were read.
+    // The patterns were validated when they were parsed.
     let patterns = patterns.filter_map(|pattern| Pattern::new(&pattern.to_ascii_lowercase()));
     let patterns: Vec<Pattern> = patterns.collect();
     let is_wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));

@@ -14,7 +14,7 @@ use ringlane_protocol::resp::SaveQuery;
 use ringlane_types::data::DataWriter;
 
 impl NodeCommands {
-    /// Has a client wait for the end of a snapshot.
+    /// Blocks a client until a snapshot has finished.
     pub(super) fn await_save(&mut self, clients: &mut Clients, to: ReplyTo, ticket: SaveTicket) {
         clients.at(to.token.index).input.await_node();
         self.saves.push((to, ticket));
@@ -40,7 +40,7 @@ pub(super) fn plan_save(node: &SharedNode, query: SaveQuery) -> CommandPlan {
     let mut reply = DataWriter(&mut bytes);
     match (query, &node.snapshots) {
         (SaveQuery::Last, _) => {
-            // As in Redis, the start counts until there is one.
+            // As in Redis, this is the start time until the first save.
             let saved_at = node.snapshot_status().and_then(|status| status.saved_at);
             reply.integer(saved_at.map_or(node.boot.0 / 1000, |at| at.as_secs()) as i64);
         }

@@ -23,14 +23,14 @@ use ringlane_types::users::{Attempt, Credentials, LoginRefusal, User};
 const SUBSCRIBER_STAYS: &str = "-ERR a subscriber must RESET before it becomes another user\r\n";
 const OVER_QUOTA: &str = "-ERR this user has too many connections or requests\r\n";
 
-/// A core's part in logins.
+/// A core's login state.
 #[derive(Default)]
 pub(crate) struct CoreLogins {
-    /// Those whose password is being verified, one per connection.
+    /// Logins whose password is being verified, one per connection.
     waiting: Vec<Login>,
-    /// How much news about users and passwords this core has seen.
+    /// The last value of the node's `user_news` counter that this core has seen.
     news: u64,
-    /// The revision of the users that its connections were last compared with.
+    /// The users' revision that this core's connections were last checked against.
     revision: u64,
 }
 
@@ -62,7 +62,7 @@ impl CoreLogins {
         {
             return Some(CommandPlan::Data(SUBSCRIBER_STAYS.into()));
         }
-        // One that has gone would not hear whether it was right.
+        // A disconnected client could not receive the outcome, so skip the check.
         let (Ok(source), Some(mut logins)) = (cx.clients.at(index).source_ip(), cx.node.logins())
         else {
             return Some(CommandPlan::Reply(AdminReply::LoginRefused));
@@ -155,7 +155,7 @@ fn end_login(
             return CommandPlan::Data(OVER_QUOTA.into());
         }
         (LoginRefusal::OverQuota, Decoder::Http(decoder)) => decoder.refuse_for_quota(),
-        // Else the last password could be tried for without limit.
+        // Otherwise a client could make unlimited guesses at the last password.
         (_, Decoder::Http(decoder)) => decoder.forget_password(),
         _ => {}
     }

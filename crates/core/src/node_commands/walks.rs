@@ -22,21 +22,21 @@ use ringlane_protocol::Output;
 
 /// Maximum bytes collected for one reply.
 const COLLECTED_BYTES_MAX: usize = 16 << 20;
-/// About the longest slice, and the longest that needs no connection memory.
+/// Approximate size limits of a slice: normally, and when no connection memory is available.
 const SLICE_BYTES: usize = 256 << 10;
 const SHORT_SLICE_BYTES: usize = 8 << 10;
 /// Bytes of a shared reply that are written before the client's buffer is checked again.
 const SHARED_AT_ONCE: usize = 16 << 10;
-/// Longer slices that may be on their way to a core.
+/// Maximum long slices in transit to a core.
 const LONG_SLICES_MAX: usize = 16;
 
-/// What is collected from all cores, and what becomes of it.
+/// A command that collects slices from all cores and builds a reply from them.
 pub(crate) trait Walk {
     /// The query for the current core. `bytes_max` is the approximate size limit, for queries whose
     /// entries can be long.
     fn query(&self, bytes_max: usize) -> CoreQuery;
 
-    /// Takes note of a slice, and may leave out some of it.
+    /// Records a slice, and may remove entries from it.
     fn record(&mut self, slice: &mut Slice);
 
     /// Whether the client wants no more.
@@ -51,7 +51,7 @@ pub(crate) trait Walk {
 
 /// How a reply is built from the collected slices.
 pub(crate) enum Frame {
-    /// This comes before it, and this behind, in whatever version of the protocol.
+    /// A prefix and a suffix for the slices, valid in every protocol version.
     Around(Vec<u8>, &'static [u8]),
     /// This is the whole reply, as [`EncodedResp`](ringlane_types::data::EncodedResp).
     Instead(Vec<u8>),
@@ -61,7 +61,7 @@ pub(crate) enum Frame {
 #[derive(Default)]
 pub(crate) struct Collected {
     slices: VecDeque<Vec<u8>>,
-    /// Their bytes.
+    /// The total bytes of the slices.
     pub(super) bytes: usize,
     /// The number of entries in the slices.
     pub(super) count: usize,
@@ -69,9 +69,9 @@ pub(crate) struct Collected {
 
 /// A complete reply that is being delivered to a client.
 pub(crate) enum Delivery {
-    /// What was collected for it.
+    /// A reply collected for this client.
     Collected(Collected),
-    /// What others get, too: the text, and how much of it is written.
+    /// A reply shared with other clients, and the number of bytes already written.
     Shared(Arc<[u8]>, usize),
 }
 
@@ -99,7 +99,7 @@ impl Delivery {
 /// A walk in progress.
 pub(crate) struct WalkInProgress {
     walk: Box<dyn Walk>,
-    /// The core that is asked, and for about how many bytes.
+    /// The core being queried, and the approximate slice size requested.
     core: u32,
     slice_bytes: usize,
     collected: Collected,
@@ -143,8 +143,8 @@ impl NodeCommands {
         mesh.send(*core, CoreMessage::Query(number, walk.query(*slice_bytes)));
     }
 
-    /// Charges a client with what is collected for it, at once: there may be slices for others in
-    /// this turn. False if it has left.
+    /// Charges a client for its collected bytes at once, since slices for other clients may arrive
+    /// in this turn. False if the client has left.
     fn charge_collected(&mut self, clients: &mut Clients, number: u32, bytes: usize) -> bool {
         let PendingCommand { to, .. } = self.pending[number as usize];
         let Some(connection) = clients.named(to.token) else { return false };
@@ -186,7 +186,7 @@ impl NodeCommands {
         }
         let next = (*core < cores).then_some(*core);
         let (is_wanted, all_bytes) = (next.is_some() && !walk.has_enough(), collected.bytes);
-        // What finds nothing holds nothing.
+        // A walk that has found nothing holds no memory, so it may continue.
         let is_too_long = all_bytes > COLLECTED_BYTES_MAX
             || all_bytes > 0 && !cx.clients.memory().admits_collected(bytes);
         if is_wanted && !is_too_long {

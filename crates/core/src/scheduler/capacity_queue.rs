@@ -12,11 +12,11 @@ use std::collections::VecDeque;
 /// What is known of a connection when it begins to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It has sent or received much already.
+    /// The connection has already transferred much data.
     Proven,
-    /// It has not, and holds nothing that others could have.
+    /// The connection is unproven, and holds no connection memory.
     New,
-    /// It has not, and holds some connection memory.
+    /// The connection is unproven, and holds some connection memory.
     Holding,
 }
 
@@ -94,8 +94,8 @@ impl CapacityQueue {
         self.queues[self.queue_in_turn()?].next()
     }
 
-    /// Removes the connection whose turn it is. If it `went_on`, another queue and the other end of
-    /// this one are next.
+    /// Removes the connection whose turn it is. If it resumed (`went_on`), the next queue and the
+    /// other end of this queue get the turn.
     pub(crate) fn pop(&mut self, went_on: bool) {
         let Some(at) = self.queue_in_turn() else { return };
         self.queues[at].pop();
@@ -105,7 +105,7 @@ impl CapacityQueue {
         }
     }
 
-    /// Removes a connection that went on out of turn.
+    /// Removes a connection that resumed out of turn.
     pub(crate) fn remove(&mut self, index: u32) {
         self.queues.iter_mut().for_each(|queue| queue.slots.retain(|at| *at != index));
     }

@@ -36,7 +36,7 @@ impl RequestTimer {
         &mut self.stopwatch
     }
 
-    /// Bytes have arrived for a connection, and are not processed yet.
+    /// Records the arrival of bytes for a connection, before they are processed.
     #[inline]
     pub(crate) fn time_arrival(&mut self, connection: &Connection, bytes: usize) {
         let (index, session) = (connection.token.index, &connection.session);

@@ -44,7 +44,7 @@ impl Sampler {
 }
 
 impl Measured {
-    /// The batch is done.
+    /// Ends the measurement, and records the sample.
     pub(crate) fn end(self, commands: &mut CommandStats, host: &Host) {
         let nanos = (host.uptime() - self.begun).as_nanos();
         commands.end_sample(&self.calls, u64::try_from(nanos).unwrap_or(u64::MAX));

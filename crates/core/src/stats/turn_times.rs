@@ -10,8 +10,8 @@ use ringlane_metrics::latency::{StallCause, TurnTimer};
 #[derive(Default)]
 pub(crate) struct TurnTimes {
     timer: TurnTimer,
-    /// The CPU time of the core when the first turn of this millisecond began. Asking for it is a
-    /// system call, too much for every turn.
+    /// The core's CPU time at the first turn of this millisecond. Reading it is a system call, too
+    /// costly for every turn.
     cpu_time: Duration,
 }
 
@@ -39,20 +39,20 @@ impl TurnTimes {
     #[inline]
     pub(crate) fn end_turn(&mut self, node: &SharedNode, micros: u32) {
         if let Some((length, work)) = self.timer.end(micros) {
-            // That time includes earlier turns, so work is never mistaken for absence.
+            // This CPU time includes earlier turns, so work is never mistaken for descheduling.
             let used = node.host.thread_cpu_time().saturating_sub(self.cpu_time);
             let was_away = used < Duration::from_micros(length.into()) / 2;
             self.record_stall(node, length, if was_away { StallCause::Descheduled } else { work });
         }
     }
 
-    /// A part of the turn ends that had this work.
+    /// Ends a part of the turn, and attributes its time to `work`.
     #[inline]
     pub(crate) fn end_part(&mut self, node: &SharedNode, work: StallCause) {
         self.timer.end_part(work, || node.clock.micros());
     }
 
-    /// Something rare begins among the requests, and will be a part of its own.
+    /// Begins rare work among the requests, which is timed as a part of its own.
     pub(crate) fn begin_rare_part(&mut self, node: &SharedNode) {
         self.timer.time_parts();
         self.end_part(node, StallCause::Requests);

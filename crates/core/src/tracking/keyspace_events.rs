@@ -56,7 +56,7 @@ impl<'s> Announcer<'s> {
     }
 }
 
-/// What the channel for changes calls a change.
+/// The action name of a change on the change channel.
 fn action(change: KeyChange) -> &'static str {
     match change.event {
         _ if change.is_emptied => "delete",
@@ -68,8 +68,8 @@ fn action(change: KeyChange) -> &'static str {
     }
 }
 
-/// What has become of a key, or of all keys of a database, in JSON. In a key that is not text,
-/// other bytes are shown as U+FFFD, and `key_base64` has the exact key.
+/// Formats a change of a key, or of a whole database, as JSON. In a key that is not UTF-8, invalid
+/// bytes become U+FFFD, and `key_base64` has the exact key.
 pub(super) fn in_json(key: Option<&[u8]>, action: &str, database: Database, millis: u64) -> String {
     let mut text = String::from("{\"key\":");
     match key {

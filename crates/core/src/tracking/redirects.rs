@@ -15,13 +15,13 @@ use ringlane_protocol::resp::{Tracking, TrackingMode};
 use ringlane_pubsub::Redirected;
 use ringlane_types::call::Arguments;
 
-/// Bytes of pushes that a turn sends off, and what each counts besides its own.
+/// Maximum bytes of pushes forwarded per turn, and the overhead counted for each push.
 const SENT_BYTES_PER_TURN: usize = 128 << 10;
 const MESSAGE_BYTES: usize = 512;
 
 const NO_SUCH_CLIENT: &[u8] = b"-ERR The client ID you want redirect to does not exist\r\n";
 
-/// What a client wants, while the other connection is looked for.
+/// A client's tracking options, kept while the redirect target is looked up.
 pub(crate) struct Redirect {
     mode: TrackingMode,
     no_loop: bool,
@@ -56,20 +56,20 @@ pub(crate) fn begin_redirect(
     cx.reply_data(client, reply);
 }
 
-/// The connection `id`, if it has the user of that in slot `index`.
+/// Identifies connection `id`, which must have the same user as the one in slot `index`.
 fn recipient(clients: &Clients, id: i64, index: u32) -> Recipient {
     let user = clients.table().get(index).and_then(|connection| connection.session.user());
     Recipient { id, user: user.map(|user| user.name[..].into()) }
 }
 
-/// That connection, if it is one of this core.
+/// Returns the recipient's token, if this core has that connection.
 pub(crate) fn find_recipient(clients: &Clients, recipient: &Recipient) -> Option<Token> {
     let connection = clients.find(recipient.id)?;
     let user = connection.session.user().map(|user| &user.name[..]);
     (user == recipient.user.as_deref()).then_some(connection.token)
 }
 
-/// Sends off some of what clients of this core have redirected.
+/// Forwards a batch of the pushes that this core's clients have redirected.
 pub(crate) fn send_redirected(engine: &mut Engine, clients: &mut Clients, mesh: &mut Mesh) {
     let (here, mut bytes) = (engine.config().core, 0);
     while bytes < SENT_BYTES_PER_TURN

@@ -15,9 +15,9 @@ use ringlane_protocol::Protocols;
 
 /// Sent to a connection beyond the limit before it is closed.
 const TOO_MANY: &[u8] = b"ERROR Too many open connections\r\n";
-/// The same in Redis' protocol.
+/// The connection limit error in the Redis protocol.
 const TOO_MANY_FOR_REDIS: &[u8] = b"-ERR max number of clients reached\r\n";
-/// The same in HTTP.
+/// The connection limit error in HTTP.
 const TOO_MANY_FOR_HTTP: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n\
     Content-Length: 26\r\n\r\ntoo many open connections\n";
 

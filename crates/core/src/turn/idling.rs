@@ -53,7 +53,7 @@ impl Core {
         self.mesh.has_arrivals()
     }
 
-    /// Has the next turn send the replies that wait for the rest of their batch.
+    /// Makes the next turn send the replies that wait for the rest of their batch.
     pub fn end_deferrals(&mut self) {
         self.sending.end_deferrals(self.core.context().clients);
     }

@@ -32,7 +32,7 @@ use ringlane_types::time::Instant;
 pub(super) struct CoreJournal {
     shared: Arc<SharedJournal>,
     lane: JournalLane,
-    /// Requests wait until then. Each turn that finds the queue full puts it off.
+    /// Requests wait until this time. Each turn that finds the queue full extends the pause.
     paused_until: Instant,
     /// No remaining connection could get a reply that reveals an unsynced change up to this
     /// position.
@@ -41,7 +41,7 @@ pub(super) struct CoreJournal {
     occupied: Databases,
     /// Sends are held for a flush on a full disk, although `--fsync` is not `always`.
     awaits_flush: bool,
-    /// So much waits for the log that transactions and requests of other cores wait too.
+    /// The log's backlog is so large that transactions and requests of other cores wait too.
     is_overrun: bool,
 }
 
@@ -125,8 +125,8 @@ impl Core {
             }
             return;
         }
-        // In this order, so that a failure is never taken for one of what has been synced since,
-        // or of a flush that is about to free the disk.
+        // Read in this order, so that a failure is never attributed to records synced since, or to
+        // a flush that is about to free the disk.
         let promised = shared.queue.promised();
         let is_failing = shared.full_disk.pending_flush().is_none() && shared.is_failing();
         let synced = shared.synced.load(Acquire);
