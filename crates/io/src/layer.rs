@@ -16,12 +16,12 @@ pub trait LayerAcceptor: Send + Sync {
     /// The server's side of a new connection.
     fn accept(&self) -> Box<dyn Layer>;
 
-    /// Has the certificates read again soon, changed or not. `None` for a layer without certificates.
+    /// Requests a reload of the certificates, changed or not. `None` if the layer has none.
     fn request_reload(&self) -> Option<Reload> {
         None
     }
 
-    /// Whether the files could be used; `None` until they have been read.
+    /// Whether the reload succeeded; `None` until the files have been read.
     fn has_succeeded(&self, _reload: Reload) -> Option<bool> {
         None
     }
@@ -38,9 +38,9 @@ pub struct Reload(pub u64);
 
 /// Transforms a connection's bytes in both directions.
 pub trait Layer: Debug {
-    /// Takes bytes that have arrived, and appends to `input` what they carry for the protocol. Before an
-    /// expensive step it asks `steps`; if none is left it retains the bytes, and is called again in a later turn,
-    /// without any.
+    /// Consumes received bytes, and appends their payload to `input`. Each expensive step is taken
+    /// from `steps`; if none is left, the layer retains the bytes and is called again in a later
+    /// turn, with empty `bytes`.
     fn receive(&mut self, bytes: &[u8], input: &mut Vec<u8>, steps: &mut Steps) -> ReceiveOutcome;
 
     /// Appends to `wire` the layer's own output followed by `replies`, as one write. Replies exist
@@ -48,7 +48,7 @@ pub trait Layer: Debug {
     /// broken, and the connection closes.
     fn send(&mut self, replies: &[&[u8]], wire: &mut Vec<u8>);
 
-    /// Whether it has something to say by itself.
+    /// Whether the layer has output of its own, such as handshake messages.
     fn has_output(&self) -> bool;
 
     /// Called when all replies are sent and the connection closes. The layer may produce final
@@ -59,28 +59,28 @@ pub trait Layer: Debug {
     /// stay connected for only a few seconds.
     fn is_handshaking(&self) -> bool;
 
-    /// How the handshake has ended, once.
+    /// Takes the outcome of the handshake, which is returned only once.
     fn take_event(&mut self) -> Option<LayerEvent> {
         None
     }
 
-    /// Received bytes that it has not passed on yet.
+    /// Received bytes that the layer has not passed on yet.
     fn unread_bytes(&self) -> usize;
 
-    /// Bytes of memory that it holds.
+    /// Bytes of memory that the layer holds.
     fn bytes_held(&self) -> usize;
 }
 
-/// What has become of received bytes.
+/// The outcome of passing received bytes to a layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReceiveOutcome {
-    /// They are used, as far as they are whole.
+    /// All complete records were consumed.
     Used,
-    /// Some wait for an expensive step.
+    /// Some bytes wait for an expensive step.
     Postponed,
-    /// They say that the client will send no more.
+    /// The client has signalled that it will send no more.
     Ended,
-    /// They are not what the layer speaks: the connection closes once everything is sent.
+    /// The bytes violate the layer's protocol: the connection closes once everything is sent.
     Broken,
 }
 
@@ -89,16 +89,16 @@ pub enum ReceiveOutcome {
 pub enum LayerEvent {
     /// Requests may follow.
     Established(Established),
-    /// It has failed, for this reason.
+    /// The handshake has failed, for this reason.
     Refused(String),
 }
 
 /// What a handshake has established.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Established {
-    /// Whether it continues an earlier session.
+    /// Whether an earlier session was resumed.
     pub is_resumed: bool,
-    /// Names that the client has proved to be its own. The first that is a user's logs it in.
+    /// The client's verified names. The client is logged in as the first that names a user.
     pub user_names: Vec<String>,
 }
 
@@ -119,12 +119,12 @@ impl Steps {
         Self { left }
     }
 
-    /// Whether there are any.
+    /// Whether any step is left.
     pub fn are_left(&self) -> bool {
         self.left > 0
     }
 
-    /// Takes one, if any is left.
+    /// Takes one step. False if none is left.
     pub fn take(&mut self) -> bool {
         let is_left = self.are_left();
         self.left -= u32::from(is_left);

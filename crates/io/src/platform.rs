@@ -29,7 +29,7 @@ pub trait Platform: Debug + Send + Sync {
     /// Raises the limit on open files towards `needed`, and returns the resulting limit.
     fn raise_file_limit(&self, needed: u64) -> u64;
 
-    /// Wakes a core, or with the number after the last core the control executor.
+    /// Wakes a core, or the control executor if `executor` equals the number of cores.
     fn wake(&self, executor: usize);
 
     /// If `core` sleeps and no other core is waking it, returns the handle for

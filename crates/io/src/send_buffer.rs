@@ -28,7 +28,7 @@ pub struct PinnedValues(Option<Box<Parts>>);
 #[derive(Debug, Default)]
 struct Parts {
     parts: Vec<Pinned>,
-    /// Length of all of them.
+    /// Total length of the parts.
     bytes: usize,
     /// Index of the first part whose item is not pinned yet.
     unpinned_from: usize,
@@ -47,19 +47,19 @@ impl Parts {
 }
 
 impl PinnedValues {
-    /// Whether there are none.
+    /// Whether there are no pinned values.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Length of all of them.
+    /// Total length of the pinned values.
     #[inline]
     pub fn bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |values| values.bytes)
     }
 
-    /// Adds a part behind the others.
+    /// Appends a part.
     pub fn push(&mut self, part: Pinned) {
         let values = self.0.get_or_insert_default();
         values.bytes += part.bytes;
@@ -74,7 +74,7 @@ impl PinnedValues {
         }
     }
 
-    /// The item of the next part that is not pinned yet; it is from now on.
+    /// Returns the item of the next unpinned part, and marks that part as pinned.
     #[deprecated = "use `Pinned::pending` and `pin`, which are safe"]
     pub fn next_unpinned(&mut self) -> Option<ItemRef> {
         let values = self.0.as_mut()?;
@@ -88,7 +88,7 @@ impl PinnedValues {
         self.0.as_ref().map_or(&[], |values| &values.parts)
     }
 
-    /// Ends it; returns all parts in order.
+    /// Consumes the list, and returns all parts in order.
     pub fn into_parts(self) -> Vec<Pinned> {
         self.0.map_or_else(Vec::new, |values| values.parts)
     }
@@ -144,7 +144,7 @@ impl Pinned {
         unsafe { slice::from_raw_parts(self.memory.as_ptr(), self.bytes) }
     }
 
-    /// Ends its pin after the send, or instead of one.
+    /// Releases the pin, after the send or instead of it.
     pub fn release(mut self, shard: &mut Shard) {
         if let Hold::Token(token) = std::mem::replace(&mut self.hold, Hold::Pending) {
             shard.release_pin(token);
@@ -171,7 +171,7 @@ impl SendBuffer {
         self.buffer.is_empty() && self.pinned.is_empty()
     }
 
-    /// At most `bytes_max` bytes from byte `offset` on, in order, as far as they are in a few slices.
+    /// At most `bytes_max` bytes from byte `offset` on, in order, in at most `SLICES_MAX` slices.
     pub fn slices(&self, offset: usize, bytes_max: usize) -> ArrayVec<&[u8], SLICES_MAX> {
         self.window(offset, bytes_max).take(SLICES_MAX).collect()
     }
