@@ -14,9 +14,9 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::direct_io::{Aligned, is_refusal, set_direct};
 
-/// Bytes of a write: few, since the thread's CPU is taken while it prepares one.
+/// Bytes per write: few, since the thread occupies a CPU while it prepares a write.
 const WRITE_BYTES: usize = 256 << 10;
-/// Bytes of a read, and how many of them are ahead of their reader.
+/// Bytes per read, and the number of read-ahead buffers.
 const READ_BYTES: usize = 1 << 20;
 const READS_AHEAD: usize = 4;
 /// Without direct I/O, the kernel is asked to write out and drop the cached pages after this many
@@ -39,7 +39,7 @@ impl DirectWriter {
         Self { file, is_direct, buffer: Aligned::new(WRITE_BYTES), written: 0 }
     }
 
-    /// Writes the rest, which is no whole number of sectors, and waits until all is on the disk.
+    /// Writes the remaining bytes, which need not fill a sector, and syncs the file.
     pub fn finish(&mut self) -> io::Result<()> {
         self.is_direct &= !set_direct(&self.file, false);
         self.write_buffer()?;
@@ -70,7 +70,7 @@ impl DirectWriter {
         Ok(())
     }
 
-    /// Only advice.
+    /// Advises the kernel to drop the file's cached pages.
     fn forget_cached(&self) {
         let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
     }
@@ -99,14 +99,14 @@ pub struct DirectReader {
     full: Receiver<io::Result<Aligned>>,
     empty: Sender<Aligned>,
     buffer: Aligned,
-    /// Bytes of it that have been taken.
+    /// Bytes of `buffer` that have been consumed.
     taken: usize,
 }
 
 impl DirectReader {
-    /// The thread ends with the file, or with the reader.
+    /// Starts the read-ahead thread, which ends at the end of the file or with the reader.
     pub fn new(mut file: File) -> io::Result<Self> {
-        // To a pipe the flag means something else.
+        // On a pipe, `O_DIRECT` means something else.
         let mut is_direct = file.metadata()?.is_file() && set_direct(&file, true);
         let ((empty, empties), (fill, full)) = (mpsc::channel(), mpsc::channel());
         std::thread::Builder::new().name("reading".into()).spawn(move || {

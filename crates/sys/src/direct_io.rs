@@ -30,7 +30,7 @@ impl Aligned {
     }
 }
 
-/// Switches direct I/O on or off. False if the file has none.
+/// Switches direct I/O on or off. False if the file does not support it.
 pub(crate) fn set_direct(file: &File, is_direct: bool) -> bool {
     fcntl_setfl(file, if is_direct { OFlags::DIRECT } else { OFlags::empty() }).is_ok()
 }

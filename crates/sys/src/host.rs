@@ -21,7 +21,7 @@ pub struct HostFacts {
     pub memory_bytes: u64,
     /// Whether a control group rather than the machine sets `memory_bytes`.
     pub memory_is_limited: bool,
-    /// Whether addresses count against a limit even if they are not used: `ulimit -v`, or strict overcommit.
+    /// Whether unused address space counts against a limit: `ulimit -v`, or strict overcommit.
     pub counts_addresses: bool,
     /// File descriptors that the process may open once its soft limit is raised.
     pub files_max: u64,
@@ -32,7 +32,7 @@ pub struct HostFacts {
 }
 
 impl HostFacts {
-    /// Reads them from the kernel. Unreadable values count as unlimited, except that there is
+    /// Reads the facts from the kernel. Unreadable values count as unlimited, except that there is
     /// always a first CPU.
     pub fn gather() -> Self {
         let ram = rustix::system::sysinfo();

@@ -61,13 +61,13 @@ fn name_of(segment: u64) -> String {
     format!("{PREFIX}{segment:010}")
 }
 
-/// A directory of segments that this process has to itself.
+/// A directory of log segments, locked by this process.
 #[derive(Debug)]
 pub struct JournalDirectory {
     path: PathBuf,
     /// The segment that was written last.
     current: Option<(u64, File)>,
-    /// For direct writes, while these are wanted and the file system takes them.
+    /// The buffer for direct writes, while they are enabled and the file system accepts them.
     aligned: Option<Aligned>,
     _lock: Arc<File>,
 }
@@ -81,7 +81,7 @@ impl JournalDirectory {
         let lock = lock(path, LOCK).map_err(|error| lock_refusal(path, error))?;
         let directory =
             Self { path: path.to_owned(), current: None, aligned: None, _lock: Arc::new(lock) };
-        // After a sync has failed, the kernel may hold pages that it takes for written.
+        // After a failed sync, the kernel may cache pages that it wrongly considers written.
         if let Some(last) = directory.segments().map_err(|it| unusable(path, &it))?.pop() {
             forget_cached(&File::open(directory.path_of(last)).map_err(|it| unusable(path, &it))?);
         }
@@ -96,13 +96,14 @@ impl JournalDirectory {
         probe(path, LOCK).map_err(|error| lock_refusal(path, error))
     }
 
-    /// The same directory. A direct write waits for the disk, so it is of no use if a sync follows at once.
+    /// Returns another handle. A direct write waits for the disk, so it is of no use if a sync
+    /// follows at once.
     pub fn share(&self, writes_directly: bool) -> Self {
         let aligned = writes_directly.then(|| Aligned::new(DIRECT_BYTES_MAX));
         Self { path: self.path.clone(), current: None, aligned, _lock: self._lock.clone() }
     }
 
-    /// The sentence for an error at the start.
+    /// Formats the message for an error at startup.
     pub fn refusal(&self, error: &io::Error) -> String {
         unusable(&self.path, error)
     }
@@ -219,7 +220,7 @@ fn writing() -> OpenOptions {
     options
 }
 
-/// Has the kernel drop the pages of a file that it need not write. Only advice.
+/// Advises the kernel to drop the clean cached pages of a file.
 fn forget_cached(file: &File) {
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
 }

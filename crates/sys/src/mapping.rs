@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ringlane_shard::{PersistentMemory, Region};
 use ringlane_snapshot::{MEMORY_ALIGNMENT, MemoryTerms};
 
-/// A file of memory that this process has to itself.
+/// A memory file that only this process uses.
 pub struct MemoryFile(pub File);
 
 /// A file that is mapped. Its regions share it, so it cannot shrink under them.
@@ -50,7 +50,7 @@ impl MemoryFile {
         let _ = self.0.set_len(0);
     }
 
-    /// Maps all of it.
+    /// Maps the whole file.
     pub fn map(self) -> io::Result<(MappedFile, Region)> {
         let bytes = self.0.metadata()?.len() as usize;
         // The kernel uses huge pages only where addresses are aligned like offsets.
@@ -86,13 +86,13 @@ impl MemoryFile {
         Ok((file, memory))
     }
 
-    /// What its length has to be a multiple of: on hugetlbfs the size of the pages.
+    /// The block size, of which the file's length must be a multiple: on hugetlbfs, the page size.
     pub fn block_bytes(&self) -> io::Result<u64> {
         Ok(rustix::fs::fstatfs(&self.0)?.f_bsize as u64)
     }
 }
 
-/// Divides the bytes of a file into those of its header and the memory of each core. `None` if they are too few.
+/// Splits a mapped file into its header and the memory of each core. `None` if it is too short.
 pub fn divide(mut bytes: Region, terms: &MemoryTerms) -> Option<(Region, Vec<PersistentMemory>)> {
     (terms.file_bytes()? <= bytes.len() as u64).then_some(())?;
     let mut take = |length: usize| {
@@ -108,7 +108,7 @@ pub fn divide(mut bytes: Region, terms: &MemoryTerms) -> Option<(Region, Vec<Per
 
 /// The descriptor that systemd has passed to this process under `name`. Only the first call finds one.
 pub fn passed_descriptor(name: &str) -> Option<MemoryFile> {
-    /// The first one that is passed.
+    /// The first descriptor that systemd passes.
     const FIRST: RawFd = 3;
     static IS_TAKEN: AtomicBool = AtomicBool::new(false);
     let number = |variable| std::env::var(variable).ok()?.parse::<u32>().ok();
@@ -117,7 +117,8 @@ pub fn passed_descriptor(name: &str) -> Option<MemoryFile> {
     if number("LISTEN_PID")? != std::process::id() || IS_TAKEN.swap(true, Ordering::Relaxed) {
         return None;
     }
-    // SAFETY: by systemd's protocol it is open and meant for this process, in which nothing else knows of it.
+    // SAFETY: by systemd's protocol the descriptor is open and meant for this process, in which
+    // nothing else knows of it.
     Some(MemoryFile(unsafe { File::from_raw_fd(FIRST + place as RawFd) }))
 }
 

@@ -67,13 +67,13 @@ pub struct NetRingConfig {
     pub entries: u32,
     /// Receive buffers, a power of two up to 32,768.
     pub buffer_count: u16,
-    /// Size of each in bytes.
+    /// Size of each receive buffer in bytes.
     pub buffer_bytes: u32,
 }
 
 /// The ring.
 pub struct NetRing {
-    /// Its queues: what is to be submitted, and the sleep until something completes.
+    /// The submission and completion queues.
     pub queue: Queue,
     buffers: BufferRing,
     sends: Sends,
@@ -147,7 +147,7 @@ impl NetRing {
             .user_data(UserData::new(Kind::Wake, 0, 0).encode());
         // SAFETY: the entry points to no memory.
         unsafe { self.push(&entry) }
-        // A delivered message completes there, not here.
+        // A delivered message completes on the target ring, not on this one.
         self.armed -= 1;
     }
 
@@ -175,7 +175,7 @@ impl NetRing {
     #[cold]
     pub fn record_stale(&mut self) {
         self.stale += 1;
-        // Few log lines, however many there are.
+        // Log only at powers of two, to limit the number of lines.
         if self.stale.is_power_of_two() {
             log::error!(kind = "fault"; "{} io_uring completions matched no operation in flight", self.stale);
         }
@@ -252,11 +252,11 @@ impl NetRing {
         unsafe { self.push(&entry) }
     }
 
-    /// Sends as much of `output` as fits into the socket buffer, excluding pinned values. The
-    /// buffer is returned with [`NetEvent::Sent`], but that event ends a sleep only if the send
+    /// Sends as much of `output`, which must have no pinned values, as fits into the socket buffer.
+    /// The buffer is returned with [`NetEvent::Sent`], but that event ends a sleep only if the send
     /// fails.
     pub fn send_at_once(&mut self, socket: RawFd, token: Token, output: SendBuffer) {
-        // With the last flag a partial send counts as a failure, so that it completes.
+        // With `MSG_WAITALL` a partial send counts as a failure, so it posts a completion.
         const FLAGS: i32 = libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT | libc::MSG_WAITALL;
         debug_assert!(output.pinned.is_empty());
         let (start, bytes) = (output.buffer.as_ptr(), output.buffer.len() as u32);
@@ -330,7 +330,7 @@ impl NetRing {
     pub fn reap(&mut self, events: &mut Vec<NetEvent>) {
         const AT_ONCE: u64 = Kind::SendAtOnce as u64;
         let kind = |completion: &cqueue::Entry| completion.user_data() >> 56;
-        // In this order: a certainty established now covers everything reaped afterwards.
+        // Check `all_reported` first, so that it covers the completions reaped afterwards.
         let any_at_once = !self.sent_at_once.is_empty();
         let all_reported = any_at_once && self.queue.all_reported();
         let completions = self.queue.take_completions();
@@ -352,7 +352,7 @@ impl NetRing {
     /// Ends the non-blocking sends without a completion, which have succeeded.
     fn end_sent_at_once(&mut self, events: &mut Vec<NetEvent>) {
         for key in self.sent_at_once.drain(..) {
-            // Failed ones are already removed, and the new users of their slots have other keys.
+            // Failed sends are already removed, and the new users of their slots have other keys.
             if let Some(InFlight { token, output, .. }) = self.sends.remove(key) {
                 events.push(NetEvent::Sent { token, output, outcome: SendOutcome::Whole });
             }
@@ -452,7 +452,7 @@ impl NetRing {
     }
 }
 
-/// A listener's completion; closes the socket of an unexpected one.
+/// Handles an accept completion; closes the socket if the completion is unexpected.
 fn accepted(listener: u32, result: i32, expected: bool, more: bool, events: &mut Vec<NetEvent>) {
     // SAFETY: the kernel just created this descriptor for us; no one else knows it.
     let socket = (result >= 0).then(|| unsafe { OwnedFd::from_raw_fd(result) });

@@ -40,12 +40,12 @@ pub enum PrefaultRequest {
     Touch {
         /// The range.
         range: Range<usize>,
-        /// It is a part of a file.
+        /// Whether the range maps a file.
         is_shared: bool,
         /// The end of the part done so far, for the requester.
         done: Arc<AtomicUsize>,
     },
-    /// Return what the allocator keeps of freed memory.
+    /// Return the allocator's free memory to the kernel.
     TrimHeap,
 }
 
@@ -112,8 +112,8 @@ impl Prefaulter {
         }
     }
 
-    /// Keeps ahead of `shard`, and gives back a piece of what it may no longer use. Call it each turn. Returns
-    /// whether there is more to give back.
+    /// Prefaults ahead of `shard`, and releases a piece of the memory beyond its limit. Call it
+    /// each turn. Returns whether there is more to release.
     #[inline]
     pub fn follow(&mut self, shard: &mut Shard, now: Instant) -> bool {
         if shard.allowed_bytes() != self.allowed {
@@ -180,9 +180,9 @@ impl Prefaulter {
         }
     }
 
-    /// Has what the allocator keeps of freed memory given back, by a thread that is bound to no
-    /// core: it takes as long as the kernel needs to take the pages. Until then a core waits only
-    /// if it wants memory of the allocator.
+    /// Asks the unpinned prefault thread to return the allocator's free memory to the kernel, which
+    /// takes as long as the kernel needs for the pages. Meanwhile a core waits only if it
+    /// allocates.
     pub fn trim_heap(&self) {
         let _ = self.prefault_sender.send(PrefaultRequest::TrimHeap);
     }
@@ -212,11 +212,11 @@ impl Prefaulter {
         }
     }
 
-    /// Returns prefaulted memory of a shard that has stopped growing. Call it periodically with the
-    /// memory that the shard has not used.
+    /// Releases the prefaulted memory of a shard that has stopped growing. Call it periodically
+    /// with the memory that the shard has not used.
     ///
-    /// The recorded usage does not count here, since a store of the same turn may have used more;
-    /// the borrow does, which the shard cannot outgrow while it lasts.
+    /// The recorded usage may be stale, since a store in the same turn may have used more. The
+    /// borrow is authoritative: the shard cannot grow into it while it lasts.
     ///
     /// # Panics
     /// If `untouched` is not the end of this prefaulter's memory.
@@ -264,23 +264,24 @@ fn populate(range: &Range<usize>) {
     unsafe { libc::madvise(start, bytes, libc::MADV_POPULATE_WRITE) };
 }
 
-/// Makes one huge page of a range of a file on tmpfs. Advice alone does not, unless the host is set up for it.
+/// Collapses a range of a tmpfs file into one huge page. `MADV_HUGEPAGE` alone does not, unless the
+/// host is configured for it.
 fn make_huge(range: &Range<usize>) {
-    /// Of Linux 6.1.
+    /// Available since Linux 6.1.
     const MADV_COLLAPSE: i32 = 25;
     if range.len() == HUGE_PAGE_BYTES {
-        // The kernel makes none of nothing.
+        // The kernel does not collapse a range that has no pages.
         populate(&(range.start..range.start + PAGE_BYTES));
         let start = std::ptr::without_provenance_mut(range.start);
-        // SAFETY: it changes no contents, whatever is mapped there by now. An error changes nothing.
+        // SAFETY: the call changes no contents, whatever is mapped there by now; nor does an error.
         unsafe { libc::madvise(start, HUGE_PAGE_BYTES, MADV_COLLAPSE) };
     }
 }
 
-/// Gives back whole pages that are free in the heaps of all threads. Left to itself, the allocator
-/// keeps what lies below anything in use, and after long buffers were freed all of it.
+/// Releases the free pages in the heaps of all threads. By default the allocator keeps free memory
+/// below any live allocation, and all of it once long buffers have been freed.
 fn trim_heap() {
-    // SAFETY: it takes the allocator's own locks and changes nothing that is in use.
+    // SAFETY: the call takes the allocator's own locks and changes nothing that is in use.
     #[cfg(target_env = "gnu")]
     unsafe {
         libc::malloc_trim(0)

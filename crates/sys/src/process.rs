@@ -86,7 +86,7 @@ pub fn reserve_descriptors(any: impl AsFd, count: u64) {
     drop(rustix::io::fcntl_dupfd_cloexec(any, highest));
 }
 
-/// Buffers from this length on are taken from the kernel one by one.
+/// Buffers of at least this size are mapped individually (`M_MMAP_THRESHOLD`).
 #[cfg(target_env = "gnu")]
 const LONG_BUFFER_BYTES: i32 = 256 << 10;
 /// Free memory at the end of a heap that is not worth giving back.
@@ -108,8 +108,8 @@ pub fn keep_long_buffers_apart() {
     }
 }
 
-/// Makes a process of root that of the user `name`, with that user's groups. Returns false if the
-/// process is neither root's nor that user's, and so stays as it is.
+/// Drops root privileges to the user `name` and that user's groups. Returns false, and changes
+/// nothing, if the process runs as neither root nor that user.
 ///
 /// # Errors
 /// If there is no such user, or the kernel refuses.

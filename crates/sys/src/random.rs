@@ -4,13 +4,13 @@ use std::io;
 
 use ringlane_types::hash::HashSecret;
 
-/// What the keys of the secret hash are made of, from the kernel: other random numbers of the process, which may
-/// become known, must reveal nothing about them.
+/// Draws the key material of the secret hash from the kernel: other random numbers of the process,
+/// which may become known, must reveal nothing about it.
 pub fn draw_secret() -> io::Result<Vec<u64>> {
     let (mut failed, mut secret) = (None, Vec::new());
     HashSecret::drawn(|| {
         let mut word = [0; 8];
-        // This few bytes come whole or not at all.
+        // `getrandom` never returns a partial result for so few bytes.
         let got = rustix::rand::getrandom(&mut word[..], rustix::rand::GetRandomFlags::empty());
         failed = got.err().or(failed);
         secret.push(u64::from_ne_bytes(word));

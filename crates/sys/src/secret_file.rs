@@ -22,7 +22,7 @@ const KEY_BYTES: RangeInclusive<usize> = 16..=65_536;
 /// Interval at which files are checked for changes.
 pub const WATCH_PERIOD: Duration = Duration::from_secs(1);
 
-/// What differs once a file is written to or replaced: inode, length, and time of the last change.
+/// Detects that a file was written or replaced: its inode, length and change time.
 pub type Stamp = (u64, u64, i64, i64);
 
 /// The stamp of a file, if it exists.
@@ -31,10 +31,10 @@ pub fn stamp(path: &Path) -> Option<Stamp> {
     Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
 }
 
-/// The contents of a file, at most `bytes_max` and one more. They are overwritten when they are dropped.
+/// Reads at most `bytes_max + 1` bytes of a secret file. They are zeroed when dropped.
 ///
 /// # Errors
-/// Why it cannot be used, as the end of a sentence that begins with its name.
+/// Why the file cannot be used, as the end of a sentence that begins with its name.
 pub fn read(path: &Path, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
     let (file, there) = open(path)?;
     let me = rustix::process::geteuid().as_raw();
@@ -98,7 +98,7 @@ fn open(path: &Path) -> Result<(File, Metadata), String> {
     // Opening a pipe would block until it has a writer.
     let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
     let file = file.map_err(unreadable)?;
-    // From the open file: the path may name another one by now.
+    // Use the open file's metadata: the path may name another file by now.
     let there = file.metadata().map_err(unreadable)?;
     if !there.is_file() {
         return Err("is not a regular file: give one".to_owned());
@@ -120,7 +120,7 @@ fn unreadable(error: io::Error) -> String {
 /// The accounts besides the node's own that can access a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Exposure {
-    /// Its owner, neither the node's user nor root.
+    /// The file's owner, who is neither the node's user nor root.
     Owner(u32),
     /// Others, by these permission bits.
     Mode(u32),

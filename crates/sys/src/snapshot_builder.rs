@@ -14,10 +14,10 @@ use ringlane_snapshot::{
 };
 use ringlane_types::time::Instant;
 
-/// Length from which on a batch is written.
+/// A batch is written once it has this many bytes.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// Writes the newest snapshot of a directory. If it is dropped before its end, nothing is left of it.
+/// Writes a new snapshot into a directory. Leaves no files if dropped unfinished.
 #[derive(Debug)]
 pub struct SnapshotBuilder {
     directory: SnapshotDirectory,
@@ -29,10 +29,10 @@ pub struct SnapshotBuilder {
 }
 
 impl SnapshotBuilder {
-    /// Begins one in a directory that no node is using.
+    /// Begins a snapshot in a directory that no node is using.
     ///
     /// # Errors
-    /// Here and below, a sentence that says why it cannot be written.
+    /// Here and below, a sentence that says why the snapshot cannot be written.
     pub fn new(path: &Path) -> Result<Self, String> {
         let (directory, id) = (SnapshotDirectory::take(path)?, random_seed());
         if has_log(path) {
@@ -68,7 +68,7 @@ impl SnapshotBuilder {
         Ok(())
     }
 
-    /// Ends it, with items that are as of `begun` or later. Returns its path, and how many they are.
+    /// Commits the snapshot, with items as of `begun` or later. Returns its path and item count.
     pub fn finish(mut self, begun: Instant, now: Instant) -> Result<(PathBuf, u64), String> {
         let path = self.commit(begun, now).map_err(|error| unwritable(&self.unfinished, &error))?;
         Ok((path, self.summary.items))

@@ -26,7 +26,7 @@ use ringlane_snapshot::{BatchReader, SavedRecord, SnapshotFault, SnapshotManifes
 pub const SEED: &str = "seed";
 const LOCK: &str = "lock";
 const LIMITS: &str = "limits";
-/// The first word of that file, with the version of its format.
+/// The first word of the limits file, with the version of its format.
 const LIMITS_FORMAT: &str = "RLLIMITS-1 ";
 const MANIFEST: &str = "manifest";
 const PREFIX: &str = "snapshot-";
@@ -59,9 +59,9 @@ pub fn write_manifest(snapshot: &Path, manifest: &SnapshotManifest) -> io::Resul
 /// One snapshot on the disk.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation {
-    /// Later ones have higher numbers.
+    /// The sequence number; later snapshots have higher numbers.
     pub number: u64,
-    /// Its directory.
+    /// The snapshot's directory.
     pub path: PathBuf,
 }
 
@@ -74,7 +74,7 @@ pub fn generations(directory: &Path) -> Result<Vec<Generation>, String> {
         .map_err(|error| format!("cannot list the snapshots in {}: {error}", directory.display()))
 }
 
-/// What to do with a snapshot of Redis in a directory that has none of ours.
+/// Returns advice on importing a Redis RDB file, if the directory has one but no snapshot.
 pub fn rdb_advice(directory: &Path) -> Option<String> {
     let mut paths = fs::read_dir(directory).ok()?.flatten().map(|entry| entry.path());
     let rdb = paths.find(|path| path.extension().is_some_and(|it| it == "rdb"))?;
@@ -111,13 +111,13 @@ fn list(directory: &Path) -> io::Result<Vec<Generation>> {
 }
 
 impl Generation {
-    /// The one at `path`, if that has the name of one.
+    /// Returns the snapshot at `path`, if the path is named like a snapshot.
     pub fn at(path: PathBuf) -> Option<Self> {
         let number = path.file_name()?.to_str()?.strip_prefix(PREFIX)?.parse().ok()?;
         Some(Self { number, path })
     }
 
-    /// Its manifest.
+    /// Reads the snapshot's manifest.
     ///
     /// # Errors
     /// A sentence that names the file and its fault.
@@ -201,7 +201,7 @@ impl DataLimits {
     }
 }
 
-/// A directory of snapshots that this process has to itself.
+/// A snapshot directory, locked by this process.
 #[derive(Debug)]
 pub struct SnapshotDirectory {
     path: PathBuf,
@@ -213,7 +213,7 @@ impl SnapshotDirectory {
     pub fn take(path: &Path) -> Result<Self, String> {
         let lock = lock(path, LOCK).map_err(|error| refusal(path, error))?;
         let directory = Self { path: path.to_owned(), _lock: lock };
-        // Better found out now than at shutdown.
+        // Check that the directory is writable now, rather than at shutdown.
         match directory.begin().and_then(|_| directory.discard()) {
             Err(error) if !is_out_of_space(&error) => {
                 Err(refusal(path, TryLockError::Error(error)))
@@ -258,7 +258,7 @@ impl SnapshotDirectory {
         file.sync_all()
     }
 
-    /// The seed that is noted here; if there is none, `fresh` is from now on. Nothing depends on its being kept.
+    /// Returns the stored seed, or else stores and returns `fresh`. A failure to store is harmless.
     pub fn persistent_seed(&self, fresh: u64) -> u64 {
         let path = self.path.join(SEED);
         let recorded = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
@@ -277,7 +277,7 @@ impl SnapshotDirectory {
         Ok(path)
     }
 
-    /// Removes what was begun.
+    /// Removes the unfinished snapshot.
     pub fn discard(&self) -> io::Result<()> {
         match fs::remove_dir_all(self.path.join(UNFINISHED)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -285,7 +285,7 @@ impl SnapshotDirectory {
         }
     }
 
-    /// Makes what was begun, whose files are on the disk, the newest snapshot. Returns its path.
+    /// Makes the unfinished snapshot, whose files must be synced, the newest. Returns its path.
     pub fn commit(&self) -> io::Result<PathBuf> {
         let number = list(&self.path)?.last().map_or(1, |newest| newest.number.saturating_add(1));
         let (begun, path) =

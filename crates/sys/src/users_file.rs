@@ -25,7 +25,7 @@ struct File {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Entry {
-    /// None for a user whom only a certificate logs in.
+    /// Empty for a user who logs in only by certificate.
     #[serde(default)]
     passwords: Vec<String>,
     rules: String,
@@ -108,14 +108,14 @@ fn is_hash(text: &str) -> bool {
 /// If the kernel gives no random numbers.
 pub fn hash_password(password: &[u8]) -> std::io::Result<String> {
     let mut salt = [0; 16];
-    // This few bytes come whole or not at all.
+    // `getrandom` never returns a partial result for so few bytes.
     rustix::rand::getrandom(&mut salt[..], rustix::rand::GetRandomFlags::empty())?;
     let salt = SaltString::encode_b64(&salt).expect("the recommended length");
     let hash = Argon2::default().hash_password(password, &salt).expect("default parameters");
     Ok(hash.to_string())
 }
 
-/// Whether `hash` is one of `password`. Takes tens of milliseconds, on purpose.
+/// Whether `password` matches `hash`. Takes tens of milliseconds, on purpose.
 pub fn verifies(hash: &str, password: &[u8]) -> bool {
     let hash = PasswordHash::new(hash).expect("checked when the file was read");
     Argon2::default().verify_password(password, &hash).is_ok()

@@ -23,7 +23,7 @@ pub(super) struct BufferRing {
     count: u16,
     bytes: u32,
     tail: u16,
-    /// Whether the kernel has each.
+    /// For each buffer, whether the kernel holds it.
     #[cfg(debug_assertions)]
     lent: Vec<bool>,
 }

@@ -19,12 +19,12 @@ pub enum NetEvent {
     AcceptEnded {
         /// The listener's number.
         listener: u32,
-        /// Why.
+        /// The error that ended the accept, if any.
         error: Option<io::Error>,
     },
     /// Bytes arrived. Return the buffer with `NetRing::recycle`.
     Received {
-        /// Whose.
+        /// The receiving connection or link.
         token: Token,
         /// The buffer.
         buffer: Received,
@@ -33,7 +33,7 @@ pub enum NetEvent {
     },
     /// The receive ended: the peer closed (`Ok`), it was cancelled, buffers ran out or it failed.
     ReceiveEnded {
-        /// Whose.
+        /// The receiving connection or link.
         token: Token,
         /// `Ok` at the end of the stream.
         outcome: Result<(), i32>,
@@ -41,18 +41,18 @@ pub enum NetEvent {
     /// A receive into an item is done, with the number of bytes that arrived, 0 at the end of the
     /// stream.
     ReceivedInto {
-        /// Whose.
+        /// The receiving connection.
         token: Token,
         /// Bytes received, or the error number.
         outcome: Result<usize, i32>,
     },
     /// A send is done; returns its buffer.
     Sent {
-        /// Whose.
+        /// The sending connection or link.
         token: Token,
         /// The bytes.
         output: SendBuffer,
-        /// Its outcome.
+        /// How much was sent.
         outcome: SendOutcome,
     },
     /// The heartbeat timer fired.

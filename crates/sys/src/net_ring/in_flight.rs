@@ -43,7 +43,7 @@ fn lend(ring: RawFd, key: Key, output: &SendBuffer) {
 }
 
 impl Key {
-    /// The send's id among the owners of memory, for either kind of send.
+    /// The send's id in the `loans` records, for either kind of send.
     fn tag(self) -> u64 {
         UserData::new(Kind::Send, self.index, self.generation).encode()
     }
@@ -51,7 +51,7 @@ impl Key {
 
 /// Sends in flight. A key is valid for one removal: the slot's next user has another one.
 pub(super) struct Sends {
-    /// Whose they are.
+    /// The ring that the sends belong to.
     ring: RawFd,
     slots: Vec<Slot>,
     free: Vec<u32>,

@@ -25,7 +25,7 @@ pub enum WaitLimit {
 }
 
 impl WaitLimit {
-    /// The same, but no longer than `time`.
+    /// Returns this limit, capped at `time`.
     #[must_use]
     pub fn at_most(self, time: Duration) -> Self {
         match self {
@@ -145,9 +145,9 @@ impl Queue {
         self.taskrun_flag_is_stale
     }
 
-    /// The kernel clears its flag before it takes the work, so work added in between sets it
-    /// although it is taken along. The flag then stays set until work is done the next time; a core
-    /// that trusted it would call in vain until then, for milliseconds when little happens.
+    /// Detects a stale task work flag. The kernel clears the flag before it takes the work, so work
+    /// added in between sets the flag but is run too. The flag then stays set until work is next
+    /// run; a core that trusted it would make useless calls until then, for milliseconds when idle.
     fn check_taskrun_flag(&mut self) {
         self.taskrun_flag_is_stale = self.is_flagged() && self.ring.completion().is_empty();
     }
