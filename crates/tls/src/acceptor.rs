@@ -25,7 +25,7 @@ use ringlane_sys::secret_file;
 /// All that a handshake needs.
 pub(super) struct Acceptor {
     pub(super) server: Arc<ServerConfig>,
-    /// When the first of its certificates expires.
+    /// The earliest expiry of the server's certificates.
     pub(super) expiry: Expiry,
     verifier: Arc<dyn ClientCertVerifier>,
     user_field: Option<UserField>,
@@ -52,7 +52,7 @@ impl Acceptor {
             .expect("the provider has ciphers for both versions")
             .with_client_cert_verifier(verifier.clone())
             .with_cert_resolver(Arc::new(ByServerName(certificates)));
-        // Clients keep their sessions, as tickets: a table of them would be shared by all cores.
+        // Sessions are resumed by tickets only: a session cache would be shared by all cores.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.ticketer = ticketer(config, former)?;
         Ok(Self {
@@ -117,8 +117,8 @@ fn ticketer(
     }
 }
 
-/// Chooses, among the certificates whose signatures a client understands, the first that is valid for the name
-/// it asks for (SNI, RFC 6066), or else the first.
+/// Chooses, among the certificates with a signature scheme that the client supports, the first that
+/// is valid for the requested name (SNI, RFC 6066), or else the first.
 #[derive(Debug)]
 struct ByServerName(Vec<Arc<CertifiedKey>>);
 

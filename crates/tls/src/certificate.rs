@@ -15,7 +15,7 @@ use ringlane_config::tls::UserField;
 pub struct Expiry(DateTime);
 
 impl Expiry {
-    /// That of a certificate in DER; `None` if it is malformed.
+    /// Reads the expiry of a DER certificate; `None` if it is malformed.
     pub(super) fn of(certificate: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(certificate).ok()?;
         Some(Self(certificate.tbs_certificate().validity().not_after.to_date_time()))

@@ -38,7 +38,7 @@ struct State {
     stamps: Vec<Option<Stamp>>,
     /// The last reload that was asked for.
     requested: Reload,
-    /// The last one that has ended, and whether it succeeded.
+    /// The last reload that has ended, and whether it succeeded.
     ended: (Reload, bool),
 }
 
@@ -65,7 +65,7 @@ impl Tls {
         TlsSession::new(acceptor)
     }
 
-    /// Has the files read again soon, changed or not.
+    /// Requests a reload of the files, changed or not.
     pub fn request_reload(&self) -> Reload {
         let mut state = self.state();
         state.requested.0 += 1;
@@ -73,21 +73,21 @@ impl Tls {
         state.requested
     }
 
-    /// Whether the files could be used; `None` until they have been read.
+    /// Whether the reload succeeded; `None` until the files have been read.
     pub fn has_succeeded(&self, reload: Reload) -> Option<bool> {
         let (ended, succeeded) = self.state().ended;
         (ended >= reload).then_some(succeeded)
     }
 
-    /// Blocks until the files have changed or a reload is requested, and reads them. Returns when the new
-    /// certificates expire.
+    /// Blocks until the files have changed or a reload is requested, and reads them. Returns when
+    /// the new certificates expire.
     ///
     /// # Errors
-    /// Why the old ones stay in use.
+    /// Why the old certificates stay in use.
     pub fn next_reload(&self) -> Result<Expiry, String> {
         let (reload, old) = self.wait_for_change();
         let new = Acceptor::load(&self.config, Some(&old)).and_then(|new| {
-            // One that is in use already must not keep a new revocation list out.
+            // An expired certificate already in use must not block a new revocation list.
             match new.expiry.has_passed() && new.expiry != old.expiry {
                 true => Err(format!("a certificate expired at {}: renew it", new.expiry)),
                 false => Ok(new),

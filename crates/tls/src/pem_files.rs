@@ -38,7 +38,7 @@ pub fn certified_key(files: &CertificateFiles) -> Result<CertifiedKey, String> {
     })
 }
 
-/// The authorities to be trusted.
+/// Loads the trusted certificate authorities (CAs).
 ///
 /// # Errors
 /// If there is none, or one is malformed.
@@ -57,7 +57,7 @@ pub(super) fn revocations(
     sections("--tls-crl", path, "revocation list")
 }
 
-/// The sentence about a certificate of the node that cannot be parsed.
+/// The error message for a server certificate that cannot be parsed.
 pub(super) fn malformed(path: &Path) -> String {
     let why = "is not an X.509 v3 certificate: issue one with a subjectAltName";
     complaint("--tls-cert", path, why)

@@ -27,7 +27,7 @@ const BODY_BYTES_MAX: usize = PLAINTEXT_BYTES_MAX + 2048;
 const OVERHEAD_BYTES_MAX: usize = HEADER_BYTES + 8 + 16;
 /// Maximum bytes of records with an unfinished handshake message; beyond, the connection closes.
 const FRAGMENT_BYTES_MAX: usize = 8 << 10;
-/// Records of an open connection that are decrypted at once, and how many more take an expensive step.
+/// Records of an open connection that are decrypted for free, and then per expensive step.
 const RECORDS_AT_ONCE: u32 = 32;
 const RECORDS_PER_STEP: u32 = 256;
 /// Capacity that the buffer for received records may retain.
@@ -41,9 +41,9 @@ pub struct TlsSession {
     phase: Phase,
     /// Received bytes that are still needed.
     received: Vec<u8>,
-    /// How many of them rustls has seen: fragments of a handshake message.
+    /// Bytes of `received` that rustls has already seen: fragments of a handshake message.
     fragment_bytes: usize,
-    /// Records of the protocol's own, to be sent.
+    /// TLS records to be sent, such as handshake messages and alerts.
     output: Vec<u8>,
     event: Option<LayerEvent>,
 }
@@ -55,7 +55,7 @@ enum Phase {
     HalfClosed,
     /// The handshake has failed.
     Refused,
-    /// Nothing passes any more.
+    /// No more data passes in either direction.
     Closed,
 }
 
@@ -72,7 +72,7 @@ impl TlsSession {
         }
     }
 
-    /// Handles the whole records that have arrived, as far as there is time.
+    /// Processes the complete records that have arrived, within the step budget.
     fn read_records(
         &mut self,
         input: &mut Vec<u8>,
@@ -82,7 +82,7 @@ impl TlsSession {
         let mut used = 0;
         let outcome = loop {
             if matches!(self.phase, Phase::HalfClosed) {
-                // What follows the client's last word is ignored (RFC 8446, 6.1).
+                // Data after the client's `close_notify` is ignored (RFC 8446, 6.1).
                 self.received.truncate(used + self.fragment_bytes);
                 break ReceiveOutcome::Ended;
             }
@@ -119,7 +119,8 @@ impl TlsSession {
         Ok(outcome)
     }
 
-    /// Shows rustls the received bytes from `start` to `end`. Returns where those begin that it still needs.
+    /// Passes rustls the received bytes from `start` to `end`. Returns the offset of the first byte
+    /// that it still needs.
     fn process(
         &mut self,
         mut start: usize,
@@ -147,7 +148,7 @@ impl TlsSession {
         }
     }
 
-    /// Appends the records that `write` makes, of about `capacity` bytes, unless nothing passes any more.
+    /// Appends the records that `write` makes, of about `capacity` bytes, if the session is open.
     fn write(
         &mut self,
         wire: &mut Vec<u8>,
@@ -166,9 +167,9 @@ impl TlsSession {
                 wire.resize(start + capacity, 0);
                 match write(&mut writer, &mut wire[start..]) {
                     Ok(bytes) => return wire.truncate(start + bytes),
-                    // An update of the keys goes first.
+                    // A key update is sent first, and needs extra space.
                     Err(EncryptError::InsufficientSize(size)) => capacity = size.required_size,
-                    // TLS 1.2 cannot update them.
+                    // TLS 1.2 cannot update its keys.
                     Err(EncryptError::EncryptExhausted) => break,
                 }
             }
@@ -177,7 +178,7 @@ impl TlsSession {
         self.close();
     }
 
-    /// Lets nothing pass any more but the alert that says why.
+    /// Closes the session; only the pending alert is still sent.
     fn close(&mut self) {
         self.phase = if self.is_handshaking() { Phase::Refused } else { Phase::Closed };
         (self.received, self.fragment_bytes) = (Vec::new(), 0);
