@@ -23,14 +23,14 @@ pub enum AdminCommand<'b> {
     },
     /// Everything stored before `at` becomes a miss at that time.
     FlushAll {
-        /// Where.
+        /// The databases to flush.
         databases: Databases,
         /// When; now or in the past means at once.
         at: Instant,
     },
     /// Log verbosity, as memcached counts it: 0 to 2.
     Verbosity(u32),
-    /// The consistency of the connection's further requests. The engine has noted it.
+    /// The consistency of the connection's further requests. Already recorded by the engine.
     SetConsistency(Consistency),
     /// A new memory limit in MiB.
     MemoryLimit {
@@ -80,7 +80,7 @@ pub enum AdminCommand<'b> {
     SetKnob(MemcachedKnob),
     /// `refresh_certs`: read the TLS files again.
     ReloadCertificates,
-    /// Any command of Redis' protocol that its user may not give: [`AdminReply::Forbidden`].
+    /// A Redis command that the user's ACL denies: [`AdminReply::Forbidden`].
     Denied(Denial),
     /// The binary HELLO: reply with the topology.
     Hello,
@@ -89,7 +89,7 @@ pub enum AdminCommand<'b> {
     LogIn {
         /// The credentials that the client presents.
         credentials: Credentials<'b>,
-        /// What the client calls the connection from then on; `None` for no change.
+        /// The connection's new name; `None` for no change.
         client_name: Option<&'b [u8]>,
     },
     /// A Redis command whose reply is data.
@@ -234,11 +234,11 @@ pub const SLAB_CLASSES_MAX: u32 = 256;
 /// The slab classes of a dump or crawl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Classes {
-    /// All of them.
+    /// All classes.
     All,
-    /// All of them, in the order of the index: dumps only.
+    /// All classes, in index order: dumps only.
     Hash,
-    /// Those whose bit is set.
+    /// The classes whose bit is set.
     Set([u64; SLAB_CLASSES_MAX as usize / 64]),
 }
 
@@ -287,15 +287,15 @@ pub enum AdminReply {
     Done,
     /// `stats reset`: counters are zero again.
     StatsReset,
-    /// The client is let in.
+    /// The client is authenticated.
     LoggedIn,
-    /// No user has this name and password, or the client has guessed too often.
+    /// No user has this name and password, or the client has failed too many attempts.
     LoginRefused,
-    /// The user lacks a right.
+    /// The user lacks a permission.
     Forbidden(Denial),
     /// The node is loading its items.
     Loading,
-    /// The node cannot write its log.
+    /// The node cannot write its write-ahead log.
     Unlogged,
     /// Statistics or log streams of that name do not exist.
     Unknown,
@@ -311,9 +311,9 @@ pub enum AdminReply {
     ShutdownNotEnabled,
     /// shutdown with an unknown mode.
     ShutdownModeUnknown,
-    /// There are no certificates to be read again.
+    /// TLS is off, so there are no certificates to reload.
     TlsNotEnabled,
-    /// The new ones cannot be used, so the old ones stay.
+    /// The new certificates are unusable, so the old ones stay.
     CertificatesUnusable,
     /// The memory limit cannot be set to this value.
     MemoryLimitUnreachable,
@@ -321,7 +321,7 @@ pub enum AdminReply {
     BadClass,
     /// Page reassignment: a class that does not exist.
     ReassignBadClass,
-    /// Page reassignment: one is in progress.
+    /// Page reassignment: another move is in progress.
     ReassignBusy,
     /// Page reassignment: the class has no spare page.
     ReassignNoSpare,
@@ -345,6 +345,6 @@ pub enum AdminReply {
     },
     /// watch where it is disabled.
     WatchNotAllowed,
-    /// The node has as many watchers as it can have.
+    /// The node has reached its limit of watchers.
     TooManyWatchers,
 }

@@ -18,12 +18,12 @@ pub(crate) const ADMIN: Categories =
 pub(crate) const FLUSH: Categories =
     Categories::KEYSPACE.and(Categories::WRITE).and(Categories::SLOW).and(Categories::DANGEROUS);
 
-/// The same categories, of a command that may take long.
+/// Replaces the category `FAST` with `SLOW`.
 pub(crate) const fn slow(categories: Categories) -> Categories {
     categories.without(Categories::FAST).and(Categories::SLOW)
 }
 
-// Of Redis only.
+// Used only by Redis commands.
 pub(crate) const READ_LIST: Categories =
     Categories::READ.and(Categories::LIST).and(Categories::FAST);
 pub(crate) const WRITE_LIST: Categories =

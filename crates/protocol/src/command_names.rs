@@ -4,7 +4,7 @@ use crate::MEMCACHED_COMMANDS;
 use crate::compact::OPCODES;
 use crate::resp::RESP_COMMANDS;
 
-/// Whether any protocol has a command of this name, in whatever case.
+/// Whether any protocol has a command of this name, ignoring case.
 pub fn is_command(name: &str) -> bool {
     let compact = OPCODES.iter().map(|spec| &spec.command);
     let resp = RESP_COMMANDS.iter().map(|spec| &spec.command);

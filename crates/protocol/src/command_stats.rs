@@ -53,7 +53,7 @@ pub const ERROR_CODES: [&str; 15] = [
 
 type Table<T> = [T; CommandId::COUNT];
 
-/// What is rare about a command.
+/// A command's rarely updated counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Rare {
     rejected: u64,
@@ -67,26 +67,26 @@ struct Rare {
 /// Counts of all commands of one core.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandStats {
-    /// In place, so that counting one needs no pointer.
+    /// Stored inline, so that counting a call follows no pointer.
     calls: Table<u64>,
     rare: Box<Table<Rare>>,
     errors: [u64; ERROR_CODES.len()],
-    /// Some of those that count as `other`, by their own codes.
+    /// Counts by code for some of the errors that count as `other`.
     other_codes: Vec<(Box<str>, u64)>,
-    /// The reads of this core's collections. A reply does not show whether the key exists.
+    /// Reads of this core's collections, whose replies do not reveal whether the key exists.
     pub collection_reads: Reads,
 }
 
-/// What is counted of one command.
+/// The statistics of one command.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CommandTotals {
     /// One of [`PROTOCOLS`].
     pub protocol: &'static str,
     /// The command's name, in lower case.
     pub name: &'static str,
-    /// Calls; the keys of memcached's retrievals count each, as they do in its own statistics.
+    /// Calls; each key of a memcached retrieval counts, as in memcached's statistics.
     pub calls: u64,
-    /// Commands refused for their form.
+    /// Commands rejected as malformed.
     pub rejected: u64,
     /// Calls that returned an error.
     pub failed: u64,
@@ -106,7 +106,7 @@ impl Default for CommandStats {
     }
 }
 
-/// Whether a request is a call, and not for a further key of one.
+/// Whether a request counts as a call: the later keys of a multi-key command do not.
 #[inline]
 pub fn is_call(form: &ReplyForm) -> bool {
     match form {
@@ -142,7 +142,7 @@ impl CommandId {
         }
     }
 
-    /// Its place in a table of all commands.
+    /// The command's index in a table of all commands.
     #[inline]
     pub fn index(self) -> usize {
         self.0.into()
@@ -157,7 +157,7 @@ impl CommandId {
         IDS.partition_point(|ids| ids.end <= self.index())
     }
 
-    /// Its name in the table of its protocol. Quiet forms have that of the command itself.
+    /// The name in the protocol's command table. Quiet forms share the base command's name.
     pub fn name(self) -> &'static str {
         let protocol = self.protocol_index();
         name(protocol, self.index() - IDS[protocol].start).unwrap_or("unknown")
@@ -165,7 +165,7 @@ impl CommandId {
 }
 
 impl CommandStats {
-    /// Counts a call, if it is not for a further key of one.
+    /// Counts a call, or a later key of a multi-key command.
     #[inline]
     pub fn call(&mut self, form: &ReplyForm) {
         self.count(CommandId::of(form), !is_call(form));
@@ -225,7 +225,7 @@ impl CommandStats {
         }
     }
 
-    /// Counts the failure that `response` is to a command, if it is one. Hits and misses take the short way.
+    /// Counts `response` if it is an error or a miss. Hits and misses take the fast path.
     #[inline]
     pub fn end_with(&mut self, form: &ReplyForm, response: &Response<'_>) {
         if matches!(response, Response::Miss) {
@@ -235,7 +235,7 @@ impl CommandStats {
         }
     }
 
-    /// Counts a failure, if it is one.
+    /// Counts the error or miss in `failure`, if any.
     #[inline]
     pub fn end(&mut self, failure: Failure) {
         match failure.0 {
@@ -253,11 +253,11 @@ impl CommandStats {
         }
     }
 
-    /// Takes back a call whose data block has ended wrongly, and counts it as one that arrives whole and is
-    /// refused.
+    /// Recounts a call whose streamed data block had a bad trailer as a rejected command, as if it
+    /// had arrived whole.
     ///
     /// # Panics
-    /// If `malformed` is no failure.
+    /// If `malformed` holds no failure.
     #[cold]
     pub fn withdraw(&mut self, malformed: Failure) {
         let (command, error) = malformed.0.expect("a failure");
@@ -289,7 +289,7 @@ impl CommandStats {
             Decoder::Compact(_) => {
                 (Some((COMPACT, reply[0].into())), (reply[2] != 0).then_some(MALFORMED))
             }
-            // `HTTP/1.1 4..` or `5..`: a request that stands for no command.
+            // `HTTP/1.1 4..` or `5..`: a request that maps to no command.
             Decoder::Http(_) => (None, (reply[9] >= b'4').then_some(MALFORMED)),
             // Input from an unauthenticated client does not count as a command.
             Decoder::Login(_) => (None, reply.starts_with(MALFORMED).then_some(reply)),
@@ -315,8 +315,8 @@ impl CommandStats {
         command.filter(|_| error.is_none())
     }
 
-    /// Begins to sample: what is called from now on until [`CommandStats::end_sample`] shares the time
-    /// between the two.
+    /// Starts a timing sample: the time until [`CommandStats::end_sample`] is divided among the
+    /// calls in between.
     #[cold]
     pub fn begin_sample(&self) -> Sample {
         Sample(Box::new(self.calls))
@@ -338,7 +338,7 @@ impl CommandStats {
         }
     }
 
-    /// Adds another core's.
+    /// Adds another core's counts.
     pub fn add(&mut self, other: &Self) {
         let add = |sum: &mut u64, more: u64| *sum += more;
         let calls = self.calls.iter_mut();
@@ -412,7 +412,7 @@ impl CommandStats {
 pub struct Failure(Option<(CommandId, u8)>);
 
 impl Failure {
-    /// The failure that `response` is to a command, if it is one.
+    /// Classifies `response` for the command of `form`.
     #[inline]
     pub fn of(form: &ReplyForm, response: &Response<'_>) -> Self {
         match response {
@@ -435,7 +435,7 @@ impl Failure {
         }
     }
 
-    /// The failure of a store whose data block has ended wrongly.
+    /// The failure of a store whose data block has a bad trailer.
     #[cold]
     pub(crate) fn malformed(form: &ReplyForm) -> Self {
         let is_silent = matches!(form, ReplyForm::Text(form) if form.noreply);
@@ -470,10 +470,10 @@ impl Failure {
 
 /// Used instead of an error code: the error is not reported to the client.
 const UNREPORTED: u8 = u8::MAX;
-/// In the same place: there was no item, which is no error.
+/// Used instead of an error code: a miss, which is not an error.
 const MISSED: u8 = u8::MAX - 1;
 
-/// The place of an error's code among [`ERROR_CODES`].
+/// The index of an error's code in [`ERROR_CODES`].
 fn error_code(text: &[u8]) -> usize {
     let end = text.iter().position(|byte| !byte.is_ascii_uppercase() && *byte != b'_');
     let code = &text[..end.unwrap_or(text.len())];

@@ -20,7 +20,7 @@ fn begins_redis(input: &[u8]) -> Option<bool> {
 }
 
 impl Decoder {
-    /// Itself, if options follow the long value that is arriving.
+    /// Returns the Redis decoder if options follow the long value that is being streamed.
     pub fn with_options_of_value(&mut self) -> Option<&mut RespDecoder> {
         match self {
             Decoder::Resp(decoder) if decoder.has_options_of_value() => Some(decoder),
@@ -36,11 +36,11 @@ impl Decoder {
             .unwrap_or_else(|| self.next_other(input, context))
     }
 
-    /// Hands the next request to `take` if it is one of the most common reads and stores. `None` means undetermined:
-    /// nothing has changed, and [`Decoder::next_other`] has the step.
+    /// Passes the next request to `take` if it is a common read or store. On `None`, nothing has
+    /// changed, and the caller falls back to [`Decoder::next_other`].
     ///
-    /// So the request is put together where it stays. A [`Step`] is written in small pieces and moved in large ones,
-    /// for which the processor has to wait.
+    /// The callback builds the request in its final place. A [`Step`] is written in small pieces
+    /// and moved in large ones, which stalls the processor.
     #[inline(always)]
     pub fn next_plain<'b, T>(
         &mut self,
@@ -69,13 +69,13 @@ impl Decoder {
         }
     }
 
-    /// The next step, without a try of [`Decoder::next_plain`].
+    /// Returns the next step without trying [`Decoder::next_plain`].
     #[inline]
     pub fn next_other<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         loop {
             match self {
                 Decoder::Text(decoder) => return decoder.next_other(input, context),
-                // A step that is passed on as it is need not be moved.
+                // Returning the step unchanged avoids a move.
                 Decoder::Compact(decoder) => match decoder.database() {
                     Database::FIRST => return decoder.next(input, context),
                     database => return decoder.next(input, context).in_database(database),
@@ -95,8 +95,8 @@ impl Decoder {
         }
     }
 
-    /// Takes the next step of a connection that has not begun, or not logged in. `None` if the decoder has
-    /// been replaced by that of the client's protocol.
+    /// Takes the next step of a new or unauthenticated connection. `None` if `self` has been
+    /// replaced by the decoder of the client's protocol.
     #[cold]
     #[inline(never)]
     fn begin<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
@@ -119,7 +119,7 @@ impl Decoder {
         None
     }
 
-    /// Undoes the last step, of which nothing was consumed: the next one is the same.
+    /// Undoes the last step, whose input was not consumed, so that it is decoded again.
     #[inline]
     pub fn undo_step(&mut self) {
         match self {
@@ -129,7 +129,7 @@ impl Decoder {
         }
     }
 
-    /// Whether the connection is to be closed although nothing more arrives.
+    /// Whether the connection must be closed without waiting for more input.
     #[inline]
     pub fn has_ended(&self) -> bool {
         matches!(self, Decoder::Http(decoder) if decoder.has_ended())
@@ -148,7 +148,7 @@ impl Decoder {
     pub fn trailer_is_valid(&self, trailer: &[u8]) -> bool {
         match self {
             Decoder::Text(_) => trailer == b"\r\n",
-            // Redis looks at none either.
+            // Redis does not check the trailer either.
             Decoder::Resp(_) => true,
             _ => trailer.is_empty(),
         }

@@ -52,7 +52,7 @@ pub(crate) fn outcome(response: &Response<'_>) -> Outcome {
         Response::Forbidden => Failure::Forbidden,
         Response::ReplyTooLarge { .. } => unreachable!("the pipeline asks again"),
         Response::Data(mut data) => match data.next() {
-            // What another core has counted.
+            // A count from another core.
             Some(DataItem::Integer(count)) => return Ok(u32::try_from(count).unwrap_or(0)),
             // A key command is never a part, but a transaction that is rejected as too long gives
             // all its requests this response.
@@ -64,7 +64,7 @@ pub(crate) fn outcome(response: &Response<'_>) -> Outcome {
 /// The accumulated outcomes of the parts of the command whose reply is due next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gathered {
-    /// Their sum, without the parts that failed.
+    /// The sum of the counts of the successful parts.
     pub count: u64,
     /// The first failure.
     pub failure: Option<Failure>,

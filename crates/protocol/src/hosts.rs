@@ -4,21 +4,21 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-/// The reply to a request for another name.
+/// The reply to a request for a host name that is not allowed.
 pub const FOREIGN_HOST: &str =
     "this node does not serve that host name: use its address, or list the name in --allowed-hosts";
 
-/// The names under which a port may be asked for. The default allows all.
+/// The host names that a port accepts in `Host`. The default allows all.
 #[derive(Clone, Debug, Default)]
 pub struct AllowedHosts(Option<Arc<[String]>>);
 
 impl AllowedHosts {
-    /// IP addresses, `localhost` and these names.
+    /// Allows only IP addresses, `localhost` and `names`.
     pub fn only(names: &[String]) -> Self {
         Self(Some(names.into()))
     }
 
-    /// Whether a request with this `Host` field is served. Browsers always send the field.
+    /// Whether a request with this `Host` header is served. Browsers always send the header.
     pub fn allow(&self, field: Option<&[u8]>) -> bool {
         let (Some(names), Some(field)) = (&self.0, field) else { return true };
         let Ok(field) = str::from_utf8(field) else { return false };

@@ -4,8 +4,8 @@ use crate::text::first_low;
 use ringlane_types::call::Arguments;
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 
-/// The key that `input` probably asks for first, if it begins with a command of the text protocol or of Redis: the
-/// second word. It may be anything else, so this is good for prefetching only. At most 250 bytes long.
+/// Guesses the first key of a memcached text or Redis command at the start of `input`: the second
+/// word. The guess may be wrong, so use it only for prefetching. At most 250 bytes long.
 #[inline]
 pub fn probable_key(input: &[u8]) -> Option<&[u8]> {
     let key = match input {

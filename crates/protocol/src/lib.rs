@@ -85,7 +85,7 @@ pub struct Context<'b> {
     pub limits: &'b Limits,
     /// The turn's time, against which exptimes are resolved.
     pub now: Instant,
-    /// The keys of key hashes.
+    /// The secret that keys the key hash.
     pub hash_secret: &'b HashSecret,
     /// Scratch memory for data that cannot be borrowed, such as decoded base64 keys. Reset once per
     /// turn, after all requests of the turn are done.
@@ -136,7 +136,7 @@ pub enum Step<'b> {
         /// Bytes to drop after `consumed`.
         skip: u64,
     },
-    /// A command on channels.
+    /// A pub/sub command.
     Channel {
         /// Bytes used up.
         consumed: usize,
@@ -173,7 +173,7 @@ pub trait TakeRequest<'b, T>: FnOnce(usize, Request<'b>, ReplyContext<'b>) -> T 
 impl<'b, T, F: FnOnce(usize, Request<'b>, ReplyContext<'b>) -> T> TakeRequest<'b, T> for F {}
 
 impl<'b> Step<'b> {
-    /// A request of which nothing is to be skipped.
+    /// Creates a request step that skips no input.
     #[inline(always)]
     pub(crate) fn request(
         consumed: usize,
@@ -202,7 +202,7 @@ impl<'b> Step<'b> {
         self
     }
 
-    /// Notes that the client wants to hear when a key that this reads changes.
+    /// Marks the step for client tracking, so that changes to the keys that it reads are reported.
     pub(crate) fn mark_tracked(&mut self) {
         if let Step::Request { reply_context, .. }
         | Step::Transaction { reply_context, .. }
@@ -213,7 +213,7 @@ impl<'b> Step<'b> {
         }
     }
 
-    /// The same step of a connection that has selected another database than the first.
+    /// Moves the step's request to `database`, which is not the first.
     #[cold]
     fn in_database(mut self, database: Database) -> Self {
         if let Step::Request { request, .. } | Step::StoreHeader { request, .. } = &mut self {
@@ -255,8 +255,8 @@ impl ReplyContext<'_> {
 
 /// The fixed part of a [`ReplyContext`]. Each protocol module defines and reads its own variant.
 ///
-/// Its tag is a byte of its own: one hidden in a field of a variant takes five instructions to read, several
-/// times a request.
+/// The tag is a separate byte: a niche-encoded tag takes five instructions to read, several times
+/// per request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ReplyForm {
@@ -307,7 +307,7 @@ impl ReplyForm {
         matches!(self, ReplyForm::Http(form) if form.copies_value())
     }
 
-    /// Whether it is for the first of them.
+    /// Whether this request is the first part of its command.
     pub(crate) fn is_first_part(self) -> bool {
         match self {
             ReplyForm::Compact(form) => form.is_first_part(),
@@ -316,7 +316,7 @@ impl ReplyForm {
         }
     }
 
-    /// Whether it is for the last of them.
+    /// Whether this request is the last part of its command.
     pub(crate) fn is_last_part(self) -> bool {
         match self {
             ReplyForm::Compact(form) => form.is_last_part(),
@@ -357,7 +357,7 @@ pub trait Output {
     /// Appends bytes.
     fn bytes(&mut self, bytes: &[u8]);
 
-    /// Appends a value. `item` names the item that holds it, when it is of this core's shard.
+    /// Appends a value. `item` identifies the item that holds it, if that is in this core's shard.
     fn value(&mut self, value: &Value<'_>, item: Option<ItemRef>);
 }
 
@@ -389,7 +389,7 @@ impl<O: Output + ?Sized> Output for &mut O {
 }
 
 /// The decoder of one connection. The first byte selects the protocol for the life of the
-/// connection. Its tag is a byte of its own, as that of [`ReplyForm`].
+/// connection. The tag is a separate byte, as in [`ReplyForm`].
 #[derive(Debug, Default)]
 #[repr(u8)]
 pub enum Decoder {
@@ -406,16 +406,16 @@ pub enum Decoder {
     Resp(resp::RespDecoder),
     /// HTTP, on a port of its own.
     Http(http::HttpDecoder),
-    /// Any other, until the client has logged in.
+    /// Any memcached or compact client that has not logged in yet.
     Login(login::LoginDecoder),
-    /// No byte has arrived yet from a client that need not log in to be this user.
+    /// No byte has arrived yet from a client that is already authenticated as this user.
     Known(Arc<User>),
 }
 
 /// The protocols that a connection may speak.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocols {
-    /// All: its first byte chooses one.
+    /// Any protocol except HTTP, detected from the first bytes.
     #[default]
     All,
     /// Redis' protocol.

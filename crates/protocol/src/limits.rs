@@ -14,16 +14,16 @@ pub struct Limits {
     /// A line that has no end after this many bytes closes the connection (memcached: 2048),
     /// except `get` and `gets`, which `multiget_line_bytes_max` bounds.
     pub line_bytes_max: usize,
-    /// Longest accepted `get` or `gets` line, in bytes; a longer one closes the connection. The same for a
-    /// command of Redis, unless [`Limits::command_bytes_max`] is more.
+    /// Longest accepted `get` or `gets` line, in bytes; a longer one closes the connection. Also
+    /// limits a Redis command, unless [`Limits::command_bytes_max`] is larger.
     pub multiget_line_bytes_max: usize,
-    /// Most words of an array in Redis' protocol, [`Limits::WORDS_LEAST`] to [`Limits::WORDS_MOST`]; more close
-    /// the connection.
+    /// Maximum words in a Redis command array, [`Limits::WORDS_LEAST`] to [`Limits::WORDS_MOST`];
+    /// more close the connection.
     pub words_max: usize,
     /// A store whose data block is at least this long is returned before its data has arrived, as
     /// [`Step::StoreHeader`](crate::Step::StoreHeader).
     pub body_bytes_streamed: u32,
-    /// Most bytes of commands that a connection may collect for one transaction.
+    /// Maximum bytes of commands that a connection may queue for one transaction.
     pub transaction_bytes_max: usize,
     /// `MSET`, `DEL` and `UNLINK` on one hash tag are transactions up to this length. Zero outside
     /// a strict cluster.
@@ -31,11 +31,11 @@ pub struct Limits {
     /// Number of databases that can be selected, 1 to
     /// [`Database::COUNT_MAX`].
     pub databases: u8,
-    /// Those that are kept whole on one core, and so cannot change places.
+    /// The databases that are pinned to one core, and so cannot be swapped.
     pub pinned: Databases,
-    /// The names under which the HTTP port may be asked for.
+    /// The host names that the HTTP port accepts.
     pub hosts: AllowedHosts,
-    /// Replicas that agree to a read and to a write, by the code of their [`Consistency`].
+    /// The read and write quorums, indexed by the code of their [`Consistency`].
     pub quorums: [(u8, u8); Consistency::COUNT],
 }
 
@@ -60,10 +60,10 @@ impl Default for Limits {
 impl Limits {
     /// The lowest [`Limits::words_max`]: shorter commands are not counted.
     pub const WORDS_LEAST: usize = 16;
-    /// The highest, as in Redis 6.
+    /// The highest `words_max`, as in Redis 6.
     pub const WORDS_MOST: usize = 1 << 20;
 
-    /// Most bytes of a command of Redis that is received as a whole.
+    /// Maximum bytes of a Redis command that is buffered whole.
     pub fn query_bytes_max(&self) -> usize {
         self.multiget_line_bytes_max.max(self.command_bytes_max())
     }
@@ -74,7 +74,7 @@ impl Limits {
         Database::new(number)
     }
 
-    /// Most bytes of a command that is kept, for a transaction. Enough for the longest item.
+    /// Maximum bytes of one command queued in a transaction. Enough for the longest item.
     pub fn command_bytes_max(&self) -> usize {
         self.item_bytes_max as usize + (64 << 10)
     }

@@ -19,7 +19,7 @@ impl<const BYTES: usize> LineBuffer<BYTES> {
 
     #[inline]
     pub(crate) fn number(&mut self, number: impl itoa::Integer + TryInto<u8>) {
-        // A copy of a known length needs no call.
+        // A fixed-length copy avoids a call to `memcpy`.
         match number.try_into() {
             Ok(small @ ..10) => self.push(&[b'0' + small]),
             Ok(small @ ..100) => self.push(&[b'0' + small / 10, b'0' + small % 10]),

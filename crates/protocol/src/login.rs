@@ -62,13 +62,13 @@ impl LoginDecoder {
             LoginStep::Step(step) => step,
             LoginStep::Last(reply) => {
                 self.closing = true;
-                // What follows stays, so that the caller calls again and gets the close.
+                // Leaves the remaining input, so that the caller calls again and gets the close.
                 Step::Reply { consumed: 1, reply: crate::ImmediateReply::Bytes(reply), skip: 0 }
             }
         }
     }
 
-    /// The decoder that takes its place.
+    /// Returns the decoder that takes over after the login.
     pub(crate) fn successor(self) -> Decoder {
         match self.protocol {
             LoginProtocol::Undecided => Decoder::Undecided,
@@ -78,7 +78,7 @@ impl LoginDecoder {
         }
     }
 
-    /// Whether nothing has arrived that would belong to a protocol.
+    /// Whether the protocol has not been detected yet.
     pub(crate) fn is_undecided(self) -> bool {
         matches!(self.protocol, LoginProtocol::Undecided)
     }
@@ -120,7 +120,7 @@ impl Decoder {
         }
     }
 
-    /// The decoder of a client that has proved to be `user` before its first byte.
+    /// Creates the decoder of a client that was authenticated as `user` before its first byte.
     pub fn of_user(protocols: Protocols, user: Arc<User>) -> Self {
         match protocols {
             Protocols::All => Decoder::Known(user),

@@ -50,7 +50,7 @@ const fn text(name: &'static [u8]) -> &'static str {
 }
 
 impl MemcachedCommand {
-    /// Its row.
+    /// The command's row in the table.
     pub fn spec(self) -> &'static CommandSpec {
         &MEMCACHED_COMMANDS[self as usize]
     }

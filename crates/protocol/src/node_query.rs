@@ -12,40 +12,40 @@ use ringlane_types::program::ProgramCall;
 pub enum RespQuery<'b> {
     /// HELLO: describes server and connection.
     Hello,
-    /// CLIENT ID: the number of the connection.
+    /// CLIENT ID: the id of the connection.
     ClientId,
     /// CLIENT INFO: describes the connection.
     ClientInfo,
     /// CLIENT LIST and CLIENT KILL, with valid arguments of
     /// [`ClientFilter::read`](crate::resp::ClientFilter::read).
     Clients(ClientAction, Arguments<'b>),
-    /// CLIENT PAUSE: the requests of all clients wait for this many milliseconds. CLIENT UNPAUSE: for none.
+    /// CLIENT PAUSE: suspends all clients for this many milliseconds. CLIENT UNPAUSE is 0.
     Pause(u32),
-    /// CLIENT TRACKING with REDIRECT, if there is such a connection.
+    /// CLIENT TRACKING with REDIRECT, whose target connection must exist.
     Redirect(crate::resp::Tracking<'b>),
-    /// CLIENT UNBLOCK: ends the wait of a connection.
+    /// CLIENT UNBLOCK: unblocks a blocked client.
     Unblock {
-        /// Which one.
+        /// The client's id.
         id: i64,
-        /// With an error, and not as if its time was over.
+        /// Whether the client gets an error rather than a timeout reply.
         is_error: bool,
     },
     /// CONFIG GET: settings whose names match one of these patterns.
     Config(Arguments<'b>),
-    /// CONFIG SET: names and values; all of them, or none.
+    /// CONFIG SET: names and values, applied atomically.
     SetConfig(Arguments<'b>),
     /// WAIT: how many nodes besides the first hold the connection's latest writes.
     AwaitReplicas {
-        /// How many are enough.
+        /// The number of replicas to wait for.
         replicas: u8,
-        /// How long to wait for that many, in milliseconds; 0 forever.
+        /// The timeout in milliseconds; 0 waits forever.
         millis: u64,
     },
     /// CLIENT MAINT_NOTIFICATIONS: the decoder has recorded which notifications the client wants.
     Maintenance,
     /// RANDOMKEY: any key of a database.
     RandomKey(Database),
-    /// INFO: the named sections, or the usual ones.
+    /// INFO: the named sections, or the default sections.
     Info(Arguments<'b>),
     /// LATENCY HISTOGRAM: of the named commands, or of all.
     Histograms(Arguments<'b>),
@@ -53,11 +53,11 @@ pub enum RespQuery<'b> {
     Monitor(Arguments<'b>),
     /// The other subcommands of LATENCY: the stalls of the cores.
     Stalls(StallQuery<'b>),
-    /// SLOWLOG: the calls that took long.
+    /// SLOWLOG: the log of slow commands.
     SlowLog(SlowLogQuery),
-    /// MEMORY STATS: where the memory is.
+    /// MEMORY STATS: a breakdown of memory use.
     MemoryStats,
-    /// MEMORY DOCTOR: what is wrong with it.
+    /// MEMORY DOCTOR: a report on memory problems.
     MemoryDoctor,
     /// SAVE, BGSAVE and LASTSAVE: snapshots.
     Save(SaveQuery),
@@ -69,17 +69,17 @@ pub enum RespQuery<'b> {
     SwapDatabases([Database; 2]),
     /// PUBSUB: channels with subscribers.
     Channels(ChannelQuery<'b>),
-    /// BLPOP and its like: takes an element of the first of some keys that has one, or waits.
+    /// BLPOP and similar commands: pops from the first non-empty key, or blocks.
     Pop(PopQuery<'b>),
-    /// BLMOVE and its like: run a program until it finds something.
+    /// BLMOVE and similar commands: retries a program until it finds something.
     Await(ProgramQuery<'b>),
     /// KEYS: all keys of a database that match this pattern.
     Keys(Database, &'b [u8]),
     /// CLUSTER KEYSLOT: the slot of this key.
     KeySlot(&'b [u8]),
-    /// CLUSTER: what clients that choose nodes themselves need.
+    /// CLUSTER: the topology, for cluster-aware clients.
     Cluster(ClusterQuery<'b>),
-    /// ACL: users and their rights.
+    /// ACL: users and their permissions.
     Acl(AclQuery<'b>),
 }
 
@@ -121,35 +121,35 @@ pub enum SlowLogQuery {
     Get(usize),
     /// The number of entries.
     Length,
-    /// Forgets them.
+    /// Clears the log.
     Reset,
 }
 
-/// What is asked about snapshots.
+/// A snapshot command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaveQuery {
-    /// SAVE: takes one, and replies when it is on the disk.
+    /// SAVE: takes a snapshot, and replies when it is on disk.
     Wait,
-    /// BGSAVE: begins one, unless one is under way.
+    /// BGSAVE: starts a snapshot, unless one is in progress.
     Begin,
-    /// BGSAVE SCHEDULE: begins one, after that which is under way.
+    /// BGSAVE SCHEDULE: starts a snapshot after any that is in progress.
     Schedule,
-    /// BGREWRITEAOF: the same, for the sake of the log.
+    /// BGREWRITEAOF: like `Schedule`, to shorten the write-ahead log.
     Rewrite,
-    /// LASTSAVE: when the last one was complete.
+    /// LASTSAVE: the time when the last snapshot completed.
     Last,
 }
 
 /// A subcommand of LATENCY about events, which are the causes of stalls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StallQuery<'b> {
-    /// The latest and the longest stall of each.
+    /// The latest and the longest stall of each event.
     Latest,
-    /// The stalls of this one.
+    /// The stalls of this event.
     History(&'b [u8]),
-    /// Forgets those of these, or of all.
+    /// Clears the stalls of these events, or of all.
     Reset(Arguments<'b>),
-    /// A report in sentences.
+    /// A human-readable report.
     Doctor,
 }
 
@@ -166,16 +166,16 @@ pub enum AclQuery<'b> {
     Set(&'b [u8], Arguments<'b>),
     /// Removes these users.
     Delete(Arguments<'b>),
-    /// This many of the latest refusals.
+    /// This many of the latest denials.
     Log(usize),
-    /// Forgets them.
+    /// Clears the ACL log.
     ResetLog,
 }
 
-/// What is done to clients.
+/// The action on the selected clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAction {
-    /// Describe each in a line: LIST.
+    /// LIST: describe each client in one line.
     List,
     /// KILL: disconnect the clients and return their number.
     Kill,
@@ -183,12 +183,12 @@ pub enum ClientAction {
     KillAddress,
 }
 
-/// Which element to take, and how long to wait for it.
+/// A blocking pop, with its keys and timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PopQuery<'b> {
-    /// What takes it.
+    /// The key command that pops the element.
     pub function: KeyCommand,
-    /// Where the keys are.
+    /// The database of the keys.
     pub database: Database,
     /// The keys.
     pub keys: Arguments<'b>,
@@ -201,20 +201,20 @@ pub struct PopQuery<'b> {
 pub struct ProgramQuery<'b> {
     /// The program, which returns null if it finds nothing.
     pub call: ProgramCall<'b>,
-    /// Where its keys are.
+    /// The database of the program's keys.
     pub database: Database,
     /// How long to wait, in milliseconds; 0 forever.
     pub millis: u64,
 }
 
-/// A step of a walk over all keys.
+/// The arguments of one SCAN call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scan<'b> {
-    /// Where to go on; 0 at the beginning.
+    /// The cursor; 0 starts an iteration.
     pub cursor: u64,
-    /// What keys must match.
+    /// The MATCH pattern.
     pub pattern: Option<&'b [u8]>,
-    /// What kind of value they must have.
+    /// The TYPE filter.
     pub value_type: Option<ValueType>,
     /// About how many keys to look at.
     pub count: u32,
@@ -225,21 +225,21 @@ pub struct Scan<'b> {
 pub enum ClusterQuery<'b> {
     /// SLOTS: which node serves which slots.
     Slots,
-    /// SHARDS: the same by node.
+    /// SHARDS: the slots, grouped by node.
     Shards,
-    /// NODES: the same as lines.
+    /// NODES: the nodes and their slots, as lines of text.
     Nodes,
     /// INFO: whether every slot has a node.
     Info,
     /// MYID: the id of the node.
     NodeId,
-    /// MYSHARDID: that of its shard.
+    /// MYSHARDID: the id of the node's shard.
     ShardId,
     /// COUNT-FAILURE-REPORTS: whether there is a node with this id.
     Failures(&'b [u8]),
-    /// COUNTKEYSINSLOT: the number of a database's keys in a slot, as far as the node has them.
+    /// COUNTKEYSINSLOT: the number of a database's keys in a slot on this node.
     KeyCount(Database, u16),
-    /// GETKEYSINSLOT: this many of these keys at most.
+    /// GETKEYSINSLOT: at most this many of the keys in a slot on this node.
     Keys(Database, u16, u32),
 }
 
@@ -248,7 +248,7 @@ pub enum ClusterQuery<'b> {
 pub enum ChannelQuery<'b> {
     /// The names that match a pattern, or all.
     Names(ChannelKind, Option<&'b [u8]>),
-    /// How many subscribers each of these has.
+    /// The number of subscribers of each of these channels.
     Subscribers(ChannelKind, Arguments<'b>),
     /// The number of different patterns.
     PatternCount,

@@ -9,7 +9,7 @@
 /// has only leading zeros.
 const STRICT_32_BYTES_MAX: usize = 11;
 
-/// The same for the strict 64-bit parsers.
+/// Longest token in bytes that the strict 64-bit parsers accept.
 const STRICT_64_BYTES_MAX: usize = 22;
 
 /// A strict unsigned 64-bit number. `None` for anything but 1 to 22 digits within range.

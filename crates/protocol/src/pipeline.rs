@@ -56,11 +56,11 @@ pub struct Pipeline {
     spare: Option<Box<Spare>>,
     /// Sums over the slots.
     sums: Sums,
-    /// Those whose request may come to happen later than those behind them.
+    /// Summary of the slots whose requests may execute after later requests.
     loose: Loose,
     /// The completed parts of the command whose reply is due next.
     gathered: Gathered,
-    /// What the client has chosen for requests that name none. It changes only while there are no slots.
+    /// The connection's default consistency. Changes only while the pipeline is empty.
     pub consistency: Consistency,
 }
 
@@ -98,7 +98,7 @@ const EARLY_BYTES_KEPT: usize = 256;
 /// The reason for reserving bytes for a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// Far more than is usually needed, so that a request that is alone need not be made twice.
+    /// Far more than is usually needed, so that a single request need not be retried.
     Generous,
     /// The usual length of the connection's replies.
     Usual,
@@ -111,9 +111,9 @@ pub enum Claim {
 pub struct Allowed {
     /// The reply limit in bytes; 0 for requests whose replies are always short.
     pub bytes: u32,
-    /// Bytes set aside for it beyond this connection.
+    /// Bytes reserved for the reply from the memory that all connections share.
     pub reserved: u32,
-    /// It was alone in the pipeline and does not count against the others.
+    /// The request was alone in the pipeline, and its limit does not count against later ones.
     pub alone: bool,
 }
 
@@ -130,7 +130,7 @@ struct Slot {
 
 #[derive(Debug)]
 enum State {
-    /// Another core works on it; the slot's bytes are the key and then the tail.
+    /// Another core is executing the request; the slot's bytes are the key and then the tail.
     Waiting { form: ReplyForm, key_bytes: u8 },
     /// No core is executing the request; the slot's bytes are as for a waiting slot.
     Deferred(Box<Deferred>),
@@ -140,18 +140,18 @@ enum State {
     Written,
     /// Complete while an earlier request is still pending on a slower core.
     Early(Vec<u8>),
-    /// A part of a command, done while one before it is not.
+    /// A part of a command that completed while an earlier request is still pending.
     Part { form: ReplyForm, outcome: Outcome },
 }
 
-/// A request that has to be made, or made again.
+/// A request that is waiting to be issued or retried.
 #[derive(Debug)]
 pub struct Deferred {
     form: ReplyForm,
     key_bytes: u8,
-    /// The request as the codec writes it.
+    /// The request, serialized by the codec.
     pub request: Vec<u8>,
-    /// Length of the value that it asks for, in bytes; `None` if that is not known.
+    /// Length of the requested value in bytes; `None` if unknown.
     pub value_bytes: Option<u32>,
 }
 
@@ -196,9 +196,9 @@ impl Slot {
 }
 
 impl Pipeline {
-    /// How many further requests may be waited for, if at most `requests_max` may be in all and
-    /// what is held for them and may come should not pass `bytes_max`. One is always let go, but
-    /// none while one is held back for the sake of another.
+    /// Returns how many more requests may be admitted, within `requests_max` pending requests and
+    /// `bytes_max` of held and expected bytes. An empty pipeline always admits one. None is
+    /// admitted while a request is deferred to preserve ordering.
     pub fn capacity(&self, requests_max: usize, bytes_max: usize) -> usize {
         if self.is_empty() {
             return requests_max.min(1 + bytes_max / self.usual_reply_limit(bytes_max));
@@ -211,8 +211,8 @@ impl Pipeline {
         bearable.min(requests_max.saturating_sub(self.len()))
     }
 
-    /// What a read may bring back that goes to another core now, if all reads of the connection may
-    /// bring `bytes_max`. `reserve` sets bytes aside, of what all connections may hold, or says no.
+    /// Returns the reply limit for a read that goes to another core now. `bytes_max` bounds all of
+    /// the connection's reads. `reserve` tries to reserve bytes from memory shared by connections.
     #[inline]
     pub fn reply_limit(
         &self,
@@ -267,13 +267,13 @@ impl Pipeline {
         self.first.wrapping_add(self.slots.len() as u32)
     }
 
-    /// Bytes held for them.
+    /// Bytes buffered for the requests in the pipeline.
     #[inline]
     pub fn bytes_held(&self) -> usize {
         self.bytes.len() - self.start as usize + self.sums.apart_bytes
     }
 
-    /// Bytes set aside beyond the connection for requests on their way.
+    /// Bytes of shared connection memory reserved for in-flight requests.
     #[inline]
     pub fn bytes_reserved(&self) -> usize {
         self.sums.reserved_bytes
@@ -293,13 +293,13 @@ impl Pipeline {
         }
     }
 
-    /// Some requests have to be made, or made again.
+    /// Whether any request is waiting to be issued or retried.
     #[inline]
     pub fn has_deferred(&self) -> bool {
         self.sums.deferred > 0
     }
 
-    /// Whether a request of this order must not be made before all requests here have been.
+    /// Whether a request with this `order` must be deferred because it conflicts with one here.
     #[inline]
     pub fn conflicts(&self, order: Order) -> bool {
         !self.loose.is_empty() && self.conflicts_before(self.slots.len(), order)
@@ -384,8 +384,8 @@ impl Pipeline {
         }
     }
 
-    /// Adds a request that is to be made later: a read whose value has `value_bytes` bytes, or one
-    /// that must not overtake one before it. `write` appends it as the codec writes it.
+    /// Adds a request to be issued later: a read whose value has `value_bytes` bytes, or a request
+    /// that must not overtake an earlier one. `request` is its serialized form.
     #[cold]
     pub fn defer(
         &mut self,
@@ -411,7 +411,7 @@ impl Pipeline {
         self.slots.iter().skip(from).position(deferred).map(|at| from + at)
     }
 
-    /// Whether the deferred request at `position` must wait for one before it.
+    /// Whether the deferred request at `position` must wait for an earlier request.
     pub fn is_behind(&self, position: usize) -> bool {
         self.conflicts_before(position, self.slots[position].order)
     }
@@ -422,10 +422,10 @@ impl Pipeline {
         position == 0 || self.bytes_held() + self.sums.allowed_bytes + bytes <= bytes_max
     }
 
-    /// What the deferred request at `position` is.
+    /// Returns the deferred request at `position`.
     ///
     /// # Panics
-    /// When the one at `position` is not deferred.
+    /// If that request is not deferred.
     pub fn deferred(&self, position: usize) -> &Deferred {
         match &self.slots[position].state {
             State::Deferred(deferred) => deferred,
@@ -433,11 +433,11 @@ impl Pipeline {
         }
     }
 
-    /// Notes that the deferred request at `position` is being made. It is waiting from then on, and
-    /// may come back undone or be overtaken if it is `loose`.
+    /// Marks the deferred request at `position` as in flight. If it is `loose`, it may still return
+    /// unexecuted or be overtaken.
     ///
     /// # Panics
-    /// When the one at `position` is not deferred.
+    /// If that request is not deferred.
     pub fn undefer(&mut self, position: usize, allowed: Allowed, loose: bool) -> (u32, Deferred) {
         let slot = &mut self.slots[position];
         let State::Deferred(deferred) = &slot.state else { panic!("not a deferred request") };
@@ -543,7 +543,7 @@ impl Pipeline {
         self.record_reply((value_bytes & !NEEDS_SLICES) as usize);
     }
 
-    /// Forgets the oldest request.
+    /// Removes the oldest slot.
     #[inline]
     fn forget_first(&mut self) {
         self.start += self.slots.pop_front().map_or(0, |slot| slot.bytes as u32);

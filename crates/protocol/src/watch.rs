@@ -17,7 +17,7 @@ pub enum Stream {
     Connections,
     /// Items that clients have removed.
     Deletions,
-    /// Commands as they arrive: what MONITOR shows.
+    /// Commands as they arrive, for MONITOR.
     Commands,
 }
 
@@ -26,17 +26,17 @@ pub enum Stream {
 pub struct WatchFilter {
     /// A bit for each [`Stream`].
     streams: u8,
-    /// What keys must match.
+    /// The pattern that keys must match.
     pub pattern: Option<Pattern>,
-    /// Whose connections are meant.
+    /// Restricts the events to this user's connections.
     pub user: Option<Box<[u8]>>,
-    /// Its user may not read all channels.
+    /// The watcher's user lacks permission to read all channels.
     pub hides_channels: bool,
 }
 
 impl WatchFilter {
-    /// Reads the arguments of `watch`: names of streams, `match=PATTERN` and `user=NAME`. Without a stream it is
-    /// `fetchers`, as in memcached. `None` if a word is something else.
+    /// Parses the arguments of `watch`: stream names, `match=PATTERN` and `user=NAME`. The default
+    /// stream is `fetchers`, as in memcached. `None` for an invalid word.
     pub fn of_watch(arguments: &[u8]) -> Option<Self> {
         let mut filter = Self::default();
         for word in arguments.split(|byte| *byte == b' ').filter(|word| !word.is_empty()) {
@@ -68,7 +68,7 @@ impl WatchFilter {
         Some(filter)
     }
 
-    /// Whether it wants events of this kind.
+    /// Whether the filter includes events of this kind.
     #[inline]
     pub fn has(&self, stream: Stream) -> bool {
         self.streams & 1 << stream as u8 != 0

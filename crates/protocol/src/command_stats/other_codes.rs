@@ -11,7 +11,7 @@ const CODE_BYTES_MAX: usize = 32;
 const OTHER: usize = ERROR_CODES.len() - 1;
 
 impl CommandStats {
-    /// Notes the code of an error that has been counted.
+    /// Records the code of an error that has already been counted.
     #[cold]
     pub fn record_code(&mut self, error: &[u8]) {
         let is_part = |byte: &&u8| byte.is_ascii_alphanumeric() || **byte == b'_';
@@ -31,7 +31,7 @@ impl CommandStats {
         }
     }
 
-    /// As [`CommandStats::errors`], with these apart from `other`.
+    /// Like [`CommandStats::errors`], but lists the recorded codes separately from `other`.
     pub fn errors_by_own_codes(&self) -> impl Iterator<Item = (&str, u64)> {
         let own = self.other_codes.iter().map(|(code, count)| (&**code, *count));
         let mut counts = self.errors;

@@ -5,13 +5,13 @@
 
 use super::{CommandStats, ERROR_CODES, PROTOCOLS, REDIS, name};
 
-/// The commands that ask for values, in any protocol.
+/// The commands that read values, in any protocol.
 const READS: [&str; 8] = ["get", "gets", "gat", "gats", "mg", "mget", "getex", "getdel"];
 
-/// What clients of one protocol have asked for.
+/// Read counts of one protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reads {
-    /// Keys.
+    /// Keys requested.
     pub keys: u64,
     /// Keys that were missing, or whose read returned an error.
     pub misses: u64,
@@ -20,7 +20,7 @@ pub struct Reads {
 /// Sums over all commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Outcomes {
-    /// Calls, and commands that were refused for their form.
+    /// Calls, plus commands rejected as malformed.
     pub commands: u64,
     /// For each of [`PROTOCOLS`].
     pub reads: [Reads; PROTOCOLS.len()],
@@ -29,12 +29,12 @@ pub struct Outcomes {
 }
 
 impl Outcomes {
-    /// Adds another core's.
+    /// Adds another core's sums.
     pub fn add(&mut self, other: &Self) {
         self.combine(other, u64::wrapping_add);
     }
 
-    /// What has happened since they were as `earlier`.
+    /// Returns the increase since `earlier`.
     #[must_use]
     pub fn since(mut self, earlier: &Self) -> Self {
         self.combine(earlier, u64::saturating_sub);

@@ -219,8 +219,7 @@ pub struct ResponseFrame<'a> {
     pub value: &'a [u8],
 }
 
-/// Bytes that cannot be a response. The stream is out of step; the connection cannot be used any
-/// longer.
+/// Bytes that cannot be a response. Framing is lost, so the connection is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResponseError {
     /// An opcode unknown to this build.

@@ -55,12 +55,12 @@ pub struct CompactForm {
     entry: Entry,
 }
 
-/// A consistency in the lower four bits; above them the replicas that it takes, if the client wants to know.
+/// Low four bits: the consistency. High four: its quorum size, if the client asked for that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Agreement(u8);
 
 impl Agreement {
-    /// What the consistency field of a request of this kind asks for, if it is valid.
+    /// Parses the consistency field of a request of this kind; `None` if it is invalid.
     #[inline]
     fn read(field: u8, kind: Kind, limits: &Limits) -> Option<Self> {
         let code = Consistency::from_code(field & !opcode::COUNT_REPLICAS)? as u8;
@@ -82,7 +82,7 @@ impl Agreement {
 enum Entry {
     /// The request has no entries.
     Only,
-    /// Others follow.
+    /// More entries follow.
     Inner,
     /// The last entry. Its reply is sent even if the request is quiet, and never overtakes another
     /// reply, so that the client can detect the end of the request.
@@ -102,18 +102,18 @@ impl CompactForm {
         self.flags & request_flags::SUMMARY != 0
     }
 
-    /// Whether it is for another entry than the first.
+    /// Whether this form belongs to an entry after the first.
     #[inline]
     pub(crate) fn is_further_key(self) -> bool {
         self.index != 0
     }
 
-    /// Whether it is for the first of them.
+    /// Whether this form belongs to the first entry.
     pub(super) fn is_first_part(self) -> bool {
         self.index == 0
     }
 
-    /// Whether it is for the last of them.
+    /// Whether this form belongs to the last entry.
     pub(super) fn is_last_part(self) -> bool {
         self.entry == Entry::Last
     }

@@ -96,7 +96,7 @@ const fn field_bytes(sizes: [u8; 4]) -> [u8; 16] {
 pub struct OpcodeSpec {
     /// The opcode.
     pub opcode: Opcode,
-    /// What every protocol's table says of a command, its name in the specification included.
+    /// The protocol-independent description, including the name in the specification.
     pub command: CommandSpec,
     /// Shortest key in bytes.
     pub key_bytes_min: u16,
@@ -179,7 +179,7 @@ macro_rules! opcodes {
     };
 }
 
-/// The keys that a frame of this kind has, and how its row shows them.
+/// The key positions of a frame of this kind, and its argument synopsis.
 const fn keys(kind: Kind, value_bytes_max: u32) -> (Keys, &'static str) {
     match kind {
         Node => (Keys::NONE, ""),
@@ -295,7 +295,7 @@ impl Opcode {
         OpcodeSpec::of_code(code).map(|spec| spec.opcode)
     }
 
-    /// The rules for its frame.
+    /// The rules for this opcode's frames.
     pub fn spec(self) -> &'static OpcodeSpec {
         &OPCODES[BY_CODE[self as usize - 128] as usize]
     }

@@ -51,8 +51,8 @@ pub mod tag {
     pub const THIS_NODE: u16 = 13;
     /// A node with points on the ring; one tag for each.
     pub const NODE: u16 = 14;
-    /// A key that is read very often: its point u32, and how many nodes from there on its reads may be spread
-    /// over, u8. One tag for each.
+    /// A hot key: its ring point u32, and the number of nodes from that point on that may serve its
+    /// reads, u8. One tag for each.
     pub const HOT_KEY: u16 = 15;
 }
 
@@ -112,7 +112,7 @@ pub enum NodeState {
     Alive = 0,
     /// The node is late in responding.
     Suspect = 1,
-    /// It is gone, or no longer the one with points on the ring.
+    /// The node is down, or is no longer the incarnation that has points on the ring.
     #[default]
     Dead = 2,
 }
@@ -126,13 +126,13 @@ pub struct TopologyNode<'a> {
     pub state: NodeState,
     /// Its share of the points relative to others.
     pub weight: u16,
-    /// The start of its process that has the points.
+    /// The incarnation of the node that has the points.
     pub boot: u64,
     /// The node's number of cores; 0 until the responding node has had contact with it.
     pub core_count: u16,
     /// Seed of its key hash, which determines the core that owns a key.
     pub hash_seed: u64,
-    /// Its client address; `None` for the address at which HELLO was asked.
+    /// Its client address; `None` for the address to which HELLO was sent.
     pub ip: Option<IpAddr>,
     /// The port that reaches any of its cores; 0 if unknown or absent.
     pub port: u16,
@@ -140,7 +140,7 @@ pub struct TopologyNode<'a> {
     pub shard_ports: Option<u16>,
     /// Its zone; empty for none. Replicas are spread over zones.
     pub zone: &'a str,
-    /// Of the replicas of a key, that with the highest rank is the owner.
+    /// The replica with the highest rank is the owner of a key.
     pub rank: u64,
 }
 
@@ -189,7 +189,7 @@ pub struct Topology<'a> {
 }
 
 impl Default for Topology<'_> {
-    /// One core of unknown origin: a client's defaults for absent tags.
+    /// A client's defaults for absent tags: one core of an unknown server.
     fn default() -> Self {
         Self {
             protocol_version: PROTOCOL_VERSION,
@@ -375,7 +375,7 @@ impl<'a> TopologyNode<'a> {
         let state = match state {
             0 => NodeState::Alive,
             1 => NodeState::Suspect,
-            // A state of a later version: another node should be asked.
+            // A state from a later version: the client should use another node.
             _ => NodeState::Dead,
         };
         Ok(Self {
@@ -403,7 +403,7 @@ fn exactly<const N: usize>(content: &[u8]) -> Result<[u8; N], FrameError> {
     content.try_into().map_err(|_| FrameError::ValueLength)
 }
 
-/// A text behind its length, and the rest.
+/// Splits off a length-prefixed string.
 fn short_text(content: &[u8]) -> Result<(&str, &[u8]), FrameError> {
     let ([length], rest) = first(content)?;
     let (bytes, rest) = rest.split_at_checked(length.into()).ok_or(FrameError::ValueLength)?;

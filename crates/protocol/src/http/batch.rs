@@ -21,7 +21,7 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KEY_BYTES_MAX;
 use ringlane_types::request::{Consistency, Delete, Get, Operation, Request, Store};
 
-/// Most operations of a batch; a longer one is refused.
+/// Maximum operations in a batch; a longer batch is refused.
 const OPERATIONS_MAX: usize = 1000;
 
 #[derive(Deserialize)]
@@ -44,7 +44,7 @@ struct Described<'b> {
     version: Option<String>,
 }
 
-/// An operation that has been checked.
+/// A validated operation.
 #[derive(Debug)]
 struct Entry {
     command: MemcachedCommand,
@@ -53,12 +53,12 @@ struct Entry {
     compare: Option<u64>,
 }
 
-/// The operations of a batch that are still to be requested.
+/// The operations of a batch that have not been issued yet.
 #[derive(Debug)]
 pub(super) struct Batch {
     entries: VecDeque<Entry>,
-    /// What is left of the request in the connection's input. It is consumed as the entries go, so that connection
-    /// memory is charged for about as much as they hold.
+    /// The request's unconsumed bytes in the connection's input. They are consumed entry by entry,
+    /// so that connection memory is charged about as much as the entries hold.
     input_bytes: usize,
     has_begun: bool,
     consistency: Consistency,
@@ -66,10 +66,10 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// The batch in the `body` of a request that takes `input_bytes` in all.
+    /// Parses the `body` of a request that is `input_bytes` long in total.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// A message for the client if the batch is invalid.
     pub(super) fn read(
         body: &[u8],
         input_bytes: usize,
@@ -90,11 +90,11 @@ impl Batch {
         self.entries.is_empty()
     }
 
-    /// The request for the next operation, of which there must be one.
+    /// Returns the request for the next operation. The batch must not be empty.
     pub(super) fn next<'b>(&mut self, context: &Context<'b>) -> Step<'b> {
         let Entry { command, key, content, compare } = self.entries.pop_front().expect("one more");
         let place = Place { is_first: !self.has_begun, is_last: self.is_empty() };
-        // Their JSON is longer, so some input is left for the last one.
+        // An entry's JSON is longer than its key and value, so input remains for the last entry.
         let consumed =
             if place.is_last { self.input_bytes } else { key.len() + content.value.len() };
         (self.input_bytes, self.has_begun) = (self.input_bytes - consumed, true);
@@ -112,7 +112,7 @@ impl Batch {
         let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
         let form = HttpForm::new(command, self.consistency, self.framing, context.limits);
         let form = ReplyForm::Http(HttpForm { place: Some(place), ..form });
-        // A reply's own key has 255 bytes at most.
+        // The key goes in `tail`, because `ReplyContext::key` is limited to 255 bytes.
         Step::Request {
             consumed,
             request,
@@ -146,7 +146,7 @@ impl Entry {
     }
 }
 
-/// Reads a list, and gives up as soon as it is too long.
+/// Deserializes a list, and fails as soon as it is too long.
 fn few<'b, D: Deserializer<'b>>(deserializer: D) -> Result<Vec<&'b RawValue>, D::Error> {
     struct Few;
 

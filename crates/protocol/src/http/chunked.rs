@@ -10,11 +10,11 @@ use bumpalo::Bump;
 
 use super::Refusal;
 
-/// Most bytes of data in a body: they are copied in one go.
+/// Maximum data bytes in a chunked body, since the data is copied in one go.
 pub(super) const CHUNKED_BYTES_MAX: u64 = 1 << 20;
-/// Most bytes of all its lines, which is enough for some thousand chunks.
+/// Maximum bytes of all framing lines of a body: enough for several thousand chunks.
 const LINES_BYTES_MAX: usize = 64 << 10;
-/// Longest line in bytes, with its end.
+/// Longest line in bytes, including the line ending.
 const LINE_BYTES_MAX: usize = 1 << 10;
 
 const MALFORMED: Refusal = Refusal::bad_request("not a valid chunked body");
@@ -26,19 +26,19 @@ const TOO_MANY: Refusal =
 pub(super) enum Expected {
     #[default]
     Size,
-    /// The empty one that ends a chunk's data.
+    /// The empty line that ends a chunk's data.
     DataEnd,
-    /// A field behind the last chunk, which is ignored, or the empty line that ends the body.
+    /// A trailer field, which is ignored, or the empty line that ends the body.
     Trailer,
 }
 
 /// A line of a body.
 pub(super) struct Line {
-    /// Its length.
+    /// The line's length, including the line ending.
     pub bytes: usize,
     /// Length of the data that follows it.
     pub data_bytes: u32,
-    /// What follows that; `None` if the body has ended.
+    /// The line expected after the data; `None` if the body has ended.
     pub next: Option<Expected>,
 }
 
@@ -68,14 +68,14 @@ impl Expected {
     }
 }
 
-/// The size that a line begins with. Extensions behind it are ignored.
+/// Parses the chunk size at the start of a line. Chunk extensions are ignored.
 fn size(line: &[u8]) -> Option<u32> {
     let (digits, rest) = line.split_at(line.iter().take_while(|it| it.is_ascii_hexdigit()).count());
     let is_valid = rest.is_empty() || rest.trim_ascii_start().starts_with(b";");
     u32::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok().filter(|_| is_valid)
 }
 
-/// Whether a line begins with a name and a colon. Another could be the next request in the eyes of a proxy.
+/// Whether a line starts with `name:`. A proxy could take any other line for the next request.
 fn is_field(line: &[u8]) -> bool {
     let name = &line[..memchr::memchr(b':', line).unwrap_or(0)];
     !name.is_empty() && name.iter().all(u8::is_ascii_graphic)
@@ -91,13 +91,13 @@ pub(super) struct Scan {
     expected: Expected,
 }
 
-/// What has become of a body.
+/// The result of scanning a body.
 pub(super) enum Arrival<'b> {
     /// More is to come.
     Incomplete,
-    /// It has at least this many bytes of data, which are too many.
+    /// The body is too long: it has at least this many bytes of data.
     TooLong(u64),
-    /// Its data, and the bytes of input that it takes.
+    /// The body's data, and its length in the input.
     Whole(&'b [u8], usize),
 }
 
@@ -132,7 +132,7 @@ impl Scan {
     }
 }
 
-/// Copies the chunks of a valid body to `data`, which is as long as they are.
+/// Copies the chunks of a valid body to `data`, which must have their total length.
 fn join(mut body: &[u8], mut data: &mut [u8]) {
     while !data.is_empty() {
         let line = Expected::Size.line(body).ok().flatten().expect("it has been read before");

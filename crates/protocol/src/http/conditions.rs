@@ -13,26 +13,26 @@ use super::head::{Head, split, token, tokens};
 use crate::numbers::digits;
 use ringlane_types::request::Hit;
 
-/// Longest field `Range` in bytes that is not ignored: enough for two numbers.
+/// Longest `Range` header in bytes that is not ignored: enough for two numbers.
 const RANGE_BYTES_MAX: usize = 48;
-/// Most entity tags of a list that are compared.
+/// Maximum entity tags of a list that are compared.
 const TAGS_MAX: usize = 10;
 
-/// What is sent of a value.
+/// The part of a value to send.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Portion {
     Whole,
-    /// Nothing: the client has it.
+    /// Nothing: the client's copy is current.
     Known,
     /// Nothing: `If-Match` names other versions.
     Mismatched,
     /// These bytes, at least one.
     Part(Range<u32>),
-    /// Nothing: the range has none of its bytes.
+    /// Nothing: the range is not satisfiable.
     Beyond,
 }
 
-/// The conditions of a request, one a line, as far as they can have an effect.
+/// Serializes the conditional and range headers that can have an effect, one per line.
 #[inline]
 pub(super) fn tail<'b>(head: &Head<'b>, scratch: &'b Bump) -> &'b [u8] {
     let is_plain = head.if_match.or(head.if_none_match).or(head.range).is_none();
@@ -58,7 +58,7 @@ fn conditions<'b>(head: &Head<'b>, scratch: &'b Bump) -> &'b [u8] {
 }
 
 impl Portion {
-    /// What a request with this [`tail`] is sent of the item that it has found.
+    /// Evaluates the conditions in a request's [`tail`] against the item found.
     pub(super) fn of(tail: &[u8], hit: &Hit<'_>) -> Self {
         let (wanted, rest) = split(tail, b'\n');
         let (known, rest) = split(rest, b'\n');
@@ -73,7 +73,7 @@ impl Portion {
         Self::in_range(range, hit.value_bytes.into()).filter(|_| is_same).unwrap_or(Portion::Whole)
     }
 
-    /// `None` for a field that is ignored: one that is invalid, or has several ranges.
+    /// Parses a `Range` header. `None` if it is ignored: it is invalid, or has several ranges.
     fn in_range(field: &[u8], length: u64) -> Option<Self> {
         let (unit, range) = split(field, b'=');
         if !unit.eq_ignore_ascii_case(b"bytes") || !range.contains(&b'-') {

@@ -20,7 +20,7 @@ mod bodies;
 
 use bodies::Unfinished;
 
-/// This interface in OpenAPI's terms. `tests/server/http/description.rs` compares it with what a server does.
+/// The OpenAPI description. `tests/server/http/description.rs` checks it against a server.
 const DESCRIPTION: &[u8] = include_bytes!("openapi.json");
 /// Maximum number of characters in a JSON error message, which may quote the input.
 const COMPLAINT_CHARS_MAX: usize = 300;
@@ -44,18 +44,18 @@ pub struct HttpDecoder {
     unfinished: Option<Box<Unfinished>>,
 }
 
-/// How far the request at the start of the input has come.
+/// The progress of the request at the start of the input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
     #[default]
     New,
     /// A login was requested and has not succeeded yet.
     LoggingIn,
-    /// The login was right, but its user may have no more.
+    /// The credentials were valid, but the user is over quota.
     OverQuota,
     /// `100 Continue` has been sent to the client.
     Continued,
-    /// The last request has been taken.
+    /// The connection's last request has been decoded.
     Ended,
 }
 
@@ -63,7 +63,7 @@ enum Stage {
 #[derive(Debug)]
 struct Guard {
     admitted: Admitted,
-    /// The hash of the field that the last login was asked for with.
+    /// The hash of the `Authorization` header of the last login attempt.
     offered: Option<blake3::Hash>,
 }
 
@@ -72,14 +72,14 @@ enum Admitted {
     Nobody,
     /// The user whom the client's certificate names.
     Certified,
-    /// The user of the Authorization field with this hash.
+    /// The user of the `Authorization` header with this hash.
     Field(blake3::Hash),
     /// The same user, but the credentials must be verified again.
     Formerly,
 }
 
 impl HttpDecoder {
-    /// The decoder of a client that has to log in, unless a certificate has done that for it.
+    /// Creates a decoder that requires a login, unless a certificate has authenticated the client.
     pub(crate) fn guarded(is_certified: bool) -> Self {
         let admitted = if is_certified { Admitted::Certified } else { Admitted::Nobody };
         Self { guard: Some(Box::new(Guard { admitted, offered: None })), ..Self::default() }
@@ -89,7 +89,7 @@ impl HttpDecoder {
         self.guard.as_ref().is_some_and(|guard| guard.admitted == Admitted::Nobody)
     }
 
-    /// The last login has succeeded.
+    /// Records that the last login succeeded.
     pub(crate) fn admit(&mut self) {
         let guard = self.guard.as_mut().expect("it has asked for a login");
         assert!(self.stage == Stage::LoggingIn, "nothing is read while a login is verified");
@@ -97,13 +97,13 @@ impl HttpDecoder {
         self.stage = Stage::New;
     }
 
-    /// The last login is refused for the quota of its user.
+    /// Refuses the last login because its user is over quota.
     pub fn refuse_for_quota(&mut self) {
         assert!(self.stage == Stage::LoggingIn, "nothing is read while a login is verified");
         self.stage = Stage::OverQuota;
     }
 
-    /// Has the next request verified like a first one: passwords may have changed, or be guessed at.
+    /// Forces the next request to be verified again: passwords may have changed, or be guessed at.
     pub fn forget_password(&mut self) {
         if let Some(guard) = &mut self.guard
             && matches!(guard.admitted, Admitted::Field(_))
@@ -142,7 +142,7 @@ impl HttpDecoder {
         self.request(&head, &input[head.bytes..], context)
     }
 
-    /// The step that a request needs first, or its refusal; `None` if its user is the one logged in.
+    /// Returns the login step or refusal for a request; `None` if its user is already logged in.
     fn log_in<'b>(&mut self, head: &Head<'b>, context: &Context<'b>) -> Option<Step<'b>> {
         let guard = self.guard.as_mut()?;
         let hash = head.authorization.map(blake3::hash);
@@ -204,7 +204,7 @@ impl HttpDecoder {
         Step::Request { consumed, request, reply_context, skip: 0 }
     }
 
-    /// The step that asks for the body, if the client still waits for that.
+    /// Returns the `100 Continue` step, if the client still waits for it.
     fn invite_body<'b>(&mut self, head: &Head<'_>) -> Option<Step<'b>> {
         self.is_awaited(head).then(|| {
             self.stage = Stage::Continued;
@@ -213,7 +213,7 @@ impl HttpDecoder {
         })
     }
 
-    /// Whether the client waits to be asked for the body.
+    /// Whether the client waits for `100 Continue`.
     fn is_awaited(&self, head: &Head<'_>) -> bool {
         head.expects_continue && self.stage != Stage::Continued
     }
@@ -242,7 +242,7 @@ impl HttpDecoder {
         self.reply(head, context, |framing, out| encode::refuse(status, sentence, framing, out))
     }
 
-    /// Refuses a request for its body of JSON.
+    /// Refuses a request whose JSON body is invalid.
     fn refuse_json<'b>(&mut self, head: &Head<'_>, why: &str, context: &Context<'b>) -> Step<'b> {
         let why: String = why.chars().take(COMPLAINT_CHARS_MAX).collect();
         self.reply(head, context, |framing, out| {
@@ -289,7 +289,7 @@ impl HttpDecoder {
     }
 }
 
-/// What an Authorization field says: `USER:PASSWORD`, by the scheme Basic (RFC 7617) or as a Bearer token (RFC 6750).
+/// Parses `USER:PASSWORD` from an `Authorization` header: Basic (RFC 7617) or Bearer (RFC 6750).
 fn credentials<'b>(field: &'b [u8], context: &Context<'b>) -> Option<Credentials<'b>> {
     let (scheme, token) = field.split_at(memchr::memchr(b' ', field)?);
     let token = token.trim_ascii_start();

@@ -7,9 +7,9 @@
 use super::{Framing, JSON, Persistence, RAW, Refusal};
 use crate::numbers::digits;
 
-/// Longest head in bytes.
+/// Maximum bytes of the request line and headers.
 pub const HEAD_BYTES_MAX: usize = 8 << 10;
-/// Most fields of a head.
+/// Maximum number of headers.
 const FIELDS_MAX: usize = 64;
 
 const MALFORMED: Refusal = Refusal::bad_request("not a valid HTTP/1 request");
@@ -20,28 +20,28 @@ const TOO_LARGE: Refusal = Refusal::new(
 const UNKNOWN_CODING: Refusal =
     Refusal::new("501 Not Implemented", "the only Transfer-Encoding is chunked");
 
-/// A head that has arrived.
+/// A parsed request line and headers.
 #[derive(Debug, Default)]
 #[expect(missing_docs, reason = "the others are the fields of the same name")]
 pub struct Head<'b> {
-    /// Its length.
+    /// The length of the request line and headers.
     pub bytes: usize,
     pub method: &'b str,
     /// The path, with a query if there is one.
     pub target: &'b [u8],
     pub(super) framing: Framing,
-    /// The length of the body; 0 for one in chunks.
+    /// The length of the body; 0 if it is chunked.
     pub body_bytes: u64,
     pub is_chunked: bool,
-    /// Whether the body of a PUT or POST is said to be JSON.
+    /// Whether a PUT or POST has a JSON `Content-Type`.
     pub has_json: bool,
     /// Whether the client waits for `100 Continue` before it sends the body.
     pub expects_continue: bool,
-    /// Whether a web page sends it: browsers name its origin.
+    /// Whether the request has an `Origin` header, which browsers add for web pages.
     pub has_origin: bool,
-    /// Whether a browser says that a page of another origin has caused it, as by `<img>`.
+    /// Whether `Sec-Fetch-Site` attributes the request to another origin, as for an `<img>`.
     pub is_cross_origin: bool,
-    /// Whether it has the field `Ringlane-Console`.
+    /// Whether the request has the header `Ringlane-Console`.
     pub is_from_console: bool,
     pub has_content_range: bool,
     pub host: Option<&'b [u8]>,
@@ -136,7 +136,7 @@ impl<'b> Head<'b> {
     }
 }
 
-/// What stands before and behind the first `separator`.
+/// Splits `bytes` at the first `separator`.
 pub(super) fn split(bytes: &[u8], separator: u8) -> (&[u8], &[u8]) {
     memchr::memchr(separator, bytes).map_or((bytes, &[]), |at| (&bytes[..at], &bytes[at + 1..]))
 }
@@ -154,12 +154,12 @@ pub(super) fn tokens(list: &[u8], is_weak_enough: bool) -> impl Iterator<Item = 
     })
 }
 
-/// Whether a media type is this one, whatever its parameters.
+/// Whether `media_type` is `wanted`, ignoring parameters.
 fn names(media_type: &[u8], wanted: &str) -> bool {
     split(media_type, b';').0.trim_ascii().eq_ignore_ascii_case(wanted.as_bytes())
 }
 
-/// Whether a field `Accept` names JSON, with more weight than it names raw values with. Wildcards name neither.
+/// Whether an `Accept` header weights JSON above raw values. Wildcards count for neither.
 fn prefers_json(accept: &[u8]) -> bool {
     let weight = |wanted| -> Option<f32> {
         let found = accept.split(|&byte| byte == b',').find(|it| names(it, wanted))?;

@@ -16,7 +16,7 @@ use ringlane_types::time::Deadline;
 /// Maximum length in bytes of a JSON body, and of a value in a JSON reply: each is processed in one
 /// go.
 pub(super) const JSON_BYTES_MAX: u64 = 256 << 10;
-/// The client flags of a value that is a text of JSON. Libraries name their types by the lower 16 bits.
+/// Client flags that mark a value as JSON. Libraries use the lower 16 bits for their own types.
 pub(super) const JSON_FLAGS: u32 = 1 << 24;
 
 /// An item as a client describes it.
@@ -29,7 +29,7 @@ pub(super) struct Item<'b> {
     pub ttl: Option<Seconds>,
 }
 
-/// A TTL. JSON has one kind of numbers, so `60.0` is as whole as `60`.
+/// A TTL. JSON has one number type, so `60.0` is accepted like `60`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "f64")]
 pub(super) struct Seconds(u32);
@@ -43,7 +43,7 @@ impl TryFrom<f64> for Seconds {
     }
 }
 
-/// What is stored of an [`Item`].
+/// The value, flags and TTL to store for an [`Item`].
 #[derive(Debug, Default)]
 pub(super) struct Content {
     pub value: Vec<u8>,
@@ -51,12 +51,12 @@ pub(super) struct Content {
     ttl: Option<Seconds>,
 }
 
-/// Reads an object.
+/// Parses a JSON object.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A message for the client if the text is invalid.
 pub(super) fn object<'b, T: Deserialize<'b>>(text: &'b [u8]) -> Result<T, String> {
-    // Serde would take the elements of a list for the fields.
+    // Serde would also accept an array, and map its elements to the fields.
     if !text.trim_ascii_start().starts_with(b"{") {
         return Err("not an object of JSON".into());
     }
@@ -64,19 +64,19 @@ pub(super) fn object<'b, T: Deserialize<'b>>(text: &'b [u8]) -> Result<T, String
 }
 
 impl Content {
-    /// That of the body of a PUT.
+    /// Parses the body of a PUT.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// A message for the client if the body is invalid.
     pub(super) fn read(body: &[u8]) -> Result<Self, String> {
         let help = "send {\"value\": ...}, or another Content-Type to store the body as it is";
         object(body).and_then(Self::of).map_err(|why| format!("{help}: {why}"))
     }
 
-    /// That of an item.
+    /// Converts a parsed item.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// A message for the client if the item is invalid.
     pub(super) fn of(item: Item<'_>) -> Result<Self, String> {
         let (value, flags) = match (item.value.map(RawValue::get), item.value_base64) {
             (Some(text), None) if text.starts_with('"') => {
@@ -92,7 +92,7 @@ impl Content {
         Ok(Self { value, flags, ttl: item.ttl })
     }
 
-    /// Puts it into the store of a key of this length.
+    /// Sets the value, flags and TTL of `store`, whose key is `key_bytes` long.
     pub(super) fn fill<'b>(&self, store: &mut Store<'b>, key_bytes: usize, context: &Context<'b>) {
         let value_bytes = self.value.len() as u64;
         store.flags = self.flags;

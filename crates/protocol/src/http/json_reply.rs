@@ -68,7 +68,7 @@ pub(super) fn error(status: &str, sentence: &str) -> Vec<u8> {
     object.end()
 }
 
-/// Writes one result of a batch, with what stands before the first and behind the last.
+/// Writes one result of a batch, with the reply's opening if first and its closing if last.
 fn result(object: &[u8], place: Place, framing: Framing, out: &mut impl Output) {
     let is_chunked = framing.persistence == Persistence::Open;
     let before: &[u8] = if place.is_first { b"{\"results\":[\n" } else { b",\n" };
@@ -147,7 +147,7 @@ impl Object {
         self.field("error", sentence);
     }
 
-    /// A string, since the numbers of JavaScript have 53 bits. A token of 0 is none.
+    /// Writes the CAS token, unless 0, as a string: JavaScript numbers have only 53 bits.
     fn version(&mut self, cas: u64) {
         if cas != 0 {
             self.field("version", itoa::Buffer::new().format(cas));

@@ -6,7 +6,7 @@ use crate::{MemcachedCommand, Output};
 use ringlane_types::request::{Hit, Marks, Response};
 use ringlane_types::time::{Deadline, Instant};
 
-/// A head, and a body if that is a short line.
+/// The status line and headers, and the body if it is a short line.
 pub(super) type Lines = LineBuffer<576>;
 
 /// Media type of a line of text.
@@ -18,12 +18,12 @@ pub(super) const FAILED_CONDITION: Refusal =
 /// The reply to a user that lacks a permission.
 pub(super) const FORBIDDEN: Refusal = Refusal::new("403 Forbidden", "permission denied");
 
-/// Whether there is no such item, and no condition has asked for one.
+/// Whether the response is a plain miss rather than a failed `If-Match`.
 pub(super) fn is_missing(form: HttpForm, response: &Response<'_>) -> bool {
     matches!(response, Response::Miss | Response::NotFound) && form.command != MemcachedCommand::Cas
 }
 
-/// The status and the sentence of a response that is an error.
+/// The status and message of an error response.
 #[cold]
 pub(super) fn refusal(response: &Response<'_>) -> Refusal {
     let (status, sentence) = match response {
@@ -60,7 +60,7 @@ pub(super) fn not_modified(form: HttpForm, hit: &Hit<'_>, now: Instant, out: &mu
     out.bytes(lines.as_bytes());
 }
 
-/// Each field begins by ending the line before it.
+/// Each header begins by ending the previous line.
 impl Lines {
     #[inline]
     pub(super) fn begin(&mut self, status: &str, framing: Framing) {
@@ -74,14 +74,14 @@ impl Lines {
         }
     }
 
-    /// What is known of an item, and by how many.
+    /// Writes the replica count and the item's headers.
     pub(super) fn facts(&mut self, replicas: u8, cas: u64, deadline: Deadline, now: Instant) {
         self.push(b"\r\nRinglane-Replicas: ");
         self.number(replicas);
         self.item(cas, deadline, now);
     }
 
-    /// What is known of an item. A token of 0 is none.
+    /// Writes the `ETag` and TTL headers. A CAS token of 0 is omitted.
     #[inline]
     pub(super) fn item(&mut self, cas: u64, deadline: Deadline, now: Instant) {
         if cas != 0 {
@@ -109,7 +109,7 @@ impl Lines {
     /// Ends the headers of a reply that has a body.
     #[inline]
     pub(super) fn content(&mut self, media_type: &str, bytes: usize) {
-        // Browsers then keep the body from the `<script>` and `<img>` of other sites.
+        // Makes browsers withhold the body from `<script>` and `<img>` on other sites.
         self.push(b"\r\nCross-Origin-Resource-Policy: same-origin\r\nContent-Type: ");
         self.push(media_type.as_bytes());
         self.push(b"\r\nContent-Length: ");
@@ -123,7 +123,7 @@ impl Lines {
         self.push(b"\r\n\r\n");
     }
 
-    /// Ends the head, with a body of one line.
+    /// Ends the headers, and writes a one-line body.
     pub(super) fn text(&mut self, line: &str, framing: Framing) {
         self.content(TEXT, line.len() + 1);
         if !framing.omits_body {

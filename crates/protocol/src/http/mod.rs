@@ -30,19 +30,19 @@ pub use head::{HEAD_BYTES_MAX, Head};
 
 /// Media type of JSON.
 const JSON: &str = "application/json";
-/// Media type of a value as it is.
+/// Media type of a raw value.
 const RAW: &str = "application/octet-stream";
 
 /// Fixed part of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HttpForm {
-    /// The command that the request stands for.
+    /// The memcached command that the request maps to.
     pub command: MemcachedCommand,
     pub(crate) consistency: Consistency,
-    /// The replicas that this consistency takes.
+    /// The number of replicas that this consistency requires.
     replicas: u8,
     framing: Framing,
-    /// Its place in a batch, if it is in one.
+    /// The operation's position, if it is part of a batch.
     place: Option<Place>,
 }
 
@@ -72,7 +72,7 @@ impl HttpForm {
     }
 }
 
-/// Where an operation stands in its batch.
+/// The position of an operation in its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     is_first: bool,
@@ -91,7 +91,7 @@ struct Framing {
 /// Whether the connection stays open after a reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Persistence {
-    /// It stays open, as is usual in HTTP/1.1.
+    /// The connection stays open, the default in HTTP/1.1.
     Open,
     /// The connection stays open at the request of an HTTP/1.0 client, and the reply must confirm
     /// that.
@@ -103,7 +103,7 @@ enum Persistence {
 /// An error reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Code and reason, and any fields that this status requires.
+    /// Status code and reason phrase, and any headers that this status requires.
     pub status: &'static str,
     sentence: &'static str,
 }

@@ -40,9 +40,9 @@ const BAD_BODY: Refusal = Refusal::bad_request("only PUT and a batch take a body
 pub(super) enum Routed<'b> {
     /// An operation on one key. A store has no value yet.
     Item(Request<'b>, ReplyContext<'b>),
-    /// The operations in its body.
+    /// A batch, whose operations are in the body.
     Batch(Consistency),
-    /// The description of this interface.
+    /// The OpenAPI description.
     Description,
 }
 
@@ -95,7 +95,7 @@ pub(super) fn route<'b>(head: &Head<'b>, context: &Context<'b>) -> Result<Routed
     Ok(Routed::Item(request, ReplyContext { form, key: b"", tail }))
 }
 
-/// What a path names that is no item's.
+/// Routes a path outside `/cache/`.
 #[cold]
 fn page<'b>(path: &[u8], head: &Head<'_>) -> Result<Routed<'b>, Refusal> {
     match (path, head.method) {
@@ -145,7 +145,7 @@ fn delete<'b>(head: &Head<'_>) -> Result<Asked<'b>, Refusal> {
     Ok((MemcachedCommand::Delete, Operation::Delete(delete)))
 }
 
-/// A counter that does not exist is 0, and gets the TTL.
+/// Builds an increment or decrement. A missing counter starts at 0 and gets the TTL.
 fn count<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Asked<'b>, Refusal> {
     let (delta, decrement) = parameters.delta.unwrap_or((1, false));
     let first = (if decrement { 0 } else { delta }, parameters.deadline.unwrap_or(Deadline::NEVER));
@@ -156,7 +156,7 @@ fn count<'b>(head: &Head<'_>, parameters: &Parameters) -> Result<Asked<'b>, Refu
     Ok((command, Operation::Arithmetic(sum)))
 }
 
-/// The token of If-Match, where that is the only condition there can be.
+/// Returns the CAS token of `If-Match`, for requests that allow no other condition.
 fn compared(head: &Head<'_>) -> Result<Option<u64>, Refusal> {
     match (head.if_match, head.if_none_match) {
         (_, Some(_)) => Err(BAD_CONDITION),

@@ -159,7 +159,7 @@ impl MemcachedBinaryDecoder {
     }
 }
 
-/// Whether a packet's lengths are those of its command.
+/// Validates a packet's lengths against its command.
 #[inline]
 fn validate(
     form: MemcachedBinaryForm,
@@ -206,7 +206,7 @@ impl<'b> Packet<'b> {
     }
 
     fn reply_context(&self) -> ReplyContext<'b> {
-        // A key that is not repeated is not stored while another core works.
+        // Omits a key that is not echoed, so it is not stored while another core executes.
         let key = if self.form.repeats_key() { self.key } else { &[] };
         ReplyContext { form: ReplyForm::MemcachedBinary(self.form), key, tail: &[] }
     }

@@ -24,7 +24,7 @@ pub fn encode(
         Response::Number(number) => {
             return write_success(form, number.cas, &number.value.to_be_bytes(), out);
         }
-        // memcached's words for a condition that does not hold depend on the condition.
+        // memcached's status for a failed condition depends on the command.
         Response::NotStored => match command {
             Some(Command::Add) => Status::Exists,
             Some(Command::Replace) => Status::NotFound,
@@ -114,7 +114,7 @@ fn write_hit(form: MemcachedBinaryForm, hit: &Hit<'_>, key: &[u8], out: &mut imp
     }
 }
 
-/// A miss repeats the key instead of a text where a hit would repeat it.
+/// Writes a miss. Opcodes that echo the key send it instead of the error text.
 fn write_miss(form: MemcachedBinaryForm, key: &[u8], out: &mut impl Output) {
     if form.is_quiet() {
         return;

@@ -183,7 +183,7 @@ enum Status {
 }
 
 impl Status {
-    /// Its text in memcached.
+    /// The message that memcached sends with this status.
     const fn text(self) -> &'static str {
         match self {
             Status::Success | Status::AuthContinue => "",

@@ -14,7 +14,7 @@ use ringlane_types::time::Instant;
 /// The result that completes a waiting request.
 #[derive(Clone, Copy)]
 pub enum Completion<'r> {
-    /// The owner of the key.
+    /// The response from the key's owner.
     Response(&'r Response<'r>),
     /// The request did not execute: its data block lacked a valid terminator.
     BadDataChunk,
@@ -25,11 +25,11 @@ pub enum Completion<'r> {
 /// One part of a long reply to a Redis client.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyPart<'p> {
-    /// Its items.
+    /// The encoded elements of this part.
     pub data: EncodedResp<'p>,
     /// Whether this part begins the reply.
     pub is_first: bool,
-    /// The request for the next part, as the codec writes it, and the length with which that is deferred.
+    /// The serialized request for the next part, and the value length to defer it with.
     pub next: Option<(&'p [u8], u32)>,
 }
 
@@ -63,7 +63,7 @@ impl Completion<'_> {
         }
     }
 
-    /// The failure that it is, if it is one.
+    /// Classifies the result for the command statistics.
     #[inline]
     pub(super) fn failure(&self, form: &ReplyForm) -> Failure {
         match self {

@@ -11,7 +11,7 @@ use ringlane_types::request::Request;
 /// describes a request that is not loose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Order {
-    /// Of the key's hash, and never 0; 0 for requests that are not loose.
+    /// Some bits of the key's hash, never all 0; 0 for requests that are not loose.
     tag: u32,
     /// Whether executing the request may change the item.
     changes: bool,
@@ -24,7 +24,7 @@ impl Order {
         Self::of_key(request.hash, request.operation.may_change())
     }
 
-    /// The order of a request for the key with this hash, which `changes` it or not.
+    /// The order of a request for the key with this hash; `changes` is set for a write.
     #[inline]
     pub(super) fn of_key(hash: KeyHash, changes: bool) -> Self {
         Self { tag: (hash.to_bits() >> 16) as u32 | 1, changes }
@@ -52,22 +52,22 @@ impl Order {
 #[derive(Debug, Default)]
 pub(super) struct Loose {
     count: u32,
-    /// One bit for each tag of one of them.
+    /// A bit filter of the loose requests' tags.
     filter: u64,
-    /// Those that may change their key.
+    /// The number of loose requests that may change their key.
     changing: u32,
-    /// One bit for each tag of one of those: all that a read has to be compared with.
+    /// A bit filter of the loose writes' tags: a read can conflict only with these.
     changing_filter: u64,
 }
 
 impl Loose {
-    /// There are none.
+    /// Whether no request is loose.
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Whether one of them may conflict with a request: if not, they need not be compared.
+    /// Whether a loose request may conflict with `order`. If not, the slots need not be scanned.
     #[inline]
     pub(super) fn may_conflict(&self, order: Order) -> bool {
         let filter = if order.changes { self.filter } else { self.changing_filter };

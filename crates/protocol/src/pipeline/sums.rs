@@ -3,7 +3,7 @@
 
 use super::{Allowed, Deferred, Slot, State};
 
-/// What all slots together hold or may still bring.
+/// The bytes that all slots hold or expect, and the counts of deferred slots.
 #[derive(Debug, Default)]
 pub(super) struct Sums {
     /// Bytes of early replies and of deferred requests.
@@ -11,11 +11,11 @@ pub(super) struct Sums {
     /// Sum of the reply limits of in-flight requests, except requests that entered an empty
     /// pipeline.
     pub(super) allowed_bytes: usize,
-    /// Bytes that were set aside for requests on their way.
+    /// Bytes of shared connection memory reserved for in-flight requests.
     pub(super) reserved_bytes: usize,
     /// Deferred slots.
     pub(super) deferred: u32,
-    /// Those that were deferred for the sake of another one.
+    /// Slots deferred only to stay ordered after another request.
     pub(super) parked: u32,
 }
 
@@ -32,7 +32,7 @@ impl Sums {
         self.reserved_bytes -= allowed.reserved as usize;
     }
 
-    /// Makes a waiting slot, which is loose, a deferred one.
+    /// Defers a waiting slot, which must be loose.
     pub(super) fn put_off(&mut self, slot: &mut Slot, value_bytes: Option<u32>, request: Vec<u8>) {
         let State::Waiting { form, key_bytes } = slot.state else {
             panic!("completed a request twice");

@@ -25,45 +25,45 @@ pub enum ChannelCommand<'b> {
     Publish {
         /// [`ChannelKind::Channel`] or [`ChannelKind::Shard`].
         kind: ChannelKind,
-        /// Its name.
+        /// The channel's name.
         channel: &'b [u8],
         /// The message.
         message: &'b [u8],
     },
 }
 
-/// Of which changes a client hears.
+/// The changes for which a client receives invalidations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TrackingMode {
-    /// None.
+    /// Tracking is off.
     #[default]
     Off,
-    /// Those of keys that it has read.
+    /// Changes to keys that the client has read.
     Reads,
-    /// Those of keys that it has read by commands behind CLIENT CACHING YES.
+    /// Changes to keys that the client has read by a command that follows CLIENT CACHING YES.
     OptIn,
     /// Changes to keys that the client has read, except by a command that follows CLIENT CACHING
     /// NO.
     OptOut,
-    /// Those of all keys with certain prefixes.
+    /// Changes to all keys with certain prefixes.
     Broadcast,
 }
 
-/// What a client wants by CLIENT TRACKING.
+/// The options of CLIENT TRACKING.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tracking<'b> {
     /// Which changes the client is notified of.
     pub mode: TrackingMode,
     /// NOLOOP: the client is not notified of its own changes.
     pub no_loop: bool,
-    /// More prefixes of keys, for [`TrackingMode::Broadcast`].
+    /// Key prefixes to add, for [`TrackingMode::Broadcast`].
     pub prefixes: Arguments<'b>,
     /// The id of the connection that receives the invalidations instead; 0 for none.
     pub redirect: i64,
 }
 
-/// Writes the confirmation of a subscription or of its end. `name` is absent if there was none to end;
-/// `count` subscriptions are left.
+/// Writes a subscribe or unsubscribe confirmation. `name` is `None` if there was no subscription to
+/// end; `count` subscriptions remain.
 pub fn encode_confirmation(
     form: RespForm,
     name: Option<&[u8]>,
@@ -88,13 +88,12 @@ pub fn encode_confirmation(
     number(b":", count as i64, out);
 }
 
-/// Writes how many have received a message.
+/// Writes the number of clients that received a message.
 pub fn encode_receivers(count: u32, out: &mut dyn Output) {
     number(b":", count.into(), out);
 }
 
-/// Writes a message as pushed to a client that understands version 3, or only version 2, which has no
-/// type for it.
+/// Writes a push message; as an array for RESP2, which has no push type.
 pub fn encode_push(push: &[u8], version3: bool, out: &mut dyn Output) {
     assert_eq!(push.first(), Some(&b'>'), "a push");
     if version3 {

@@ -7,34 +7,34 @@ use ringlane_types::call::Arguments;
 /// A kind of client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientKind {
-    /// Asks for items.
+    /// An ordinary client.
     Normal,
-    /// Has subscribed to channels.
+    /// A client with subscriptions.
     PubSub,
-    /// Another server: there are none among the clients.
+    /// A master or replica. Matches no client.
     Server,
 }
 
-/// Which clients are meant: those for which all that is given holds.
+/// Selects the clients that match all of the given conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFilter {
-    /// One of these numbers; any if empty.
+    /// The client ids to match; any if empty.
     pub ids: Vec<i64>,
-    /// Their kind.
+    /// The client type.
     pub kind: Option<ClientKind>,
-    /// Their own address.
+    /// The client's remote address.
     pub address: Option<Vec<u8>>,
-    /// The address to which they have connected.
+    /// The local address that the client connected to.
     pub listen_address: Option<Vec<u8>>,
-    /// Not the one that asks.
+    /// SKIPME: excludes the calling client.
     pub skips_requester: bool,
     /// Connected for at least this many seconds.
     pub age_seconds_min: u64,
 }
 
 impl ClientFilter {
-    /// Reads the arguments of LIST or KILL: `[ID number...] [TYPE kind] [USER name] [ADDR address] [LADDR
-    /// address] [SKIPME yes|no] [MAXAGE seconds]`, or of KILL an address alone.
+    /// Parses the arguments of LIST or KILL: `[ID number...] [TYPE kind] [USER name]`
+    /// `[ADDR address] [LADDR address] [SKIPME yes|no] [MAXAGE seconds]`, or KILL's single address.
     pub fn read(action: ClientAction, arguments: Arguments<'_>) -> Result<Self, Refusal> {
         let mut words = arguments.peekable();
         if action == ClientAction::KillAddress {

@@ -25,16 +25,16 @@ use ringlane_types::ValueType;
 use ringlane_types::call::KeyCommand;
 use ringlane_types::command::{Access, Categories, CommandSpec, Gather, Keys, Keyword};
 
-/// A row: what every table says of a command, and how many words it takes.
+/// A row of the command table: the protocol-independent description, and the arity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RespCommandSpec {
-    /// What every table says.
+    /// The protocol-independent description.
     pub command: CommandSpec,
     /// Number of words, the name included; negative for at least that many.
     pub arity: i8,
-    /// The function that it calls with its arguments as they are.
+    /// The key command that receives the arguments unchanged, if any.
     pub function: Option<KeyCommand>,
-    /// The [flags](super::flags) of its last column.
+    /// The [flags](super::flags) in the row's last column.
     flags: u16,
 }
 
@@ -80,7 +80,7 @@ macro_rules! commands {
             $(#[doc = $sub_summary] $sub,)*
         }
 
-        /// All commands, in the order of [`RespCommand`]; subcommands stand at the end.
+        /// All commands, in the order of [`RespCommand`]; subcommands come last.
         pub const RESP_COMMANDS: &[RespCommandSpec] = &[
             $(row!($summary text($name), $arity $arguments, $access $(to $most)?, $keys, $gather,
                 $categories $(, $flags)? $(=> $function)?),)*
@@ -89,12 +89,12 @@ macro_rules! commands {
         ];
 
         impl RespCommand {
-            /// All of them, in the order of their rows.
+            /// All commands, in the order of their rows.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)* $(Self::$sub,)*];
-            /// Those that belong to another command.
+            /// All subcommands.
             const SUBCOMMANDS: &'static [Self] = &[$(Self::$sub,)*];
 
-            /// The command with this name in capitals.
+            /// Looks up a command by its upper-case name.
             fn named_in_capitals(name: &[u8]) -> Option<Self> {
                 match name {
                     $($name => Some(Self::$variant),)*
@@ -112,16 +112,16 @@ const fn text(name: &'static [u8]) -> &'static str {
     }
 }
 
-/// Buffer size for the longest command name: two vectors.
+/// Buffer size for the longest command name: two SIMD vectors.
 const NAME_BYTES_MAX: usize = 32;
 
 impl RespCommand {
-    /// The command with this name, in whatever case.
+    /// Looks up a command by name, ignoring case.
     #[inline]
     pub fn named(name: &[u8]) -> Option<Self> {
         let mut capitals = [0; NAME_BYTES_MAX];
         capitals.get_mut(..name.len())?.copy_from_slice(name);
-        // All of it: that needs no loop.
+        // Converting the whole fixed-size buffer needs no loop.
         capitals.make_ascii_uppercase();
         Self::named_in_capitals(&capitals[..name.len()])
     }
@@ -154,12 +154,12 @@ impl RespCommand {
         })
     }
 
-    /// Whether it is one of another command.
+    /// Whether this is a subcommand.
     pub fn is_subcommand(self) -> bool {
         Self::SUBCOMMANDS.contains(&self)
     }
 
-    /// Its subcommands.
+    /// Returns the command's subcommands.
     pub fn subcommands(self) -> impl Iterator<Item = Self> {
         let name = self.spec().command.name;
         Self::SUBCOMMANDS.iter().copied().filter(move |other| {
@@ -168,7 +168,7 @@ impl RespCommand {
         })
     }
 
-    /// Its subcommand with this name, in whatever case.
+    /// Looks up a subcommand by name, ignoring case.
     pub fn subcommand(self, name: &[u8]) -> Option<Self> {
         self.subcommands().find(|other| {
             let (_, own) = other.spec().command.name.split_once('|').expect("it is a subcommand");
@@ -176,14 +176,14 @@ impl RespCommand {
         })
     }
 
-    /// Its row.
+    /// The command's row in the table.
     pub fn spec(self) -> &'static RespCommandSpec {
         &RESP_COMMANDS[self as usize]
     }
 }
 
 impl RespCommandSpec {
-    /// Whether a command of this many words, the name included, is complete and has none too many.
+    /// Whether the arity allows this many words, including the name.
     pub fn accepts(&self, words: usize) -> bool {
         let arity = usize::from(self.arity.unsigned_abs());
         if self.arity < 0 { words >= arity } else { words == arity }
@@ -193,7 +193,7 @@ impl RespCommandSpec {
 const STREAMS: Keys = Keys::NONE.and_behind(Keyword::Streams);
 const STORING: Keys = Keys::FIRST.and_behind(Keyword::Store);
 const TRANSACTION: Categories = Categories::TRANSACTION.and(Categories::FAST);
-/// Has subcommands, which say what is needed.
+/// The categories of a parent command. Its subcommands' rows define the permissions.
 const ABOVE: Categories = Categories::SLOW;
 const CLIENTS: Categories = ADMIN.and(Categories::CONNECTION);
 const PUBSUB: Categories = Categories::PUBSUB.and(Categories::SLOW);

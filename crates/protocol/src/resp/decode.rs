@@ -77,20 +77,20 @@ pub use transaction::{Collected, Watched};
 /// The decoder of one connection.
 #[derive(Debug, Default)]
 pub struct RespDecoder {
-    /// What SELECT has chosen.
+    /// The database chosen by SELECT.
     database: Database,
     facts: Facts,
     /// What commands are accepted.
     mode: Mode,
     /// How much of the next command has arrived.
     arrival: Arrival,
-    /// The rest of a command on several keys.
+    /// The remaining keys of a multi-key command.
     keys: Option<KeysLeft>,
     /// The command that was decoded last, if it was known.
     command: Option<RespCommand>,
-    /// What is known of the client, if anything.
+    /// Optional client state, allocated on first use.
     about: Option<Box<About>>,
-    /// What was said since MULTI or WATCH.
+    /// The queued commands and watched keys since MULTI or WATCH.
     transaction: Option<Box<Collected>>,
 }
 
@@ -99,13 +99,13 @@ pub struct RespDecoder {
 struct Facts(u8);
 
 impl Facts {
-    /// It understands version 3.
+    /// The client uses RESP3.
     const VERSION3: u8 = 1;
-    /// It has chosen something for all of its requests.
+    /// The client has set flags that apply to all of its requests.
     const CLIENT_FLAGS: u8 = 2;
     /// The last request is slow, so no other request executes in the same batch.
     const PAUSES: u8 = 4;
-    /// The number of words behind the long value that is arriving.
+    /// The number of words after the long value that is being streamed.
     const WORDS_BEHIND: u8 = 7 << 3;
     /// The command that is being decoded belongs to a transaction or script.
     const NESTED: u8 = 64;
@@ -130,15 +130,15 @@ impl Facts {
     }
 }
 
-/// What a client has said about itself.
+/// A client's optional state, such as its name, user and tracking options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
-    /// It has to log in, and again after RESET. Here, because few clients that do say nothing else.
+    /// The client must log in, also after RESET. Stored here, as most such clients set more state.
     guarded: bool,
-    /// As whom it has logged in.
+    /// The authenticated user.
     user: Option<Arc<User>>,
     client_flags: ClientFlags,
-    /// What [`RespDecoder::undo_step`] needs to know.
+    /// The state that [`RespDecoder::undo_step`] restores.
     before: Before,
     /// The key prefixes that the client tracks.
     prefixes: Vec<Box<[u8]>>,
@@ -148,17 +148,17 @@ pub struct About {
     /// notifications.
     moving_endpoint: Option<MovingEndpoint>,
     written: super::WrittenKeys,
-    /// It has said MONITOR.
+    /// The client has sent MONITOR.
     is_monitor: bool,
-    /// What it calls the connection; empty for nothing.
+    /// The connection's name; empty if unset.
     pub name: Vec<u8>,
-    /// The name of its library.
+    /// The name of the client library.
     pub library: Vec<u8>,
-    /// The version of its library.
+    /// The version of the client library.
     pub library_version: Vec<u8>,
 }
 
-/// What a step changes that may be asked for again, as it was before.
+/// The decoder state before the last step, saved so that the step can be undone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Before {
     facts: Facts,
@@ -170,7 +170,7 @@ struct Before {
 /// What commands a connection accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Mode {
-    /// All.
+    /// All commands.
     #[default]
     Any,
     /// All commands; pushes may appear between replies.
@@ -179,7 +179,7 @@ enum Mode {
     Collecting,
     /// Only subscription commands, because messages look like replies.
     Subscriptions,
-    /// Those by which a client logs in.
+    /// Only the commands allowed before authentication.
     Unauthenticated,
     /// No commands: the final reply has been issued.
     Closing,
@@ -217,7 +217,7 @@ impl RespDecoder {
         self.database
     }
 
-    /// The client understands version 3.
+    /// Whether the client uses RESP3.
     #[inline]
     pub fn is_version3(&self) -> bool {
         self.facts.has(Facts::VERSION3)
@@ -228,7 +228,7 @@ impl RespDecoder {
         self.command
     }
 
-    /// What the client has said about itself.
+    /// Returns a copy of the client's state.
     pub fn about(&self) -> About {
         self.about.as_deref().cloned().unwrap_or_default()
     }
@@ -239,7 +239,7 @@ impl RespDecoder {
         self.keys.is_some_and(|keys| keys.are_listed())
     }
 
-    /// Forgets what the client has said, as RESET wants.
+    /// Resets the connection's state, for RESET.
     pub fn reset(&mut self) {
         let fresh = match self.about.take() {
             Some(about) if about.guarded => Self::guarded(),
@@ -249,7 +249,7 @@ impl RespDecoder {
         *self = Self { command: self.command, ..fresh };
     }
 
-    /// Notes whether the connection has subscribed to anything.
+    /// Records whether the connection has any subscriptions.
     pub fn record_subscriptions(&mut self, any: bool) {
         self.mode = match (any, self.is_version3()) {
             _ if matches!(self.mode, Mode::Closing | Mode::Unauthenticated) => self.mode,
@@ -258,7 +258,7 @@ impl RespDecoder {
             (true, false) => Mode::Subscriptions,
         };
         if any {
-            // Its commands may have to be taken back.
+            // A subscriber's steps may have to be undone, which needs `About::before`.
             self.about.get_or_insert_default();
         }
     }
@@ -281,7 +281,7 @@ impl RespDecoder {
             .unwrap_or_else(|| self.next_other(input, context))
     }
 
-    /// The way that any input can take.
+    /// The general path, which handles any input.
     #[inline(never)]
     fn next_slow<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if let Some(about) = &mut self.about {
@@ -312,7 +312,7 @@ impl RespDecoder {
         if input.first().is_some_and(|&first| first != b'*') {
             return self.line(input, context);
         }
-        // What is collected for a transaction must be whole.
+        // A command that is queued in a transaction must arrive whole.
         let streams = !matches!(self.mode, Mode::Collecting | Mode::Unauthenticated);
         if self.mode == Mode::Unauthenticated
             && let Err(refusal) = check_unauthenticated(input, context.limits)
@@ -331,7 +331,7 @@ impl RespDecoder {
         self.command(words, Arguments(&input[first..end]), end, input, context)
     }
 
-    /// Decodes a whole command of these words, which takes up `end` bytes of `input`.
+    /// Decodes a complete command, which occupies `end` bytes of `input`.
     fn command<'b>(
         &mut self,
         words: Words,
@@ -342,7 +342,7 @@ impl RespDecoder {
     ) -> Step<'b> {
         let all = arguments;
         let Some(name) = arguments.next() else {
-            // An empty array or line asks nothing.
+            // An empty array or line is ignored.
             return Step::Reply { consumed: end, reply: ImmediateReply::Silence, skip: 0 };
         };
         let command = find(name, &mut arguments);
@@ -394,7 +394,7 @@ impl RespDecoder {
         })
     }
 
-    /// A command of this connection.
+    /// Bundles a command with the connection's protocol version and database.
     #[inline(always)]
     fn invocation<'b, 'c>(
         &self,
@@ -408,7 +408,7 @@ impl RespDecoder {
         Invocation { command, words, arguments, consumed, version3, database, context }
     }
 
-    /// Whether a command is too long to be looked at or kept at once.
+    /// Whether a command is too long to process or store without stalling other clients.
     #[inline]
     fn holds_up(
         &self,
@@ -419,7 +419,7 @@ impl RespDecoder {
     ) -> bool {
         let is_collected = self.mode == Mode::Collecting;
         let is_kept = is_collected || matches!(command, RespCommand::MSetNx | RespCommand::Watch);
-        // A place has three words.
+        // Each GEOADD member takes three words.
         let words_max = WORDS_AT_ONCE_MAX * if command == RespCommand::GeoAdd { 4 } else { 1 };
         words.count > words_max && (is_collected || !command.asks_key_by_key())
             || is_kept && bytes > context.limits.command_bytes_max()
@@ -483,7 +483,7 @@ impl RespDecoder {
     fn close_after<'b>(&mut self, refusal: &str, context: &Context<'b>) -> Step<'b> {
         self.mode = Mode::Closing;
         self.command = None;
-        // The rest stays, so that the caller calls again and gets the close.
+        // Leaves the remaining input, so that the caller calls again and gets the close.
         Step::Reply { consumed: 1, reply: error(refusal, context), skip: 0 }
     }
 }
@@ -504,7 +504,7 @@ fn is_key(word: &[u8]) -> bool {
     (1..=KEY_BYTES_MAX).contains(&word.len())
 }
 
-/// A plain store. A value that is refused leaves the old one, as in Redis.
+/// A plain store. As in Redis, a refused store keeps the old value.
 fn stored(value: &[u8]) -> Store<'_> {
     Store { refusal_removes: false, ..Store::set(value) }
 }

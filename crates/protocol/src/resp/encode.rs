@@ -17,7 +17,7 @@ pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'max
 const TOO_LARGE: &str = limit_errors::LONG_VALUE;
 const UNCERTAIN: &str = "ERR outcome unknown: the node that keeps the key went away";
 const FORBIDDEN: &str = "NOPERM this user has no permissions for the command or its key";
-/// In Redis' own words, by which some clients know it.
+/// Redis' exact wording, which some clients match on.
 const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 /// The error for a write while the log cannot be written.
 pub const UNLOGGED: &str = "MISCONF Errors writing to the AOF file: not performed";
@@ -62,7 +62,7 @@ fn bulk(hit: &Hit<'_>, out: &mut impl Output) {
     out.bytes(b"\r\n");
 }
 
-/// Writes a line with a number. Those of one or two digits have a length that is known, and so need no call.
+/// Writes a line with a number. One or two digits are a fixed-length copy, without `memcpy`.
 #[inline(always)]
 pub(super) fn number(&[kind]: &[u8; 1], number: i64, out: &mut (impl Output + ?Sized)) {
     match u8::try_from(number) {
@@ -112,7 +112,7 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
         Response::NotStored if form.command == Restore => {
             error("BUSYKEY Target key name already exists.", out);
         }
-        // Nothing else keeps it from being stored.
+        // Only the size limit can prevent an APPEND.
         Response::NotStored if form.command == Append => error(TOO_LARGE, out),
         Response::NotStored | Response::Exists | Response::NotCreated => null(form, out),
         Response::Deleted => number(b":", 1, out),
@@ -132,7 +132,7 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
     }
 }
 
-/// A string is wanted of a key with another value. MGET has nothing for it.
+/// Writes the reply to a string command on another type: WRONGTYPE, or null within MGET.
 #[cold]
 fn wrong_type(form: RespForm, out: &mut impl Output) {
     if form.command == RespCommand::MGet {
@@ -194,7 +194,7 @@ pub fn encode_data(form: RespForm, data: &EncodedResp<'_>, out: &mut impl Output
     debug_assert!(!is_same_in_both || data.count() <= 1, "an answer is one item");
     if form.version3 || is_same_in_both {
         match <&[u8; 4]>::try_from(data.0) {
-            // Most say yes or no, and a copy of a known length needs no call.
+            // Most are `:0` or `:1`, and a fixed-length copy avoids a call to `memcpy`.
             Ok(digit) => out.bytes(digit),
             Err(_) => out.bytes(data.0),
         }
@@ -210,7 +210,7 @@ fn encode_in_version2(form: RespForm, mut rest: EncodedResp<'_>, out: &mut impl 
     {
         return encode_streams(form, streams, rest, out);
     }
-    // Pairs in a list are lists of two there, and here two elements each.
+    // RESP3 nests each pair in a two-element array; RESP2 flattens the pairs.
     let has_pairs =
         form.command.lists_pairs() && matches!({ rest }.nth(1), Some(DataItem::List(2)));
     if has_pairs && let Some(DataItem::List(pairs)) = rest.next() {
@@ -219,16 +219,16 @@ fn encode_in_version2(form: RespForm, mut rest: EncodedResp<'_>, out: &mut impl 
     encode_items(form, rest, has_pairs, out);
 }
 
-/// Writes a part of a list, map or set behind the first one.
+/// Writes a later part of a long list, map or set reply.
 pub(crate) fn encode_further_part(form: RespForm, part: EncodedResp<'_>, out: &mut impl Output) {
-    // Pairs are the only lists in it.
+    // The only nested arrays in a part are pairs.
     if form.version3 { out.bytes(part.0) } else { encode_items(form, part, true, out) }
 }
 
-/// Writes items in version 2.
+/// Converts RESP3 items to RESP2 and writes them.
 fn encode_items(form: RespForm, mut rest: EncodedResp<'_>, has_pairs: bool, out: &mut impl Output) {
     loop {
-        // Strings are the same in both versions, and a row of them is copied at once.
+        // Bulk strings are the same in both versions, so a run of them is copied at once.
         let mut strings = Arguments(rest.0);
         let mut behind = rest.0;
         while strings.next().is_some() {
@@ -264,7 +264,7 @@ fn encode_items(form: RespForm, mut rest: EncodedResp<'_>, has_pairs: bool, out:
     }
 }
 
-/// Writes the map of XREAD in version 2, where each key and its entries are a list of two.
+/// Writes XREAD's map in RESP2, where each key and its entries form a two-element array.
 fn encode_streams(
     form: RespForm,
     streams: usize,

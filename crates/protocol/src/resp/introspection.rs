@@ -79,7 +79,7 @@ pub(super) fn help(help: RespCommand, reply: &mut DataWriter<'_>) {
     }
 }
 
-/// The keys of a command, as COMMAND GETKEYS returns them. Redis' words.
+/// The keys of a command, as COMMAND GETKEYS returns them. Errors use Redis' wording.
 pub(super) fn keys_of<'b>(words: Arguments<'b>) -> Result<Vec<&'b [u8]>, Refusal> {
     let mut rest = words;
     let command = rest.next().and_then(RespCommand::named);
@@ -106,7 +106,7 @@ pub(super) fn keys_among(
     // Some programs have keys among their options.
     let program = command.program(behind_name(words));
     let keys = if program.is_some() { Keys::NONE } else { command.spec().command.keys };
-    // The last one is counted from the end if it is negative.
+    // A negative position of the last key counts from the end.
     let end = if keys.last < 0 { count as i64 + 1 } else { 1 } + i64::from(keys.last);
     let end = if keys.first == 0 { 0 } else { end as usize };
     let placed = words.take(end).skip(keys.first as usize).step_by(keys.step.max(1) as usize);
@@ -115,7 +115,7 @@ pub(super) fn keys_among(
     placed.chain(rest.take(counted)).chain(program.into_iter().flat_map(|call| call.keys()))
 }
 
-/// The words of a command but the first.
+/// The words of a command after its name.
 pub(super) fn behind_name(mut words: Arguments<'_>) -> Arguments<'_> {
     words.next();
     words
@@ -129,7 +129,7 @@ fn find(name: &[u8]) -> Option<RespCommand> {
     }
 }
 
-/// Writes its name, as Redis spells it.
+/// Writes the command's name in lower case, as Redis does.
 pub(super) fn name(command: RespCommand, reply: &mut DataWriter<'_>) {
     reply.bytes(command.spec().command.name.to_lowercase().as_bytes());
 }

@@ -57,17 +57,17 @@ use ringlane_types::program::ProgramCall;
 pub enum TransactionCommand<'b> {
     /// EXEC: what [`RespDecoder::take_collected`] returns.
     Execute,
-    /// WATCH: note the state of these keys.
+    /// WATCH: record the state of these keys.
     Watch(Arguments<'b>),
-    /// MSETNX: store the values of these keys, unless one of the keys has one.
+    /// MSETNX: store the values of these keys, unless any of the keys exists.
     StoreIfNone(Arguments<'b>),
     /// MSET on one hash tag: store the values of these keys.
     StoreAll(Arguments<'b>),
     /// DEL or UNLINK on one hash tag: delete these keys.
     DeleteAll(Arguments<'b>),
-    /// RENAME, LMOVE, SINTER and their like.
+    /// A command that runs as a program, such as RENAME, LMOVE or SINTER.
     Program(ProgramCall<'b>),
-    /// EVAL, SCRIPT LOAD or one of their like, and what follows its name.
+    /// A scripting command, such as EVAL or SCRIPT LOAD, and its arguments.
     Script(RespCommand, Arguments<'b>),
 }
 
@@ -76,27 +76,27 @@ pub enum TransactionCommand<'b> {
 pub struct RespForm {
     /// The command.
     pub command: RespCommand,
-    /// Whether the client understands version 3.
+    /// Whether the client uses RESP3.
     pub version3: bool,
-    /// [`TRACKED`], [`RELAXED`], [`LISTED`], [`NOT_FIRST`] and [`NOT_LAST`], in one byte so that a form has eight.
+    /// [`TRACKED`], [`RELAXED`], [`LISTED`], [`NOT_FIRST`], [`NOT_LAST`]; keeps a form at 8 bytes.
     marks: u8,
     /// The length of the array that begins with this reply; 0 if no array begins, [`NO_REPLY`] if
     /// nothing is written.
     list: u32,
 }
 
-/// The client wants to hear when a key that this reads changes.
+/// Client tracking is enabled for the keys that this request reads.
 const TRACKED: u8 = 1;
-/// The client is content with what one replica has.
+/// Any single replica may serve the read.
 const RELAXED: u8 = 2;
-/// The client expects a list: version 2 has another null for that.
+/// The client expects an array, for which RESP2 has a different null.
 const LISTED: u8 = 16;
 /// This reply is not for the command's first key.
 const NOT_FIRST: u8 = 4;
-/// Another one comes after it.
+/// This reply is not for the command's last key.
 const NOT_LAST: u8 = 8;
 
-/// Longer than any list.
+/// The `list` value of a suppressed reply: longer than any real list.
 const NO_REPLY: u32 = u32::MAX;
 
 impl RespForm {
@@ -111,7 +111,7 @@ impl RespForm {
         Self { list: NO_REPLY, ..self }
     }
 
-    /// The form of a read whose client wants to hear when the key changes.
+    /// The same form with client tracking enabled.
     #[must_use]
     pub(crate) fn tracked(self) -> Self {
         Self { marks: self.marks | TRACKED, ..self }
@@ -139,7 +139,7 @@ impl RespForm {
         self.marks & RELAXED != 0
     }
 
-    /// Whether the client wants to hear when a key that this reads changes.
+    /// Whether client tracking is enabled for the keys that this request reads.
     #[inline]
     pub fn is_tracked(self) -> bool {
         self.marks & TRACKED != 0
@@ -176,18 +176,18 @@ impl RespForm {
         self.place() != 0 && self.command.spec().command.gather != Gather::List
     }
 
-    /// Whether it is for another key than the first.
+    /// Whether this form is for a key after the first.
     #[inline]
     pub(crate) fn is_further_key(self) -> bool {
         self.marks & NOT_FIRST != 0
     }
 
-    /// Whether it is for the first of them.
+    /// Whether this form is for the first of several keys.
     pub(super) fn is_first_part(self) -> bool {
         self.place() == NOT_LAST
     }
 
-    /// Whether it is for the last of them.
+    /// Whether this form is for the last of several keys.
     pub(super) fn is_last_part(self) -> bool {
         self.place() == NOT_FIRST
     }

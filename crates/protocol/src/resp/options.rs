@@ -14,23 +14,23 @@ pub(super) const SYNTAX: Refusal = Cow::Borrowed("ERR syntax error");
 pub(super) const NOT_AN_INTEGER: Refusal =
     Cow::Borrowed("ERR value is not an integer or out of range");
 
-/// Most bytes of a client's words that an error repeats.
+/// Maximum bytes of client input that an error quotes.
 pub(super) const SHOWN_BYTES_MAX: usize = 128;
 
-/// The beginning of a client's word, for an error.
+/// Truncates a client's word for quoting in an error.
 pub(super) fn shown(word: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(&word[..word.len().min(SHOWN_BYTES_MAX)])
 }
 
-/// A whole number.
+/// Parses an integer.
 pub(super) fn integer(text: &[u8]) -> Result<i64, Refusal> {
     call::integer(text).ok_or(NOT_AN_INTEGER)
 }
 
-/// How a time is given.
+/// The unit and origin of an expiry time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unit {
-    /// Milliseconds in one.
+    /// Milliseconds per unit.
     pub millis: i64,
     /// Whether it counts from 1970 rather than from now.
     pub absolute: bool,
@@ -54,14 +54,14 @@ impl Unit {
         }
     }
 
-    /// The millisecond since 1970 that `time` stands for; `None` if it is out of range.
+    /// Converts `time` to Unix milliseconds; `None` on overflow.
     pub(super) fn resolve(self, time: i64, now: Instant) -> Option<i64> {
         let base = if self.absolute { 0 } else { now.as_millis() as i64 };
         time.checked_mul(self.millis)?.checked_add(base)
     }
 }
 
-/// A time that must lie ahead of 1970 and of zero, as for SET.
+/// Parses an expiry time that must be positive, as for SET.
 pub(super) fn deadline(
     command: &str,
     unit: Unit,
@@ -114,7 +114,7 @@ impl<'b> SetOptions<'b> {
         Ok(options)
     }
 
-    /// Whether a plain store can do it.
+    /// Whether a plain store can express these options.
     pub(super) fn are_plain(&self) -> bool {
         !self.returns_old && !self.keeps_deadline && self.if_equal.is_none()
     }
@@ -123,7 +123,7 @@ impl<'b> SetOptions<'b> {
 /// The options of INCREX.
 #[derive(Debug)]
 pub(super) struct IncrExOptions<'b> {
-    /// All but the time, with their names in capitals.
+    /// All options except the expiry time, with upper-case names.
     pub words: Vec<&'b [u8]>,
     pub deadline: Option<Deadline>,
 }
@@ -185,8 +185,8 @@ pub(super) fn getex_deadline(
     }
 }
 
-/// The time that `option` announces, as text: it is looked at when all options are known. Given twice in
-/// the same unit, the last one counts.
+/// Takes the argument of an expiry `option` as text, to be parsed once all options are known. If
+/// the same unit is given twice, the last time wins.
 fn next_time<'b>(
     option: &[u8],
     before: Option<(Unit, &[u8])>,
@@ -199,7 +199,7 @@ fn next_time<'b>(
     Ok((unit, words.next().ok_or(SYNTAX)?))
 }
 
-/// The conditions of EXPIRE and its like, in capitals and each once.
+/// Parses the conditions of EXPIRE and its variants: upper-case and without duplicates.
 pub(super) fn expire_conditions(
     words: Arguments<'_>,
 ) -> Result<ArrayVec<&'static str, 4>, Refusal> {
@@ -222,7 +222,7 @@ pub(super) fn expire_conditions(
     Ok(conditions)
 }
 
-/// The word of a client as a choice.
+/// Parses `ON` or `OFF`.
 pub(super) fn is_on(word: &[u8]) -> Result<bool, Refusal> {
     match &word.to_ascii_uppercase()[..] {
         b"ON" => Ok(true),

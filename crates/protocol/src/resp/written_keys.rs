@@ -2,24 +2,24 @@
 
 use ringlane_types::key::{Database, Key, KeyBuf};
 
-/// This many of the latest keys are kept at least, if they fit.
+/// Minimum number of recent keys that are kept, if they fit.
 const KEYS_KEPT: usize = 32;
-/// Bytes of the latest keys that are kept at least; no key that is longer.
+/// Minimum bytes of recent keys that are kept. A single longer key is not kept.
 pub const WRITTEN_BYTES_KEPT: usize = 1024;
-/// What stands before each key: its database and its length.
+/// Bytes of each key's prefix: its database and its length.
 const HEAD_BYTES: usize = 3;
 
-/// The latest keys, oldest first. When there are twice as many as must be kept, the older ones go.
+/// The most recent keys, oldest first. Older keys are dropped at twice the required amount.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WrittenKeys {
     bytes: Vec<u8>,
     count: usize,
-    /// For so many further writes one that was too long is among the latest.
+    /// The number of further writes until an overlong key no longer counts as recent.
     lacking_for: usize,
 }
 
 impl WrittenKeys {
-    /// Notes a write.
+    /// Records a write to `key`.
     #[inline]
     pub fn record(&mut self, key: Key<'_>) {
         if key.bytes.len() > WRITTEN_BYTES_KEPT {

@@ -58,7 +58,7 @@ impl Dump {
                 let is_encoded = hit.marks.has(Marks::BINARY_KEY) || !is_word(hit.key);
                 let length = if is_encoded { hit.key.len().div_ceil(3) * 4 } else { hit.key.len() };
                 if length > MEMCACHED_KEY_BYTES_MAX {
-                    // No request of this protocol can name it.
+                    // The key is too long for any request of this protocol.
                     return;
                 } else if is_encoded {
                     base64::encode(hit.key, |bytes| line.extend_from_slice(bytes));

@@ -83,7 +83,7 @@ fn one_line(form: TextForm, response: &Response<'_>, out: &mut impl Output) {
     });
 }
 
-/// Too few replicas participated, with the numbers that a caller acts on.
+/// Writes the quorum error, with the numbers of replicas needed and reached.
 pub(crate) fn quorum_not_reached(needed: u8, reached: u8, out: &mut impl Output) {
     let mut line = LineBuffer::<80>::new();
     line.push(b"SERVER_ERROR quorum not reached: needed ");
@@ -94,19 +94,19 @@ pub(crate) fn quorum_not_reached(needed: u8, reached: u8, out: &mut impl Output)
     out.bytes(line.as_bytes());
 }
 
-/// A request whose node went away.
+/// A request that was not executed because too many are waiting for other nodes.
 pub(crate) const BUSY: &[u8] = b"SERVER_ERROR too much waits for other nodes, not performed\r\n";
-/// The node cannot write its log.
+/// The node cannot write its write-ahead log.
 pub(crate) const UNLOGGED: &[u8] = b"SERVER_ERROR the log cannot be written, not performed\r\n";
 /// The node is loading its items.
 pub(crate) const LOADING: &[u8] = b"SERVER_ERROR loading\r\n";
 pub(crate) const UNCERTAIN: &[u8] =
     b"SERVER_ERROR outcome unknown: the node that keeps the key went away\r\n";
 
-/// What the user has no right to.
+/// A request that the user lacks permission for.
 pub(crate) const FORBIDDEN: &[u8] = b"CLIENT_ERROR permission denied\r\n";
 
-/// A string is wanted of a key that has none.
+/// A string command on a key of another type.
 pub(crate) const WRONG_TYPE: &[u8] = b"CLIENT_ERROR the value is a list, set or hash\r\n";
 
 /// A store that exceeds the item size limit.

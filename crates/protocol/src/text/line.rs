@@ -18,8 +18,8 @@ pub(crate) fn token_end(bytes: &[u8]) -> Option<usize> {
     }
 }
 
-/// Position of the first byte up to and including the space character: a separator, or a control
-/// byte, which is rare except as the `\r` of a line's end.
+/// Position of the first byte whose value is at most that of a space: a separator, or a control
+/// byte, which is rare except as the `\r` of a line ending.
 #[inline]
 pub(crate) fn first_low(bytes: &[u8]) -> Option<usize> {
     let (words, rest) = bytes.as_chunks::<8>();
@@ -159,7 +159,7 @@ impl<'b> Iterator for Tokens<'b> {
                 _ => break,
             }
         }
-        // Inside a line there is no newline, so the first of the two is a space.
+        // A line contains no newline, so `token_end` can only find a space.
         let end = token_end(self.rest).unwrap_or(self.rest.len());
         let (token, rest) = self.rest.split_at(end);
         self.rest = rest;

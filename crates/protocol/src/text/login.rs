@@ -14,7 +14,7 @@ use ringlane_types::users::Credentials;
 /// Longest line, as in memcached.
 const LINE_BYTES_MAX: usize = 2048;
 
-// memcached's words.
+// memcached's wording.
 const UNAUTHENTICATED: &[u8] = b"CLIENT_ERROR unauthenticated\r\n";
 const TOO_LONG: &[u8] = b"CLIENT_ERROR auth token too long\r\n";
 const WRONG_END: &[u8] = b"CLIENT_ERROR bad command line termination\r\n";
@@ -50,7 +50,7 @@ pub(crate) fn log_in(input: &[u8]) -> LoginStep<'_> {
                 credentials: Credentials { user: &value[..space], password: &value[space + 1..] },
                 client_name: None,
             },
-            // `noreply` does not count.
+            // `noreply` is ignored.
             reply_context: ReplyContext::plain(ReplyForm::Text(TextForm::line(
                 MemcachedCommand::Set,
                 false,

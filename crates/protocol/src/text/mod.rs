@@ -115,7 +115,7 @@ impl TextDecoder {
         None
     }
 
-    /// Handles all but the plainest lines.
+    /// The general path, for lines that `next_plain` does not handle.
     #[inline(never)]
     pub(crate) fn next_other<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if let Some(multiget) = &mut self.multiget {
@@ -155,7 +155,7 @@ impl TextDecoder {
         let (name, rest) = line.text.split_at(name_bytes);
         let tokens = Tokens::new(rest);
         use MemcachedCommand::*;
-        // Those for the node are also recognised after leading spaces.
+        // Admin commands are also recognised after leading spaces.
         let Some(command) = MemcachedCommand::named(name) else {
             return admin::decode(line, context);
         };

@@ -10,9 +10,8 @@ use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use ringlane_types::request::{Get, Operation, Purpose, Request};
 use ringlane_types::time::Deadline;
 
-/// The key of a line with exactly one key after its name, which is `key_at` bytes long with its
-/// space, and the line's length. `None` means undetermined: the line may be incomplete, longer or
-/// invalid.
+/// Fast path for a line with exactly one key, which starts at `key_at`. Returns the key and the
+/// line's length. `None` falls back: the line may be incomplete, longer or invalid.
 #[inline(always)]
 pub(super) fn sole_key(input: &[u8], key_at: usize) -> Option<(&[u8], usize)> {
     // The longest key, `\r` and `\n`: searching further would be repeated at every arrival.
@@ -45,7 +44,7 @@ pub(super) fn get<'b, T>(
 /// The remaining keys of one line, which has been validated as a whole.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Multiget {
-    /// Which of the four.
+    /// `get`, `gets`, `gat` or `gats`.
     command: MemcachedCommand,
     /// The deadline set by gat and gats.
     touch: Option<Deadline>,
@@ -149,7 +148,7 @@ impl Checked {
             return;
         }
         let mut at = self.token_at as usize;
-        // A space ends a key at least once in this many bytes, and where the others are does not matter.
+        // A valid line has a space in every window of this size; only the last one matters.
         while input.len() - at > MEMCACHED_KEY_BYTES_MAX + 1 {
             let window = &input[at..=at + MEMCACHED_KEY_BYTES_MAX];
             let Some(space) = memchr::memrchr(b' ', window) else {
@@ -161,7 +160,7 @@ impl Checked {
         loop {
             let token = &input[at..];
             let end = token_end(token);
-            // The last byte of an unfinished one may be the line's `\r`.
+            // The last byte of an incomplete token may be the line's `\r`.
             let bytes = end.unwrap_or_else(|| token.len().saturating_sub(1));
             if bytes > MEMCACHED_KEY_BYTES_MAX {
                 self.token_at = Self::SPOILED;

@@ -32,8 +32,8 @@ pub(crate) struct PlainSet<'b> {
     consumed: usize,
 }
 
-/// Parses a plain `set` from `input`, which begins with `set `. `None` means undetermined: the
-/// request may be incomplete, unusual or invalid.
+/// Parses a plain `set` from `input`, which begins with `set `. `None` falls back: the request may
+/// be incomplete, unusual or invalid.
 #[inline(always)]
 pub(crate) fn plain_set<'b>(input: &'b [u8], context: &Context<'b>) -> Option<PlainSet<'b>> {
     const KEY_AT: usize = b"set ".len();

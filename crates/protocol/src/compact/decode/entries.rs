@@ -8,7 +8,7 @@ use crate::{Context, Step};
 use ringlane_types::key::KEY_BYTES_MAX;
 use ringlane_types::request::{Get, Operation};
 
-/// A frame of several entries, so far.
+/// Decoding progress in a multi-entry frame.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entries {
     pub opcode: Opcode,
@@ -36,7 +36,7 @@ impl Entries {
     }
 }
 
-/// A whole entry of MGET that is not the last. `None` means undetermined.
+/// Fast path for a complete MGET entry other than the last. `None` falls back to the slow path.
 #[inline]
 pub(super) fn inner_key<'b>(
     entries: &mut Entries,
@@ -64,7 +64,7 @@ pub(super) fn inner_key<'b>(
     })
 }
 
-/// An entry of MGET: `key length u16 | key`. No head means incomplete, or with `true` faulty.
+/// Parses an MGET entry: `key length u16 | key`. No head means incomplete, or invalid if `true`.
 pub(super) fn read_mget_entry<'b>(entries: &Entries, input: &'b [u8]) -> (Option<Head<'b>>, bool) {
     let Some(&[k0, k1]) = input.first_chunk() else { return (None, entries.bytes_left < 2) };
     let key_bytes = u16::from_le_bytes([k0, k1]) as usize;

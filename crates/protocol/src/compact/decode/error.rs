@@ -38,7 +38,7 @@ pub enum FrameError {
 }
 
 impl FrameError {
-    /// The status that reports it.
+    /// The status of the error reply.
     pub const fn status(self) -> Status {
         match self {
             Self::UnknownOpcode => Status::UnknownOpcode,
@@ -47,7 +47,7 @@ impl FrameError {
         }
     }
 
-    /// The message for people.
+    /// The human-readable message.
     pub const fn message(self) -> &'static str {
         match self {
             Self::NoFrame => "no opcode: closing, the stream is out of step",

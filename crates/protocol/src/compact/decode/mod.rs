@@ -29,7 +29,7 @@ const FAULTY_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub struct CompactDecoder {
     state: State,
-    /// What SELECT has chosen.
+    /// The database chosen by SELECT.
     database: Database,
 }
 
@@ -44,7 +44,7 @@ enum State {
     Closing,
 }
 
-/// A store up to its key.
+/// A request, parsed up to the end of its key.
 struct Head<'b> {
     /// Start of the value in the input.
     value_at: usize,
@@ -71,7 +71,7 @@ impl CompactDecoder {
         self.next_slow(input, context)
     }
 
-    /// Everything but a whole GET without fields.
+    /// The slow path: anything except a complete GET without fields.
     #[inline(never)]
     fn next_slow<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         match &mut self.state {
@@ -261,15 +261,15 @@ impl CompactDecoder {
         let reply = ImmediateReply::Bytes(bytes);
         if matches!(error, FrameError::NoFrame | FrameError::TooLong) {
             self.state = State::Closing;
-            // The rest of the header stays, so that the caller calls again and gets the close.
+            // Leaves the rest of the header, so that the caller calls again and gets the close.
             return Step::Reply { consumed: 1, reply, skip: 0 };
         }
         Step::Reply { consumed: HEADER_BYTES, reply, skip: length }
     }
 }
 
-/// A whole GET without fields, by far the most common request. `None` means undetermined: the frame
-/// may be incomplete, invalid or another command.
+/// Fast path for a complete GET without fields, by far the most common request. `None` falls back
+/// to the slow path: the frame may be incomplete, invalid or another command.
 #[inline]
 fn plain_get<'b>(input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
     const ALLOWED: u8 = request_flags::DETAILS | request_flags::ANY_ORDER | request_flags::QUIET;
@@ -299,7 +299,7 @@ fn plain_get<'b>(input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
     })
 }
 
-/// Whether the opcode allows this header.
+/// Validates a header against the rules of its opcode.
 #[inline]
 fn validate(
     code: u8,

@@ -19,19 +19,19 @@ const NEEDS_LENGTH: Refusal =
 /// What is left to do for a request.
 #[derive(Debug)]
 pub(super) enum Unfinished {
-    /// Its chunks are arriving, and nothing of it is consumed.
+    /// The request's chunks are arriving, and none of its input is consumed yet.
     Arriving(Scan),
     /// The request already has its reply, and its chunks are dropped as they arrive.
     Dropped(Expected),
-    /// Some of its operations have been requested.
+    /// A batch with operations left to issue.
     Batch(Batch),
 }
 
-/// Why there is no whole body.
+/// The reason that a complete body is not available.
 enum Lack<'b> {
     /// This step comes first, or ends the request.
     Step(Step<'b>),
-    /// It has at least this many bytes, which are too many.
+    /// The body is too long: it has at least this many bytes.
     TooLong(u64),
 }
 
@@ -64,7 +64,7 @@ impl HttpDecoder {
         Some(step)
     }
 
-    /// The step of a store whose value is in JSON or in chunks. `input` begins behind its head.
+    /// Decodes a store with a JSON or chunked body. `input` begins after the headers.
     #[cold]
     pub(super) fn store_whole<'b>(
         &mut self,
@@ -105,7 +105,7 @@ impl HttpDecoder {
         Step::Request { consumed: head.bytes + body_bytes, request, reply_context, skip: 0 }
     }
 
-    /// The first step of a batch. `input` begins behind its head.
+    /// Returns the first step of a batch. `input` begins after the headers.
     #[cold]
     pub(super) fn begin_batch<'b>(
         &mut self,
@@ -119,7 +119,7 @@ impl HttpDecoder {
             Err(Lack::Step(step)) => return step,
             Err(Lack::TooLong(_)) => return self.refuse(head, JSON_TOO_LONG, context),
         };
-        // HTTP/1.0 has no chunks, so the end of the connection is that of the results.
+        // HTTP/1.0 has no chunked coding, so closing the connection ends the results.
         let framing = match head.framing.persistence {
             Persistence::KeepAlive => Framing { persistence: Persistence::Close, ..head.framing },
             _ => head.framing,
@@ -135,7 +135,7 @@ impl HttpDecoder {
         step
     }
 
-    /// The body at the start of `input`, and the bytes that it takes there.
+    /// Returns the body at the start of `input`, and its length in the input.
     #[expect(clippy::result_large_err, reason = "a step, which the caller returns as it is")]
     fn whole_body<'b>(
         &mut self,

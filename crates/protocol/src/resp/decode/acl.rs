@@ -19,19 +19,19 @@ use ringlane_types::program::ProgramCall;
 use ringlane_types::users::{Denial, KeyUse, Rights, User};
 
 impl RespDecoder {
-    /// The decoder of a client that is `user` without logging in.
+    /// Creates the decoder of a client that is `user` without logging in.
     pub(crate) fn of_user(user: Arc<User>) -> Self {
         let about = About { user: Some(user), ..About::default() };
         Self { about: Some(Box::new(about)), ..Self::default() }
     }
 
-    /// The rights of its user, unless they are unlimited.
+    /// The user's permissions; `None` if they are unrestricted.
     #[inline]
     pub(super) fn limited_rights(&self) -> Option<&Rights> {
         self.about.as_ref()?.user.as_ref()?.limited_rights()
     }
 
-    /// The refusal of a command of this many `words`, if its user may not give it.
+    /// Returns the denial of a command with `count` words, if the user may not run it.
     #[cold]
     pub(super) fn denial<'b>(
         &self,
@@ -87,7 +87,7 @@ pub(super) fn check(
             let chosen = number.and_then(|number| Database::new(number.try_into().ok()?));
             chosen.map_or(Ok(()), |chosen| rights.check_databases(Databases::only(chosen)))
         }
-        // A broadcast names the keys that change, of every database.
+        // BCAST invalidations reveal the changed keys of every database.
         ClientTracking if !arguments.any(|word| word.eq_ignore_ascii_case(b"BCAST")) => Ok(()),
         RespCommand::Monitor => {
             rights.check_databases(Databases::ALL).and(rights.check_all_keys(KeyUse::Read))
@@ -103,7 +103,7 @@ pub(super) fn check(
 }
 
 fn check_program(rights: &Rights, call: ProgramCall<'_>) -> Result<(), Denial> {
-    // Which keys patterns make is not known before it runs.
+    // The keys that patterns expand to are unknown until the program runs.
     if call.patterns().next().is_some() {
         rights.check_all_keys(KeyUse::Read)?;
     }

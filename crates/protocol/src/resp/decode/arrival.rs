@@ -10,38 +10,38 @@ use ringlane_types::key::KEY_BYTES_MAX;
 
 /// Longest line, as in Redis.
 pub(super) const LINE_BYTES_MAX: usize = 64 << 10;
-/// Longest line that announces a length.
+/// Longest length line, such as `*3` or `$5`.
 const LENGTH_LINE_BYTES_MAX: usize = 16;
 
-/// How far the command at the beginning of the input has been looked at.
+/// The scan progress in the command at the start of the input.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Arrival {
-    /// Where the first word that is not known to have arrived begins; 0 if nothing was looked at.
+    /// The offset of the first word not known to be complete; 0 before the first scan.
     pub(super) scanned: u32,
     /// The number of arguments from that position on. To save space per connection, the highest
     /// bits hold [`Words::unfit`] for the earlier arguments.
     words_left: u32,
 }
 
-/// No node takes a longer value, so one is not even skipped.
+/// No node accepts a longer value, so it is a protocol error rather than skipped.
 const WORD_BYTES_MAX: usize = 1 << 30;
 
-/// Where the bits of [`Words::unfit`] stand.
+/// The bit position of [`Words::unfit`] in `words_left`.
 const UNFIT_SHIFT: u32 = 30;
 const _: () = assert!(Limits::WORDS_MOST < 1 << UNFIT_SHIFT);
 
-/// What is known of the words of a whole command without looking at each again.
+/// A summary of a complete command's words, which saves scanning them again.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Words {
-    /// Their number, with the name.
+    /// The number of words, including the name.
     pub(super) count: usize,
-    /// Which of them behind the name cannot be keys: bit 0 if there is one at an even place, bit 1 for an odd
-    /// place, the name being at 0.
+    /// Marks arguments whose length is invalid for a key: bit 0 if one is at an even index, bit 1
+    /// if one is at an odd index. The name has index 0.
     pub(super) unfit: u8,
 }
 
 impl Words {
-    /// Adds the next one.
+    /// Records the next word, of `bytes` bytes.
     #[inline]
     pub(super) fn add(&mut self, bytes: usize) {
         if self.count > 0 && !(1..=KEY_BYTES_MAX).contains(&bytes) {
@@ -51,27 +51,27 @@ impl Words {
     }
 }
 
-/// What is known of the command at the beginning of the input.
+/// The result of scanning the command at the start of the input.
 pub(super) enum Scanned {
-    /// Not all of it has arrived.
+    /// The command is incomplete.
     Incomplete,
-    /// It has these words, of which the first begins there, and ends there.
+    /// The command is complete. Its first word begins at `first`, and it ends at `end`.
     Whole { words: Words, first: usize, end: usize },
 }
 
 impl Arrival {
-    /// A line of which this many bytes have no end.
+    /// The state of an inline command with no line ending in its first `scanned` bytes.
     pub(super) fn of_line(scanned: usize) -> Self {
         Self { scanned: scanned as u32, ..Self::default() }
     }
 
-    /// Words that are not known to have arrived.
+    /// The number of words not known to be complete.
     pub(super) fn words_left(self) -> u32 {
         self.words_left & !(u32::MAX << UNFIT_SHIFT)
     }
 
-    /// Looks how much of the next command has arrived, from where the last look ended. If it `streams`, the
-    /// value of a plain SET need not arrive as a part of it.
+    /// Resumes scanning the next command where the last call stopped. With `streams`, the value of
+    /// a plain SET is exempt from the command size limit.
     pub(super) fn scan(
         &mut self,
         input: &[u8],
@@ -89,7 +89,7 @@ impl Arrival {
         };
         let mut words =
             Words { count: count - left, unfit: (self.words_left >> UNFIT_SHIFT) as u8 };
-        // Words that have arrived and are in order, without noting how far each one is.
+        // Fast loop over complete, valid words, which does not save the position after each.
         while left > 0
             && let Some((bytes, line)) = input.get(at..).and_then(bulk_length)
             && at + line + bytes + 2 <= input.len().min(bytes_max)
@@ -114,8 +114,8 @@ impl Arrival {
     }
 }
 
-/// The length of the word at `at` of `input`, and where the next one begins. `None` if it has not wholly arrived. Its
-/// bytes may end at `end_max`.
+/// Returns the length of the word at offset `at`, and the offset of the next word; `None` if it is
+/// incomplete. A word that ends after `end_max` is an error.
 pub(super) fn word_end(
     input: &[u8],
     at: usize,
@@ -152,14 +152,14 @@ pub(super) fn word_count(input: &[u8], most: usize) -> Result<Option<(usize, usi
         return without_length(input, INVALID, "ERR Protocol error: too big mbulk count string");
     };
     let count = line[1..end].strip_suffix(b"\r").ok_or(INVALID)?;
-    // A negative count, like none, asks nothing.
+    // A negative count, like 0, is an empty command.
     let words = usize::try_from(integer(count).map_err(|_| INVALID)?).unwrap_or(0);
     if words > most { Err(INVALID) } else { Ok(Some((words, end + 1))) }
 }
 
-/// The length of the word that `input` begins with, and that of the line which announces it. `None` if the
-/// line has not wholly arrived. What [`Arguments`](ringlane_types::call::Arguments) cannot read is refused
-/// here: they find the words again.
+/// Returns the length of the word at the start of `input`, and of its length line; `None` if the
+/// line is incomplete. Rejects whatever [`Arguments`](ringlane_types::call::Arguments) cannot
+/// parse, since it parses the words again.
 #[inline]
 pub(super) fn word_length(input: &[u8]) -> Result<Option<(usize, usize)>, Refusal> {
     const INVALID: Refusal = Refusal::Borrowed("ERR Protocol error: invalid bulk length");
@@ -169,8 +169,8 @@ pub(super) fn word_length(input: &[u8]) -> Result<Option<(usize, usize)>, Refusa
     }
 }
 
-/// `input` begins with no line that announces a length. As in Redis that is refused only once the line has ended, or
-/// is too long for any: a client that is cut off while it writes does not learn why.
+/// Handles input that lacks a valid length line. As in Redis, the error waits until the line ends
+/// or is too long: a client that is disconnected while writing would not see the error.
 #[cold]
 fn without_length(
     input: &[u8],
@@ -184,7 +184,7 @@ fn without_length(
     }
 }
 
-/// Whether `input` begins with a line that is too long to announce a length.
+/// Whether `input` begins with a line that is too long to be a length line.
 pub(super) fn is_overlong(input: &[u8]) -> bool {
     input.first_chunk::<LENGTH_LINE_BYTES_MAX>().is_some_and(|line| !line.contains(&b'\n'))
 }

@@ -10,7 +10,7 @@ use crate::resp::{ChannelCommand, ChannelQuery, RespCommand, RespQuery};
 use ringlane_types::channel::ChannelKind;
 
 impl RespCommand {
-    /// What kind of names this subscribes to, or unsubscribes from.
+    /// The kind of channel that this command subscribes to or unsubscribes from.
     pub(super) fn subscribes_to(self) -> Option<ChannelKind> {
         use RespCommand::*;
         match self {
@@ -21,7 +21,7 @@ impl RespCommand {
         }
     }
 
-    /// What this asks for one name, if it is about subscriptions.
+    /// The operation for one channel name, if this command subscribes or unsubscribes.
     pub(super) fn on_channel(self, name: &[u8]) -> Option<ChannelCommand<'_>> {
         use RespCommand::*;
         let kind = self.subscribes_to()?;

@@ -13,11 +13,11 @@ use crate::resp::{RespCommand, TransactionCommand};
 use crate::{Context, ReplyContext, ReplyForm, Step};
 use ringlane_types::request::{Operation, Request};
 
-/// What a client has chosen.
+/// The flags that a client has set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ClientFlags {
     replies: ReplyMode,
-    /// Its reads do not count as uses.
+    /// NO-TOUCH: the client's reads do not count as accesses.
     leaves_no_trace: bool,
     /// Any single replica may serve the client's reads.
     is_relaxed: bool,
@@ -60,12 +60,12 @@ impl RespDecoder {
         self.set_client_flags(ClientFlags { is_relaxed, ..self.client_flags() });
     }
 
-    /// Of which changes the client hears.
+    /// Returns the client's tracking state.
     pub(super) fn tracked(&self) -> Tracked {
         self.client_flags().tracked
     }
 
-    /// Notes of which changes it hears.
+    /// Sets the client's tracking state.
     pub(super) fn set_tracked(&mut self, tracked: Tracked) {
         self.set_client_flags(ClientFlags { tracked, ..self.client_flags() });
     }
@@ -79,7 +79,7 @@ impl RespDecoder {
         self.about.get_or_insert_default().client_flags = client_flags;
     }
 
-    /// Takes the next step of a client that has chosen something.
+    /// Takes the next step of a client that has set flags.
     #[cold]
     pub(super) fn next_with_flags<'b>(
         &mut self,

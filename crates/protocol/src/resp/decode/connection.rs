@@ -53,7 +53,7 @@ impl RespDecoder {
             Auth => self.auth(&call),
             Quit => {
                 self.mode = Mode::Closing;
-                // A byte stays, so that the caller calls again and gets the close.
+                // Leaves one byte, so that the caller calls again and gets the close.
                 let reply = ImmediateReply::Bytes(b"+OK\r\n");
                 Ok(Step::Reply { consumed: consumed - 1, reply, skip: 0 })
             }
@@ -62,7 +62,7 @@ impl RespDecoder {
                 let has_subscribed =
                     matches!(self.persistent_mode(), Mode::Pushes | Mode::Subscriptions);
                 if has_subscribed || self.is_tracking() {
-                    // This can have to wait for the client to read: until then nothing is forgotten.
+                    // Resets later: this step may have to wait for the client to read.
                     return Ok(reset.channel(ChannelCommand::Forget));
                 }
                 self.reset();
@@ -230,10 +230,10 @@ fn unblock<'b>(mut arguments: Arguments<'_>) -> Result<RespQuery<'b>, Refusal> {
     }
 }
 
-/// Longest pause of all clients, in milliseconds: what they send meanwhile is held for them.
+/// Longest CLIENT PAUSE in milliseconds: the clients' input is buffered meanwhile.
 const PAUSE_MILLIS_MAX: u32 = 10_000;
 
-/// Whether `input` is the command that ends a pause. It cannot wait for the end itself.
+/// Whether `input` is CLIENT UNPAUSE, which must not itself wait for the pause to end.
 pub fn ends_pause(input: &[u8]) -> bool {
     let forms: [&[u8]; 2] = [b"*2\r\n$6\r\nCLIENT\r\n$7\r\nUNPAUSE\r\n", b"CLIENT UNPAUSE\r\n"];
     forms.iter().any(|form| input.eq_ignore_ascii_case(form))
@@ -256,9 +256,9 @@ fn pause_millis(mut arguments: Arguments<'_>) -> Result<u32, Refusal> {
 /// Longest name of a connection or library, in bytes: it is kept for as long as the connection lasts.
 const NAME_BYTES_MAX: usize = 250;
 
-/// Checks what a client says about itself.
+/// Validates a client name, library name or library version.
 fn checked_name<'b>(what: &str, name: &'b [u8]) -> Result<&'b [u8], Refusal> {
-    // As Redis puts it.
+    // Redis' wording.
     let whose = if what == "Client" { "Client names" } else { what };
     if name.len() > NAME_BYTES_MAX {
         Err(format!("ERR {whose} have at most {NAME_BYTES_MAX} bytes.").into())

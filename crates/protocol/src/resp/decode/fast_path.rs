@@ -13,12 +13,12 @@ use crate::{Context, Step, TakeRequest};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::request::{Get, Operation};
 
-/// What makes the operation of a command.
+/// How the fast path builds a command's operation.
 #[derive(Clone, Copy)]
 enum Way {
-    /// Nothing: it calls this with its arguments.
+    /// By passing the arguments unchanged to this key command.
     Function(KeyCommand),
-    /// [`RespCommand::on_each_key`], if it has only one.
+    /// [`RespCommand::on_each_key`], if the command has only one key.
     EachKey,
     /// [`on_key`](super::Invocation::on_key).
     Key,
@@ -37,7 +37,7 @@ impl Way {
             (Set | SetNx | SetEx | PSetEx | GetEx | Append | Incr | Decr | DecrBy, _) => {
                 Some(Self::String)
             }
-            // The connection pauses behind it.
+            // DUMP is followed by a pause step, which only the general path adds.
             (Dump, _) => None,
             (_, Some(function)) if keys.first == 1 && keys.last == 1 && !keys.are_movable() => {
                 Some(Self::Function(function))
@@ -47,24 +47,24 @@ impl Way {
     }
 }
 
-/// A command that has a short way.
+/// A command that has a fast path.
 #[derive(Clone, Copy)]
 struct Row {
-    /// Its letters, the first one lowest.
+    /// The name's bytes, little-endian.
     name: u64,
     command: RespCommand,
     way: Way,
 }
 
 const NAME_BYTES_MAX: usize = size_of::<u64>();
-/// Four for each row, so that most names are found at once.
+/// Four slots per row, so that most lookups need one probe.
 const SLOTS: usize = 512;
 
 const fn slot_of(name: u64) -> usize {
     (name.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SLOTS.ilog2())) as usize
 }
 
-/// The rows by name: each in its slot, or in the next one that is free.
+/// A hash table of the rows by name, with linear probing.
 static ROWS: [Option<Row>; SLOTS] = {
     let (mut rows, mut number) = ([None; SLOTS], 0);
     while number < RespCommand::ALL.len() {
@@ -90,12 +90,12 @@ static ROWS: [Option<Row>; SLOTS] = {
     rows
 };
 
-/// The row of the command that the first `length` of these bytes name, in whatever case.
+/// Looks up the command named by the first `length` of `bytes`, ignoring case.
 #[inline(always)]
 fn row_named(bytes: &[u8; NAME_BYTES_MAX], length: usize) -> Option<Row> {
     const CAPITALS: u64 = u64::from_le_bytes([0xdf; NAME_BYTES_MAX]);
     let name = u64::from_le_bytes(*bytes) & (CAPITALS >> (8 * (NAME_BYTES_MAX - length)));
-    // Blanks and zeros behind a name would vanish.
+    // The mask would make trailing spaces and zero bytes look like padding.
     if name >> (8 * (length - 1)) == 0 {
         return None;
     }
@@ -108,7 +108,7 @@ fn row_named(bytes: &[u8; NAME_BYTES_MAX], length: usize) -> Option<Row> {
     }
 }
 
-/// A whole command with a short way.
+/// A complete command that has a fast path.
 struct Recognised<'b> {
     row: Row,
     words: usize,
@@ -202,7 +202,7 @@ impl RespDecoder {
         Some(take(consumed, request, reply_context))
     }
 
-    /// The next step, if [`RespDecoder::next_plain`] has none.
+    /// Returns the next step when [`RespDecoder::next_plain`] has returned `None`.
     #[inline(never)]
     pub(crate) fn next_other<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if self.is_usual()

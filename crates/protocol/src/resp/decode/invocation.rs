@@ -16,9 +16,9 @@ pub(super) const KEY_LENGTH: Refusal = Refusal::Borrowed(limit_errors::KEY_LENGT
 pub(super) struct Invocation<'b, 'c> {
     pub(super) command: RespCommand,
     pub(super) words: Words,
-    /// What follows the name, and that of the subcommand.
+    /// The words after the command name and any subcommand name.
     pub(super) arguments: Arguments<'b>,
-    /// Length of all of it in the input.
+    /// The length of the whole command in the input.
     pub(super) consumed: usize,
     pub(super) version3: bool,
     pub(super) database: Database,
@@ -26,7 +26,7 @@ pub(super) struct Invocation<'b, 'c> {
 }
 
 impl<'b> Invocation<'b, '_> {
-    /// The next argument, which must be there.
+    /// Takes the next argument; a syntax error if there is none.
     #[inline(always)]
     pub(super) fn argument(&mut self) -> Result<&'b [u8], Refusal> {
         self.arguments.next().ok_or(SYNTAX)
@@ -42,9 +42,9 @@ impl<'b> Invocation<'b, '_> {
         Ok(self.arguments)
     }
 
-    /// Arguments for a function, in the turn's scratch memory.
+    /// Encodes the arguments of a key command in the turn's scratch memory.
     pub(super) fn list(&self, words: &[&[u8]]) -> Arguments<'b> {
-        // Each has a line that announces its length, and an end.
+        // Upper bound of each word's length line and terminator.
         const AROUND_BYTES: usize = 16;
         let bytes = words.iter().map(|word| word.len() + AROUND_BYTES).sum();
         let list = self.context.scratch.alloc_slice_fill_copy(bytes, 0);
@@ -54,12 +54,12 @@ impl<'b> Invocation<'b, '_> {
         Arguments(&list[..used])
     }
 
-    /// The same for one number, without any copy whose length is not known.
+    /// Like `list` for one number, but avoids variable-length copies for timestamps.
     #[inline]
     pub(super) fn list_of_number(&self, number: i64) -> Arguments<'b> {
         let mut digits = itoa::Buffer::new();
         let digits = digits.format(number).as_bytes();
-        // Milliseconds since 1970, until the year 2286.
+        // Unix times in milliseconds have 13 digits until the year 2286.
         let Ok(time) = <[u8; 13]>::try_from(digits) else { return self.list(&[digits]) };
         let list = self.context.scratch.alloc(*b"$13\r\n0000000000000\r\n");
         list[5..18].copy_from_slice(&time);
@@ -105,9 +105,9 @@ pub(super) fn error<'b>(refusal: &str, context: &Context<'b>) -> ImmediateReply<
     ImmediateReply::Bytes(error_line(refusal, context))
 }
 
-/// The bytes of such an error.
+/// Encodes an error line in the turn's scratch memory.
 pub(super) fn error_line<'b>(refusal: &str, context: &Context<'b>) -> &'b [u8] {
-    // Clients' words may be in it.
+    // The message may quote client input.
     let line: Vec<u8> =
         refusal.bytes().map(|byte| if byte.is_ascii_control() { b' ' } else { byte }).collect();
     context.scratch.alloc_slice_copy(&[b"-", &line[..], b"\r\n"].concat())

@@ -13,14 +13,14 @@ use ringlane_types::request::{Get as Read, Operation, Store, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
 impl<'b> Invocation<'b, '_> {
-    /// What a command does to its only key; the arguments begin behind it.
+    /// Returns the operation of a single-key command. The arguments begin after the key.
     #[inline]
     pub(super) fn on_key(&mut self) -> Result<Operation<'b>, Refusal> {
         use RespCommand::*;
         match self.command {
             Type => Ok(self.describe(b"TYPE")),
             Ttl | PTtl | ExpireTime | PExpireTime => Ok(Operation::Get(Read::INSPECT)),
-            // It takes a number of samples too, which strings have no use for.
+            // MEMORY USAGE also accepts SAMPLES, which is ignored.
             MemoryUsage if self.arguments.count() > 2 => Err(wrong_number(self.command)),
             MemoryUsage | ObjectIdleTime => Ok(Operation::Get(Read::INSPECT)),
             ObjectEncoding => Ok(self.describe(b"ENCODING")),
@@ -35,12 +35,12 @@ impl<'b> Invocation<'b, '_> {
         }
     }
 
-    /// What OBJECT calls: the function has the names of its subcommands.
+    /// Calls the `Object` key command, whose argument is a subcommand name such as `ENCODING`.
     fn describe(&self, what: &[u8]) -> Operation<'b> {
         Operation::Call(Call::new(KeyCommand::Object, self.list(&[what])))
     }
 
-    /// XADD, or a command about consumer groups. The time goes with it, so that it can be repeated elsewhere.
+    /// Builds XADD or a consumer group command. Prepends the time, for replay elsewhere.
     pub(super) fn on_stream(&self) -> Operation<'b> {
         let function = match self.command {
             RespCommand::XAdd => KeyCommand::XAdd,
@@ -68,7 +68,7 @@ impl<'b> Invocation<'b, '_> {
         Operation::Call(Call::new(function, Arguments(all)))
     }
 
-    /// `EXPIRE key time [NX|XX|GT|LT]` and its like
+    /// `EXPIRE key time [NX|XX|GT|LT]` and its variants
     fn expire(&mut self, unit: Unit) -> Result<Operation<'b>, Refusal> {
         let time = self.argument()?;
         let conditions = (!self.arguments.0.is_empty())
@@ -97,14 +97,14 @@ impl<'b> Invocation<'b, '_> {
     }
 }
 
-/// The payload of RESTORE, whether it replaces a value, and its deadline, by the arguments behind the key.
+/// Parses RESTORE's arguments after the key into the payload, store mode and expiry time.
 pub(super) fn restore_terms(
     mut arguments: Arguments<'_>,
     now: Instant,
 ) -> Result<(&[u8], StoreMode, Deadline), Refusal> {
     let (millis, payload) = (arguments.next().ok_or(SYNTAX)?, arguments.next().ok_or(SYNTAX)?);
     let (mut mode, mut unit) = (StoreMode::Add, Unit::PX);
-    // How recently and how often it was used is no part of an item: it begins as a new one.
+    // IDLETIME and FREQ are validated but ignored: a restored item starts as a new one.
     let mut has_use = false;
     while let Some(option) = arguments.next() {
         match &option.to_ascii_uppercase()[..] {

@@ -12,7 +12,7 @@ use super::{Arrival, Mode, RespDecoder, Words};
 use crate::{Context, Step};
 use ringlane_types::call::Arguments;
 
-/// A quoted word without an end, or with something right behind it.
+/// A quoted word that lacks its closing quote, or a blank after it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Unbalanced;
 
@@ -40,15 +40,15 @@ impl<'b> LineWords<'b> {
     }
 }
 
-/// Where the first word of the line ends with which `input` begins.
+/// Returns the offset at which the first word of an inline command ends.
 pub(super) fn first_word_end(input: &[u8]) -> usize {
     let mut words = LineWords(input);
     let _ = words.next();
     input.len() - words.0.len()
 }
 
-/// Takes a key, and perhaps a value, from a line whose words are known to be there. Also returns what
-/// follows: behind the last key that is the next command.
+/// Takes a key, and its value if `has_value`, from an inline command whose words were counted. Also
+/// returns the remaining input, which after the last key is the next command.
 #[cold]
 pub(super) fn take_from_line<'b>(
     line: &'b [u8],
@@ -76,7 +76,7 @@ fn is_blank(byte: u8) -> bool {
     byte.is_ascii_whitespace() || byte == 0x0b
 }
 
-/// A word with quotes in it, and what follows.
+/// Parses a word that contains quotes. Also returns the remaining text.
 fn quoted_word(text: &[u8]) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
     let mut word = Vec::new();
     let mut rest = text;
@@ -131,10 +131,10 @@ fn hex(digits: &[u8; 2]) -> Option<u8> {
 }
 
 impl RespDecoder {
-    /// The command on the line with which `input` begins.
+    /// Decodes the inline command at the start of `input`.
     #[cold]
     pub(super) fn line<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
-        // Where the last look ended.
+        // Resumes where the last scan stopped.
         let seen = self.arrival.scanned as usize;
         let end = memchr::memchr(b'\n', &input[seen..]).map(|at| seen + at);
         let is_unauthenticated = self.mode == Mode::Unauthenticated;
@@ -162,7 +162,7 @@ impl RespDecoder {
                 }
             }
         }
-        // A transaction keeps it as an array, and reads that again.
+        // A transaction queues the command as an array, so the limits of arrays must hold.
         let (limits, array_bytes) = (context.limits, "*99999\r\n".len() + list.len());
         if words.count > limits.words_max || array_bytes > limits.query_bytes_max() {
             return self.close_after("ERR Protocol error: too big inline request", context);
@@ -172,7 +172,7 @@ impl RespDecoder {
             [&b"POST"[..], b"Host:"].iter().any(|word| name.eq_ignore_ascii_case(word))
         };
         if { arguments }.next().is_some_and(is_http) {
-            // From a browser that was talked into it. Redis closes, too.
+            // A cross-protocol attack through a browser. Redis also closes the connection.
             self.mode = Mode::Closing;
             return Step::Close;
         }

@@ -20,10 +20,10 @@ pub(super) const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with
 /// in Redis.
 const UNAUTHENTICATED_WORDS_MAX: usize = 10;
 const UNAUTHENTICATED_WORD_BYTES_MAX: usize = 16 << 10;
-/// Most bytes of such a command or line.
+/// Maximum bytes of an unauthenticated client's command, inline or not.
 pub(super) const UNAUTHENTICATED_BYTES_MAX: usize = UNAUTHENTICATED_WORD_BYTES_MAX + 1024;
 
-/// Refuses a command that is longer than those which log in. Redis' words.
+/// Rejects a command that is too long for an unauthenticated client, in Redis' wording.
 #[cold]
 pub(super) fn check_unauthenticated(input: &[u8], limits: &Limits) -> Result<(), &'static str> {
     const WORDS: &str = "ERR Protocol error: unauthenticated multibulk length";
@@ -51,7 +51,7 @@ pub(super) fn check_unauthenticated(input: &[u8], limits: &Limits) -> Result<(),
 }
 
 impl RespDecoder {
-    /// Lets the client in that has asked for it by a command of this form.
+    /// Completes a successful login. `form` is the reply form of the login command.
     pub(crate) fn admit(&mut self, user: Arc<User>, form: RespForm, client_name: Option<&[u8]>) {
         if self.mode == Mode::Unauthenticated {
             self.mode = Mode::Any;
@@ -87,7 +87,7 @@ impl RespDecoder {
         }
     }
 
-    /// Does what HELLO asks for.
+    /// Applies HELLO's protocol version and client name.
     pub(super) fn greet(&mut self, version3: bool, client_name: Option<&[u8]>) {
         self.facts.set(Facts::VERSION3, version3);
         self.record_subscriptions(self.mode != Mode::Any);

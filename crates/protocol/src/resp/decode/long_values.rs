@@ -16,25 +16,26 @@ use ringlane_types::call::{Arguments, bulk_length};
 use ringlane_types::data::DataWriter;
 use ringlane_types::request::{Body, Operation, Store, Value};
 
-/// A word without bytes, which stands in for the value.
+/// An empty bulk string, the placeholder for the value.
 const NO_VALUE: &[u8] = b"$0\r\n\r\n";
-/// Longest word before a value, with its frame, that can be a time. It is copied whenever bytes arrive, until it is accepted.
+/// Longest expiry argument before a value, with its framing. It is copied whenever bytes arrive,
+/// until the command is accepted.
 const TIME_BYTES_MAX: usize = 40;
-/// Bytes behind a value.
+/// Length of the CRLF after a value.
 const TRAILER_BYTES: u8 = 2;
 
-/// What the words behind a long value make of its store.
+/// The decoded options that follow a streamed value.
 #[derive(Debug)]
 pub struct ValueOptions<'b> {
-    /// Their length in the input.
+    /// The options' length in the input.
     pub consumed: usize,
-    /// The operation, as it would be for an empty value: that of a function is its first argument. Or the line that
-    /// refuses it.
+    /// The operation with an empty value (for a key command, as its first argument), or the error
+    /// reply.
     pub operation: Result<Operation<'b>, &'b [u8]>,
 }
 
 impl ValueOptions<'_> {
-    /// The arguments of their function, given those for an empty value, for this one.
+    /// Returns the key command's `arguments` with the empty placeholder replaced by `value`.
     pub fn with_value(arguments: Arguments<'_>, value: Value<'_>) -> Vec<u8> {
         let options = arguments.0.strip_prefix(NO_VALUE).expect("the value comes first");
         let mut list = Vec::with_capacity(value.len() + options.len() + 16);
@@ -45,7 +46,7 @@ impl ValueOptions<'_> {
 }
 
 impl RespDecoder {
-    /// The beginning of a store whose value is still arriving, if that is long or refused.
+    /// Begins a store whose value is still arriving, if the value is long or the store is refused.
     pub(super) fn begin_value<'b>(
         &mut self,
         input: &'b [u8],
@@ -68,7 +69,7 @@ impl RespDecoder {
             RespCommand::SetEx | RespCommand::PSetEx => 3,
             _ => return None,
         };
-        // What would be refused for another reason is decoded as a whole. The engine checks rights for a plain one.
+        // A command that may be refused is decoded whole. The engine checks a plain SET's ACL.
         let is_sound = command.spec().accepts(count)
             && is_key(key)
             && words.0.len() <= TIME_BYTES_MAX
@@ -92,7 +93,7 @@ impl RespDecoder {
         })
     }
 
-    /// The step of a plain SET that fails whatever the bytes of its value are. These are dropped, however many.
+    /// Refuses a plain SET that fails whatever its value holds. The value is skipped, however long.
     fn refuse_set<'b>(
         &mut self,
         key: &'b [u8],
@@ -119,7 +120,7 @@ impl RespDecoder {
         Some(Step::Request { consumed, request, reply_context, skip })
     }
 
-    /// What `command` does with the arguments behind its key, which are in two parts.
+    /// Returns the operation of `command`. The arguments after the key are given in two parts.
     fn operation_of<'b>(
         &self,
         command: RespCommand,
@@ -137,7 +138,7 @@ impl RespDecoder {
         self.facts.has(Facts::WORDS_BEHIND)
     }
 
-    /// Takes these options from `input`, which begins behind the value. `None` until they have arrived.
+    /// Parses the options in `input`, which begins after the value. `None` until they are complete.
     pub fn options_of_value<'b>(
         &mut self,
         input: &[u8],
@@ -148,7 +149,7 @@ impl RespDecoder {
                 (end, self.operation_of(RespCommand::Set, [NO_VALUE, &input[..end]], context))
             }
             Err(refusal) => {
-                // The input stays, so that the caller calls again and gets the close.
+                // Leaves the input, so that the caller calls again and gets the close.
                 self.mode = Mode::Closing;
                 (0, Err(refusal))
             }
@@ -167,7 +168,7 @@ impl RespDecoder {
         }
     }
 
-    /// Where the words behind a value end, once they have arrived.
+    /// Returns the end of the words that follow a value, once they are complete.
     fn take_words_behind(
         &mut self,
         input: &[u8],

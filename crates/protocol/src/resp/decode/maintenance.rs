@@ -54,7 +54,7 @@ impl RespDecoder {
         version.split('.').map_while(|number| number.parse::<u32>().ok()).ge([9, 18])
     }
 
-    /// The keys that it has written last, as far as the caller notes them.
+    /// The client's most recently written keys. The caller records them.
     #[inline]
     pub fn written_keys(&mut self) -> &mut WrittenKeys {
         &mut self.about.get_or_insert_default().written

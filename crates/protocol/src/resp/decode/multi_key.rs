@@ -19,7 +19,7 @@ pub(super) struct KeysLeft {
     command: RespCommand,
     count: u32,
     left: u32,
-    /// They came on a line.
+    /// Whether the command is an inline command.
     on_line: bool,
 }
 
@@ -31,7 +31,7 @@ impl KeysLeft {
 }
 
 impl RespDecoder {
-    /// The next key of an MGET that is an array and has begun, with its form and the bytes that it takes.
+    /// Returns the next key of a non-inline MGET in progress, its reply form and its input length.
     #[inline(always)]
     pub(super) fn further_read<'b>(
         &mut self,
@@ -59,12 +59,12 @@ impl RespCommand {
         }
     }
 
-    /// Whether its keys are worked on together, by a program.
+    /// Whether a program processes the command's keys together.
     fn has_collections(self) -> bool {
         self == Self::PfCount || self.program(Arguments(b"")).is_some()
     }
 
-    /// Whether each of its keys, or names of channels, is asked for by a request of its own.
+    /// Whether each of the command's keys or channel names becomes a separate request.
     pub(super) fn asks_key_by_key(self) -> bool {
         use RespCommand::*;
         let command = &self.spec().command;
@@ -109,7 +109,7 @@ impl RespDecoder {
         Ok(self.next_key(KeysLeft { command, count, left: count, on_line }, input, from, context))
     }
 
-    /// The request for the next key of a command, whose words begin at or behind `from`.
+    /// Returns the request for a command's next key, which begins at or after offset `from`.
     pub(super) fn next_key<'b>(
         &mut self,
         keys: KeysLeft,

@@ -143,7 +143,7 @@ fn read_save(command: RespCommand, mut words: Arguments<'_>) -> Result<RespQuery
     }))
 }
 
-/// `[count]`, of SLOWLOG GET.
+/// Parses the optional count of SLOWLOG GET.
 fn read_slow_count(mut words: Arguments<'_>) -> Result<SlowLogQuery, Refusal> {
     /// As in Redis.
     const COUNT: i64 = 10;
@@ -159,7 +159,7 @@ fn read_slow_count(mut words: Arguments<'_>) -> Result<SlowLogQuery, Refusal> {
     Ok(SlowLogQuery::Get(usize::try_from(count).unwrap_or(usize::MAX)))
 }
 
-/// A pattern that much may be compared with.
+/// Validates that a glob pattern is cheap enough to match against many keys.
 fn checked_pattern(pattern: &[u8]) -> Result<&[u8], Refusal> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(format!("ERR a pattern has at most {PATTERN_BYTES_MAX} bytes").into());
@@ -190,7 +190,7 @@ fn read_scan(mut words: Arguments<'_>) -> Result<Scan<'_>, Refusal> {
                 }
                 scan.count = u32::try_from(count).unwrap_or(u32::MAX);
             }
-            // Other types have no keys: a walk over none of them ends at once.
+            // No key has an unknown type, so such a scan ends at once.
             b"TYPE" => {
                 let named = |it: &ValueType| value.eq_ignore_ascii_case(it.name().as_bytes());
                 scan.value_type = ValueType::ALL.into_iter().find(named);

@@ -12,7 +12,7 @@ use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::dump;
 use ringlane_types::program::{ProgramCall, ProgramKind};
 
-/// Most keys of one: they are all planned in one turn.
+/// Maximum keys of a program: they are all planned in one turn.
 const KEYS_MAX: usize = 4096;
 
 macro_rules! same_names {
@@ -25,14 +25,14 @@ macro_rules! same_names {
 }
 
 impl RespCommand {
-    /// The program that it is with these arguments, if it is one.
+    /// Returns the program that the command runs with these arguments, if any.
     #[inline]
     pub fn program(self, arguments: Arguments<'_>) -> Option<ProgramCall<'_>> {
         if let Some((call, _)) = self.awaited_program(arguments) {
             return Some(call);
         }
         if self == Self::Restore {
-            // Of what is no dump at all, Redis first says whether the key is taken.
+            // For an invalid payload, Redis first reports whether the key exists.
             let is_program = { arguments }.nth(2).is_some_and(|payload| !dump::is_string(payload));
             return is_program.then_some(ProgramCall { kind: ProgramKind::Restore, arguments });
         }
@@ -42,7 +42,7 @@ impl RespCommand {
             Sort SortRo PfCount PfMerge GeoSearchStore GeoRadius GeoRadiusByMember
         )?;
         let call = ProgramCall { kind, arguments };
-        // With one key these are functions of that.
+        // With a single key, these run as key commands.
         let is_plain = matches!(self, Self::PfCount | Self::GeoRadius | Self::GeoRadiusByMember);
         (!is_plain || call.keys().nth(1).is_some()).then_some(call)
     }

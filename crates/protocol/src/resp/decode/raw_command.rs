@@ -13,25 +13,25 @@ use crate::resp::introspection::keys_among;
 use ringlane_types::call::{Arguments, bulk_length};
 use ringlane_types::command::Categories;
 
-/// Words of a command that are shown, and among which keys are looked for.
+/// Maximum words of a command that are reported, and searched for keys.
 const WORDS_MAX: usize = 128;
 
 /// A command as its client has sent it.
 #[derive(Debug)]
 pub struct RawCommand<'b> {
-    /// Which one it is.
+    /// The command.
     pub command: RespCommand,
-    /// Its words, and perhaps what follows.
+    /// The command's words, possibly followed by later input.
     list: Cow<'b, [u8]>,
     count: usize,
 }
 
-/// A word of a command, or what stands for some.
+/// A word of a command, or a placeholder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RawCommandWord<'b> {
     /// The word itself.
     Plain(&'b [u8]),
-    /// One that may be a password.
+    /// A word that may be a password.
     Secret,
     /// A value of this many bytes that has not wholly arrived.
     Arriving(usize),
@@ -40,8 +40,8 @@ pub enum RawCommandWord<'b> {
 }
 
 impl<'b> RawCommand<'b> {
-    /// The command with which `input` begins. `None` if it is unknown, since a mistyped AUTH has a password too,
-    /// or one for administrators, which Redis hides for the same reason.
+    /// Parses the command at the start of `input`. `None` if it is unknown, since a mistyped AUTH
+    /// contains a password, or administrative, which Redis hides for the same reason.
     pub fn read(input: &'b [u8]) -> Option<Self> {
         let (list, count) = match input.first()? {
             b'*' => {
@@ -64,7 +64,7 @@ impl<'b> RawCommand<'b> {
         (!is_hidden).then_some(Self { command, list, count })
     }
 
-    /// What follows the command, or the last words of one, with which `input` begins.
+    /// Returns the input after the first command, or after the remaining words of a command.
     pub fn behind(input: &[u8]) -> &[u8] {
         let (count, first) = match input.first() {
             Some(b'*') => {
@@ -78,12 +78,12 @@ impl<'b> RawCommand<'b> {
         words.0
     }
 
-    /// Its keys, as far as they are shown.
+    /// The command's keys, up to `WORDS_MAX`.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         keys_among(self.command, Arguments(&self.list), self.count).take(WORDS_MAX)
     }
 
-    /// Shows its words in order.
+    /// Passes each word to `visit`, in order.
     pub fn visit(&self, mut visit: impl FnMut(RawCommandWord<'_>)) {
         let mut words = Arguments(&self.list);
         for number in 0..self.count.min(WORDS_MAX) {
@@ -105,12 +105,12 @@ impl<'b> RawCommand<'b> {
 }
 
 impl RespDecoder {
-    /// Notes that the client has said MONITOR, which holds until RESET.
+    /// Records that the client has sent MONITOR, which lasts until RESET.
     pub fn begin_monitor(&mut self) {
         self.about.get_or_insert_default().is_monitor = true;
     }
 
-    /// Whether it has.
+    /// Whether the client has sent MONITOR.
     pub fn is_monitor(&self) -> bool {
         self.about.as_ref().is_some_and(|about| about.is_monitor)
     }

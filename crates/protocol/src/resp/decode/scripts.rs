@@ -15,22 +15,22 @@ use ringlane_types::key::{Database, Databases, KEY_BYTES_MAX};
 use ringlane_types::program::key_count;
 use ringlane_types::users::User;
 
-/// Most keys of a script: they are all planned in one turn.
+/// Maximum keys of a script: they are all planned in one turn.
 const KEYS_MAX: usize = 4096;
 
 impl RespCommand {
-    /// Whether it is EVAL, SCRIPT or one of their like.
+    /// Whether this is a scripting command, such as EVAL or SCRIPT LOAD.
     #[inline]
     pub(super) fn is_about_scripts(self) -> bool {
         self.spec().command.categories.contain(Categories::SCRIPTING)
     }
 
-    /// Whether it runs a script or function.
+    /// Whether the command runs a script or function.
     pub fn runs_script(self) -> bool {
         self.is_about_scripts() && self.spec().command.access != Access::None
     }
 
-    /// The keys that it declares, if it runs a script. Libraries pass empty ones for those they do not need.
+    /// The keys that a script call declares, except the empty ones that clients pass as fillers.
     pub fn script_keys(self, arguments: Arguments<'_>) -> impl Iterator<Item = &[u8]> + Clone {
         let mut rest = arguments.skip(1);
         let count = if self.runs_script() { key_count(rest.next()) } else { 0 };
@@ -61,7 +61,7 @@ impl<'b> Invocation<'b, '_> {
     }
 }
 
-/// The command of an array that a script has made, its words and their number.
+/// Parses a script's command array into the command, its word count and its words.
 fn scripted(array: &[u8]) -> Option<(RespCommand, usize, Arguments<'_>)> {
     let (count, line) = word_count(array, Limits::WORDS_MOST).ok()??;
     let mut rest = Arguments(&array[line..]);
@@ -79,13 +79,13 @@ impl RespDecoder {
     /// Prepares for a command of a script, which [`RespDecoder::next_collected`] then decodes.
     ///
     /// # Errors
-    /// If no script may give it.
+    /// If the command is unknown, has the wrong arity or is not allowed in scripts.
     pub fn admit_scripted(
         &mut self,
         array: &[u8],
         version3: bool,
     ) -> Result<RespCommand, &'static str> {
-        // The last one may have been too long to be decoded.
+        // The previous command may have been too long to decode.
         (self.mode, self.arrival) = Default::default();
         self.facts.set(Facts::VERSION3, version3);
         match scripted(array).ok_or("ERR Unknown command called from script")? {
@@ -102,7 +102,7 @@ impl RespDecoder {
         self.limited_rights().is_none_or(|it| it.check_databases(Databases::only(database)).is_ok())
     }
 
-    /// Whether the user may give a command. `None` if it is none.
+    /// Whether the user may run a command. `None` if it is unknown or has the wrong arity.
     pub fn permits_scripted(&self, array: &[u8]) -> Option<bool> {
         let (command, count, words) = scripted(array).filter(|it| it.0.spec().accepts(it.1))?;
         let permits = |rights| acl::check(rights, command, (count, words), self.database).is_ok();

@@ -13,7 +13,7 @@ use ringlane_types::request::{Body, Get as Read, Operation, Store, StoreMode};
 use ringlane_types::time::Deadline;
 
 impl<'b> Invocation<'b, '_> {
-    /// What a command on a string does to its only key; the arguments begin behind it.
+    /// Returns the operation of a string command. The arguments begin after the key.
     #[inline]
     pub(super) fn on_string(&mut self) -> Result<Operation<'b>, Refusal> {
         use RespCommand::*;
@@ -74,7 +74,7 @@ impl<'b> Invocation<'b, '_> {
             return self.store(value, mode, deadline);
         }
         if options.deadline.is_none() {
-            // Without a time to convert they are passed on as they are: the value may be long.
+            // With no time to convert, the arguments pass through uncopied: the value may be long.
             return Ok(Operation::Call(Call::new(KeyCommand::Set, all)));
         }
         let (mut digits, mut words) = (itoa::Buffer::new(), ArrayVec::<_, 9>::new());
@@ -97,7 +97,7 @@ impl<'b> Invocation<'b, '_> {
         Ok(Operation::Call(Call::new(KeyCommand::Set, self.list(&words))))
     }
 
-    /// The options of INCREX with their names in capitals, and with the time at which it expires.
+    /// Normalizes the options of INCREX: upper-case names, and an absolute expiry time.
     fn increx_options(&mut self) -> Result<Arguments<'b>, Refusal> {
         let options = IncrExOptions::read(self.arguments, self.context.now)?;
         let mut digits = itoa::Buffer::new();
@@ -119,7 +119,7 @@ impl<'b> Invocation<'b, '_> {
         Ok(Operation::Store(Store { value, mode, deadline, ..stored(b"") }))
     }
 
-    /// A value to be stored under the only key, or its length if that is too much.
+    /// The value to store, or only its length if it exceeds the size limit.
     pub(super) fn body(&self, value: &'b [u8]) -> Body<'b> {
         let fits = self.context.limits.value_fits(value.len());
         if fits { Body::Bytes(value) } else { Body::Refused(value.len() as u64) }

@@ -8,12 +8,12 @@ use crate::resp::options::{Refusal, SYNTAX, integer, is_on, shown};
 use crate::resp::{ChannelCommand, RespCommand, RespQuery, Tracking, TrackingMode};
 use ringlane_types::command::Access;
 
-/// What a client has chosen.
+/// A client's tracking state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tracked {
     mode: TrackingMode,
     no_loop: bool,
-    /// The next command differs from the others: CLIENT CACHING.
+    /// CLIENT CACHING has overridden the mode's default for the next command.
     is_exception: bool,
 }
 
@@ -139,7 +139,7 @@ impl RespDecoder {
         Ok(())
     }
 
-    /// Notes what holds from now on.
+    /// Records the client's new tracking options.
     pub fn record_tracking(&mut self, tracking: &Tracking<'_>) {
         let Tracking { mode, no_loop, prefixes, redirect } = *tracking;
         self.set_tracked(Tracked { mode, no_loop, is_exception: false });

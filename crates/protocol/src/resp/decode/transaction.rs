@@ -18,43 +18,43 @@ use ringlane_types::key::Database;
 use ringlane_types::limit_errors;
 use ringlane_types::transaction::WatchedState;
 
-/// What a connection has said since MULTI or WATCH.
+/// A connection's transaction state: the queued commands and the watched keys.
 #[derive(Debug, Default)]
 pub struct Collected {
     /// The commands, each as an array.
     pub commands: Vec<u8>,
-    /// Their number.
+    /// The number of queued commands.
     pub count: u32,
     /// The keys that must not have changed.
     pub watched: Vec<Watched>,
-    /// Bytes of the watched keys, and of what is kept with them.
+    /// Bytes of the watched keys, including their bookkeeping.
     watched_bytes: usize,
     /// The reason why no command will execute, if a command could not be queued.
     refusal: Option<&'static str>,
-    /// Whether any of them [may grow](RespCommand::may_grow).
+    /// Whether any queued command [may grow](RespCommand::may_grow).
     may_grow: bool,
-    /// The latest of them.
+    /// The most recently queued command.
     last: Option<RespCommand>,
-    /// What the connection accepted before MULTI.
+    /// The connection's mode before MULTI.
     mode_before: Mode,
 }
 
-/// A key and what WATCH has found there.
+/// A watched key and its state at the time of WATCH.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watched {
     /// The key.
     pub key: Box<[u8]>,
     /// Its hash, which also names the database.
     pub hash: KeyHash,
-    /// What was there.
+    /// The key's state at the time of WATCH.
     pub seen: WatchedState,
 }
 
 const DISCARDED: &str = "EXECABORT Transaction discarded because of previous errors.";
 const QUEUED: &[u8] = b"+QUEUED\r\n";
-/// Most words of MSETNX within a transaction: it is planned at once.
+/// Maximum words of MSETNX within a transaction: it is planned in one go.
 const STORED_WORDS_MAX: usize = 1 + 2 * 1024;
-/// Redis' words.
+/// Redis' wording.
 const NOT_WITHIN: &str = "ERR Command not allowed inside a transaction";
 const TOO_LONG: &str = "OOM the transaction is too long, and is discarded";
 
@@ -64,19 +64,19 @@ impl RespCommand {
         self.spec().command.access != Access::None
             || self.is_about_scripts()
             || self.has(flags::IN_MULTI)
-            // In version 2 a subscriber may not give the commands that follow.
+            // In RESP2, a subscriber could not run the commands that follow.
             || version3 && self.subscribes_to().is_some()
     }
 }
 
 impl RespDecoder {
-    /// Bytes that are kept for a transaction.
+    /// Bytes held for the transaction's commands and watched keys.
     pub fn collected_bytes(&self) -> usize {
         let bytes = |collected: &Collected| collected.commands.capacity() + collected.watched_bytes;
         self.transaction.as_deref().map_or(0, bytes)
     }
 
-    /// The number of commands since MULTI, if that was said.
+    /// The number of queued commands; `None` outside MULTI.
     pub fn collected_count(&self) -> Option<u32> {
         let is_open = self.mode == Mode::Collecting;
         self.transaction.as_ref().filter(|_| is_open).map(|collected| collected.count)
@@ -102,7 +102,7 @@ impl RespDecoder {
         self.transaction.as_ref().map_or(0, |collected| collected.watched.len())
     }
 
-    /// Drops the commands of a transaction for lack of memory. The next one is refused, or EXEC.
+    /// Drops the queued commands for lack of memory. The next command or EXEC gets an error.
     #[cold]
     pub fn drop_collected(&mut self) {
         if let Some(collected) = &mut self.transaction {
@@ -119,8 +119,8 @@ impl RespDecoder {
         self.end_transaction().expect("begun by MULTI")
     }
 
-    /// Takes the next step from the commands of a transaction, as [`Decoder::next`](crate::Decoder::next)
-    /// would: that is the hot path, which one caller has for itself.
+    /// Takes the next step from a transaction's commands. Separate from
+    /// [`Decoder::next`](crate::Decoder::next), so that the hot path keeps a single caller.
     pub fn next_collected<'b>(&mut self, commands: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if commands.is_empty() {
             return Step::Incomplete;
@@ -154,12 +154,12 @@ impl RespDecoder {
         self.command = Some(command);
     }
 
-    /// Forgets the rest of a command on several keys, whose transaction is refused.
+    /// Discards the remaining keys of a multi-key command whose transaction is refused.
     pub fn forget_keys(&mut self) {
         self.keys = None;
     }
 
-    /// Adds a key whose change is to keep EXEC from doing anything.
+    /// Watches a key: EXEC aborts if the key changes.
     pub fn watch(&mut self, watched: Watched) {
         let collected = self.transaction.get_or_insert_default();
         if collected.refusal.is_some() {
@@ -169,7 +169,7 @@ impl RespDecoder {
         collected.watched.push(watched);
     }
 
-    /// Notes that a limit which Redis lacks has refused WATCH. EXEC may be on its way, and must not go unguarded.
+    /// Records that WATCH hit a limit that Redis lacks. A pipelined EXEC must not run unguarded.
     #[cold]
     pub fn record_unwatched(&mut self) {
         self.transaction.get_or_insert_default().refuse(DISCARDED);
@@ -180,7 +180,7 @@ impl RespDecoder {
         self.database = database;
     }
 
-    /// What the connection accepts when no transaction is open.
+    /// The connection's mode outside a transaction.
     pub(super) fn persistent_mode(&self) -> Mode {
         match (self.mode, &self.transaction) {
             (Mode::Collecting, Some(collected)) => collected.mode_before,
@@ -193,7 +193,7 @@ impl RespDecoder {
         self.transaction.take()
     }
 
-    /// Notes that a command between MULTI and EXEC was refused.
+    /// Records that a command between MULTI and EXEC was refused, so that EXEC aborts.
     pub fn record_refusal(&mut self) {
         if self.mode == Mode::Collecting
             && let Some(collected) = &mut self.transaction
@@ -202,21 +202,21 @@ impl RespDecoder {
         }
     }
 
-    /// Notes that a command of this `name` is unknown. What Redis has but refuses between MULTI and EXEC is refused
-    /// there in its words.
+    /// Records an unknown command and returns its error. SHUTDOWN, which Redis has but forbids
+    /// between MULTI and EXEC, gets Redis' error there.
     pub(super) fn refuse_unknown(&mut self, name: &[u8], refusal: Refusal) -> Refusal {
         self.record_refusal();
         let is_barred = name.eq_ignore_ascii_case(b"SHUTDOWN");
         if is_barred && self.mode == Mode::Collecting { NOT_WITHIN.into() } else { refusal }
     }
 
-    /// Whether a command is to be kept for EXEC.
+    /// Whether a command must be queued for EXEC.
     #[inline]
     pub(super) fn collects(&self, command: RespCommand) -> bool {
         self.mode == Mode::Collecting && !command.has(flags::NOT_QUEUED)
     }
 
-    /// Keeps a command of this many `words` for EXEC.
+    /// Queues a command of `count` words for EXEC.
     pub(super) fn collect<'b>(
         &mut self,
         command: RespCommand,
@@ -326,7 +326,7 @@ impl<'b> Invocation<'b, '_> {
             return Err(KEY_LENGTH);
         }
         let limits = self.context.limits;
-        // All or none: one that is refused later would leave the others stored.
+        // Checked up front for atomicity: a value refused later would leave the others stored.
         if !{ pairs }.skip(1).step_by(2).all(|value| limits.value_fits(value.len())) {
             return Err(limit_errors::LONG_VALUE.into());
         }

@@ -6,10 +6,10 @@ use crate::resp::{PopQuery, ProgramQuery, RespCommand, RespQuery};
 use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::program::{ProgramCall, ProgramKind, StreamReading};
 
-/// Bytes of all keys: they are kept while the client waits.
+/// Maximum bytes of all keys: they are kept while the client is blocked.
 const KEYS_BYTES_MAX: usize = 64 << 10;
 
-/// All words but the last one, and that.
+/// Splits off the last word.
 fn split_last(all: Arguments<'_>) -> (Arguments<'_>, Option<&[u8]>) {
     let mut rest = all;
     all.skip(1).for_each(|_| _ = rest.next());
@@ -34,7 +34,7 @@ fn millis_of(seconds: Option<&[u8]>) -> Result<u64, Refusal> {
 }
 
 impl RespCommand {
-    /// The program that a command runs which waits until that finds something, and the word with its timeout.
+    /// Returns the program that a blocking command retries, and its timeout argument.
     pub(super) fn awaited_program(
         self,
         mut arguments: Arguments<'_>,
@@ -58,7 +58,7 @@ impl RespCommand {
 }
 
 impl<'b> Invocation<'b, '_> {
-    /// BLPOP and all its like.
+    /// Decodes BLPOP or another blocking command.
     pub(super) fn pop_or_wait(self) -> Decoded<'b> {
         let (all, database) = (self.few_arguments()?, self.database);
         if all.0.len() > KEYS_BYTES_MAX {

@@ -24,7 +24,7 @@ impl RespCommand {
 }
 
 impl<'b> Invocation<'b, '_> {
-    /// Checks the keys and databases of such a command.
+    /// Validates the keys and databases of a whole-value command.
     pub(super) fn on_whole_values(&self, kind: ProgramKind) -> Decoded<'b> {
         let call = ProgramCall { kind, arguments: self.arguments };
         match kind {

@@ -134,7 +134,7 @@ fn set<'b>(
             input,
             context,
         ),
-        // A malformed line announces no data.
+        // A line with malformed tokens is assumed to have no data block.
         Err(error) if !flags::are_letters(tokens) => refuse(line, error),
         Err(error) => storage::refuse_data(error, value_bytes, line),
     }
@@ -203,8 +203,8 @@ fn inspect<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> {
     Ok((Operation::Get(get), reply_context(MetaForm::Inspect, &flags, base64_only, context)))
 }
 
-/// Whether an item created by N shows its key in base64 from then on. memcached does not record the
-/// form of such a key and shows it plain; here a key that would break the line is not shown plain.
+/// Whether the key of an item created by N is returned in base64 from then on. memcached always
+/// returns such a key plain; here, a key that would break the line is encoded.
 fn vivified_as_binary(flags: &Flags<'_>) -> bool {
     flags.binary_key && flags.key.iter().any(|byte| *byte <= b' ' || *byte == 0x7f)
 }

@@ -97,7 +97,7 @@ fn compared(tail: &[u8]) -> Option<u64> {
     Tokens::new(tail).find_map(|token| token.strip_prefix(b"C")).and_then(strict_u64)
 }
 
-/// mg with a hit. The marks come last, in the order Z, X, W.
+/// Writes the reply to an `mg` hit. The marks come last, in the order Z, X, W.
 fn get_hit(hit: &Hit<'_>, value: bool, tail: &[u8], now: Instant, out: &mut impl Output) {
     let mut line = ReplyLine::new();
     if value {
@@ -143,7 +143,7 @@ fn get_hit(hit: &Hit<'_>, value: bool, tail: &[u8], now: Instant, out: &mut impl
     }
 }
 
-/// ms with a code.
+/// Writes the reply to `ms`: the status `code` and the return flags.
 fn set(
     code: &[u8],
     cas: u64,
@@ -167,7 +167,7 @@ fn set(
     out.bytes(line.as_bytes());
 }
 
-/// ma with a number.
+/// Writes the reply to a successful `ma`.
 fn number(
     number: &Number<'_>,
     value: bool,
@@ -205,7 +205,7 @@ fn number(
     out.bytes(line.as_bytes());
 }
 
-/// me with a hit.
+/// Writes the reply to an `me` hit.
 fn inspect(hit: &Hit<'_>, now: Instant, out: &mut impl Output) {
     let mut line = ReplyLine::new();
     line.push(b"ME ");

@@ -228,7 +228,7 @@ fn most_specific(found: TextError, tokens: Tokens<'_>, token_count: usize) -> Te
     }
 }
 
-/// Whether every token starts with a letter, known flag or not.
+/// Whether every token starts with a digit or a byte in `A..=z`, known flag or not.
 pub(super) fn are_letters(mut tokens: Tokens<'_>) -> bool {
     tokens.all(|token| token[0].is_ascii_digit() || matches!(token[0], b'A'..=b'z'))
 }
