@@ -8,7 +8,7 @@ pub(crate) type Digest = [u8; 40];
 
 /// Longest name of a library or function.
 pub(crate) const NAME_BYTES_MAX: usize = 256;
-/// Longest first line that is looked at.
+/// Longest shebang line in bytes.
 const LINE_BYTES_MAX: usize = 1024;
 
 pub(crate) const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
@@ -24,13 +24,13 @@ pub(crate) fn hexadecimal(hash: &sha1_smol::Sha1) -> Digest {
     })
 }
 
-/// Whether a library or function may be called so.
+/// Whether `name` is a valid library or function name.
 pub(crate) fn is_name(name: &[u8]) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len())
         && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
 }
 
-/// What a script or function declares. Only `no-writes` and `allow-oom` change anything here.
+/// The flags of a script or function. Only `no-writes` and `allow-oom` have an effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Flags(u8);
 
@@ -38,7 +38,7 @@ impl Flags {
     const NAMES: [&str; 5] =
         ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-    /// These and the one with this name, if there is one.
+    /// Adds the flag called `name`; `None` if it is unknown.
     pub(crate) fn with(self, name: &[u8]) -> Option<Self> {
         let at =
             Self::NAMES.iter().position(|known| known.as_bytes().eq_ignore_ascii_case(name))?;
@@ -57,13 +57,13 @@ impl Flags {
         self.0 & 1 == 1
     }
 
-    /// Whether it runs though the node has no memory.
+    /// Whether the code may run while the node is out of memory.
     pub(crate) fn need_no_memory(self) -> bool {
         self.0 & 0b11 != 0
     }
 }
 
-/// What a library has said of a function.
+/// The metadata with which a library registered a function.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FunctionFacts {
     pub(crate) name: String,
@@ -74,13 +74,13 @@ pub(crate) struct FunctionFacts {
 /// A script or a library.
 #[derive(Clone, Debug)]
 pub(crate) struct Code {
-    /// Interpreters keep what they have compiled under this. A library that is loaded again has another.
+    /// The key in the interpreters' caches of compiled code. A reloaded library gets a new number.
     pub(crate) number: u64,
     pub(crate) text: Arc<[u8]>,
     pub(crate) heading: Heading,
 }
 
-/// What code is.
+/// The kind of code, with its identity.
 #[derive(Clone, Debug)]
 pub(crate) enum Heading {
     Script { digest: Digest, flags: Flags },
@@ -88,14 +88,14 @@ pub(crate) enum Heading {
 }
 
 impl Code {
-    /// A script whose text has this digest. The error is one for the client.
+    /// Parses the shebang line of a script with this digest. The error is meant for the client.
     pub(crate) fn script(number: u64, text: &[u8], digest: Digest) -> Result<Self, String> {
         let flags =
             text.starts_with(b"#!").then(|| script_flags(text)).transpose()?.unwrap_or_default();
         Ok(Self { number, text: text.into(), heading: Heading::Script { digest, flags } })
     }
 
-    /// A library. The error is one for the client.
+    /// Parses the shebang line of a library. The error is meant for the client.
     pub(crate) fn library(number: u64, text: &[u8]) -> Result<Self, String> {
         if !text.starts_with(b"#!") {
             return Err("ERR Missing library metadata".into());
@@ -124,7 +124,7 @@ impl Code {
         Ok(Self { number, text: text.into(), heading: Heading::Library { name: name.into() } })
     }
 
-    /// What Lua compiles. The first line stays, empty, so that the others keep their numbers.
+    /// The text that Lua compiles. The shebang line is emptied, which preserves line numbers.
     pub(crate) fn source(&self) -> &[u8] {
         let end = self.text.starts_with(b"#!").then(|| memchr::memchr(b'\n', &self.text));
         &self.text[end.flatten().unwrap_or(0)..]
@@ -138,7 +138,7 @@ impl Code {
         }
     }
 
-    /// Those of a script. Of a library, each function has its own.
+    /// A script's flags. Empty for a library, whose functions each have their own.
     pub(crate) fn flags(&self) -> Flags {
         match self.heading {
             Heading::Script { flags, .. } => flags,
@@ -150,7 +150,7 @@ impl Code {
         matches!(self.heading, Heading::Library { .. })
     }
 
-    /// What errors call its text.
+    /// The Lua chunk name, which appears in error messages.
     pub(crate) fn chunk_name(&self) -> &'static CStr {
         if self.is_library() { LIBRARY_CHUNK } else { SCRIPT_CHUNK }
     }

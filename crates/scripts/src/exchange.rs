@@ -13,42 +13,42 @@ use rand::rngs::SmallRng;
 
 use crate::code::{Code, FunctionFacts};
 
-/// What an interpreter wants of its owner.
+/// The reason that an interpreter yields to its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// The owner must replace the command in the buffer with its reply.
     Call,
-    /// Whether the user may say the command in the buffer: a boolean or an error in its place.
+    /// The owner must replace the command in the buffer with its ACL check: a boolean or an error.
     Check,
-    /// Nothing: its slice is over.
+    /// The time slice is over.
     Pause,
     /// The interpreter is ready for another job. The buffer holds the last job's reply.
     Done,
 }
 
-/// What an interpreter is to do.
+/// A unit of work for an interpreter.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) code: Arc<Code>,
     pub(crate) task: Task,
 }
 
-/// What is done with code.
+/// The action that a job takes on its code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Task {
-    /// It is compiled. If it is a library, it registers its functions.
+    /// Compiles the code. A library also registers its functions.
     Load,
-    /// It is run, or the function of it with this number. The buffer has the keys, then the other arguments.
+    /// Runs the script, or the function with this index. The buffer holds keys, then arguments.
     Run { function: Option<usize>, keys: usize, version3: bool },
 }
 
-/// What scripts can choose of `cjson`. Each begins with the defaults.
+/// The `cjson` options that a script can set. Each script starts with the defaults.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JsonOptions {
     pub(crate) encode_depth: i32,
     pub(crate) decode_depth: i32,
     pub(crate) precision: i32,
-    /// Whether arrays with many holes become objects, and the ratio and length from which they count as such.
+    /// Whether sparse arrays become objects, and the ratio and length that make an array sparse.
     pub(crate) sparse: (bool, i32, i32),
     pub(crate) encodes_invalid: bool,
     pub(crate) decodes_invalid: bool,
@@ -80,15 +80,15 @@ pub(crate) struct Exchange {
     pub(crate) buffer: Cell<Vec<u8>>,
     /// The script wants RESP3 replies.
     pub(crate) version3: Cell<bool>,
-    /// While a library is loaded, and until they are taken: its functions.
+    /// The functions that the library being loaded has registered, until the owner takes them.
     pub(crate) registered: Cell<Vec<FunctionFacts>>,
     pub(crate) is_registering: Cell<bool>,
-    /// Where the script has failed.
+    /// The line at which the script failed.
     pub(crate) line: Cell<Option<i32>>,
     pub(crate) json: Cell<JsonOptions>,
     /// The generator of `math.random`, once the script has used or seeded it.
     pub(crate) random: Cell<Option<SmallRng>>,
-    /// The seed of the next script that gives none.
+    /// The seed for the next script that does not call `math.randomseed`.
     pub(crate) seed: Cell<u64>,
 }
 
@@ -97,7 +97,7 @@ impl Exchange {
         Self { seed: Cell::new(seed), ..Self::default() }
     }
 
-    /// Forgets what the last script has chosen.
+    /// Resets the per-script state.
     pub(crate) fn reset(&self) {
         self.version3.set(false);
         self.line.set(None);

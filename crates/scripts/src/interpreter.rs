@@ -9,9 +9,9 @@ use crate::libraries::{self, kept};
 use crate::lua::{Fallible, Halt, Lua, Meter, OwnedState, Raised, Slot, Type};
 use crate::replies::{ReplyWriter, write_line};
 
-/// Garbage that may stay for the next script, beyond as much as is in use.
+/// Garbage that may remain for the next script, in addition to an amount equal to the live bytes.
 const GARBAGE_BYTES: usize = 1 << 20;
-/// What is compiled and what libraries hold may take one part in this many of the memory.
+/// A state is discarded if its compiled code and libraries exceed the memory limit divided by this.
 const KEPT_SHARE: usize = 4;
 /// Longest text of an error.
 const ERROR_BYTES_MAX: usize = 4096;
@@ -21,10 +21,10 @@ pub(crate) const MUCH_MEMORY: &[u8] =
 pub(crate) const MANY_INSTRUCTIONS: &[u8] =
     b"-ERR the script has done more than --script-instructions allows\r\n";
 
-/// Does jobs until it is dismissed.
+/// Runs jobs until the fiber is dismissed.
 pub(crate) fn serve(meter: &Meter) {
     let mut state = None;
-    // What was in use after the last collection.
+    // The live bytes after the last garbage collection.
     let mut kept_bytes = 0;
     while meter.halted() != Some(Halt::Dismissed) {
         let job = meter.exchange.job.take().expect("it is resumed with one");
@@ -99,7 +99,7 @@ fn work(lua: &mut Lua<'_>, Job { code, task }: &Job) -> Fallible {
         }
         Err(other) => return Err(other),
     }
-    // They may be another user's than the next function's.
+    // Clears `KEYS` and `ARGV`, since the next function may run for another user.
     ["KEYS", "ARGV"].into_iter().try_for_each(|name| lua.set_field(globals, name, Lua::push_nil))
 }
 
@@ -113,7 +113,7 @@ fn push_words(lua: &mut Lua<'_>, words: &mut Arguments<'_>, count: usize) -> Fal
     Ok(())
 }
 
-/// Pushes a script, or the functions of a library. An error comes with the beginning of its text.
+/// Pushes a compiled script, or a library's functions. An error carries a prefix for its message.
 fn push_compiled(lua: &mut Lua<'_>, code: &Code) -> Result<Slot, (&'static str, Raised)> {
     let halted = |_| ("", Raised::Halted);
     let all = lua.push_kept(kept::COMPILED).map_err(halted)?;

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::task::Waker;
 
-/// Revisions of the libraries: each change makes the next one.
+/// The persistence state of the libraries. Each change creates a new revision.
 #[derive(Debug, Default)]
 pub struct LibraryKeeping {
     library_writer: OnceLock<Waker>,
@@ -50,7 +50,7 @@ impl LibraryKeeping {
         Some(self.latest.load(SeqCst)).filter(|latest| *latest > self.tried.load(SeqCst))
     }
 
-    /// Notes how the attempt to write a revision has ended.
+    /// Records the outcome of an attempt to write a revision.
     pub fn record_kept(&self, revision: u64, is_written: bool) {
         if is_written {
             self.written.store(revision, SeqCst);

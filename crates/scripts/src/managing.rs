@@ -13,7 +13,7 @@ pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL
 /// The flags that distinguish a dump of libraries from a dump of a value.
 const DUMP_FLAGS: u32 = u32::from_be_bytes(*b"libs");
 
-/// The digest that a client names.
+/// Parses a digest from a client, ignoring case.
 pub(crate) fn named_digest(word: &[u8]) -> Option<Digest> {
     Digest::try_from(word).ok().map(|digest| digest.map(|digit| digit.to_ascii_lowercase()))
 }
@@ -26,12 +26,12 @@ fn too_many(name: &str) -> String {
     format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try FUNCTION HELP.")
 }
 
-/// The start of a word of a client, fit for an error.
+/// Truncates and escapes a client's word for quoting in an error.
 pub(crate) fn shown(word: &[u8]) -> impl std::fmt::Display {
     word[..word.len().min(128)].escape_ascii()
 }
 
-/// The texts of the libraries in a dump, and what becomes of the present ones.
+/// Parses the arguments of FUNCTION RESTORE into the libraries' sources and the restore policy.
 pub(crate) fn read_dump(mut arguments: Arguments<'_>) -> Result<(Arguments<'_>, Policy), String> {
     let payload = arguments.next().unwrap_or_default();
     let policy =
@@ -112,7 +112,7 @@ impl Scripts {
         Ok(())
     }
 
-    /// Kills all scripts, or all functions, that take long and have not written.
+    /// Kills all long-running scripts, or functions, that have not written yet.
     fn kill(&self, functions: bool) -> Result<(), &'static str> {
         let long = self.long_scripts();
         let meant = long.iter().filter(|script| script.function.is_some() == functions);

@@ -11,18 +11,18 @@ use std::time::Duration;
 use crate::library_persistence::LibraryKeeping;
 use crate::registry::{Registry, ScriptCounts};
 
-/// What scripts may take.
+/// The resource limits of scripts.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptSettings {
-    /// Bytes of one interpreter, garbage included. A script that wants more is ended.
+    /// The memory limit of one interpreter, including garbage. A script that exceeds it is halted.
     pub memory_bytes: usize,
-    /// A script that does more is ended. Libraries and the collector count as the instructions of their time.
+    /// A script's instruction limit. Library calls and garbage collection count by equivalent time.
     pub instructions_max: u64,
-    /// A script that runs longer is ended.
+    /// A script that runs longer is halted.
     pub time_limit: Duration,
     /// Returns the time since an arbitrary fixed moment. This clock ends time slices.
     pub clock: fn() -> Duration,
-    /// Of `math.random`.
+    /// The seed of `math.random`.
     pub seed: u64,
 }
 
@@ -32,9 +32,9 @@ pub(crate) struct LongScript {
     pub(crate) began: Duration,
     /// The first words of its command, if it is a function.
     pub(crate) function: Option<Vec<Vec<u8>>>,
-    /// The cores whose keys it holds: see [`Scripts::busy_cores`].
+    /// The cores whose keys the script has locked: see [`Scripts::busy_cores`].
     pub(crate) cores: u64,
-    /// Whichever happens first keeps the other from happening: it writes, or it is killed.
+    /// Set by the first write or by a kill. Whichever comes first prevents the other.
     pub(crate) fate: std::sync::OnceLock<Fate>,
     pub(crate) is_busy: AtomicBool,
 }
@@ -51,7 +51,7 @@ pub(crate) enum Fate {
 pub struct Scripts {
     pub(crate) settings: ScriptSettings,
     registry: Mutex<Registry>,
-    /// Rises when something is taken out of the registry that cores must forget.
+    /// Incremented by each registry change that invalidates the cores' cached entries.
     edition: AtomicU64,
     /// Which changes of the libraries are on the disk.
     pub keeping: LibraryKeeping,
@@ -65,7 +65,7 @@ pub struct Scripts {
 const SOUND: &str = "a panic ends the process";
 
 impl Scripts {
-    /// None yet.
+    /// Creates the state with no scripts or libraries.
     pub fn new(settings: ScriptSettings) -> Self {
         Self {
             settings,
@@ -80,17 +80,17 @@ impl Scripts {
         }
     }
 
-    /// Its settings.
+    /// Returns the limits of scripts.
     pub fn settings(&self) -> &ScriptSettings {
         &self.settings
     }
 
-    /// Has scripts count as busy once they have run for this long.
+    /// Sets the run time after which a script counts as busy.
     pub fn set_busy_after(&self, span: Duration) {
         self.busy_after_millis.store(span.as_millis() as u64, Relaxed);
     }
 
-    /// Has scripts be refused as by a Redis that has more than its `maxmemory`, or no longer.
+    /// Sets whether scripts are refused as they are by a Redis that exceeds its `maxmemory`.
     pub fn set_oom(&self, is_oom: bool) {
         self.is_oom.store(is_oom, Relaxed);
     }
@@ -101,7 +101,7 @@ impl Scripts {
         self.busy_cores.load(Relaxed)
     }
 
-    /// How much it knows.
+    /// Returns the numbers of scripts, libraries and functions.
     pub fn counts(&self) -> ScriptCounts {
         self.registry().counts()
     }
@@ -110,7 +110,7 @@ impl Scripts {
         self.registry.lock().expect(SOUND)
     }
 
-    /// Changes the registry so that what cores remember of it is out of date.
+    /// Applies `change` to the registry, and invalidates the cores' cached entries.
     pub(crate) fn revise<T>(&self, change: impl FnOnce(&mut Registry) -> T) -> T {
         let outcome = change(&mut self.registry());
         self.edition.fetch_add(1, Release);
@@ -121,7 +121,7 @@ impl Scripts {
         self.edition.load(Acquire)
     }
 
-    /// One that nothing else has.
+    /// Returns a number that is unique on this node.
     pub(crate) fn next_number(&self) -> u64 {
         self.numbers.fetch_add(1, Relaxed)
     }
@@ -135,7 +135,7 @@ impl Scripts {
         self.long.lock().expect(SOUND)
     }
 
-    /// Notes that a script has run for this long.
+    /// Marks a script as busy if its run time, `span`, has reached the threshold.
     pub(crate) fn record_running(&self, script: &LongScript, span: Duration) {
         let is_due = span.as_millis() as u64 >= self.busy_after_millis.load(Relaxed);
         if is_due && !script.is_busy.swap(true, Relaxed) {

@@ -19,12 +19,12 @@ pub(crate) fn general(number: f64, digits: usize) -> String {
     }
 }
 
-/// What Lua makes of a number where it wants a string.
+/// Formats a number as Lua's conversion to a string does.
 pub(crate) fn as_lua(number: f64) -> String {
     general(number, 14)
 }
 
-/// The number, if it is a whole one that fits.
+/// Converts a number to `i64`, if it is an integer within range.
 pub(crate) fn whole(number: f64) -> Option<i64> {
     (number as i64 as f64 == number && number < i64::MAX as f64).then_some(number as i64)
 }

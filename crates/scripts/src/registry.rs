@@ -8,24 +8,24 @@ use std::sync::Arc;
 
 use crate::code::{Code, Digest, FunctionFacts};
 
-/// Most scripts that came by EVAL, and by SCRIPT LOAD.
+/// Maximum scripts cached by EVAL, and by SCRIPT LOAD.
 const SCRIPTS_MAX: [usize; 2] = [500, 4096];
-/// Most bytes of the texts of each kind.
+/// Maximum bytes of source in each of the two caches.
 const SCRIPT_BYTES_MAX: usize = 16 << 20;
-/// Most bytes of all libraries, and most functions: they are listed and dumped at once.
+/// Maximum bytes and functions of all libraries: they are listed and dumped in one go.
 const LIBRARY_BYTES_MAX: usize = 1 << 20;
 const FUNCTIONS_MAX: usize = 1024;
 
-/// How much a node knows.
+/// The numbers of scripts, libraries and functions on a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScriptCounts {
-    /// Scripts.
+    /// Cached scripts.
     pub scripts: usize,
     /// Libraries.
     pub libraries: usize,
-    /// Their functions.
+    /// Functions of all libraries.
     pub functions: usize,
-    /// Bytes of the texts of both.
+    /// Bytes of source of scripts and libraries.
     pub bytes: usize,
 }
 
@@ -36,12 +36,12 @@ pub(crate) struct Library {
     pub(crate) functions: Vec<FunctionFacts>,
 }
 
-/// What becomes of the libraries that are there when others are added.
+/// The treatment of existing libraries when others are added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Policy {
-    /// They stay, and none may have the name of a new one.
+    /// Keeps existing libraries; a name conflict is an error.
     Append,
-    /// They make way for new ones of their name.
+    /// Replaces existing libraries of the same name.
     Replace,
     Flush,
 }
@@ -67,10 +67,10 @@ impl Cache {
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
-    /// Those that came by EVAL, which cannot push out those that were loaded; and these.
+    /// The scripts from EVAL, and from SCRIPT LOAD. Separate, so that EVAL evicts no loaded script.
     caches: [Cache; 2],
     pub(crate) libraries: BTreeMap<Vec<u8>, Arc<Library>>,
-    /// By their names in lower case: their library, and their number in it.
+    /// Maps each lower-case function name to its library and its index there.
     functions: HashMap<Vec<u8>, (Arc<Library>, usize)>,
 }
 
@@ -106,7 +106,7 @@ impl Registry {
         self.functions.get(&name.to_ascii_lowercase())
     }
 
-    /// Adds all of these libraries, or none. The error is one for the client.
+    /// Adds all of these libraries, or none. The error is meant for the client.
     pub(crate) fn add_libraries(
         &mut self,
         added: Vec<Library>,
@@ -141,7 +141,7 @@ impl Registry {
         Ok(())
     }
 
-    /// False if there is none of this name.
+    /// Deletes a library and its functions. Returns false if it does not exist.
     pub(crate) fn delete_library(&mut self, name: &[u8]) -> bool {
         self.functions.retain(|_, (library, _)| library.code.name() != name);
         self.libraries.remove(name).is_some()

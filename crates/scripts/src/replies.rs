@@ -88,7 +88,7 @@ pub(crate) fn write_line(out: &mut Vec<u8>, kind: u8, text: &[u8]) {
 /// Encodes Lua values as a reply.
 pub(crate) struct ReplyWriter<'o> {
     pub(crate) out: &'o mut Vec<u8>,
-    /// The client knows the types of version 3 that [`EncodedResp`] does not.
+    /// The client uses RESP3, so it accepts the types that [`EncodedResp`] lacks.
     pub(crate) version3: bool,
 }
 
@@ -120,7 +120,7 @@ impl ReplyWriter<'_> {
         lua.append(self.out, b"\r\n")
     }
 
-    /// The elements before the first nil.
+    /// Writes a table as an array, up to its first nil.
     fn list(&mut self, lua: &mut Lua<'_>, table: Slot, depth: usize) -> Fallible {
         let mut count = 0;
         loop {
@@ -141,7 +141,7 @@ impl ReplyWriter<'_> {
         Ok(())
     }
 
-    /// Writes a table whose field names another type than a list. False if it has none.
+    /// Writes a table with a type tag, such as `err` or `map`. Returns false if it has none.
     fn tagged(&mut self, lua: &mut Lua<'_>, table: Slot, depth: usize) -> Fallible<bool> {
         for name in ["err", "ok", "double", "big_number", "verbatim_string", "map", "set"] {
             let field = lua.push_field(table, name)?;
@@ -185,7 +185,7 @@ impl ReplyWriter<'_> {
         [b":", text, b"\r\n"].into_iter().try_for_each(|part| lua.append(self.out, part))
     }
 
-    /// The keys of a table, and for a map their values.
+    /// Writes a table as a map, or its keys as a set.
     fn pairs(&mut self, lua: &mut Lua<'_>, table: Slot, is_map: bool, depth: usize) -> Fallible {
         let mut count = lua.count_pairs(table)?;
         if is_map {

@@ -24,29 +24,29 @@ mod foreign;
 
 const NO_FUNCTION: &str = "ERR Function not found";
 const NOT_KEPT: &str = "MISCONF the libraries have changed, but could not be written to --snapshot-dir: see the node's log";
-/// Longest script or library: its digest is computed at once.
+/// Longest script or library in bytes: its digest is computed in one go.
 const TEXT_BYTES_MAX: usize = 256 << 10;
-/// Most libraries that one command loads.
+/// Maximum libraries that one command loads.
 const LIBRARIES_MAX: usize = 1024;
 /// How long a library may take to register its functions.
 const LOAD_TIME_LIMIT: Duration = Duration::from_millis(500);
-/// For how many requests the way to a checkpoint counts.
+/// The number of requests that the work between two checkpoints counts as.
 const CHECKPOINT_REQUESTS: u32 = 8;
-/// Commands of a script from one look at the clock to the next.
+/// Commands that a script calls between two clock checks.
 const CALLS_PER_LOOK: u32 = 64;
-/// Scripts and functions that are remembered apart from the node's, and their bytes. Then all are forgotten.
+/// Maximum entries and bytes of the local script and function cache. It is cleared when full.
 const KNOWN_MAX: (usize, usize) = (1024, 4 << 20);
 /// Capacity that the buffer retains between commands.
 const BUFFER_BYTES_KEPT: usize = 64 << 10;
 
-/// What a [`ScriptRun`] wants.
+/// The action that a [`ScriptRun`] needs from its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptStep {
     /// The owner must replace the command in the buffer with its reply.
     Call,
-    /// Whether the user may give the command in its buffer: a boolean, or an error, in the place of that.
+    /// The owner must replace the command in the buffer with its ACL check: a boolean or an error.
     Check,
-    /// To go on in another turn.
+    /// The owner must resume the run in a later turn.
     Pause,
     /// The run has finished, and its reply is in the buffer.
     Done,
@@ -60,20 +60,20 @@ struct Callee {
     flags: Flags,
 }
 
-/// What follows when the interpreter has done its job.
+/// The action to take when the interpreter finishes its job.
 #[derive(Debug)]
 enum Stage {
-    /// It has none.
+    /// No job is in progress.
     Replied,
-    /// The script is noted, and run with these keys and arguments if there are any.
+    /// Cache the script, and run it if keys and arguments are given.
     Compiling(Arc<Code>, Option<(usize, Vec<u8>)>),
-    /// The first of the texts joins those that are loaded, and after the last all are added.
+    /// Append the library to `loaded`. After the last of `codes`, add all to the registry.
     Registering {
         codes: Vec<Arc<Code>>,
         loaded: Vec<Library>,
         policy: Policy,
     },
-    /// The library of another node is noted, and a function of it is run.
+    /// Cache another node's library, and run one of its functions.
     Borrowing {
         code: Arc<Code>,
         name: Vec<u8>,
@@ -96,7 +96,7 @@ pub struct ScriptRun {
     /// Scripts by digest and functions by name, as of this edition of the node's registry.
     known: [HashMap<Box<[u8]>, Callee>; 2],
     known_bytes: usize,
-    /// Libraries of other nodes, the latest first.
+    /// Cached libraries of other nodes, newest first.
     foreign: Vec<Library>,
     edition: u64,
     command: RespCommand,
@@ -105,22 +105,22 @@ pub struct ScriptRun {
     /// The function's name and number of keys, for reporting the running function.
     heading: Vec<u8>,
     may_write: bool,
-    /// Its first write must not take memory.
+    /// The node is out of memory, so the script's first write must not be one that may grow.
     is_oom: bool,
     has_written: bool,
     is_aborted: bool,
     calls: u32,
     long: Option<Arc<LongScript>>,
-    /// No limit of time applies.
+    /// No time limit applies.
     is_patient: bool,
-    /// Why it was interrupted.
+    /// The error with which the script was interrupted.
     verdict: Option<&'static str>,
-    /// Of `math.random`, if the command has brought one.
+    /// The seed of `math.random`, if the command came with one.
     seed: Option<u64>,
 }
 
 impl ScriptRun {
-    /// One without a command. Its interpreter is made when it is first needed.
+    /// Creates an idle run. Its interpreter is created on first use.
     pub fn new(node: Arc<Scripts>) -> Self {
         Self {
             node,
@@ -147,10 +147,10 @@ impl ScriptRun {
         }
     }
 
-    /// Begins a command of the category `scripting`, for a client that may know `version3` of the protocol.
+    /// Begins a command of the category `scripting`. `version3` is set if the client uses RESP3.
     ///
     /// # Panics
-    /// If the last one is not done.
+    /// If the previous command is not done.
     pub fn begin(&mut self, command: RespCommand, arguments: Arguments<'_>, version3: bool) {
         use RespCommand::*;
         self.reset(command, version3);
@@ -194,12 +194,12 @@ impl ScriptRun {
         self.fiber.as_ref().is_some_and(|fiber| fiber.exchange().version3.get())
     }
 
-    /// Notes that the script is about to write by this command. The error says why it must not.
+    /// Records that the script is about to write with `command`. Fails if the write is not allowed.
     pub fn begin_write(&mut self, command: RespCommand) -> Result<(), &'static str> {
         if !self.may_write {
             return Err("ERR Write commands are not allowed from read-only scripts.");
         }
-        // One that has written is not left half done.
+        // A script that has already written is not left half done.
         if self.is_oom && !self.has_written && command.may_grow() {
             return Err(OUT_OF_MEMORY);
         }
@@ -214,18 +214,18 @@ impl ScriptRun {
         self.verdict.map_or(Ok(()), Err)
     }
 
-    /// For how many requests what it has computed since the last call counts.
+    /// Returns the computation since the last call, as an equivalent number of requests.
     pub fn take_work(&mut self) -> u32 {
         let checkpoints = self.fiber.as_ref().map_or(0, |fiber| fiber.meter().take_checkpoints());
         checkpoints.saturating_mul(CHECKPOINT_REQUESTS)
     }
 
-    /// Goes on until it wants something.
+    /// Runs until the script needs its owner or is done.
     pub fn resume(&mut self) -> ScriptStep {
         while !matches!(self.stage, Stage::Replied | Stage::Keeping(_))
             && let Some(fiber) = self.fiber.as_mut()
         {
-            // While a script is paused the buffer may be anywhere, so it is only ever exchanged.
+            // A paused script may have taken the buffer out of its cell, so buffers are swapped.
             self.buffer = fiber.exchange().buffer.replace(mem::take(&mut self.buffer));
             let event = fiber.resume();
             self.buffer = fiber.exchange().buffer.replace(mem::take(&mut self.buffer));
@@ -256,7 +256,7 @@ impl ScriptRun {
         ScriptStep::Done
     }
 
-    /// Looks whether a script that takes long has to end. To be called while a command of it takes long, too.
+    /// Interrupts a script that was killed or has timed out. Call it during slow commands too.
     pub fn watch(&mut self) {
         use RespCommand::*;
         let now = (self.node.settings.clock)();
@@ -291,7 +291,7 @@ impl ScriptRun {
         self.interrupt(verdict);
     }
 
-    /// Has the script end with this error, whatever it does. It still has to be resumed until then.
+    /// Makes the script end with this error, which it cannot catch. Resume it until it is done.
     pub fn interrupt(&mut self, error: &'static str) {
         self.verdict.get_or_insert(error);
         self.fiber.iter().for_each(|fiber| fiber.meter().halt(Halt::Interrupted));
@@ -310,7 +310,7 @@ impl ScriptRun {
         write_line(&mut self.buffer, b'-', error.as_bytes());
     }
 
-    /// With the `foreign` text, the first argument is a name even of EVAL.
+    /// Begins a call. With `foreign` source, the first argument is a name or digest, even for EVAL.
     fn begin_call(
         &mut self,
         mut arguments: Arguments<'_>,
@@ -370,13 +370,13 @@ impl ScriptRun {
             self.known_bytes += code.text.len();
             (code, None, code.flags())
         };
-        // A copy of its own, so that cores do not share the count of references.
+        // A private copy, so that cores do not share this reference count.
         let callee = Callee { code: Arc::new(code.clone()), function, flags };
         known.insert(name.into(), callee.clone());
         Some(callee)
     }
 
-    /// Runs something with the keys and arguments in the buffer.
+    /// Runs a script or function with the keys and arguments in the buffer.
     fn run(&mut self, Callee { code, function, flags }: Callee, keys: usize) -> Result<(), String> {
         use RespCommand::*;
         if self.command == FCallRo && !flags.forbid_writes() {
@@ -432,7 +432,7 @@ impl ScriptRun {
             return self.start(code, Task::Load, Stage::Registering { codes, loaded, policy });
         }
         let is_load = self.command == RespCommand::FunctionLoad;
-        // A dump names a library without quotes.
+        // FUNCTION RESTORE's errors name a library without quotes.
         let reworded = |error: String| if is_load { error } else { error.replace('\'', "") };
         self.node.revise(|registry| registry.add_libraries(loaded, policy)).map_err(reworded)?;
         self.buffer.clear();
@@ -471,7 +471,7 @@ impl ScriptRun {
         Ok(())
     }
 
-    /// Does what follows a job.
+    /// Advances to the next stage after a job has finished.
     fn follow(&mut self) -> Result<(), String> {
         let stage = mem::replace(&mut self.stage, Stage::Replied);
         self.is_aborted =

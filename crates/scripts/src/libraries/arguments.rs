@@ -11,7 +11,7 @@ pub(super) fn bad(slot: Slot, why: &str) -> Raised {
 }
 
 impl Lua<'_> {
-    /// Whether an argument is left out, or nil.
+    /// Whether an argument is absent or nil.
     pub(super) fn lacks(&self, slot: Slot) -> bool {
         slot > self.arguments() || self.type_of(slot) == Type::Nil
     }
@@ -21,7 +21,7 @@ impl Lua<'_> {
         number.ok_or_else(|| self.mismatch(slot, Type::Number))
     }
 
-    /// An argument without its fraction. One that does not fit becomes the nearest that does.
+    /// Returns an argument truncated to an integer, saturating if it is out of range.
     pub(super) fn integer(&self, slot: Slot) -> Fallible<i32> {
         Ok((self.float(slot)? as i32).max(-i32::MAX))
     }
@@ -35,7 +35,7 @@ impl Lua<'_> {
         if is_table { Ok(slot) } else { Err(self.mismatch(slot, Type::Table)) }
     }
 
-    /// Any string, or the text of any number.
+    /// Returns a string, or a number converted to a string.
     pub(crate) fn printed(&self, slot: Slot) -> Option<Cow<'_, [u8]>> {
         let number = || self.number(slot).map(|number| numbers::as_lua(number).into_bytes().into());
         self.bytes(slot).map(Cow::Borrowed).or_else(number)
@@ -50,7 +50,7 @@ impl Lua<'_> {
         Ok(count)
     }
 
-    /// How many keys a table has, and the greatest if all are indices from 1.
+    /// Returns a table's number of keys, and the largest key if all are positive integers.
     pub(super) fn shape(&mut self, table: Slot) -> Fallible<(usize, Option<usize>)> {
         let (mut count, mut last) = (0, Some(0));
         self.for_each(table, |lua, key, _| {

@@ -70,7 +70,7 @@ fn collect_garbage(lua: &mut Lua<'_>) -> Fallible<Slot> {
 }
 
 impl Lua<'_> {
-    /// Collects all garbage, in steps. The cycle under way may have marked some of it.
+    /// Collects all garbage, in steps. Runs two cycles: the current one may have marked some of it.
     pub(crate) fn collect_all(&mut self) -> Fallible {
         for _ in 0..2 {
             while !self.collect()? {}
@@ -87,7 +87,7 @@ fn insert(lua: &mut Lua<'_>) -> Fallible<Slot> {
         3 => lua.integer(2)?,
         _ => return Err("wrong number of arguments to 'insert'".into()),
     };
-    // Sealed tables are empty.
+    // A sealed table is an empty proxy, so only empty tables need this check.
     if end == 1 && lua.push_metatable(table)?.is_some() {
         let contents = lua.push_kept(kept::CONTENTS)?;
         lua.push_copy(table)?;
@@ -142,7 +142,7 @@ fn concat(lua: &mut Lua<'_>) -> Fallible<Slot> {
     lua.give_bytes(&out)
 }
 
-/// Halts a script whose arguments are together longer than its memory. A function of C may read each as a number.
+/// Halts a script whose arguments exceed its memory limit in total: C may parse each as a number.
 fn weigh(lua: &mut Lua<'_>) -> Fallible<Slot> {
     let lengths = (1..=lua.arguments()).filter_map(|slot| lua.bytes(slot)).map(<[u8]>::len);
     let bytes = lengths.sum();
@@ -150,7 +150,7 @@ fn weigh(lua: &mut Lua<'_>) -> Fallible<Slot> {
     lua.spend(bytes / 16).map(|()| 0)
 }
 
-/// The first argument that no other one `beats`.
+/// Implements `math.max` and `math.min`: returns the first argument that no other `beats`.
 fn extreme(lua: &mut Lua<'_>, beats: fn(&f64, &f64) -> bool) -> Fallible<Slot> {
     let mut best = lua.float(1)?;
     for slot in 2..=lua.arguments() {

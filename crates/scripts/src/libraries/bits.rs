@@ -35,7 +35,7 @@ fn shift(lua: &mut Lua<'_>, apply: fn(i32, u32) -> i32) -> Fallible<Slot> {
     lua.give_number(apply(bits(lua, 1)?, bits(lua, 2)? as u32 % 32))
 }
 
-/// A negative number of digits asks for capitals.
+/// `bit.tohex`. A negative number of digits selects upper case.
 fn to_hex(lua: &mut Lua<'_>) -> Fallible<Slot> {
     let (number, digits) = (bits(lua, 1)?, if lua.lacks(2) { 8 } else { bits(lua, 2)? });
     let text = if digits < 0 { format!("{number:08X}") } else { format!("{number:08x}") };

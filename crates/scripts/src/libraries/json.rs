@@ -25,7 +25,7 @@ pub(super) const FUNCTIONS: Functions = &[
     }),
 ];
 
-/// Sets an option that is a number if the argument is there, and returns it.
+/// Sets a numeric option if the argument is given, and returns the option's value.
 fn count(
     lua: &mut Lua<'_>,
     slot: Slot,
@@ -42,7 +42,7 @@ fn count(
     lua.give_number(value)
 }
 
-/// The same for one that is on or off.
+/// Sets a boolean option if the argument is given, and returns the option's value.
 fn switch(lua: &mut Lua<'_>, option: fn(&mut JsonOptions) -> &mut bool) -> Fallible<Slot> {
     let mut options = lua.meter.exchange.json.get();
     if !lua.lacks(1) {

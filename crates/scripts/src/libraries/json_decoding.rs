@@ -26,7 +26,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// The next byte that is no space.
+    /// Skips white space and returns the next byte.
     fn peek(&mut self, lua: &Lua<'_>) -> Fallible<Option<u8>> {
         while let Some(b' ' | b'\t' | b'\n' | b'\r') = self.text.get(self.at) {
             lua.spend(1)?;

@@ -12,7 +12,7 @@ pub(super) const FUNCTIONS: Functions = &[
     ("unpack_limit", |lua| unpack(lua, Some((lua.integer(2)?, lua.integer_or(3, 0)?)))),
 ];
 
-/// Tables below this depth are packed as nil, which ends those that contain themselves.
+/// Tables nested deeper than this are packed as nil, which ends the recursion for cyclic tables.
 const PACKED_DEPTH_MAX: usize = 16;
 const UNPACKED_DEPTH_MAX: usize = 1000;
 
@@ -33,7 +33,7 @@ fn put(out: &mut Vec<u8>, marker: u8, number: u64, bytes: usize) {
     out.extend_from_slice(&number.to_be_bytes()[8 - bytes..]);
 }
 
-/// Appends the length of an array or map, whose markers are `short` up to 15 and begin at `long` beyond.
+/// Appends an array or map header: the marker `short` up to 15 elements, else `long` or `long + 1`.
 fn put_length(out: &mut Vec<u8>, (short, long): (u8, u8), length: usize) {
     match length {
         ..16 => out.push(short | length as u8),
@@ -96,7 +96,7 @@ fn pack_number(number: f64, out: &mut Vec<u8>) {
     }
 }
 
-/// Returns all values, or where the next one begins and a `part` of them: so many from an offset.
+/// Returns all values or, if `part` is `(limit, offset)`, the next offset and up to `limit` values.
 fn unpack(lua: &mut Lua<'_>, part: Option<(i32, i32)>) -> Fallible<Slot> {
     let (all, (most, offset)) = (lua.text(1)?, part.unwrap_or((i32::MAX, 0)));
     if most < 0 || offset < 0 {
@@ -126,7 +126,7 @@ fn take<'a>(rest: &mut &'a [u8], bytes: u64) -> Fallible<&'a [u8]> {
     rest.split_off(..bytes as usize).ok_or_else(|| "Missing bytes in input.".into())
 }
 
-/// A number of 2 to the power of `exponent` bytes.
+/// Takes a big-endian number of `1 << exponent` bytes.
 fn take_number(rest: &mut &[u8], exponent: u8) -> Fallible<u64> {
     Ok(take(rest, 1 << exponent)?.iter().fold(0, |number, &byte| number << 8 | u64::from(byte)))
 }

@@ -18,19 +18,19 @@ mod structs;
 
 use crate::lua::{Fallible, Lua, Native};
 
-/// Where a state keeps what scripts cannot reach.
+/// Indices in the Lua registry, which scripts cannot reach.
 pub(crate) mod kept {
-    /// The table of globals behind its seal.
+    /// The real table of globals, behind its read-only proxy.
     pub(crate) const GLOBALS: i32 = 1;
-    /// What is behind each sealed table.
+    /// Maps each sealed table (a read-only proxy) to its real table.
     pub(crate) const CONTENTS: i32 = 2;
-    /// A function that looks up a key with regard to metatables.
+    /// A function that looks up a key, respecting metatables.
     pub(crate) const INDEX: i32 = 3;
-    /// A function that changes between the globals of libraries that are loaded and those of all else.
+    /// A function that switches between the globals for loading a library and the normal globals.
     pub(crate) const SET_LOADING: i32 = 4;
-    /// The handler of errors.
+    /// The error handler.
     pub(crate) const HANDLER: i32 = 5;
-    /// By the number of their code: scripts, and the functions of libraries by name.
+    /// Compiled code by its `Code::number`: a script, or the list of a library's functions.
     pub(crate) const COMPILED: i32 = 6;
     /// The functions of the library that is being loaded.
     pub(crate) const REGISTERED: i32 = 7;
@@ -52,7 +52,7 @@ const LIBRARIES: [(&str, Functions); 11] = [
     ("loading", registering::FUNCTIONS),
 ];
 
-/// Makes a sandbox of an empty state.
+/// Sets up the sandbox in an empty Lua state.
 pub(crate) fn install(lua: &mut Lua<'_>) -> Fallible {
     lua.compile(include_bytes!("sandbox.lua"), c"=sandbox")?;
     lua.open_libraries()?;

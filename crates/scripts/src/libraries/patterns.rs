@@ -5,10 +5,10 @@ use std::ops::Range;
 use crate::lua::{Fallible, Lua, Slot};
 
 const CAPTURES_MAX: usize = 32;
-/// Most choices and captures that are open at once.
+/// Maximum recursion depth: the backtracking points and captures that are open at once.
 const DEPTH_MAX: usize = 200;
 
-/// What parentheses have caught.
+/// A pattern capture.
 #[derive(Clone, Copy)]
 enum Capture {
     Open(usize),
@@ -17,7 +17,7 @@ enum Capture {
     Position(usize),
 }
 
-/// A pattern and the text that it is tried on.
+/// A pattern and the text that it is matched against.
 pub(super) struct Matcher<'a> {
     pub(super) text: &'a [u8],
     pattern: &'a [u8],
@@ -61,7 +61,7 @@ impl<'a> Matcher<'a> {
         Ok(count as Slot)
     }
 
-    /// Pushes one capture. Without any, the first one is the `whole` match.
+    /// Pushes one capture. If the pattern has none, the first capture is the `whole` match.
     pub(super) fn push_capture(
         &self,
         lua: &mut Lua<'_>,
@@ -120,7 +120,7 @@ impl<'a> Matcher<'a> {
         self.text.get(at).is_some_and(|&byte| has(class, byte))
     }
 
-    /// The part of the pattern at `item` that stands for one byte.
+    /// Returns the character class at offset `item` of the pattern.
     fn class(&self, lua: &Lua<'_>, item: usize) -> Fallible<&'a [u8]> {
         let rest = &self.pattern[item..];
         match rest {
@@ -141,7 +141,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Matches bytes of a class as often as `how` allows, and the rest.
+    /// Matches a repeated class, with the quantifier `how`, and then the rest of the pattern.
     fn several(
         &mut self,
         lua: &Lua<'_>,
@@ -256,7 +256,7 @@ fn is_among(mut members: &[u8], byte: u8) -> bool {
     }
 }
 
-/// Whether a byte is what `%` and this letter stand for. Capitals say the opposite.
+/// Whether a byte is in the class `%` + `letter`. An upper-case letter negates the class.
 fn is_named(letter: u8, byte: u8) -> bool {
     let is_it = match letter.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),

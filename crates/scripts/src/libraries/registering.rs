@@ -7,12 +7,12 @@ use crate::lua::{Fallible, Lua, Slot, Type};
 
 pub(super) const FUNCTIONS: Functions = &[("register_function", register)];
 
-/// Most functions of a library.
+/// Maximum functions in a library.
 const FUNCTIONS_MAX: usize = 1024;
-/// Longest description of one.
+/// Longest description of a function, in bytes.
 const DESCRIPTION_BYTES_MAX: usize = 1024;
 
-/// The options of a function: name, type, and what is said of a value of another.
+/// The options of `register_function`: name, type, and the error for a value of another type.
 const OPTIONS: [(&str, Type, &str); 4] = [
     (
         "function_name",
@@ -86,7 +86,7 @@ fn register(lua: &mut Lua<'_>) -> Fallible<Slot> {
     Ok(0)
 }
 
-/// Reads the table of options: the slots of name and callback, description and flags.
+/// Parses the options table. Returns the slots of name and callback, the description and the flags.
 fn options(lua: &mut Lua<'_>) -> Fallible<(Slot, Slot, Option<Vec<u8>>, Flags)> {
     let (name, mut known) = (lua.top() + 1, 0);
     for (option, kind, refusal) in OPTIONS {

@@ -20,13 +20,13 @@ pub(super) const FUNCTIONS: Functions = &[
     ("log", log),
 ];
 
-/// The handler of errors that a script does not catch.
+/// The handler for uncaught errors: records the line of the error.
 pub(super) fn record_line(lua: &mut Lua<'_>) -> Fallible<Slot> {
     lua.meter.exchange.line.set(lua.line_in(SCRIPT_CHUNK).or_else(|| lua.line_in(LIBRARY_CHUNK)));
     Ok(lua.arguments())
 }
 
-/// Raises an error that is a table, as those of commands are.
+/// Raises an error table, like the errors of commands.
 pub(super) fn fail<T>(lua: &mut Lua<'_>, text: &str) -> Fallible<T> {
     lua.push_tagged("err", |lua| lua.push_bytes(format!("ERR {text}").as_bytes()))?;
     Err(Raised::Value)
@@ -57,7 +57,7 @@ fn ask(lua: &mut Lua<'_>, event: Event) -> Fallible<bool> {
     Ok(is_error)
 }
 
-/// Returns why the arguments are no command, if they are none.
+/// Encodes the arguments as a command. Returns an error message if they are invalid.
 fn write_command(lua: &Lua<'_>, out: &mut Vec<u8>) -> Fallible<Option<&'static str>> {
     if lua.arguments() == 0 {
         return Ok(Some("ERR Please specify at least one argument for this call"));
@@ -89,7 +89,7 @@ fn only_text<'a>(lua: &Lua<'a>) -> Option<&'a [u8]> {
 
 const NO_TEXT: &[u8] = b"ERR wrong number or type of arguments";
 
-/// A single word is not taken for a code.
+/// `redis.error_reply`. A single word is not treated as an error code, and gets the code `ERR`.
 fn error_reply(lua: &mut Lua<'_>) -> Fallible<Slot> {
     let text = only_text(lua).unwrap_or(NO_TEXT);
     let text = text.strip_prefix(b"-").unwrap_or(text);
@@ -122,7 +122,7 @@ fn set_version(lua: &mut Lua<'_>) -> Fallible<Slot> {
     Ok(0)
 }
 
-/// Changes nothing: replicas that differ would be repaired anyway.
+/// `redis.set_repl` has no effect: replicas that differ would be repaired anyway.
 fn set_replication(lua: &mut Lua<'_>) -> Fallible<Slot> {
     match lua.integer(1) {
         Ok(0..=3) => Ok(0),
@@ -133,7 +133,7 @@ fn set_replication(lua: &mut Lua<'_>) -> Fallible<Slot> {
     }
 }
 
-/// Writes nothing: no client decides what the log says.
+/// `redis.log` writes nothing: clients must not control the log's content.
 fn log(lua: &mut Lua<'_>) -> Fallible<Slot> {
     match lua.integer(1) {
         _ if lua.arguments() < 2 => fail(lua, "server.log() requires two arguments or more."),

@@ -16,7 +16,7 @@ pub(super) const FUNCTIONS: Functions = &[
     ("step", step),
 ];
 
-/// Bytes that are copied between two looks at the clock.
+/// Bytes that are copied between two clock checks.
 const PIECE_BYTES: usize = 64 << 10;
 
 fn repeat(lua: &mut Lua<'_>) -> Fallible<Slot> {
@@ -38,7 +38,7 @@ fn anchored(pattern: &[u8]) -> (bool, &[u8]) {
     pattern.strip_prefix(b"^").map_or((false, pattern), |rest| (true, rest))
 }
 
-/// `find`, which `reports_place`, and `match`.
+/// Implements `string.find` (with `reports_place`) and `string.match`.
 fn find(lua: &mut Lua<'_>, reports_place: bool) -> Fallible<Slot> {
     let (text, pattern) = (lua.text(1)?, lua.text(2)?);
     let (first, length) = (i64::from(lua.integer_or(3, 1)?), text.len() as i64);
@@ -63,8 +63,8 @@ fn find(lua: &mut Lua<'_>, reports_place: bool) -> Fallible<Slot> {
     Ok(2 + matcher.push_captures(lua, None)?)
 }
 
-/// For `gmatch`: where to search next, and the captures of the first match from a position. Without a position,
-/// where to begin.
+/// One iteration of `gmatch`: returns the next search position, and the captures of the first match
+/// from the given position. Without a position, returns the initial one.
 fn step(lua: &mut Lua<'_>) -> Fallible<Slot> {
     let mut matcher = Matcher::new(lua.text(1)?, lua.text(2)?);
     if lua.lacks(3) {
@@ -83,7 +83,7 @@ fn substitute(lua: &mut Lua<'_>) -> Fallible<Slot> {
     let most = lua.integer_or(4, i32::MAX)?.min(if is_anchored { 1 } else { i32::MAX });
     let mut matcher = Matcher::new(text, pattern);
     let (mut out, mut copied, mut from, mut count) = (Vec::new(), 0, 0, 0);
-    // Calls can nest, each with a buffer: what lies there counts only for its own. So pieces are left with Lua.
+    // Calls can nest, and a buffer counts only in its own call, so full pieces are stored in Lua.
     let (pieces, mut piece_count) = (lua.push_table(0)?, 0);
     while count < most
         && let Some(found) = matcher.search(lua, from, is_anchored)?
@@ -111,7 +111,7 @@ fn substitute(lua: &mut Lua<'_>) -> Fallible<Slot> {
     Ok(2)
 }
 
-/// Appends what takes the place of a match.
+/// Appends the replacement for a match.
 fn replace(
     lua: &mut Lua<'_>,
     matcher: &Matcher<'_>,
@@ -141,7 +141,7 @@ fn replace(
     }
 }
 
-/// Appends the replacement with the captures that it names.
+/// Appends the replacement string, expanding `%0` to `%9`.
 fn fill_in(
     lua: &mut Lua<'_>,
     matcher: &Matcher<'_>,

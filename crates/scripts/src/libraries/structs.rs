@@ -7,7 +7,7 @@ use crate::lua::{Fallible, Lua, Slot, Type};
 
 pub(super) const FUNCTIONS: Functions = &[("pack", pack), ("unpack", unpack), ("size", size)];
 
-/// Widest whole number.
+/// Widest integer in bytes.
 const INTEGER_BYTES_MAX: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -17,13 +17,13 @@ enum Kind {
     },
     Float,
     Padding,
-    /// So many bytes; if none, as many as there are, or as the number before says.
+    /// `c`: a fixed length. For 0, the whole string (pack) or the preceding number (unpack).
     Bytes,
-    /// Bytes and a zero.
+    /// `s`: a zero-terminated string.
     Terminated,
 }
 
-/// A format, as far as it is not read yet.
+/// The unread part of a format string, with the current options.
 struct Format<'a> {
     rest: &'a [u8],
     is_big_endian: bool,
@@ -48,7 +48,7 @@ impl<'a> Format<'a> {
         Ok(number.unwrap_or(default))
     }
 
-    /// The next field, its size, and where it begins if the last one ends at `end`.
+    /// Returns the next field's kind, size and offset, given the `end` of the previous field.
     fn next(&mut self, lua: &Lua<'_>, end: usize) -> Fallible<Option<(Kind, usize, usize)>> {
         while let Some(&letter) = self.rest.split_off_first() {
             lua.spend(4)?;

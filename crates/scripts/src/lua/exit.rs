@@ -18,12 +18,13 @@ impl Exit {
         Self(Cell::new(ptr::null()))
     }
 
-    /// Puts the fiber aside until it is resumed.
+    /// Suspends the fiber until it is resumed.
     pub(super) fn suspend(&self, event: Event) {
         let yielder = self.0.replace(ptr::null());
         assert!(!yielder.is_null(), "only a running fiber is suspended");
-        // SAFETY: `Fiber::new` points it at the yielder on the fiber's own stack, and it and this function clear it
-        // whenever the fiber stops. So the assertion proves that this runs on that fiber.
+        // SAFETY: `Fiber::new` sets the pointer to the yielder on the fiber's own stack. Both it
+        // and this function clear the pointer whenever the fiber stops, so the assertion proves
+        // that this code runs on that fiber.
         unsafe { &*yielder }.suspend(event);
         self.0.set(yielder);
     }

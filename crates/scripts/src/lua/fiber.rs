@@ -17,20 +17,20 @@ use corosensei::{Coroutine, Yielder};
 use super::meter::{Halt, Meter};
 use crate::exchange::{Event, Exchange};
 
-/// Lua nests 200 calls of C at most, and our libraries 1,000 levels. Only pages that are touched take memory.
+/// Lua nests at most 200 C calls, and our libraries 1,000 levels. Only touched pages take memory.
 const STACK_BYTES: usize = 8 << 20;
 
 thread_local! {
-    /// The meter of the fiber that runs on this thread, for those parts of Lua that are given no state.
+    /// The meter of the fiber running on this thread, for Lua internals that receive no state.
     static RUNNING: Cell<*const Meter> = const { Cell::new(ptr::null()) };
     static HOME: Arc<Home> = Arc::default();
 }
 
-/// What `metering.h` has Lua call.
+/// The step counter that `metering.h` makes Lua call.
 // SAFETY: nothing else has this name, which only `metering.h` declares, with this signature.
 #[unsafe(no_mangle)]
 extern "C" fn ringlane_lua_count(steps: usize) {
-    // SAFETY: `Fiber::resume` sets it only while that fiber runs, which holds the meter.
+    // SAFETY: `Fiber::resume` sets `RUNNING` only while the fiber that holds the meter runs.
     if let Some(meter) = unsafe { RUNNING.get().as_ref() } {
         meter.count(steps);
     }
@@ -65,7 +65,7 @@ impl PausedStack {
 
 /// A paused function.
 pub(crate) struct Fiber {
-    /// `None` only while it is dropped.
+    /// `None` only during `drop`.
     stack: Option<PausedStack>,
     home: Arc<Home>,
 }
@@ -100,10 +100,10 @@ impl Fiber {
         HOME.try_with(|here| Arc::ptr_eq(here, &self.home)).unwrap_or(false)
     }
 
-    /// Runs it until it wants something.
+    /// Runs the fiber until it yields an event.
     ///
     /// # Panics
-    /// On another thread than the one that created it.
+    /// If called on a thread other than the one that created the fiber.
     pub(crate) fn resume(&mut self) -> Event {
         assert!(self.is_at_home(), "a script runs only on the core that began it");
         let stack = self.stack.as_mut().expect("it is not dropped");

@@ -18,39 +18,39 @@ use mlua_sys as ffi;
 use super::exit::Exit;
 use crate::exchange::{Event, Exchange};
 
-/// How long a script runs before others have their turn.
+/// The time slice: how long a script runs before it yields the core.
 const SLICE: Duration = Duration::from_micros(200);
 /// Steps from one checkpoint to the next. A step is about an instruction.
 const CHECKPOINT_STEPS: usize = 1000;
 /// Bytes that are copied in the time of a step, and the steps of an allocation.
 const STEP_BYTES: usize = 16;
 const ALLOCATION_STEPS: usize = 8;
-/// One instruction may go through all that a script holds, if it compares strings. The more that is, the sooner the
-/// hook comes: after this many bytes at worst.
+/// One instruction, such as a string comparison, may scan all of a script's memory. The hook
+/// therefore runs sooner as memory grows: after this many bytes at worst.
 const HOOK_BYTES: usize = 64 << 20;
-/// Instructions between hooks in coroutines, which the allocator cannot reach to hasten them.
+/// Instructions between hooks in coroutines, whose hooks the allocator cannot trigger early.
 const COROUTINE_INSTRUCTIONS: usize = 16;
-/// The size from which an allocation hastens the hook.
+/// An allocation of at least this size triggers the hook at the next instruction.
 const LARGE_BYTES: usize = 256 << 10;
 /// The most memory that an interpreter may be given.
 const BYTES_MAX: usize = 256 << 20;
-/// What Lua's values need.
+/// The alignment that Lua's values need.
 const ALIGNMENT: usize = 8;
 
-/// Why a script is ended. It cannot catch that.
+/// The reason that a script is halted. The script cannot catch a halt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Halt {
-    /// It wants more memory than it may have.
+    /// The script exceeded its memory limit.
     Memory,
-    /// It has taken more steps than it may.
+    /// The script exceeded its instruction limit.
     Instructions,
-    /// Its owner says so.
+    /// The owner interrupted the script.
     Interrupted,
     /// The fiber is dropped.
     Dismissed,
 }
 
-/// What allocator, hook and libraries of one interpreter share.
+/// The state that the allocator, hook and libraries of one interpreter share.
 #[derive(Debug)]
 pub(crate) struct Meter {
     pub(crate) exchange: Exchange,
@@ -58,15 +58,15 @@ pub(crate) struct Meter {
     pub(super) exit: Exit,
     /// Lua's main thread, while there is one.
     pub(super) main: Cell<*mut ffi::lua_State>,
-    /// Rust runs, through which Lua must not jump: it is not refused memory.
+    /// Set while Rust code runs. Lua must not `longjmp` through it, so no allocation is refused.
     pub(super) is_native: Cell<bool>,
     bytes: Cell<usize>,
     bytes_max: usize,
     halt: Cell<Option<Halt>>,
-    /// Since the last checkpoint.
+    /// Steps since the last checkpoint.
     steps: Cell<usize>,
     checkpoints: Cell<u32>,
-    /// That the job may still take.
+    /// Steps that the job may still take.
     steps_left: Cell<u64>,
     /// Set by the first checkpoint of a slice: short scripts never read the clock.
     slice_end: Cell<Option<Duration>>,
@@ -104,7 +104,7 @@ impl Meter {
         self.halt.get()
     }
 
-    /// Ends the script at its next checkpoint. The first reason stays.
+    /// Halts the script at its next checkpoint. The first reason wins.
     pub(crate) fn halt(&self, why: Halt) {
         self.halt.set(self.halt.get().or(Some(why)));
     }
@@ -113,8 +113,8 @@ impl Meter {
         self.halt.set(Some(Halt::Dismissed));
     }
 
-    /// Makes it ready for a job of at most so many steps, which goes on with the slice of the last one unless it
-    /// `is_first`.
+    /// Prepares for a job of at most `steps_max` steps. Unless it `is_first`, the job continues the
+    /// previous job's time slice.
     pub(crate) fn begin(&self, steps_max: u64, is_first: bool) {
         self.steps_left.set(steps_max);
         self.halt.set(None);
@@ -126,7 +126,7 @@ impl Meter {
         self.checkpoints.take()
     }
 
-    /// Whether the script may go on and hold `bytes` more. If not, it is halted.
+    /// Whether the script may continue and allocate `bytes` more. If not, it is halted.
     #[inline]
     pub(super) fn admits(&self, bytes: usize) -> bool {
         if self.bytes.get().saturating_add(bytes) > self.bytes_max {
@@ -135,7 +135,7 @@ impl Meter {
         self.halt.get().is_none()
     }
 
-    /// Counts steps, and pauses if it is time.
+    /// Counts steps, and pauses if the time slice is over.
     #[inline]
     pub(super) fn count(&self, steps: usize) {
         self.steps.set(self.steps.get() + steps);
@@ -144,13 +144,13 @@ impl Meter {
         }
     }
 
-    /// Counts the steps of going through `bytes` bytes.
+    /// Counts the steps of processing `bytes` bytes.
     #[inline]
     pub(super) fn count_bytes(&self, bytes: usize) {
         self.count(1 + bytes / STEP_BYTES);
     }
 
-    /// Counts the steps of something that is quick, unless it has to go through all that the script holds.
+    /// Counts the steps of a usually fast operation that may scan all of a script's memory.
     pub(super) fn count_search(&self) {
         self.count(self.bytes.get() / (HOOK_BYTES / CHECKPOINT_STEPS));
     }
@@ -180,7 +180,7 @@ impl Meter {
         }
     }
 
-    /// Puts the fiber aside until its owner has seen to `event`.
+    /// Suspends the fiber until its owner has handled `event`.
     pub(crate) fn suspend(&self, event: Event) {
         self.exit.suspend(event);
     }
@@ -207,7 +207,7 @@ pub(super) unsafe fn meter_of<'m>(thread: *mut ffi::lua_State) -> &'m Meter {
     }
 }
 
-/// Has the hook of a thread come after this many instructions.
+/// Schedules a thread's hook to run after this many instructions.
 ///
 /// # Safety
 /// As for [`meter_of`].
@@ -270,12 +270,12 @@ pub(super) unsafe extern "C" fn allocate(
     meter.count(ALLOCATION_STEPS + new / STEP_BYTES);
     meter.bytes.set(meter.bytes.get() - old + new);
     if new >= LARGE_BYTES && !meter.main.get().is_null() {
-        // SAFETY: `OwnedState` sets it once its state is made, and clears it before it closes that.
+        // SAFETY: `OwnedState` sets `main` once the state exists, and clears it before closing.
         unsafe { set_hook(meter.main.get(), 1) };
     }
     let layout = |bytes| Layout::from_size_align(bytes, ALIGNMENT).expect("within the limit");
-    // SAFETY: Lua names the size with which it got a block, and `layout` has one alignment. The arms keep a size of
-    // zero from `alloc` and `realloc`.
+    // SAFETY: Lua passes the size with which it allocated a block, and `layout` has a fixed
+    // alignment. The arms never pass a size of zero to `alloc` or `realloc`.
     let moved = unsafe {
         match (block.is_null(), new) {
             (true, 0) => return ptr::null_mut(),

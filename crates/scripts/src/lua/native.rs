@@ -11,36 +11,36 @@ use mlua_sys as ffi;
 use super::meter::{self, Meter};
 use super::stack::{Fallible, Lua, Raised, Slot};
 
-/// A function of a library. Returns how many values at the top of the stack are its results.
+/// A library function in Rust. Returns the number of its results, at the top of the stack.
 pub(crate) type Native = fn(&mut Lua<'_>) -> Fallible<Slot>;
 
-/// How many calls are searched for the line of an error.
+/// Maximum stack frames that are searched for the line of an error.
 const LEVELS_MAX: c_int = 8;
-/// Bytes of text that the compiler gets at first, and then between two looks at the clock. They are so few because
-/// for each `or` it goes through all earlier ones of the expression, without allocating.
+/// Source bytes that the compiler gets at first, and then between two clock checks. Few, because
+/// for each `or` it scans all earlier ones of the expression, without allocating.
 const TEXT_PIECE_BYTES: (usize, usize) = (2048, 32);
 
-/// A state of Lua, with nothing on its stack between uses.
+/// A Lua state, whose stack is empty between uses.
 pub(crate) struct OwnedState<'m> {
     main: *mut ffi::lua_State,
     meter: &'m Meter,
 }
 
 impl<'m> OwnedState<'m> {
-    /// An empty one. A meter has one at a time.
+    /// Creates an empty state. A meter has one state at a time.
     pub(crate) fn new(meter: &'m Meter) -> Self {
         assert!(meter.main.get().is_null() && meter.is_native.get());
-        // SAFETY: `'m` keeps the meter until `drop` has closed the state. The assertion shows it native, so `allocate`
-        // refuses nothing and the state is not null.
+        // SAFETY: `'m` keeps the meter alive until `drop` has closed the state. The assertion
+        // checks `is_native`, so `allocate` refuses nothing and the state is not null.
         let main = unsafe { ffi::lua_newstate(meter::allocate, ptr::from_ref(meter) as *mut _) };
         meter.main.set(main);
         Self { main, meter }
     }
 
-    /// Has `work` done with it.
+    /// Runs `work` on the state.
     pub(crate) fn enter<T>(&mut self, work: impl FnOnce(&mut Lua<'_>) -> T) -> T {
-        // SAFETY: `new` made the state with this meter, and `&mut self` keeps others from it. Lua grants a new state 20
-        // slots, which the last `enter` has emptied.
+        // SAFETY: `new` made the state with this meter, and `&mut self` makes access exclusive. Lua
+        // grants a new state 20 slots, which the last `enter` has emptied.
         let outcome = work(&mut unsafe {
             meter::set_hook(self.main, self.meter.instructions(self.main));
             Lua::of(self.main, self.meter)
@@ -64,8 +64,8 @@ impl Lua<'_> {
     /// Pushes a function.
     pub(crate) fn push_native(&mut self, function: Native) -> Fallible {
         self.grow()?;
-        // SAFETY: `grow` has reserved the slot, in which the closure replaces its upvalue. Only `debug` could change
-        // that, which `open_libraries` leaves out.
+        // SAFETY: `grow` has reserved the slot, in which the closure replaces its upvalue. Only
+        // `debug` could change the upvalue, which `open_libraries` leaves out.
         unsafe {
             ffi::lua_pushlightuserdata(self.thread, function as *mut c_void);
             ffi::lua_pushcclosure(self.thread, trampoline, 1);
@@ -73,7 +73,7 @@ impl Lua<'_> {
         Ok(())
     }
 
-    /// Opens those of Lua's own libraries that touch nothing outside, and pushes the table of globals.
+    /// Opens Lua's standard libraries that have no outside effects, and pushes the globals table.
     pub(crate) fn open_libraries(&mut self) -> Fallible {
         for open in [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string, ffi::luaopen_math]
         {
@@ -88,7 +88,7 @@ impl Lua<'_> {
         Ok(())
     }
 
-    /// Pops a table, which holds the globals of all that is compiled from now on.
+    /// Pops a table and makes it the globals of all code that is compiled from now on.
     pub(crate) fn set_globals(&mut self) {
         self.expect_table(self.top());
         self.shrink(1);
@@ -112,7 +112,7 @@ impl Lua<'_> {
         })
     }
 
-    /// Calls the function below `arguments` values. Its `results`, or its error, take their place.
+    /// Calls the function below the top `arguments` values. Its `results` or error replace them.
     pub(crate) fn call(
         &mut self,
         arguments: Slot,
@@ -127,7 +127,7 @@ impl Lua<'_> {
         self.protected(|thread| unsafe { ffi::lua_pcall(thread, arguments, results, handler) })
     }
 
-    /// Lets Lua do what catches its own errors and returns a status.
+    /// Runs a Lua API call that catches its own errors and returns a status.
     fn protected(&mut self, work: impl FnOnce(*mut ffi::lua_State) -> c_int) -> Fallible {
         self.meter.is_native.set(false);
         let status = work(self.thread);
@@ -138,7 +138,7 @@ impl Lua<'_> {
         if status == 0 { Ok(()) } else { Err(Raised::Value) }
     }
 
-    /// Collects a little garbage. True if a cycle has ended.
+    /// Runs one step of garbage collection. Returns true if a cycle has ended.
     pub(crate) fn collect(&mut self) -> Fallible<bool> {
         self.spend(500)?;
         // SAFETY: this raises no error: `sandbox.lua` offers no finalisers, and `allocate` refuses nothing outside
@@ -146,13 +146,13 @@ impl Lua<'_> {
         Ok(unsafe { ffi::lua_gc(self.thread, ffi::LUA_GCSTEP, 0) } == 1)
     }
 
-    /// Has the hook come at once, also in coroutines that are made until then.
+    /// Triggers the hook at the next instruction, also in coroutines created before then.
     pub(crate) fn hasten_hook(&mut self) {
         // SAFETY: the caller of `Lua::of` guarantees that the thread belongs to the meter.
         unsafe { meter::set_hook(self.thread, 1) };
     }
 
-    /// The line at which the innermost of the calling functions is that were compiled under `name`.
+    /// The current line of the innermost calling function that was compiled under `name`.
     pub(crate) fn line_in(&self, name: &CStr) -> Option<i32> {
         // SAFETY: the record has only numbers and pointers, so zeros are valid. `lua_getinfo` gets it only if
         // `lua_getstack` found the level, pushes nothing for `Sl`, and always names a source that ends with a zero.
@@ -174,7 +174,7 @@ struct Text<'t> {
     is_begun: bool,
 }
 
-/// Hands the compiler its next piece. The text of a script that is halted ends here.
+/// Gives the compiler its next piece of source, or the end of input if the script is halted.
 ///
 /// # Safety
 /// Only Lua calls it, with the [`Text`] of [`Lua::compile`].
@@ -183,7 +183,8 @@ unsafe extern "C-unwind" fn read_text(
     text: *mut c_void,
     length: *mut usize,
 ) -> *const c_char {
-    // SAFETY: `compile` passes its own `Text`, which it does not touch meanwhile; Lua its thread and a local length.
+    // SAFETY: `compile` passes its own `Text`, which it does not touch meanwhile; Lua passes its
+    // thread and a local length.
     let (meter, text, length): (_, &mut Text<'_>, _) =
         unsafe { (meter::meter_of(thread), &mut *text.cast(), &mut *length) };
     let is_begun = mem::replace(&mut text.is_begun, true);
@@ -197,7 +198,7 @@ unsafe extern "C-unwind" fn read_text(
     piece.as_ptr().cast()
 }
 
-/// How a function in Rust has ended. Owns nothing: texts are at the top of the stack.
+/// The outcome of a Rust library function. Owns nothing: messages are at the top of the stack.
 #[derive(Clone, Copy)]
 enum Ending {
     Results(Slot),
@@ -207,14 +208,15 @@ enum Ending {
     Halted,
 }
 
-/// What Lua calls for each function in Rust.
+/// The C entry point of every Rust library function.
 ///
 /// # Safety
 /// Only Lua calls it, as a closure that [`Lua::push_native`] has made.
 unsafe extern "C-unwind" fn trampoline(thread: *mut ffi::lua_State) -> c_int {
-    // SAFETY: `push_native` has made the upvalue of a `Native`. Lua grants each function of C 20 slots, as `Lua::of`
-    // demands. Lua may jump out of this frame: `Ending` is `Copy`, and `run` has dropped all else. `run` leaves the
-    // value or text at the top, and says `Halted` only if `push_bytes` found the meter so.
+    // SAFETY: `push_native` stored a `Native` in the upvalue. Lua grants each C function 20 slots,
+    // as `Lua::of` demands. Lua may jump out of this frame: `Ending` is `Copy`, and `run` has
+    // dropped all else. `run` leaves the value or text at the top, and returns `Halted` only if
+    // `push_bytes` found the meter halted.
     unsafe {
         let meter = meter::meter_of(thread);
         let function = ffi::lua_touserdata(thread, ffi::lua_upvalueindex(1));
@@ -259,6 +261,6 @@ fn run(function: Native, mut lua: Lua<'_>) -> Ending {
         Raised::Argument(slot, text) => (Ending::Argument(*slot), &**text),
         Raised::Value | Raised::Halted => (Ending::Message, "halted"),
     };
-    // An empty stack fails only those that are halted.
+    // On an empty stack, the push fails only if the script is halted.
     lua.push_bytes(text.as_bytes()).map_or(Ending::Halted, |_| ending)
 }

@@ -15,10 +15,10 @@ use mlua_sys as ffi;
 
 use super::meter::Meter;
 
-/// A place on the stack, from 1, or a number of them.
+/// A stack index, counted from 1, or a number of stack slots.
 pub(crate) type Slot = c_int;
 
-/// What may end with an error for the script.
+/// The result of an operation that may raise an error in the script.
 pub(crate) type Fallible<T = ()> = Result<T, Raised>;
 
 /// An error on its way to Lua.
@@ -26,9 +26,9 @@ pub(crate) type Fallible<T = ()> = Result<T, Raised>;
 pub(crate) enum Raised {
     /// The value at the top of the stack.
     Value,
-    /// This text, behind the place of the call.
+    /// This message, prefixed with the source position of the call.
     Message(Box<str>),
-    /// What is wrong with an argument.
+    /// An invalid argument, with the reason.
     Argument(Slot, Box<str>),
     /// The script is halted.
     Halted,
@@ -55,7 +55,7 @@ pub(crate) enum Type {
 }
 
 impl Type {
-    /// What Lua calls it.
+    /// The name of the type in Lua.
     pub(crate) fn name(self) -> &'static str {
         ["nil", "boolean", "userdata", "number", "string", "table", "function", "thread"]
             [self as usize]
@@ -93,14 +93,14 @@ impl<'a> Lua<'a> {
         self.arguments
     }
 
-    /// Counts steps of work. Others may have their turn meanwhile.
+    /// Counts steps of work. May pause the script.
     #[inline]
     pub(crate) fn spend(&self, steps: usize) -> Fallible {
         self.meter.count(steps);
         self.admit(0)
     }
 
-    /// Fails, and halts the script, unless it may hold `bytes` beside what Lua holds.
+    /// Halts the script and fails if `bytes` on top of Lua's memory would exceed the limit.
     #[inline]
     pub(crate) fn admit(&self, bytes: usize) -> Fallible {
         if self.meter.admits(bytes) { Ok(()) } else { Err(Raised::Halted) }
@@ -118,7 +118,7 @@ impl<'a> Lua<'a> {
     /// Reserves stack space for `count` more values.
     pub(crate) fn reserve(&mut self, count: Slot) -> Fallible {
         if count > self.capacity - self.top {
-            // SAFETY: Lua refuses too great a count by its result, without raising an error.
+            // SAFETY: Lua reports an excessive count through the return value, not an error.
             if unsafe { ffi::lua_checkstack(self.thread, count) } == 0 {
                 return Err("stack overflow".into());
             }
@@ -182,7 +182,7 @@ impl<'a> Lua<'a> {
         slot <= self.top && unsafe { ffi::lua_toboolean(self.thread, self.valid(slot)) } != 0
     }
 
-    /// A number, or what a string says that is one.
+    /// Returns a number, or the value of a numeric string.
     pub(crate) fn number(&self, slot: Slot) -> Option<f64> {
         if let Some(text) = self.bytes(slot) {
             self.meter.count(text.len());
@@ -196,19 +196,20 @@ impl<'a> Lua<'a> {
         }
     }
 
-    /// A string.
+    /// Returns the bytes of a string; `None` for any other type.
     pub(crate) fn bytes(&self, slot: Slot) -> Option<&[u8]> {
-        // SAFETY: `type_of` has found a string. It stays while borrowed: what pops or replaces takes `&mut self`.
+        // SAFETY: `type_of` has found a string. It stays on the stack while borrowed: every method
+        // that pops or replaces takes `&mut self`.
         (self.type_of(slot) == Type::String).then(|| unsafe { self.converted(slot) })
     }
 
-    /// An argument that is a string, or a number, which becomes one.
+    /// Returns a string argument. A number is converted in place.
     pub(crate) fn text(&self, slot: Slot) -> Fallible<&'a [u8]> {
         if slot > self.arguments || !matches!(self.type_of(slot), Type::String | Type::Number) {
             return Err(self.mismatch(slot, Type::String));
         }
-        // SAFETY: the check above has found a string or number among the arguments. `shrink` and `look_up` keep off
-        // those by `floor`, and only a number is ever converted in its place.
+        // SAFETY: the check above has found a string or number among the arguments. `floor` keeps
+        // `shrink` and `look_up` off the arguments, and only a number is ever converted in place.
         Ok(unsafe { self.converted(slot) })
     }
 
@@ -230,7 +231,7 @@ impl<'a> Lua<'a> {
         Raised::Argument(slot, format!("{} expected, got {got}", wanted.name()).into())
     }
 
-    /// Pushes the one value that `push` does, and returns its slot.
+    /// Reserves a slot for the one value that `push` pushes, and returns the slot.
     #[inline]
     fn push(&mut self, push: impl FnOnce(*mut ffi::lua_State)) -> Fallible<Slot> {
         self.grow()?;
@@ -284,20 +285,20 @@ impl<'a> Lua<'a> {
         self.push(|thread| unsafe { ffi::lua_pushvalue(thread, slot) })
     }
 
-    /// Pushes what [`Lua::keep`] has kept.
+    /// Pushes a value that [`Lua::keep`] has stored.
     pub(crate) fn push_kept(&mut self, place: i32) -> Fallible<Slot> {
         // SAFETY: `push` reserves the slot, and Lua makes the registry a table.
         self.push(|thread| unsafe { ffi::lua_rawgeti_(thread, ffi::LUA_REGISTRYINDEX, place) })
     }
 
-    /// Pops a value into a place that scripts cannot reach.
+    /// Pops a value into the Lua registry, which scripts cannot reach.
     pub(crate) fn keep(&mut self, place: i32) {
         self.shrink(1);
         // SAFETY: `shrink` has checked that there is a value, and Lua makes the registry a table.
         unsafe { ffi::lua_rawseti_(self.thread, ffi::LUA_REGISTRYINDEX, place) };
     }
 
-    /// What `#` says of a table.
+    /// The length of a table, as the `#` operator returns it.
     pub(crate) fn length(&self, table: Slot) -> i32 {
         self.expect_table(table);
         // SAFETY: `expect_table` has checked the slot.
@@ -307,7 +308,7 @@ impl<'a> Lua<'a> {
     /// Pushes an element of a table.
     pub(crate) fn push_element(&mut self, table: Slot, index: i32) -> Fallible<Slot> {
         self.expect_table(table);
-        // Lua subtracts one from it, which must not overflow.
+        // Lua subtracts one from the index, which must not overflow.
         if index == i32::MIN {
             return self.push_nil();
         }
@@ -344,8 +345,8 @@ impl<'a> Lua<'a> {
             _ => self.shrink(2),
         }
         self.expect_table(table);
-        // SAFETY: the match has refused the two keys that Lua does, and `shrink` and `expect_table` have checked the
-        // slots. For the table's size see `set_element`.
+        // SAFETY: the match has refused nil and NaN, the keys that Lua rejects, and `shrink` and
+        // `expect_table` have checked the slots. For the table's size see `set_element`.
         unsafe { ffi::lua_rawset(self.thread, table) };
         Ok(())
     }
@@ -359,9 +360,10 @@ impl<'a> Lua<'a> {
         Ok(has_one.then_some(self.top))
     }
 
-    /// Shows `visit` the slots of each key and value of a table.
+    /// Calls `visit` with the slots of each key and value of a table.
     ///
-    /// `visit` must neither change the table nor call Lua: else Lua may raise an error, and leak what Rust holds.
+    /// `visit` must neither change the table nor call Lua: otherwise Lua may raise an error, and
+    /// leak what Rust holds.
     pub(crate) fn for_each(
         &mut self,
         table: Slot,

@@ -12,15 +12,15 @@ use crate::managing::{NO_SCRIPT, named_digest};
 use crate::node::Scripts;
 use crate::registry::Library;
 
-/// Libraries of other nodes that an interpreter remembers.
+/// Maximum libraries of other nodes that an interpreter caches.
 const FOREIGN_MAX: usize = 16;
 
 impl Scripts {
-    /// For a command that runs what its `first` argument names or is: the text of the script or library, and what
-    /// [`ScriptRun::begin_foreign`] takes in place of that argument.
+    /// Resolves a script call's `first` argument (source, digest or function name). Returns the
+    /// source, and the name that [`ScriptRun::begin_foreign`] takes in place of that argument.
     ///
     /// # Errors
-    /// One for the client, if there is no such thing.
+    /// The error for the client, if the script or function is unknown or invalid.
     pub fn export(
         &self,
         command: RespCommand,
@@ -48,7 +48,7 @@ impl Scripts {
 }
 
 impl ScriptRun {
-    /// As [`ScriptRun::begin`], with what [`Scripts::export`] has returned. Runs with one `seed` draw the same numbers.
+    /// Like [`ScriptRun::begin`], for a result of [`Scripts::export`]. `seed` seeds `math.random`.
     pub fn begin_foreign(
         &mut self,
         command: RespCommand,
