@@ -19,12 +19,12 @@ pub(super) struct Acceptors {
     listeners: Vec<Listener>,
     /// Listeners that could not accept, to be retried after a pause.
     paused: Vec<u32>,
-    /// When the last of them failed.
+    /// When an accept last failed.
     paused_at: Instant,
 }
 
 impl Acceptors {
-    /// Listeners that do not accept yet.
+    /// Wraps `listeners`, without accepting yet.
     pub(super) fn new(listeners: Vec<Listener>) -> Self {
         Self { listeners, paused: Vec::new(), paused_at: Instant::default() }
     }
@@ -36,8 +36,7 @@ impl Acceptors {
         }
     }
 
-    /// Returns which cores serve the connections of this listener, and what the listener offers
-    /// them.
+    /// Returns which cores serve this listener's connections, and the listener's kind.
     pub(super) fn offer(&self, number: u32) -> (ListenerReach, ListenerKind) {
         let Listener { reach, kind, .. } = self.listeners[number as usize];
         (reach, kind)

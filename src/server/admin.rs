@@ -124,16 +124,16 @@ struct Admin {
     node: Arc<Node>,
     mesh: Rc<ControlMesh>,
     cluster: Rc<OnceCell<Rc<ClusterDriver>>>,
-    /// When the last command that proved itself was made: each counts once.
+    /// Timestamp of the last command signed with the cluster key; prevents replays.
     last_command_at: Cell<WallTime>,
     /// Open connections in order of arrival; at most [`ADMIN_CONNECTIONS_MAX`].
     served: RefCell<Vec<Served>>,
     history: RefCell<History>,
 }
 
-/// A connection as seen by the others.
+/// An open admin connection, as other tasks see it.
 struct Served {
-    /// Its socket, for others to close it.
+    /// A duplicate of the socket, through which another task can close the connection.
     socket: Rc<OwnedFd>,
     /// When the client last sent a whole request or received a whole response; partial ones do not
     /// count.
@@ -142,7 +142,7 @@ struct Served {
 
 impl Admin {
     async fn connection(self: Rc<Self>, stream: TcpStream) {
-        // Without a descriptor for others to close it, it is not served.
+        // A connection that could not be evicted later is not served.
         let Ok(socket) = glommio_fd::duplicate(&stream).map(Rc::new) else { return };
         self.admit(socket.clone());
         let _ = stream.set_nodelay(true);
@@ -151,7 +151,7 @@ impl Admin {
         let mut stream = AdminStream { socket: stream, tls, names: Vec::new() };
         self.requests(&mut stream, &socket).await;
         within(PATIENCE, stream.finish()).await;
-        // Before the client sees the close: its next connection finds a free place.
+        // Free the slot before the client sees the close, so that it can reconnect at once.
         self.served.borrow_mut().retain(|served| !Rc::ptr_eq(&served.socket, &socket));
         stream.close().await;
     }
@@ -162,7 +162,7 @@ impl Admin {
         if served.len() >= ADMIN_CONNECTIONS_MAX
             && let Some(idle) = (0..served.len()).min_by_key(|&place| served[place].since)
         {
-            // Its reads and writes return at once, and its task ends.
+            // The shutdown makes pending reads and writes return, which ends the task.
             let _ = SockRef::from(&*served.remove(idle).socket).shutdown(Shutdown::Both);
             self.mesh.notify();
         }
@@ -170,8 +170,8 @@ impl Admin {
         assert!(served.len() <= ADMIN_CONNECTIONS_MAX, "{} admin connections", served.len());
     }
 
-    /// Ends when another connection has taken the place of this one, which may be waiting for its password to be
-    /// verified.
+    /// Completes when this connection is evicted, which can happen while it waits for password
+    /// verification.
     async fn replaced(&self, socket: &Rc<OwnedFd>) -> Option<HttpResponse> {
         let is_it = |served: &Served| Rc::ptr_eq(&served.socket, socket);
         self.mesh.until(|| !self.served.borrow().iter().any(is_it)).await;
@@ -213,7 +213,7 @@ impl Admin {
             }
             self.record_progress(socket);
             input.drain(..used);
-            // This executor also gossips.
+            // Yield, because this executor also runs gossip.
             take_turns().await;
         }
     }
@@ -314,7 +314,7 @@ impl Admin {
         HttpResponse { status, ..json_response(body) }
     }
 
-    /// The state of this node, and the page that gives the reasons.
+    /// Returns this node's status, and a JSON body with the reasons.
     fn status(&self) -> (NodeStatus, serde_json::Value) {
         if let Some(percent) = self.node.snapshot_status().and_then(|it| it.loading_percent) {
             return health::loading(percent);
@@ -327,7 +327,7 @@ impl Admin {
         health::report(self.node.is_leaving(), cluster, self.node.clock.now())
     }
 
-    /// What all cores report.
+    /// Collects the reports of all cores.
     async fn collect(&self, request: StatsRequest) -> Result<Vec<CoreReport>, HttpResponse> {
         self.mesh.collect(request).await.map_err(|core| {
             let line = format!("core {core} did not report in time");
@@ -335,7 +335,7 @@ impl Admin {
         })
     }
 
-    /// What `render` makes of the statistics of this moment.
+    /// Collects the current statistics and passes them to `render`.
     async fn with_snapshot<T>(
         &self,
         request: StatsRequest,
@@ -365,10 +365,10 @@ impl Admin {
     }
 }
 
-/// What a path names.
+/// An endpoint of the admin port.
 #[derive(Clone, Copy)]
 enum Page {
-    /// A file of the console. It holds no data, so that it can ask for the login.
+    /// A console file. It holds no data, so it is served before login.
     Console(&'static console::File),
     Health,
     Ready,
@@ -441,7 +441,7 @@ impl StatsPage {
         }
     }
 
-    /// What it shows of the cores.
+    /// The statistics that this page needs from the cores.
     fn needs(self) -> StatsRequest {
         match self {
             StatsPage::Topic(Topic::Connections) => StatsRequest::Connections,
@@ -460,7 +460,7 @@ impl StatsPage {
     }
 }
 
-/// The names of other exporters that a scraper asks for.
+/// Parses `?aliases=`: the exporters whose metric names the scraper wants.
 fn aliases_of(request: &HttpRequest<'_>) -> Result<prometheus::Aliases, HttpResponse> {
     let Some(list) = request.parameter("aliases") else { return Ok(Default::default()) };
     let help = "aliases are memcached, redis, or both with a comma between them";
@@ -468,8 +468,8 @@ fn aliases_of(request: &HttpRequest<'_>) -> Result<prometheus::Aliases, HttpResp
         .ok_or_else(|| HttpResponse::text(HttpStatus::BadRequest, help))
 }
 
-/// Receives until `input` begins with a whole head, and with the body if that is read. `Ok(None)` if the client is
-/// gone or has no further request, an error with the status for an invalid head.
+/// Reads until `input` holds complete headers, and the body if one is needed. Returns `Ok(None)` if
+/// the client is gone or idle, and an error status for invalid headers.
 async fn read_request<'b>(
     stream: &mut AdminStream,
     input: &'b mut Vec<u8>,
@@ -487,7 +487,7 @@ async fn read_request<'b>(
     whole_request(input)
 }
 
-/// The request at the start of `input` with the body that its page reads; `None` while some of that is missing.
+/// Parses the first request in `input`, with its body if one is needed; `None` if incomplete.
 fn whole_request(input: &[u8]) -> Result<Option<(HttpRequest<'_>, &[u8])>, HttpStatus> {
     let Some(request) = http::parse(input)? else { return Ok(None) };
     let body = input[request.head_bytes..].get(..settings::body_bytes(&request).unwrap_or(0));

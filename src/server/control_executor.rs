@@ -66,7 +66,7 @@ async fn run(
         let mut reserved = node.config.connections_max;
         while !node.has_ended() {
             let _ = bell.read_at(0, 8).await;
-            // Here, because it takes the kernel longer than a core may wait.
+            // Grow the descriptor table here, because that takes longer than a core may block.
             let settings = node.settings();
             if settings.connections_max > reserved {
                 reserved = settings.connections_max;

@@ -24,7 +24,7 @@ use ringlane_types::time::Instant;
 
 /// Longest wait for the statistics of all cores.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Clients that are described, of all cores together; each core ends the slice that reaches its part.
+/// Maximum clients listed across all cores; each core finishes the slice that reaches its share.
 const CLIENTS_MAX: usize = 1024;
 
 /// The control executor's lanes to all cores.
@@ -43,11 +43,11 @@ pub(super) struct ControlMesh {
 /// Which statistics to collect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StatsRequest {
-    /// Those of each core.
+    /// Per-core statistics.
     Totals,
-    /// Those of each core and connection.
+    /// Per-core and per-connection statistics.
     Connections,
-    /// Those of each core, and what CLIENT LIST says of about [`CLIENTS_MAX`] connections.
+    /// Per-core statistics, and the `CLIENT LIST` lines of about [`CLIENTS_MAX`] connections.
     Clients,
     /// Only each core's big-keys scan, first requested at this time, or a further slice of that
     /// scan.
@@ -59,19 +59,19 @@ pub(super) enum StatsRequest {
 /// The statistics of a core.
 #[derive(Debug, Default)]
 pub(super) struct CoreReport {
-    /// Its own.
+    /// The core's totals.
     pub stats: Box<CoreStats>,
-    /// Its connections, if requested.
+    /// The core's connections, if requested.
     pub connections: Vec<ConnectionStats>,
-    /// A line for each of its first clients, if requested.
+    /// `CLIENT LIST` lines for the core's first clients, if requested.
     pub clients: Vec<String>,
     /// The result of its big-keys scan, if requested and finished.
     pub big_keys: Option<Arc<BigKeysReport>>,
-    /// Its requests by prefix, if requested.
+    /// The core's request counts by key prefix, if requested.
     pub prefixes: PrefixCounters,
 }
 
-/// Statistics on their way.
+/// A statistics collection in progress.
 #[derive(Default)]
 struct Collection {
     /// Distinguishes replies to this request from late replies to an earlier request.
@@ -107,7 +107,7 @@ impl ControlMesh {
         }
     }
 
-    /// Takes what the cores have sent, and wakes the tasks that wait. Call it whenever the bell has rung.
+    /// Drains the cores' messages and wakes waiting tasks. Call it whenever the doorbell rings.
     pub(super) fn receive(&self) {
         for core in 0..self.node.config.core_count() {
             loop {
@@ -126,7 +126,7 @@ impl ControlMesh {
         self.news.notify(usize::MAX);
     }
 
-    /// Keeps an event until the cluster driver takes it, which may start late. Flushes are one.
+    /// Queues an event for the cluster driver, which may start late. Consecutive flushes merge.
     fn record_event(&self, event: CoreEvent) {
         let mut events = self.events.borrow_mut();
         if let (Some(CoreEvent::Flush(before)), CoreEvent::Flush(flushed)) =
@@ -232,7 +232,7 @@ impl ControlMesh {
     }
 }
 
-/// Asks a core to describe its clients, from a slot on.
+/// Builds the query that lists a core's clients, starting at slot `from`.
 fn clients_from(from: usize) -> CoreQuery {
     let (action, filter) = (ClientAction::List, Arc::default());
     // No client has a negative number.

@@ -15,10 +15,10 @@ use glommio::{LocalExecutorBuilder, Placement};
 const REACTOR_MEMORY_BYTES: usize = 64 << 10;
 /// When the preemption timer fires.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// Steps of tasks after which the reactor has its turn.
+/// Number of task steps between two yields to the reactor.
 const STEPS_PER_TURN: u32 = 8;
 
-/// An executor with a thread of this name.
+/// Returns a builder for an executor whose thread is called `name`.
 pub(super) fn builder(name: &str, placement: Placement) -> LocalExecutorBuilder {
     LocalExecutorBuilder::new(placement)
         .name(name)
@@ -26,12 +26,12 @@ pub(super) fn builder(name: &str, placement: Placement) -> LocalExecutorBuilder 
         .preempt_timer(NEVER)
 }
 
-/// Lets other tasks, timers and I/O go first now and then. For each step of a loop whose input may never run dry.
+/// Periodically yields to other tasks, timers and I/O. Call it in loops that may never block.
 pub(super) async fn take_turns() {
     thread_local!(static STEPS: Cell<u32> = const { Cell::new(0) });
     STEPS.set(STEPS.get().wrapping_add(1));
     if STEPS.get().is_multiple_of(STEPS_PER_TURN) {
-        // After a yield the task would run again without a look at the reactor.
+        // Sleep, because a plain yield would resume the task without polling the reactor.
         glommio::timer::sleep(Duration::from_micros(10)).await;
     }
 }

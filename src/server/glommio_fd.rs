@@ -14,19 +14,19 @@ pub(super) fn eventfd_file(eventfd: OwnedFd) -> BufferedFile {
     unsafe { BufferedFile::from_raw_fd(eventfd.into_raw_fd()) }
 }
 
-/// A listening socket, on the executor that calls this.
+/// Wraps a listening socket for the calling executor.
 pub(super) fn listener(socket: Socket) -> TcpListener {
     // SAFETY: the descriptor is owned, and its ownership goes to the listener alone.
     unsafe { TcpListener::from_raw_fd(socket.into_raw_fd()) }
 }
 
-/// A datagram socket, on the executor that calls this.
+/// Wraps a datagram socket for the calling executor.
 pub(super) fn udp_socket(socket: Socket) -> UdpSocket {
     // SAFETY: the descriptor is owned, and its ownership goes to the socket alone.
     unsafe { UdpSocket::from_raw_fd(socket.into_raw_fd()) }
 }
 
-/// A connection, on the executor that calls this.
+/// Wraps a connected socket for the calling executor.
 pub(super) fn stream(socket: OwnedFd) -> TcpStream {
     // SAFETY: the descriptor is owned, and its ownership goes to the stream alone.
     unsafe { TcpStream::from_raw_fd(socket.into_raw_fd()) }

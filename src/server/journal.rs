@@ -21,13 +21,13 @@ use ringlane_sys::log_directory::JournalDirectory;
 use ringlane_sys::random::random_seed;
 use ringlane_sys::snapshot_directory::{SnapshotDirectory, is_out_of_space};
 
-/// Longest wait of a record for its write, while the disk keeps up.
+/// Longest delay before a record is written, while the disk keeps up.
 const WRITE_EVERY: Duration = Duration::from_millis(20);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
-/// Bytes that are synced before their second is over, since they are kept in memory until then.
+/// Unsynced bytes that trigger an early sync, since they stay in memory until synced.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 const RETRY_EVERY: Duration = Duration::from_millis(250);
-/// Between two looks at whether transactions have ended.
+/// Polling interval while waiting for transactions to end.
 const SETTLE_EVERY: Duration = Duration::from_micros(200);
 
 /// The writing end of a node's journal.
@@ -35,7 +35,7 @@ pub(super) struct JournalHandle {
     node: Arc<Node>,
     shared: Arc<SharedJournal>,
     directory: JournalDirectory,
-    /// Passed on the way to `writing`, so that a busy thread does not take that again and again.
+    /// Locked before `writing`, so that a busy thread cannot starve the others.
     turnstile: Mutex<()>,
     writing: Mutex<Writing>,
 }
@@ -52,12 +52,12 @@ struct Writing {
 pub(super) enum Unsettled {
     /// The node stops, and a transaction has not ended.
     Stopping,
-    /// For this reason.
+    /// Writing failed, for the given reason.
     Failed(String),
 }
 
 impl JournalHandle {
-    /// Begins a segment behind those that `recovery` has found, and starts the thread that writes it.
+    /// Starts a segment after those that `recovery` found, and spawns the writer thread.
     ///
     /// # Errors
     /// A sentence that says why the node does not start.
@@ -113,7 +113,7 @@ impl JournalHandle {
         }
     }
 
-    /// Deletes all snapshots and the log before `position`, which a flush of all items follows.
+    /// Deletes all snapshots and the log before `position`, where a flush of all items starts.
     pub(super) fn discard_before(
         &self,
         position: u64,
@@ -144,7 +144,7 @@ impl JournalHandle {
         Ok(())
     }
 
-    /// Has the cores send or give up the replies that waited for a flush on a full disk.
+    /// Makes the cores send or abandon the replies that waited for a flush on a full disk.
     pub(super) fn end_flush(&self) {
         self.shared.full_disk.end_flush();
         self.wake_cores();
@@ -166,7 +166,7 @@ impl JournalHandle {
         self.settled().map(drop)
     }
 
-    /// Removes the segments that these snapshots do not need. The newest has `base_bytes`.
+    /// Removes the segments that `snapshots` do not need. `base_bytes` is the newest one's size.
     pub(super) fn prune(&self, snapshots: &[u64], base_bytes: u64) -> io::Result<()> {
         let mut directory = self.directory.share(false);
         let unneeded = JournalWriter::unneeded(&directory, snapshots);
@@ -245,7 +245,7 @@ impl JournalHandle {
         self.writing.lock().expect(POISON)
     }
 
-    /// The writer, when all that the cores have handed over is synced and ends at a whole position.
+    /// Locks the writer once all handed-over records are synced and no transaction is half logged.
     fn settled(&self) -> Result<MutexGuard<'_, Writing>, Unsettled> {
         let (mut writing, mut is_holding) = (self.writing(), false);
         let handed = self.shared.queue.handed();
@@ -272,7 +272,7 @@ impl JournalHandle {
         if is_whole { Ok(writing) } else { Err(Unsettled::Stopping) }
     }
 
-    /// Takes what waits, unless what was taken before still cannot be written.
+    /// Takes the queued records, unless earlier records still cannot be written.
     fn take(&self, writing: &mut Writing) -> io::Result<()> {
         if self.shared.is_failing() {
             self.write(writing, true)?;

@@ -17,8 +17,8 @@ use ringlane_config::listener::ListenAddress;
 use ringlane_config::{Config, ListenerKind, ListenerReach};
 use ringlane_metrics::stats::{ConnectionState, ConnectionStats};
 
-/// Bytes that the kernel may hold for a client beyond those that are on their way. Without a limit it
-/// takes megabytes for one that reads nothing, and copying and freeing them takes milliseconds.
+/// Maximum unsent bytes that the kernel buffers per client. Without a limit it buffers megabytes
+/// for a client that does not read, and copying and freeing them takes milliseconds.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// A listening socket of one core.
@@ -27,11 +27,11 @@ pub(super) struct Listener {
     socket: Socket,
     /// The path of a unix socket, removed with it.
     _path: Option<OwnedPath>,
-    /// Its number on its core.
+    /// The listener's index within its core.
     pub number: u32,
     /// Which core serves its connections.
     pub reach: ListenerReach,
-    /// What it offers them.
+    /// The kind of service that its connections get.
     pub kind: ListenerKind,
 }
 

@@ -45,11 +45,11 @@ struct State {
 }
 
 impl LogWriter {
-    /// Starts the thread, which writes to `target` as long as the process runs. What it has to say
-    /// itself has this `format`.
+    /// Starts the thread, which writes to `target` until the process ends. The thread's own
+    /// messages use `format`.
     ///
     /// # Errors
-    /// If no further thread is allowed.
+    /// If the thread cannot be spawned.
     pub fn start(target: impl Write + Send + 'static, format: LogFormat) -> io::Result<Self> {
         let writer = Self::default();
         let shared = writer.shared.clone();
@@ -74,7 +74,7 @@ impl LogWriter {
     }
 }
 
-/// A line of the log as JSON, with its end. Its `kind` is "other" unless it is one of the `fields`.
+/// Formats a log line as JSON, with its newline. `kind` is "other" unless `fields` sets it.
 pub fn json_line(level: Level, fields: &dyn Source, message: impl Display) -> String {
     let (time, level) = (format!("{:.3}", jiff::Timestamp::now()), level.as_str().to_lowercase());
     let message = message.to_string();
@@ -93,7 +93,7 @@ impl<'f> VisitSource<'f> for JsonLine {
     }
 }
 
-/// A message with its control characters escaped: it stays on its line, whatever others have put into it.
+/// Escapes control characters, so that untrusted text in a message cannot break the log line.
 pub fn on_one_line(message: impl Display) -> String {
     let mut line = String::new();
     for letter in message.to_string().chars() {
@@ -102,15 +102,15 @@ pub fn on_one_line(message: impl Display) -> String {
     line
 }
 
-/// Says `text` on stderr and waits no longer than a second for its reader: last words must not keep
-/// a process from ending.
+/// Writes `text` to stderr, waiting at most a second: a final message must not keep the process
+/// from exiting.
 pub fn say(text: &str) {
     match LogWriter::start(io::stderr(), LogFormat::Text) {
         Ok(mut writer) => {
             let _ = writer.write_all(text.as_bytes());
             writer.flush_within_patience();
         }
-        // Without a thread for it: said, and waited for.
+        // No thread is available: fall back to a blocking write.
         Err(_) => drop(io::stderr().write_all(text.as_bytes())),
     }
 }

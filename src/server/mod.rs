@@ -95,21 +95,21 @@ pub enum ServerError {
     Listen {
         /// The address or path.
         address: String,
-        /// Why.
+        /// The cause.
         error: io::Error,
     },
     /// A core could not start.
     Core {
         /// Its CPU.
         cpu: usize,
-        /// Why.
+        /// The cause.
         reason: String,
     },
     /// A file of the TLS settings cannot be used; this sentence says why.
     Tls(String),
     /// A snapshot cannot be loaded or saved; this sentence says why.
     Snapshot(String),
-    /// The memory that outlives the process cannot be had; this sentence says why.
+    /// The persistent memory cannot be used; this sentence says why.
     Memory(String),
     /// Signals cannot be received.
     Signals(io::Error),
@@ -127,7 +127,7 @@ pub enum ServerError {
     Superseded {
         /// The id that both use.
         node_id: String,
-        /// Address of the other one.
+        /// The address of the other process.
         by: SocketAddr,
     },
 }
@@ -241,17 +241,17 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
 struct StartedCores {
     node: Arc<Node>,
     handles: Vec<ExecutorJoinHandle<()>>,
-    /// The control executor's lanes to them.
+    /// The control executor's lanes to the cores.
     lanes: Vec<MessageLane>,
-    /// They wait for it, on a node that takes snapshots.
+    /// The snapshot writer, if the node takes snapshots. The cores wait for it.
     snapshot_writer: Option<SnapshotWriter>,
-    /// By which keys fall to them.
+    /// The seed of the hash that maps keys to cores.
     hash_seed: u64,
-    /// Theirs, if it outlives the process.
+    /// The cores' persistent memory, if configured.
     memory: Option<Arc<WarmMemory>>,
 }
 
-/// Starts the cores of a node, each with its listeners. Memory that is taken over has its own `hash_seed`.
+/// Starts the cores, each with its listeners. A warm restart may override `hash_seed`.
 fn start_cores(
     config: Config,
     listeners: Vec<Vec<Listener>>,
@@ -414,8 +414,8 @@ fn end_process_on_panic(log: LogWriter, format: LogFormat) {
         if format == LogFormat::Json {
             report = log_writer::json_line(log::Level::Error, &("kind", "fault"), report);
         }
-        // By the log's own thread: with stderr full, the hook of the standard library would wait
-        // for its reader, and the process would neither end nor serve.
+        // Write through the log thread: the standard library's hook would block on a full stderr,
+        // and the process would neither exit nor serve.
         let _ = log.clone().write_all(report.as_bytes());
         log::error!(kind = "fault"; "a core failed; the process exits rather than serve only part of the keys");
         log.flush_within_patience();

@@ -20,7 +20,7 @@ use ringlane_tls::Tls;
 pub struct Node {
     /// The part that the cores use.
     pub(super) state: Arc<SharedNode>,
-    /// Wakes each core; the last one, the control executor.
+    /// One doorbell per core, followed by the control executor's.
     pub doorbells: Arc<[Doorbell]>,
     /// The certificates, if any port is encrypted.
     pub tls: Option<Arc<Tls>>,

@@ -27,7 +27,7 @@ pub enum PidFileError {
     NoFile(PathBuf),
     /// The file holds something other than a process id.
     Foreign(PathBuf),
-    /// The process that wrote it is alive; holds what it wrote.
+    /// A running process holds the file; carries the file's contents.
     Held(PathBuf, String),
     /// The file system returned an error.
     Io(PathBuf, io::Error),
@@ -118,7 +118,7 @@ fn former(path: &Path) -> Result<Option<File>, PidFileError> {
         Ok(there) if !there.is_file() => return Err(PidFileError::NoFile(path.into())),
         Ok(_) => {}
     }
-    // Whatever has replaced it since is neither followed nor waited for.
+    // If the file was just replaced, neither follow a symbolic link nor block on a FIFO.
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
     let file = match OpenOptions::new().read(true).custom_flags(flags).open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

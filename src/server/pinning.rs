@@ -13,7 +13,7 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 
 /// The shortest period over which the wait is measured.
 const WINDOW: Duration = Duration::from_millis(200);
-/// A core is released if it has waited for more than one part in this many of a window.
+/// A core is unpinned if its run-queue wait exceeds the window divided by this number.
 const SHARED_ABOVE_ONE_IN: u32 = 20;
 /// A released core is pinned again after it has not waited for this long. The time doubles with
 /// each release, because a released core may avoid a busy CPU that would stall a pinned one.
@@ -23,9 +23,9 @@ const CALM_MAX: Duration = Duration::from_secs(640);
 /// Decides from the waits of a core whether it is pinned.
 #[derive(Debug)]
 struct PinPolicy {
-    /// How much longer a released core must not wait; `None` while it is pinned.
+    /// Remaining wait-free time before the core is pinned again; `None` while it is pinned.
     calm_left: Option<Duration>,
-    /// What the latest release has asked for.
+    /// The wait-free time required after the latest release.
     calm_needed: Duration,
 }
 
@@ -34,7 +34,7 @@ impl PinPolicy {
         Self { calm_left: None, calm_needed: CALM_MIN / 2 }
     }
 
-    /// Takes a window in which the core has `waited` for a CPU. Returns whether it is pinned now.
+    /// Records that the core `waited` for a CPU during `window`. Returns whether to pin it.
     fn observe(&mut self, window: Duration, waited: Duration) -> bool {
         if waited <= window / SHARED_ABOVE_ONE_IN {
             self.calm_left = self.calm_left.and_then(|left| left.checked_sub(window));
@@ -58,7 +58,7 @@ pub(super) struct AutoPin {
     window: (Instant, Duration),
 }
 
-/// Pins the calling thread as `pinning` says. Returns what is to be reviewed from time to time.
+/// Pins the calling thread according to `pinning`. Returns the state to review periodically.
 pub(super) fn apply(pinning: Pinning, cpu: usize) -> Option<Box<AutoPin>> {
     let mut allowed = CpuSet::new();
     host::allowed_cpus().into_iter().for_each(|cpu| allowed.set(cpu));

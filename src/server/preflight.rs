@@ -103,7 +103,7 @@ fn missing_operation(ring: &IoUring) -> Option<&'static str> {
 /// What may deny io_uring to this process.
 #[derive(Debug, Default)]
 struct Restrictions {
-    /// `kernel.io_uring_disabled`: 0 for all, 1 for the privileged, 2 for none.
+    /// `kernel.io_uring_disabled`: 0 allows all processes, 1 only privileged ones, 2 none.
     disabled: Option<u8>,
     /// Whether a seccomp filter is in force.
     filtered: bool,
@@ -261,7 +261,7 @@ fn bind_when_free(address: SocketAddr, transport: Type, until: Instant) -> io::R
     when_free(|| bind(address, transport), is_taken, until)
 }
 
-/// The result of `look` once it is no longer `is_taken`, or the last one at `until`.
+/// Repeats `look` while its result `is_taken`, at most until `until`. Returns the last result.
 fn when_free<T>(look: impl Fn() -> T, is_taken: impl Fn(&T) -> bool, until: Instant) -> T {
     loop {
         let found = look();

@@ -84,7 +84,7 @@ pub fn check(config: &Config, notes: &[String], host: &HostFacts) -> Result<(), 
     Ok(())
 }
 
-/// Changes to the user of `--user`. Returns a note if only root could do that.
+/// Switches to the user of `--user`. Returns a warning if the process is not root.
 fn drop_privileges(config: &Config) -> Result<Option<String>, String> {
     let Some(name) = &config.user else { return Ok(None) };
     // Only root may raise the hard limits.

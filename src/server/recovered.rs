@@ -22,15 +22,15 @@ struct State {
     recovery_metadata: Option<RecoveryMetadata>,
     /// Why the data cannot be used in any cluster.
     fault: Option<&'static str>,
-    /// Some of what the last process held is not among it.
+    /// Some of the previous process's data was not loaded.
     is_partial: bool,
-    /// That of a memory whose records are lost.
+    /// The recovery metadata of persistent memory whose records were lost.
     lost: Option<RecoveryMetadata>,
     cores_done: usize,
 }
 
 impl Recovered {
-    /// Records have been loaded that were saved with these bytes of [`Engine::recovery_metadata`].
+    /// Merges the [`Engine::recovery_metadata`] bytes that were saved with the loaded records.
     pub(super) fn add(&self, bytes: &[u8]) {
         let mut state = self.state();
         let all =
@@ -45,7 +45,7 @@ impl Recovered {
         state.recovery_metadata = all;
     }
 
-    /// Some of the records that were saved have not been loaded.
+    /// Records that some saved records were not loaded.
     pub(super) fn record_partial(&self) {
         self.state().is_partial = true;
     }
@@ -116,7 +116,7 @@ impl Recovered {
         ))
     }
 
-    /// Whether so many cores have finished.
+    /// Whether all `core_count` cores have finished loading.
     pub(super) fn is_finished(&self, core_count: usize) -> bool {
         self.state().cores_done == core_count
     }

@@ -29,7 +29,7 @@ impl Reloading {
     /// # Errors
     /// If no thread can be started.
     pub(super) fn start(node: &Arc<Node>, file: Option<Box<dyn SettingsFile>>) -> io::Result<Self> {
-        // One request waits at most: it will find the file as it is by then.
+        // One queued request is enough, because the reload reads the latest file.
         let (wanted, requests) = mpsc::sync_channel(1);
         if node.config.auth_file.is_some() {
             let (node, verifier) = (node.clone(), node.clone());
@@ -53,7 +53,7 @@ impl Reloading {
         Ok(Self { users: wanted, settings })
     }
 
-    /// Has them read soon.
+    /// Requests a reload of all files.
     pub(super) fn request(&self, node: &Node) {
         for wanted in self.settings.iter().chain([&self.users]) {
             let _ = wanted.try_send(());
@@ -67,7 +67,7 @@ impl Reloading {
 }
 
 impl Node {
-    /// Reads the configuration file again. One that the node could not start with changes nothing.
+    /// Reloads the configuration file. A file that would fail at startup changes nothing.
     fn reload_settings(&self, file: &mut dyn SettingsFile) {
         let outcome = file.read_again(&|FileChanges { live, fixed }| {
             if self.change_settings(&live, "SIGHUP")?.is_empty() {
@@ -110,7 +110,7 @@ impl Node {
         }
     }
 
-    /// The file of users, and those that it had at the start.
+    /// The path of the users file, and the users that it listed at startup.
     fn users_file(&self) -> Option<(&Path, &Users)> {
         let file = self.config.auth_file.as_ref()?;
         Some((file.path.as_deref()?, &file.users))
@@ -134,8 +134,8 @@ impl Node {
         }
     }
 
-    /// Reads the file of users again. What cannot be used changes nothing. Nor does a file that has the users it
-    /// `listed` before, unless that `is_requested`: a `touch` must not undo `ACL DELUSER`.
+    /// Reloads the users file. An invalid file changes nothing. Neither does a file whose users
+    /// equal `listed`, unless `is_requested`: a `touch` must not undo `ACL DELUSER`.
     fn reload_users(&self, listed: &mut Users, is_requested: bool) {
         let Some((file, _)) = self.users_file() else { return };
         let path = file.display();
@@ -144,7 +144,7 @@ impl Node {
             Ok(users) => {
                 listed.clone_from(&users);
                 let count = users.count();
-                // Cores wait for the lock: what takes time, as freeing the old ones does, is done without it.
+                // Cores wait for this lock, so the old users are freed outside it.
                 let old = self.logins().map(|mut logins| logins.replace(users));
                 drop(old);
                 self.announce_user_news();

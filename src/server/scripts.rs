@@ -18,7 +18,7 @@ use ringlane_scripts::{ScriptSettings, Scripts};
 /// The file that holds the payload of FUNCTION DUMP.
 pub(super) const LIBRARIES: &str = "libraries";
 
-/// The scripts of a node that runs any.
+/// Creates the node's script state and loads saved libraries; `None` if scripting is off.
 pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     let settings = ScriptSettings {
@@ -38,7 +38,7 @@ pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
             Err(error) => Err(error.to_string()),
         };
         if let Err(why) = outcome {
-            // The next snapshot or change writes over it.
+            // Keep a copy: the next snapshot or change overwrites the file.
             let aside = path.with_extension("refused");
             let fate = match fs::copy(&path, &aside) {
                 Ok(_) => format!("a copy stays in {}", aside.display()),

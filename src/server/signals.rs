@@ -42,8 +42,8 @@ const HANDLED: [(i32, SignalAction); 5] = [
     (SIGUSR2, SignalAction::Save),
 ];
 
-/// The signals to this process. Once it exists none of them kills the process; those that arrive
-/// before the node runs are kept for it.
+/// The process's signal handlers. Once they are installed, no handled signal kills the process;
+/// signals that arrive before the node runs are queued.
 pub struct Signals(iterator::Signals, Option<Box<dyn SettingsFile>>);
 
 impl Signals {
@@ -57,7 +57,7 @@ impl Signals {
         iterator::Signals::new(HANDLED.map(|(signal, _)| signal)).map(|it| Self(it, None))
     }
 
-    /// Has SIGHUP read this file again.
+    /// Makes SIGHUP reload `file`.
     pub fn read_on_hangup(&mut self, file: Box<dyn SettingsFile>) {
         self.1 = Some(file);
     }

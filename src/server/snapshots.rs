@@ -60,11 +60,11 @@ pub(super) struct SnapshotWriter {
     retention: Retention,
     /// The highest limits that this process has had.
     limits: DataLimits,
-    /// Of the hash that gives keys their cores; known from the start on.
+    /// The seed of the hash that maps keys to cores; set by `start`.
     hash_seed: u64,
-    /// To each core.
+    /// One channel to each core.
     orders: Vec<Sender<Order>>,
-    /// Has no messages: it ends when all cores have stopped serving.
+    /// Carries no messages; disconnects when all cores have stopped serving.
     serving: Receiver<()>,
     /// With a write-ahead log: the log's directory until the log has been replayed, and then its
     /// writer.
@@ -113,15 +113,15 @@ impl SnapshotWriter {
         Ok((Some(snapshot_writer), cores.into_iter()))
     }
 
-    /// The hash seed of earlier processes with this directory, or else `fresh`. With it and as many cores, each core
-    /// gets the keys that it had: so all that has fitted fits again.
+    /// Returns the hash seed of earlier processes in this directory, or else `fresh`. With the same
+    /// seed and core count, each core gets its previous keys, so the data fits again.
     pub(super) fn persistent_seed(&self, fresh: u64) -> u64 {
         self.directory.persistent_seed(fresh)
     }
 
-    /// Loads the newest snapshot that is sound and lets the cores serve. From then on a thread takes snapshots; it
-    /// ends with the last one, or the reason why there is none. `None` if the node was stopped before it served: then
-    /// its snapshots stay as they are.
+    /// Loads the newest valid snapshot, lets the cores serve, and spawns the snapshot thread, whose
+    /// result is that of the final snapshot. Returns `None`, leaving the snapshots unchanged, if
+    /// the node was stopped before it served.
     ///
     /// # Errors
     /// A sentence that says why the node does not start.

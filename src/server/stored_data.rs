@@ -57,7 +57,7 @@ impl StoredData {
         self.files.lock().expect(POISON)
     }
 
-    /// Reads the sets from the data directories.
+    /// Scans the data directories for files that were set aside.
     pub(super) fn scan(&self, config: &Config) {
         let memory = config.warm.iter().filter_map(|warm| match &warm.place {
             MemoryPlace::Directory(path) => Some(path),
@@ -72,7 +72,7 @@ impl StoredData {
         *self.sets.lock().expect(POISON) = sets;
     }
 
-    /// The sets that the operator has not removed. Touches the disk only if there were any.
+    /// Returns the set-aside files that still exist. Touches the disk only if there were any.
     pub(super) fn sets(&self) -> Vec<FileSet> {
         let mut sets = self.sets.lock().expect(POISON).clone();
         sets.retain(|set| set.path.exists());

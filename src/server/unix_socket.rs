@@ -73,7 +73,7 @@ pub(super) fn listen(unix_socket: &UnixSocket, backlog: u32) -> io::Result<(Sock
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.bind(&SockAddr::unix(path)?)?;
     let owned = OwnedPath::of_what_stands_at(path)?;
-    // Before listening, so that no client connects against the mode.
+    // Set the mode before listening, so that no client can bypass it.
     fs::set_permissions(path, fs::Permissions::from_mode(unix_socket.mode))?;
     socket.listen(backlog as i32)?;
     Ok((socket, owned))

@@ -13,24 +13,24 @@ use std::time::Duration;
 use ringlane_sys::net_ring::WaitLimit;
 use ringlane_types::time::Instant;
 
-/// A core that is busy for more than this part of its time, in percent, finds enough without waiting.
+/// CPU usage in percent above which a core gets large enough batches without waiting.
 const BUSY_PERCENT_MAX: u32 = 80;
 /// At most one in this many active connections is waited for.
 const CONNECTIONS_PER_ARRIVAL: u32 = 4;
-/// For fewer the timer costs more than the wake-ups that it saves.
+/// For fewer arrivals, the timer costs more than the wake-ups that it saves.
 const ARRIVALS_MIN: u32 = 2;
 
 /// What a core has done since it started.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Effort {
     pub(super) at: Instant,
-    /// Its CPU time.
+    /// The core's CPU time.
     pub(super) busy: Duration,
     /// Requests that the core has sent to other cores, or served for them.
     pub(super) shared_requests: u64,
 }
 
-/// One core's decision.
+/// One core's wake-up coalescing policy.
 pub(super) struct WakeupCoalescing {
     /// The longest wait.
     limit: Duration,
@@ -43,7 +43,7 @@ impl WakeupCoalescing {
         Self { limit, last: Effort::default(), has_time: false }
     }
 
-    /// Judges the time since the last call.
+    /// Decides from the load since the last call whether the core may wait.
     pub(super) fn review(&mut self, effort: Effort) {
         let last = std::mem::replace(&mut self.last, effort);
         let (busy, elapsed) = (effort.busy.saturating_sub(last.busy), effort.at.since(last.at));
@@ -51,7 +51,7 @@ impl WakeupCoalescing {
             && effort.shared_requests == last.shared_requests;
     }
 
-    /// How to sleep after a millisecond in which this many connections were `active`.
+    /// Returns how long to sleep, given the connections `active` in the last millisecond.
     #[inline]
     pub(super) fn wait_limit(&self, active: u32) -> WaitLimit {
         let likely = active * self.limit.subsec_micros() / 2000;

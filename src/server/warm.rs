@@ -42,26 +42,26 @@ use self::core::{State, Trial};
 use holder::Holder;
 use reinserting::{ReadOutcome, Reinsertion};
 
-/// A start waits for a clock that is no more than this behind that of the last process.
+/// Startup waits for a clock that is at most this far behind the previous process's.
 const CLOCK_PATIENCE: Duration = Duration::from_secs(1);
-/// The same in a cluster, whose time may be this far ahead of a member's system clock.
+/// The same limit in a cluster, whose time may be this far ahead of a member's system clock.
 const CLUSTER_CLOCK_PATIENCE: Duration = Duration::from_secs(30);
-/// What a new memory may be ahead of the pages that the old one has given back.
+/// How far the new memory file may grow beyond the pages that the old file has freed.
 const REINSERTION_SLACK_BYTES: u64 = 64 << 20;
 
-/// What a process begins with.
+/// The hash keys and memory that a process starts with.
 pub(super) struct Beginning {
-    /// By which keys fall to cores: that of the last process, if its items stay where they are.
+    /// The seed that maps keys to cores: the previous process's, if its items stay in place.
     pub(super) hash_seed: u64,
-    /// Likewise.
+    /// The secret of the index hash, inherited like `hash_seed`.
     pub(super) hash_secret: HashSecret,
     /// The node's persistent memory, if it has any.
     pub(super) memory: Option<Arc<WarmMemory>>,
-    /// The part of each core.
+    /// Each core's part of the memory.
     pub(super) cores: IntoIter<CoreMemory>,
 }
 
-/// A file of memory that is mapped.
+/// A mapped memory file.
 struct Mapped {
     file: MappedFile,
     header: MemoryHeader,
@@ -69,10 +69,11 @@ struct Mapped {
     cores: Vec<PersistentMemory>,
 }
 
-/// Takes the memory of a node whose other directories are locked. `hash_seed` and the words of `secret` are new ones.
+/// Acquires the persistent memory; the node's other directories must be locked. `hash_seed` and
+/// `secret` are fresh values.
 ///
 /// # Errors
-/// A sentence that says why it cannot be had.
+/// A sentence that says why the memory cannot be used.
 pub(super) fn begin(
     config: &Config,
     hash_seed: u64,
@@ -100,7 +101,7 @@ pub(super) fn begin(
     let is_elsewhere = is_saved || config.journal.is_some();
     let recovery_metadata =
         judged.as_ref().filter(|_| !is_elsewhere).and_then(|it| it.0.recovery_metadata());
-    // In a cluster a part has to say that it is one, or it would pass for all that the node has acknowledged.
+    // In a cluster, partial data must be marked, or it would pass for all acknowledged writes.
     let needs_all = is_elsewhere || config.cluster.is_some() && recovery_metadata.is_none();
     let (read, mut trial) = (Arc::default(), None);
     let (mapped, used, batches) = match judged {
@@ -154,14 +155,14 @@ pub(super) fn probe(config: &Config) -> Result<(), String> {
 }
 
 impl Mapped {
-    /// Whether all cores are sound, or some and that is enough.
+    /// Whether all shards are valid or, unless `needs_all`, at least one.
     fn is_of_use(&self, needs_all: bool) -> bool {
         let sound = self.cores.iter().filter(|it| it.check().is_ok()).count();
         sound == self.cores.len() || sound > 0 && !needs_all
     }
 
-    /// If nothing will be taken over, the hash gets another `secret`. A snapshot has its keys in the order of the old
-    /// one, so under that its first keys would all meet in a few chains of an index that has yet to grow.
+    /// Uses the new `secret` if nothing will be taken over. A snapshot is in the old hash order, so
+    /// with the old secret its first keys would collide in a few chains of the still small index.
     fn forsake_if_useless(&mut self, needs_all: bool, secret: Vec<u64>) {
         if !self.is_of_use(needs_all) {
             self.cores.iter_mut().for_each(PersistentMemory::forsake);
@@ -181,7 +182,7 @@ impl Mapped {
         }
     }
 
-    /// That of the records of all cores of a cluster's node, whether or not they are lost.
+    /// Merges the recovery metadata of all cores, including cores whose records are lost.
     fn recovery_metadata(&self) -> Option<RecoveryMetadata> {
         let read = |it: &PersistentMemory| {
             RecoveryMetadata::read(&mut Reader::new(it.recovery_metadata())).ok()
@@ -221,7 +222,7 @@ fn terms(config: &Config) -> MemoryTerms {
     }
 }
 
-/// Refuses a file system that is too small: a page that cannot be had would end the process with SIGBUS.
+/// Rejects a file system that is too small: a failed page allocation would raise SIGBUS.
 fn check_capacity(config: &Config, holder: &Holder, old: Option<&File>) -> Result<(), String> {
     let Some(free) = holder.free_bytes() else { return Ok(()) };
     let held = old.and_then(|file| file.metadata().ok()).map_or(0, |facts| facts.blocks() * 512);
@@ -289,7 +290,7 @@ fn judge(
     warm: &WarmConfig,
     terms: &MemoryTerms,
 ) -> Result<MemoryUse, MemoryRefusal> {
-    // The first core is the last at which databases change places.
+    // Core 0 swaps databases last, so a shard with another mapping was caught in a `SWAPDB`.
     let places = old.cores[0].notes().places;
     old.cores
         .iter_mut()
@@ -320,7 +321,7 @@ fn create(holder: &Holder, header: MemoryHeader) -> io::Result<Mapped> {
     Ok(Mapped { file, header, header_space, cores })
 }
 
-/// Creates an empty memory in the place of the old one.
+/// Replaces the old memory file with an empty one.
 fn replace(holder: &Holder, header: MemoryHeader) -> Result<Mapped, String> {
     let new = create(holder, header).and_then(|new| holder.publish(new.file.file()).map(|()| new));
     new.map_err(|error| failure(holder, &error))
@@ -346,7 +347,7 @@ fn reinsert(
     };
     let needed = needed_bytes(config).min(twice + REINSERTION_SLACK_BYTES);
     let has_capacity = holder.free_bytes().is_none_or(|free| free >= needed);
-    // On hugetlbfs it takes all of its pages at once.
+    // On hugetlbfs the new file takes all of its pages at once.
     let Some(Ok(new)) = has_capacity.then(|| create(holder, fresh.clone())) else {
         let problem = "has a different layout, and there is no room to convert its items";
         let remedy = (!unusable::is_on_disk(config, Some(old.header.mark)))

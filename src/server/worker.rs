@@ -29,7 +29,7 @@ const PREFETCHED_EVENTS_MIN: usize = 4;
 
 /// A core with its back end.
 pub(super) struct Worker {
-    /// Dropped first: it waits until the kernel has released the core's memory.
+    /// Dropped first, because its drop waits until the kernel has released the core's memory.
     net: NetRing,
     core: Core,
     node: Arc<Node>,
@@ -45,19 +45,19 @@ pub(super) struct Worker {
 
 /// The parts of a worker.
 pub(super) struct WorkerParts {
-    /// Its net ring.
+    /// The core's io_uring.
     pub net: NetRing,
-    /// Its ends of the rings between cores.
+    /// The core's ends of the queues between cores.
     pub mesh: Mesh,
-    /// Its engine.
+    /// The core's engine.
     pub engine: Engine,
     /// State shared by all cores of the node.
     pub node: Arc<Node>,
-    /// Its listeners.
+    /// The core's listeners.
     pub listeners: Vec<Listener>,
-    /// Prefaults its memory.
+    /// Prefaults the shard's memory.
     pub prefaulter: Prefaulter,
-    /// Its pin, under `--pin auto`.
+    /// The CPU pin, under `--pin auto`.
     pub pin: Option<Box<AutoPin>>,
 }
 

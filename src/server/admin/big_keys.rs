@@ -18,7 +18,7 @@ use ringlane_types::users::{KeyUse, User};
 #[derive(Clone, Copy)]
 pub(super) struct BigKeysPage {
     topic: KeysTopic,
-    /// As the lines of `stats`, and not as JSON.
+    /// Whether to render `stats` lines instead of JSON.
     is_text: bool,
 }
 
@@ -32,10 +32,10 @@ impl BigKeysPage {
 }
 
 impl Admin {
-    /// Renders a page for a `user` with the right to `stats`; `None` on a node without users.
+    /// Renders a page for a `user` who may run `stats` (`None` on a node without users).
     ///
     /// # Errors
-    /// The refusal.
+    /// The error response.
     pub(super) async fn big_keys(
         &self,
         BigKeysPage { topic, is_text }: BigKeysPage,
@@ -71,7 +71,7 @@ impl Admin {
         Ok(HttpResponse { status: HttpStatus::Ok, content_type: http::PLAIN_TEXT, body })
     }
 
-    /// Of a small cache these pages name every key, so they take what listing the keys takes.
+    /// Requires read access to all keys, because in a small cache these pages name every key.
     fn check_all_keys(&self, user: &User) -> Result<(), HttpResponse> {
         let rights = user.rights();
         let checked =

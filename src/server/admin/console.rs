@@ -54,7 +54,7 @@ impl File {
         FILES.iter().find(|file| file.path.as_bytes() == path)
     }
 
-    /// The response that carries it.
+    /// Returns the HTTP response that serves this file.
     pub(super) fn response(&self) -> HttpResponse {
         let (content_type, body) = (self.content_type, self.text.into());
         HttpResponse { status: HttpStatus::Ok, content_type, body }

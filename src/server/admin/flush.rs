@@ -16,10 +16,10 @@ use super::reports::{bad_request, json_response};
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus};
 
 impl Admin {
-    /// Flushes for a user with the right to, or on a node without users for a client on its machine.
+    /// Flushes if the user has permission or, on a node without users, if the client is local.
     ///
     /// # Errors
-    /// The refusal.
+    /// The error response.
     pub(super) async fn flush(
         &self,
         request: &HttpRequest<'_>,

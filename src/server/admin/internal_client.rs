@@ -46,10 +46,10 @@ impl Admin {
         Ok(InternalClient(glommio_fd::stream(near.into())))
     }
 
-    /// The database that a parameter names.
+    /// Parses a database number.
     ///
     /// # Errors
-    /// The refusal, if the node has none of this number.
+    /// A 400 response if the node has no such database.
     pub(super) fn database(&self, parameter: &[u8]) -> Result<u8, HttpResponse> {
         let is_it = |number: &u8| number.to_string().as_bytes() == parameter;
         let found = (0..self.node.config.databases).find(is_it);
@@ -84,7 +84,7 @@ impl InternalClient {
     /// Sends a Redis command and returns its reply.
     ///
     /// # Errors
-    /// The refusal: 403 if the user lacks a right, 400 for a wrong argument, 503 for any other failure.
+    /// 403 if the user lacks a permission, 400 for an invalid argument, 503 for any other failure.
     pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<RedisReply, HttpResponse> {
         let mut command = Vec::new();
         let mut writer = DataWriter(&mut command);

@@ -19,11 +19,11 @@ use ringlane_metrics::stats::url_encoded;
 use ringlane_protocol::resp::RedisReply;
 use ringlane_types::users::User;
 
-/// Bytes that are shown of a value; the rest of a longer one stays where it is.
+/// Maximum bytes returned of a value; the rest is not fetched.
 const VALUE_BYTES_MAX: usize = 16 << 10;
-/// Elements that are shown of a collection.
+/// Maximum elements returned of a collection.
 const ROWS_MAX: usize = 50;
-/// About how many keys one request of `/keys` looks at.
+/// The `COUNT` of the `SCAN` that one `/keys` request runs.
 const KEYS_AT_ONCE: &[u8] = b"200";
 
 /// A page of the key browser.
@@ -46,7 +46,7 @@ impl KeyPage {
     }
 }
 
-/// Refuses what a page of another origin could have had a browser send.
+/// Rejects requests that a cross-origin web page could have forged (CSRF).
 pub(super) fn check_sender(request: &HttpRequest<'_>) -> Result<(), HttpResponse> {
     let help = "keys are not shown to other web pages: send the field Ringlane-Console";
     let refusal = || HttpResponse::text(HttpStatus::Forbidden, help);

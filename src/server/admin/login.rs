@@ -22,16 +22,16 @@ pub(super) struct Visitor<'c> {
     pub(super) address: IpAddr,
     /// Whether it runs on this machine.
     pub(super) is_local: bool,
-    /// The names that its certificate proves.
+    /// The names in the client's verified certificate.
     pub(super) names: &'c [String],
 }
 
 impl Admin {
-    /// Checks that a request comes from a user with the right to `command`, and returns that user. `None` on a
+    /// Checks that the request's user may run `command`, and returns that user. Returns `None` on a
     /// node without users.
     ///
     /// # Errors
-    /// The refusal.
+    /// The error response.
     pub(super) async fn authorize(
         &self,
         request: &HttpRequest<'_>,
@@ -45,10 +45,10 @@ impl Admin {
         Ok(user)
     }
 
-    /// The user from whom a request comes; `None` on a node without users.
+    /// Authenticates a request and returns its user; `None` on a node without users.
     ///
     /// # Errors
-    /// The refusal.
+    /// A 401 response.
     pub(super) async fn identify(
         &self,
         request: &HttpRequest<'_>,
@@ -71,17 +71,17 @@ impl Admin {
         user.map(Some).map_err(|why| HttpResponse::text(HttpStatus::Unauthorized(scheme), why))
     }
 
-    /// Checks that `user` has the right to a command.
+    /// Checks that `user` may run a command.
     ///
     /// # Errors
-    /// The refusal, which has been counted, logged and audited.
+    /// A 403 response. The denial has been counted, logged and audited.
     pub(super) fn check_right(&self, user: &User, spec: &CommandSpec) -> Result<(), HttpResponse> {
         user.rights().check_command(spec.name, spec.categories).map_err(|denial| {
             self.deny(user, spec.name, denial, &format!("+{}", spec.name.to_ascii_lowercase()))
         })
     }
 
-    /// Counts, logs and audits that `user` is refused a command for lack of a `rule`, and returns the refusal.
+    /// Counts, logs and audits that `user` lacks the ACL `rule` for `command`. Returns a 403.
     pub(super) fn deny(
         &self,
         user: &User,
@@ -101,7 +101,7 @@ impl Admin {
         HttpResponse::text(HttpStatus::Forbidden, &why)
     }
 
-    /// The user of `USER:PASSWORD`, or of the default user's password alone.
+    /// Authenticates `USER:PASSWORD`, or a bare password as the default user.
     async fn log_in(&self, login: &[u8], source: IpAddr) -> Result<Arc<User>, LoginRefusal> {
         let credentials = Credentials::of_login(login);
         let node = &self.node;

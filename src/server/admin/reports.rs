@@ -19,7 +19,7 @@ use ringlane_protocol::resp::RespCommand;
 use ringlane_ring::Ring;
 use ringlane_types::users::User;
 
-/// Places of the circle whose first replica `/cluster/distribution` names, for a picture of it.
+/// Number of ring positions whose owner `/cluster/distribution` reports, for drawing the ring.
 const OWNER_SAMPLES: u32 = 720;
 /// Fields that remain strings even if their value consists of digits.
 const TEXT_FIELDS: [&str; 8] =
@@ -62,10 +62,10 @@ impl JsonPage {
 }
 
 impl Admin {
-    /// Renders a page for a `user` with the right to `stats`; `None` on a node without users.
+    /// Renders a page for a `user` who may run `stats` (`None` on a node without users).
     ///
     /// # Errors
-    /// The refusal.
+    /// The error response.
     pub(super) async fn report(
         &self,
         page: JsonPage,
@@ -101,7 +101,7 @@ impl Admin {
         HttpResponse { status, ..json_response(json!({ "status": name })) }
     }
 
-    /// All topics, or those of `?topics=`: listing the connections takes the cores longer than all the others.
+    /// Renders all topics, or those in `?topics=`: listing connections costs more than the rest.
     async fn stats(&self, request: &HttpRequest<'_>) -> Result<Value, HttpResponse> {
         let mut topics = TOPICS.to_vec();
         if let Some(wanted) = request.parameter("topics") {
@@ -128,7 +128,7 @@ impl Admin {
         })
     }
 
-    /// It names users, so the right to `stats` is not enough.
+    /// Lists the clients. The list names users, so the `stats` permission is not enough.
     async fn clients(&self, user: Option<&User>) -> Result<Value, HttpResponse> {
         if let Some(user) = user {
             self.check_right(user, &RespCommand::ClientList.spec().command)?;
@@ -158,8 +158,8 @@ fn members(snapshot: &Snapshot<'_>) -> Value {
     nested(Topic::Cluster, snapshot, &[("member:", "members")], Some("id"))
 }
 
-/// A topic as an object. Names of the form `PREFIX ROW:FIELD` become rows of the list that `lists` names for the
-/// prefix, with `ROW` as their field `label`, if there is one.
+/// Renders a topic as an object. A name of the form `PREFIX ROW:FIELD` goes into the list that
+/// `lists` maps the prefix to, with `ROW` stored in the field `label`, if given.
 fn nested(
     topic: Topic,
     snapshot: &Snapshot<'_>,
@@ -212,10 +212,10 @@ fn place(ring: &Ring, key: &[u8]) -> Value {
     json!({ "epoch": ring.epoch(), "key": stats::url_encoded(key), "point": point.0, "replicas": ids })
 }
 
-/// The parameter `key`.
+/// Returns the `key` parameter.
 ///
 /// # Errors
-/// The refusal, if there is none.
+/// A 400 response if it is missing or empty.
 pub(super) fn wanted_key(request: &HttpRequest<'_>) -> Result<Vec<u8>, HttpResponse> {
     let key = request.parameter("key").filter(|key| !key.is_empty());
     key.ok_or_else(|| bad_request("name a key: ?key=KEY, percent-encoded"))
@@ -226,7 +226,7 @@ pub(super) fn bad_request(why: &str) -> HttpResponse {
     HttpResponse::text(HttpStatus::BadRequest, why)
 }
 
-/// The response that carries an object, with the version of its schema.
+/// Returns a JSON response with `page` and the schema version.
 pub(super) fn json_response(mut page: Value) -> HttpResponse {
     page["schema"] = SCHEMA.into();
     HttpResponse { status: HttpStatus::Ok, content_type: http::JSON, body: format!("{page}\n") }

@@ -30,7 +30,7 @@ pub(super) fn body_bytes(request: &HttpRequest<'_>) -> Option<usize> {
 }
 
 impl Admin {
-    /// The lines of `ringlane check`, each with those of its flags that can change and their values.
+    /// Returns the lines of `ringlane check`, each with the values of its runtime settings.
     pub(super) fn settings(&self) -> Value {
         let config = self.node.settings();
         let row = |line: describe::ReportLine| {
@@ -87,8 +87,8 @@ impl Admin {
         Ok(json_response(json!({ "changed": changes.into_iter().map(row).collect::<Value>() })))
     }
 
-    /// Checks all that is `wanted`, and has the members agree on the quorums among it. That comes first, since only
-    /// it can fail afterwards.
+    /// Validates `wanted`, then gets the cluster to agree on any new quorums. Quorums change first,
+    /// because only that step can fail after validation.
     async fn agree_on_quorums(
         &self,
         wanted: &[Assignment],

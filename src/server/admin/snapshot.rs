@@ -15,7 +15,7 @@ use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_protocol::MemcachedCommand;
 use ringlane_protocol::resp::RespCommand;
 
-/// How often a request looks whether its snapshot has ended.
+/// How often a request polls for the end of its snapshot.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 impl Admin {

@@ -17,7 +17,7 @@ use ringlane_admin::steering::SteeringRequest;
 use ringlane_protocol::MemcachedCommand;
 
 impl Admin {
-    /// Obeys a command, or says why not.
+    /// Authorizes and executes a cluster administration command.
     pub(super) async fn steer(
         &self,
         request: &HttpRequest<'_>,

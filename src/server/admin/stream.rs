@@ -14,12 +14,12 @@ use ringlane_tls::TlsSession;
 pub(super) struct AdminStream {
     pub(super) socket: TcpStream,
     pub(super) tls: Option<TlsSession>,
-    /// The names that the client's certificate proves.
+    /// The names in the client's verified certificate.
     pub(super) names: Vec<String>,
 }
 
 impl AdminStream {
-    /// Receives once, and appends to `input` what that carries: perhaps nothing. False if no more will come.
+    /// Reads once and appends the plaintext, if any, to `input`. False at the end of the stream.
     pub(super) async fn receive(&mut self, input: &mut Vec<u8>) -> io::Result<bool> {
         let mut buffer = [0; 2048];
         let bytes = self.socket.read(&mut buffer).await?;
@@ -35,7 +35,7 @@ impl AdminStream {
             self.names = established.user_names;
         }
         self.send(b"").await?;
-        // This executor also gossips.
+        // Yield, because this executor also runs gossip.
         take_turns().await;
         Ok(bytes > 0 && outcome == ReceiveOutcome::Used)
     }
@@ -54,7 +54,7 @@ impl AdminStream {
         self.send(b"").await
     }
 
-    /// Closes it.
+    /// Shuts down the sending side and closes the connection.
     pub(super) async fn close(self) {
         let _ = self.socket.shutdown(Shutdown::Write).await;
     }

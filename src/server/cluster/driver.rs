@@ -54,7 +54,7 @@ const DATAGRAM_BYTES_MAX: usize = 2048;
 const DIALS_MAX: u32 = 64;
 /// Maximum incoming handshakes at once; further connections are closed.
 const REPLIES_MAX: u32 = 256;
-/// The same per host, so that one host cannot use them all.
+/// Maximum incoming handshakes per host, so that one host cannot take all slots.
 const REPLIES_PER_HOST_MAX: u32 = 128;
 /// Pause after a socket has failed.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -141,7 +141,7 @@ impl ClusterDriver {
         Ok(driver)
     }
 
-    /// Handles a ring of the control executor's bell: cores may have reported, or the node is
+    /// Handles a wake-up of the control executor: cores may have sent events, or the node is
     /// stopping.
     pub(crate) fn on_wake(self: &Rc<Self>) {
         let now = self.node.clock.now();
@@ -167,7 +167,7 @@ impl ClusterDriver {
         glommio::spawn_local(leaving::leave(self.clone())).detach();
     }
 
-    /// The names by which other nodes are to be found, and whether this one has a cluster.
+    /// Returns the host names used to discover peers, and whether this node is in a cluster.
     pub(super) fn join_names(&self) -> (Vec<String>, bool) {
         let state = self.state.borrow();
         let names = state.manager.join_names().map(str::to_owned).collect();
@@ -245,7 +245,7 @@ impl ClusterDriver {
             }
             ManagerEffect::Notice(notice) => {
                 if let ManagerNotice::Restarted { boot, .. } = notice {
-                    // Links of the previous boot would show the others the wrong one.
+                    // Links of the previous incarnation would identify this node by its old boot.
                     let party = Party { boot, ..Party::clone(&self.party()) };
                     *self.party.borrow_mut() = Arc::new(party);
                     self.state.borrow_mut().node_links.clear();
@@ -515,7 +515,7 @@ impl ClusterDriver {
         }
     }
 
-    /// Handles the loss of a node link. Called by its own tasks, which end when it is replaced.
+    /// Handles the loss of a node link. Called by the link's tasks, which end if it is replaced.
     fn node_link_ended(self: &Rc<Self>, peer: Peer, serial: u64) {
         self.state.borrow_mut().node_links.remove(&peer.node);
         self.lost_node_link(peer, serial);

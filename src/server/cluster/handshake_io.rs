@@ -30,7 +30,7 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum EstablishError {
     /// The connection could not be established, or broke.
     Connection(io::Error),
-    /// It took longer than [`HANDSHAKE_TIMEOUT`].
+    /// The attempt took longer than [`HANDSHAKE_TIMEOUT`].
     TimedOut,
     /// The handshake failed.
     Handshake(HandshakeError),
@@ -159,7 +159,7 @@ async fn exchange(
     }
 }
 
-/// Unpredictable bytes.
+/// Generates the random bytes for one handshake.
 fn ephemeral() -> io::Result<Ephemeral> {
     let mut ephemeral = Ephemeral::default();
     let got = rustix::rand::getrandom(&mut ephemeral[..], rustix::rand::GetRandomFlags::empty())?;

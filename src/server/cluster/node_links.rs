@@ -28,7 +28,7 @@ const READ_BYTES: usize = 16 << 10;
 
 /// A link to another node's cluster manager. The link closes when dropped.
 pub(super) struct NodeLink {
-    /// The boot of the node it reaches.
+    /// The peer's boot (incarnation).
     pub boot: Boot,
     frames: LocalSender<Vec<u8>>,
     waiting_bytes: Rc<Cell<usize>>,

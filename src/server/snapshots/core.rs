@@ -18,7 +18,7 @@ mod loading;
 
 pub(super) use journal_start::JournalStart;
 
-/// Length from which on a batch is handed over.
+/// Size at which a batch is passed to the snapshot writer.
 const BATCH_BYTES: usize = 256 << 10;
 /// Batches of one core that the snapshot writer may hold at a time.
 const BATCHES_AWAY: usize = 3;
@@ -30,48 +30,48 @@ const DELETION_BYTES_MAX: usize = 16 << 20;
 pub(super) enum Order {
     /// Load these batches until their senders are gone, then report.
     Load(Receiver<Vec<u8>>, Sender<LoadTally>, Box<LoadTerms>),
-    /// The same with changes that the log has.
+    /// Like `Load`, for changes from the write-ahead log.
     Replay(Receiver<Vec<u8>>, Sender<LoadTally>),
     /// Begin to log changes.
     Journal(JournalStart),
     /// Drop what was loaded.
     Forget,
-    /// Begin to serve, and then drop this.
+    /// Start serving, then drop the sender as an acknowledgement.
     Serve(Sender<()>),
     /// Begin a snapshot.
     Save(Sender<Handover>),
     /// This batch has been written, and can be filled again.
     Written(Vec<u8>),
-    /// All cores have passed all keys: hand over the rest.
+    /// All cores have scanned all keys: send the remaining records.
     Close,
-    /// Give the snapshot up.
+    /// Abandon the snapshot.
     Abandon,
 }
 
-/// What a core has to know of a snapshot besides its records.
+/// The metadata that a core needs to load a snapshot.
 pub(super) struct LoadTerms {
     pub(super) first_core: CoreSummary,
-    /// Above the CAS tokens of all cores.
+    /// A version above the CAS tokens of all cores.
     pub(super) next_version: u64,
-    /// When the records were chosen.
+    /// When the records to load were selected.
     pub(super) chosen: Instant,
 }
 
 /// A message from a core to the snapshot writer during a snapshot.
 pub(super) enum Handover {
-    /// It has begun, when it had counted this many changes. Later ones may be missing.
+    /// The core has started, at this change count. Later changes may be missing.
     Begun(u64),
     /// Records of this core.
     Batch(usize, Vec<u8>),
-    /// It has passed all keys. Only deletions follow.
+    /// The core has scanned all keys. Only deletions follow.
     Walked,
     /// Nothing follows from this core.
     Closed(usize, Box<CoreSummary>),
-    /// It has had to drop deletions.
+    /// The core had to drop deletions.
     Overrun,
 }
 
-/// One core's end.
+/// A core's state for saving and loading snapshots.
 pub(in crate::server) struct CoreSnapshots {
     orders: Receiver<Order>,
     /// Dropped when the core has stopped serving.
@@ -84,23 +84,23 @@ pub(in crate::server) struct CoreSnapshots {
 struct Save {
     snapshot_writer: Sender<Handover>,
     batch: Vec<u8>,
-    /// Bytes of the deletions in it.
+    /// Bytes of deletion records in `batch`.
     deletion_bytes: usize,
-    /// Empty ones.
+    /// Empty batch buffers.
     spare: Vec<Vec<u8>>,
     is_walked: bool,
 }
 
 impl CoreSnapshots {
-    /// A core's end, and the way of its orders.
+    /// Creates a core's state and the sender for its orders.
     pub(super) fn new(serves: Sender<()>) -> (Sender<Order>, Self) {
         let (sender, orders) = mpsc::channel();
         (sender, Self { orders, serves: Some(serves), load: None, save: None })
     }
 
-    /// Obeys the orders that have come. True if a snapshot is under way.
+    /// Executes pending orders. Returns true if a snapshot is in progress.
     pub(in crate::server) fn take_orders(&mut self, engine: &mut Engine, now: Instant) -> bool {
-        // Those that follow a load wait for its end.
+        // Orders that follow a load wait until it ends.
         while self.load.is_none()
             && let Ok(order) = self.orders.try_recv()
         {
@@ -205,7 +205,7 @@ impl CoreSnapshots {
     }
 }
 
-/// Empties a batch that has been written, and gives back what it had beyond the usual.
+/// Clears a written batch and frees its excess capacity.
 pub(super) fn emptied(mut batch: Vec<u8>) -> Vec<u8> {
     batch.clear();
     batch.shrink_to(2 * BATCH_BYTES);

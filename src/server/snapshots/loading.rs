@@ -44,7 +44,7 @@ struct Reading<'a> {
 }
 
 impl SnapshotWriter {
-    /// Loads the newest snapshot that is sound, if there is one.
+    /// Loads the newest valid snapshot, if there is one.
     pub(super) fn load(&self, node: &Node) -> Result<Restored, String> {
         let generations = directory::generations(&self.config.directory)?;
         let mut omissions = Vec::new();

@@ -39,7 +39,7 @@ pub(super) struct Replayed {
 }
 
 impl SnapshotWriter {
-    /// Plans the replay and notes what it cannot restore. Drops a snapshot that precedes a hole.
+    /// Plans the replay and records what it cannot restore. Drops a snapshot before a log gap.
     fn plan_replay(
         &self,
         node: &Node,
@@ -90,7 +90,7 @@ impl SnapshotWriter {
         Ok(recovery)
     }
 
-    /// Replays the log behind the loaded snapshot. `None` if the node has no log or stops.
+    /// Replays the log on top of the loaded snapshot. `None` if the node has no log or stops.
     ///
     /// # Errors
     /// A sentence that says why the node does not start.
@@ -148,7 +148,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Goes on with the log, if the node has one, behind items that have survived in memory.
+    /// Resumes the log, if there is one, without a replay: the items have survived in memory.
     ///
     /// # Errors
     /// A sentence that says why the node does not start.
@@ -160,13 +160,13 @@ impl SnapshotWriter {
         let manifest = newest.and_then(|generation| generation.manifest().ok());
         let base_bytes = manifest.map_or(0, |manifest| manifest.total(|file| file.bytes));
         self.journal = Some(JournalHandle::start(node, directory, &recovery, base_bytes)?);
-        // An earlier process may have left some out.
+        // An earlier process may have left logged items unloaded.
         self.begin_journals(node, None, true, Databases::NONE);
         Ok(())
     }
 
-    /// Has all cores record their changes, before any of them serves. The first is a flush of the databases that are
-    /// `surplus`.
+    /// Makes all cores start logging before any of them serves. The first record is a flush of the
+    /// `surplus` databases.
     fn begin_journals(
         &self,
         node: &Node,
@@ -186,8 +186,8 @@ impl SnapshotWriter {
         let _ = all_have_begun.recv();
     }
 
-    /// Sends each change to the core that has its key now. Also returns the databases beyond `--databases` that have
-    /// got some: until the end of the log SWAPDB may bring them within it.
+    /// Sends each change to the core that now owns its key. Also returns the databases beyond
+    /// `--databases` that received changes: a later `SWAPDB` in the log may bring them into range.
     fn feed_changes(
         &self,
         node: &Node,
@@ -251,10 +251,10 @@ impl SnapshotWriter {
         Ok((replay, tally, surplus))
     }
 
-    /// Has the log go on in a segment that belongs to the snapshot `id`, which is about to be taken.
+    /// Rotates the log to a new segment for the snapshot `id`, which is about to be taken.
     pub(super) fn mark_snapshot(&self, id: u64, is_final: bool) -> Result<(), Unsaved> {
         match self.journal.as_ref().map_or(Ok(()), |journal| journal.rotate(id)) {
-            // Nothing follows it, and the next start sees that it is newer than the log.
+            // Nothing follows the final snapshot; the next start sees it is newer than the log.
             Err(Unsettled::Failed(_)) if is_final => Ok(()),
             outcome => Ok(outcome?),
         }
@@ -294,14 +294,14 @@ impl SnapshotWriter {
 impl From<Unsettled> for Unsaved {
     fn from(unsettled: Unsettled) -> Self {
         match unsettled {
-            // It would hold a part of that transaction. The log has all that was acknowledged.
+            // The snapshot would hold half a transaction. The log has all acknowledged writes.
             Unsettled::Stopping => Self::Overtaken,
             Unsettled::Failed(why) => Self::Failed(why),
         }
     }
 }
 
-/// The log names keys by the database in which they are stored, which for a pinned one must be its own.
+/// Rejects a pinned database that was swapped: the log names keys by their physical database.
 fn check_pinned(node: &Node, layout: &JournalLayout) -> Result<(), String> {
     let swapped = node.config.pinned_databases.iter().find(|it| layout.shown[it.index()] != *it);
     swapped.map_or(Ok(()), |database| {

@@ -13,19 +13,19 @@ use ringlane_sys::snapshot_directory::{Generation, SnapshotDirectory, generation
 /// The snapshots that the node's items are known to supersede.
 #[derive(Debug, Default)]
 pub(super) struct Retention {
-    /// The number of the newest one at the start.
+    /// The number of the newest such snapshot at startup.
     base: u64,
-    /// Those that this process has written and not yet deleted.
+    /// The snapshots that this process has written and not yet deleted.
     written: Vec<Generation>,
 }
 
 impl Retention {
-    /// Notes that the node has started from the snapshot `number` or from later data.
+    /// Records that the node has started from the snapshot `number` or from later data.
     pub(super) fn trust_through(&mut self, number: u64) {
         self.base = number;
     }
 
-    /// Notes that the node has written the snapshot at `path`.
+    /// Records that the node has written the snapshot at `path`.
     pub(super) fn record_written(&mut self, path: &Path) {
         self.written.retain(|it| it.path.exists());
         self.written.extend(Generation::at(path.to_owned()));

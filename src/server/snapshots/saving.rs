@@ -18,14 +18,14 @@ use ringlane_sys::random::random_seed;
 use ringlane_sys::snapshot_directory::{self as directory};
 use ringlane_types::time::Instant as WallTime;
 
-/// How much of a delay is made up for by writing faster.
+/// The most lag that the rate limiter makes up by writing faster.
 const BURST: Duration = Duration::from_millis(20);
 
 /// Why there is no new snapshot.
 pub(super) enum Unsaved {
-    /// The node stops, and the last snapshot takes its place.
+    /// The node is stopping, and the final snapshot supersedes this one.
     Overtaken,
-    /// For this reason.
+    /// Saving failed, for the given reason.
     Failed(String),
 }
 
@@ -104,7 +104,7 @@ impl SnapshotWriter {
         Ok(manifest)
     }
 
-    /// Writes the records of all cores, and their end markers. Adds up the `changes` that they had counted before.
+    /// Writes all cores' records and end markers. Sums their initial change counts in `changes`.
     fn collect(
         &self,
         node: &Node,

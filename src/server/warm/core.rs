@@ -23,16 +23,16 @@ use ringlane_types::time::Instant as WallTime;
 /// A node's persistent memory, which survives a warm restart.
 pub(in crate::server) struct WarmMemory {
     pub(super) holder: Holder,
-    /// This process.
+    /// Identifies this process.
     pub(super) mark: RunMark,
     /// How items of the last process are taken over, if any are.
     pub(super) used: Option<MemoryUse>,
     pub(super) notes: DatabaseNotes,
-    /// The time of its last turn.
+    /// The time of the previous process's last turn.
     pub(super) seen: WallTime,
-    /// Unless all cores take theirs over, none does.
+    /// Whether the takeover must succeed on all cores or on none.
     pub(super) needs_all: bool,
-    /// That of what a cluster's node has held, unless a snapshot or log has the same records.
+    /// A cluster node's previous recovery metadata, unless a snapshot or log has the same records.
     pub(super) recovery_metadata: Option<RecoveryMetadata>,
     /// No snapshot or log holds the items of the last process.
     pub(super) is_only_copy: bool,
@@ -60,26 +60,26 @@ pub(super) struct State {
 pub(super) struct Tally {
     kept_cores: usize,
     lost_cores: usize,
-    /// The highest version of a tombstone that these have had.
+    /// The highest tombstone version among the lost shards.
     lost_tombstone: u64,
     records: u64,
     left_out: u64,
 }
 
-/// One core's part.
+/// One core's part of the persistent memory.
 pub(in crate::server) struct CoreMemory {
     shared: Arc<WarmMemory>,
-    /// Until the shard has it.
+    /// `None` once the shard owns the memory.
     memory: Option<PersistentMemory>,
-    /// Records of an old memory.
+    /// Records converted from an old memory file.
     batches: Option<Receiver<Vec<u8>>>,
-    /// In a cluster, that of the items which the shard has taken over.
+    /// In a cluster, the recovery metadata of the items that the shard has taken over.
     recovery_metadata: Vec<u8>,
 }
 
 impl WarmMemory {
-    /// Whether the items of the last process are there, so that nothing older must be loaded. Known once the cores have
-    /// started.
+    /// Whether the previous process's items were taken over, so that older data must not be loaded.
+    /// Known once the cores have started.
     pub(in crate::server) fn is_inherited(&self) -> bool {
         let tally = self.state().tally;
         match self.used {
@@ -91,14 +91,13 @@ impl WarmMemory {
         }
     }
 
-    /// Lets the next process use the memory. Due when all is loaded, before the node serves.
+    /// Makes the memory usable by the next process. Call after loading, before serving.
     pub(in crate::server) fn seal(&self) {
         let State { header, header_space, .. } = &mut *self.state();
         header_space[..header.len()].copy_from_slice(header);
     }
 
-    /// Notes that the node has stopped with its last snapshot, so that this and a log which has not failed are level with
-    /// the memory.
+    /// Records that the final snapshot and the log match the memory, unless the log is failing.
     pub(in crate::server) fn record_saved(&self, node: &Node) {
         if node.journal.as_ref().is_none_or(|journal| !journal.is_failing()) {
             super::marks::write(&node.config, self.mark, true);
@@ -173,7 +172,7 @@ impl WarmMemory {
 }
 
 impl CoreMemory {
-    /// The parts of all cores, each with the `batches` that it is sent, if any are.
+    /// Creates each core's part, with its receiver from `batches`, if there is one.
     pub(super) fn of(
         shared: &Arc<WarmMemory>,
         cores: Vec<PersistentMemory>,
@@ -196,14 +195,14 @@ impl CoreMemory {
         let (newest_tombstone, is_member) =
             (memory.newest_tombstone(), engine.shard().has_tombstones());
         let discard = |memory: &mut [u8]| {
-            // Until `finish`, no other core says that this one has been lost.
+            // Until `finish`, no other core's metadata records the loss of this shard.
             if is_member {
                 self.shared.unseal();
             }
             prefault::discard_shared(memory);
         };
         match engine.shard_mut().move_into(memory, is_wanted, node.clock.now(), discard) {
-            // Nothing says which cluster its records are of.
+            // Without recovery metadata, the records' cluster is unknown.
             Ok(()) if is_wanted && is_member && self.recovery_metadata.is_empty() => {
                 engine.forget_loaded()
             }
@@ -215,7 +214,7 @@ impl CoreMemory {
         tally.lost_tombstone = tally.lost_tombstone.max(newest_tombstone);
     }
 
-    /// Stores what is sent from an old memory, and waits for the other cores.
+    /// Loads the records converted from an old memory file, and waits for the other cores.
     pub(in crate::server) fn finish(
         self,
         engine: &mut Engine,
@@ -232,7 +231,7 @@ impl CoreMemory {
         }
         let now = node.clock.now();
         if shared.used.is_some() && !engine.shard().has_tombstones() {
-            // Also a core that was dropped must give no CAS token again.
+            // Even a core whose shard was dropped must not reuse a CAS token.
             left_out += engine.shard_mut().end_loading(0, now.max(shared.seen));
         }
         let mut state = shared.state();

@@ -22,18 +22,18 @@ const UNPUBLISHED: &str = "new";
 const PATIENCE: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// A holder that this process has to itself.
+/// The place that keeps the memory file, for this process's exclusive use.
 pub(super) enum Holder {
     Directory {
         file: PathBuf,
         _lock: File,
     },
-    /// The address at which it listens.
+    /// The address of systemd's notification socket.
     Systemd(SockAddr),
 }
 
 impl Holder {
-    /// Takes a place.
+    /// Acquires `place` for this process.
     ///
     /// # Errors
     /// A sentence that says why it cannot be used.
@@ -65,7 +65,7 @@ impl Holder {
         Ok(Self::Directory { _lock: directory, file: path.join(FILE_NAME) })
     }
 
-    /// What the log calls the memory.
+    /// The memory's name in log messages.
     pub(super) fn name(&self) -> String {
         match self {
             Self::Directory { file, .. } => file.display().to_string(),
@@ -99,7 +99,7 @@ impl Holder {
         Ok(file)
     }
 
-    /// Puts the `created` file in the place of the old one, which lasts while it is open.
+    /// Replaces the old file with `created`. The old file persists while it is open.
     pub(super) fn publish(&self, created: &File) -> io::Result<()> {
         match self {
             Self::Directory { file, .. } => fs::rename(file.with_extension(UNPUBLISHED), file),
@@ -117,13 +117,13 @@ impl Holder {
         }
     }
 
-    /// The space that such a file occupies in the directory.
+    /// The space that an unpublished file occupies in the directory.
     pub(super) fn unpublished_bytes(&self) -> u64 {
         let Self::Directory { file, .. } = self else { return 0 };
         fs::metadata(file.with_extension(UNPUBLISHED)).map_or(0, |it| it.blocks() * 512)
     }
 
-    /// The bytes by which files can grow there; `None` without a limit.
+    /// The free space of the file system; `None` if it has no limit.
     pub(super) fn free_bytes(&self) -> Option<u64> {
         let Self::Directory { _lock: directory, .. } = self else { return None };
         let facts = rustix::fs::fstatfs(directory).ok().filter(|facts| facts.f_blocks > 0)?;
@@ -137,7 +137,7 @@ fn options() -> OpenOptions {
     options
 }
 
-/// Creates a directory if it is missing, checks it, and locks it.
+/// The error message for a `--memory-dir` that cannot be used.
 fn unusable(path: &Path, error: &io::Error) -> String {
     format!(
         "cannot keep memory in {} ({error}): give --memory-dir a directory that this user can write to",
@@ -145,12 +145,12 @@ fn unusable(path: &Path, error: &io::Error) -> String {
     )
 }
 
-/// Refuses `path` unless `directory`, which is it or an ancestor, lies in memory.
+/// Rejects `path` unless `directory` (the path or an ancestor) is on tmpfs or hugetlbfs.
 fn check_file_system(path: &Path, directory: &File) -> Result<(), String> {
     let shown = path.display();
     let kind =
         rustix::fs::fstatfs(directory).map_err(|error| unusable(path, &error.into()))?.f_type;
-    // A file on a disk would be there after a power cut, with some of its pages old.
+    // A file on disk would survive a power cut with some stale pages.
     if ![libc::TMPFS_MAGIC as u32, libc::HUGETLBFS_MAGIC as u32].contains(&(kind as u32)) {
         return Err(format!(
             "{shown} is not in memory: give --memory-dir a directory on tmpfs or hugetlbfs, such as /dev/shm/ringlane"
@@ -192,7 +192,7 @@ fn lock(path: &Path) -> Result<File, String> {
 fn notify(address: &SockAddr, order: &str, file: Option<&File>) -> io::Result<()> {
     let (text, mut control) = (format!("{order}\nFDNAME={DESCRIPTOR_NAME}"), Vec::new());
     if let Some(file) = file {
-        // A `cmsghdr`, and the descriptor behind it.
+        // A `cmsghdr`, followed by the descriptor.
         let numbers = [libc::SOL_SOCKET, libc::SCM_RIGHTS, file.as_raw_fd()];
         control.extend((size_of::<usize>() + size_of_val(&numbers)).to_ne_bytes());
         control.extend(numbers.into_iter().flat_map(i32::to_ne_bytes));

@@ -13,17 +13,17 @@ use std::path::{Path, PathBuf};
 use ringlane_config::Config;
 use ringlane_snapshot::RunMark;
 
-/// The marks of the last processes in the directories of this one, which has locked them.
+/// Reads the marks that earlier processes left in the directories that this process has locked.
 pub(super) fn read(config: &Config) -> Vec<RunMark> {
     files(config).filter_map(|file| RunMark::decode(&fs::read(file).ok()?)).collect()
 }
 
-/// Whether the process `mark` has stopped with its last snapshot, and the log, if there is one, ends there.
+/// Whether the process `mark` stopped with a final snapshot, at which the log (if any) ends.
 pub(super) fn is_all_saved_by(config: &Config, mark: RunMark) -> bool {
     files(config).last().is_some_and(|file| says_saved(&file, mark))
 }
 
-/// Whether the process `mark` has stopped with its last snapshot, with or without a log.
+/// Whether the process `mark` stopped with a final snapshot, with or without a log.
 pub(super) fn has_final_snapshot(config: &Config, mark: RunMark) -> bool {
     files(config).next().is_some_and(|file| says_saved(&file, mark))
 }
@@ -32,8 +32,8 @@ fn says_saved(file: &Path, mark: RunMark) -> bool {
     fs::read(file).is_ok_and(|it| it == encode(mark, true))
 }
 
-/// Replaces them: at the start, and once more if the process `has_saved_all`. They need no sync, since no memory
-/// survives what they would not.
+/// Writes the marks: at startup, and again once the process `has_saved_all`. No sync is needed,
+/// because a crash that loses the marks also loses the memory.
 pub(super) fn write(config: &Config, mark: RunMark, has_saved_all: bool) {
     let bytes = encode(mark, has_saved_all);
     for file in files(config) {

@@ -30,11 +30,11 @@ pub(super) struct Reinsertion {
     pub(super) consumed: Option<MappedFile>,
     pub(super) cores: Vec<PersistentMemory>,
     pub(super) places: DatabaseMap,
-    /// Those of the new process.
+    /// The new process's number of databases.
     pub(super) databases: u32,
     pub(super) pinned: Databases,
     pub(super) hash_seed: u64,
-    /// What had expired by then stays so.
+    /// Items that had expired by this time stay expired.
     pub(super) now: Instant,
     pub(super) outcome: Arc<ReadOutcome>,
 }
@@ -49,7 +49,7 @@ pub(super) struct ReadOutcome {
 }
 
 impl Reinsertion {
-    /// Starts the thread. Returns the batches of records for each of so many cores.
+    /// Starts the thread. Returns one receiver of record batches per core.
     pub(super) fn start(self, cores: u32) -> io::Result<Vec<Receiver<Vec<u8>>>> {
         let (senders, receivers): (Vec<_>, _) =
             (0..cores).map(|_| mpsc::sync_channel(BATCHES_WAITING)).unzip();

@@ -23,8 +23,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 /// A drained node keeps running for this long, so that an observer can see that the handover is
 /// complete.
 const SHOWN_FOR: Duration = Duration::from_secs(3);
-/// How long clients that do not read their last replies may delay the goodbye, and how often they
-/// are counted.
+/// How long clients with unread replies may delay the node's goodbye, and the polling interval for
+/// them.
 const CLOSING_MAX: Duration = Duration::from_secs(2);
 const CLOSING_STEP: Duration = Duration::from_millis(10);
 
@@ -107,7 +107,7 @@ async fn wait_until_released(driver: &ClusterDriver, limit: Duration) -> bool {
     !log_at.is_zero()
 }
 
-/// Closes the clients, and only then says goodbye: that ends the links, over which their last requests go.
+/// Closes clients before announcing the shutdown, which ends the links that their requests need.
 async fn stop(driver: &Rc<ClusterDriver>) {
     let node = &driver.node;
     node.set_owes_goodbye(true);
@@ -116,7 +116,7 @@ async fn stop(driver: &Rc<ClusterDriver>) {
         glommio::timer::sleep(CLOSING_STEP).await;
     }
     driver.event(ManagerEvent::Shutdown);
-    // For the datagrams to leave before the links break.
+    // Let the datagrams leave before the links break.
     glommio::timer::sleep(CLOSING_STEP).await;
     node.set_owes_goodbye(false);
 }
@@ -146,8 +146,8 @@ fn copied(before: Holdings, now: Holdings) -> String {
     format!("other nodes copied {records} items, {}", mebibytes(bytes))
 }
 
-/// A summary of what became of this node's items, and whether some were lost. With more than one
-/// replica none are; which of the others has copied a key cannot be known here.
+/// Returns whether items were lost, and a summary of the handover. With several replicas nothing is
+/// lost; this node cannot know which peer has copied a key.
 fn account(
     config: &ClusterConfig,
     complete: bool,

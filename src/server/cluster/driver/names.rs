@@ -20,13 +20,13 @@ use ringlane_metrics::stats::ClusterView;
 
 /// Pause between look-ups of a node that belongs to no cluster.
 const PAUSE_ALONE: Duration = Duration::from_secs(1);
-/// The same of a member.
+/// Pause between look-ups of a cluster member.
 const PAUSE: Duration = Duration::from_secs(30);
-/// Look-ups in vain of this node's own name between two log lines.
+/// Failed look-ups of this node's own name between two log lines.
 const REPORT_EVERY: u32 = 3;
 
-/// Where other nodes reach this one, as soon as its name has an address; `None` if the node is stopped
-/// before.
+/// Returns this node's advertised address, waiting until its name resolves; `None` if the node is
+/// stopped first.
 pub(crate) async fn own_address(
     node: &Node,
     mesh: &ControlMesh,
@@ -40,7 +40,7 @@ pub(crate) async fn own_address(
     for attempt in 0u32.. {
         let asked = name.clone();
         let look_up = glommio::executor().spawn_blocking(move || addresses(&asked));
-        // A resolver may take its time.
+        // The resolver may be slow, so stop waiting if the node leaves.
         let left = async {
             mesh.until(|| node.is_leaving()).await;
             Vec::new()

@@ -18,14 +18,14 @@ use ringlane_ring::WEIGHT_MAX;
 use ringlane_sys::secret_file;
 use ringlane_types::log_limiter::LogKind;
 
-/// Longest wait for a decision of the members; a change that they put off takes effect later.
+/// Longest wait for the members to decide; a deferred change takes effect later.
 const DECISION_WAIT: Duration = Duration::from_secs(3);
 
 impl ClusterDriver {
-    /// Does what is asked for; one sentence about the outcome.
+    /// Executes an administration command and returns the outcome as one sentence.
     ///
     /// # Errors
-    /// Why it is refused, in one sentence.
+    /// The reason for the refusal, in one sentence.
     pub(crate) async fn steer(
         self: &Rc<Self>,
         request: &SteeringRequest,
@@ -108,10 +108,10 @@ impl ClusterDriver {
         })
     }
 
-    /// Has the members agree on the quorums of `wanted`.
+    /// Proposes the quorums of `wanted` and waits for the members to agree.
     ///
     /// # Errors
-    /// Why they have not, in one sentence.
+    /// Why the members have not agreed, in one sentence.
     pub(crate) async fn agree_on(self: &Rc<Self>, wanted: Replication) -> Result<(), String> {
         let checked = self.state.borrow().manager.check_quorums(wanted.larger_quorum());
         checked.map_err(|why| format!("the quorums cannot be changed: {why}"))?;
@@ -139,7 +139,7 @@ impl ClusterDriver {
         self.party.borrow().key.clone()
     }
 
-    /// Takes a round of the rotation to the key in this node's key file, which must have this fingerprint.
+    /// Executes one round of key rotation. The key in the key file must match `fingerprint`.
     async fn rotate_key(
         &self,
         node: &str,
@@ -166,7 +166,7 @@ impl ClusterDriver {
         })
     }
 
-    /// Waits a moment for the weight of a member to become as expected; `None` off the roster.
+    /// Waits briefly until `is_so` accepts the member's weight (`None` if not in the roster).
     async fn decided(&self, is_so: impl Fn(Option<u32>) -> bool, node: NodeKey) -> bool {
         let is_decided = || {
             let state = self.state.borrow();

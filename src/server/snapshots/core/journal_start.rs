@@ -12,18 +12,18 @@ use ringlane_types::time::Instant;
 #[derive(Clone)]
 pub(in crate::server::snapshots) struct JournalStart {
     pub journal: Arc<SharedJournal>,
-    /// `None` if its items have survived.
+    /// `None` if the items survived in memory (warm restart).
     pub replay: Option<Arc<JournalReplay>>,
-    /// The files have items that the cores have not got.
+    /// The files hold items that the cores did not load.
     pub has_left_out: bool,
-    /// A delayed flush of these has become due while no process ran.
+    /// The databases to flush first, such as those whose delayed flush fell due during downtime.
     pub are_due: Databases,
-    /// Dropped when it has begun.
+    /// Dropped once the core has started logging.
     pub _waiting: mpsc::Sender<()>,
 }
 
 impl JournalStart {
-    /// Ends the replay, and has all further changes recorded.
+    /// Ends the replay and starts logging changes.
     pub(super) fn obey(self, engine: &mut Engine, now: Instant) {
         engine.shard_mut().end_replay(now);
         if let Some(replay) = &self.replay {

@@ -20,14 +20,14 @@ use ringlane_types::time::Instant;
 
 /// How long connections wait before they get replies that the node is loading.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// How long a core waits for a batch before it looks after other things.
+/// How long a core waits for a batch before it does other work.
 const BATCH_PATIENCE: Duration = Duration::from_micros(100);
 
 /// Records that are being loaded.
 pub(super) struct Load {
     pub(super) batches: Receiver<Vec<u8>>,
     pub(super) report: Sender<LoadTally>,
-    /// `None` for the changes that the log has.
+    /// `None` when replaying the write-ahead log.
     pub(super) terms: Option<Box<LoadTerms>>,
     pub(super) tally: LoadTally,
 }
