@@ -17,22 +17,22 @@ mod row;
 pub use list::BlockList;
 use row::Row;
 
-/// Blocks of a group before it is divided.
+/// Maximum blocks in a group before it is split.
 const GROUP_MAX: usize = 256;
 
 /// A block with some elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Block {
     pub(crate) id: BlockId,
-    /// Its elements.
+    /// Number of elements.
     pub(crate) count: u32,
-    /// Their bytes.
+    /// Total size of the elements.
     pub(crate) bytes: u32,
-    /// What places it among the others, if elements have an order of their own.
+    /// The block's sort key, if the collection is sorted.
     pub(crate) order: u64,
 }
 
-/// Where a block stands.
+/// A block's position in the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     group: usize,
@@ -92,8 +92,8 @@ impl Blocks {
         }
     }
 
-    /// The block with element number `index`, and how many of its elements are before that. The end belongs to
-    /// the last block.
+    /// Returns the block that holds element `index`, and the element's index within it. The end
+    /// position maps to the last block.
     pub(crate) fn at_index(&self, index: usize) -> (Place, usize) {
         let last = self.last();
         if let Some(within) = index.checked_sub(self.count - self.get(last).count as usize) {
@@ -113,23 +113,23 @@ impl Blocks {
         (Place { group, at }, left)
     }
 
-    /// Elements before a block.
+    /// Returns the number of elements before a block.
     pub(crate) fn index_of(&self, place: Place) -> usize {
         let groups = self.groups[..place.group].iter().map(|group| group.count).sum::<usize>();
         let blocks = &self.groups[place.group].blocks[..place.at];
         groups + blocks.iter().map(|block| block.count as usize).sum::<usize>()
     }
 
-    /// The last of the blocks for which `holds`, which it does up to some block; the first one if it does for
-    /// none.
+    /// Returns the last block for which `holds` is true, or the first block if there is none.
+    /// `holds` must be true for a prefix of the blocks.
     pub(crate) fn last_where(&self, mut holds: impl FnMut(&Block) -> bool) -> Place {
         let group = self.last_group_where(&mut holds);
         let blocks = self.groups[group].blocks.partition_point(holds);
         Place { group, at: blocks.saturating_sub(1) }
     }
 
-    /// The last of the blocks whose order is at most `hash`. Their orders are spread evenly, so it is guessed to
-    /// within a few blocks: one cache line, where a binary search reads five.
+    /// Returns the last block whose order is at most `hash`. Orders are uniform, so interpolation
+    /// lands within a few blocks: one cache line, where a binary search reads five.
     pub(crate) fn last_up_to(&self, hash: u64) -> Place {
         let group = self.last_group_where(|block| block.order <= hash);
         let blocks = &self.groups[group].blocks;
@@ -170,7 +170,7 @@ impl Blocks {
         (self.count, self.bytes) = (block.count as usize, block.bytes as usize);
     }
 
-    /// Adds a block behind all others.
+    /// Appends a block.
     pub(crate) fn push(&mut self, block: Block) {
         if self.is_empty() {
             self.begin(block);
@@ -179,7 +179,7 @@ impl Blocks {
         }
     }
 
-    /// Adds a block behind the one at `place`, or before it. Returns where it stands.
+    /// Inserts a block after the one at `place`, or `before` it. Returns the new block's place.
     pub(crate) fn insert(&mut self, place: Place, before: bool, block: Block) -> Place {
         let mut place = Place { at: place.at + usize::from(!before), ..place };
         let Group { blocks, count } = &mut self.groups[place.group];
@@ -200,7 +200,7 @@ impl Blocks {
         place
     }
 
-    /// Removes a block, whose memory is the caller's again.
+    /// Removes a block; the caller must free its memory.
     pub(crate) fn remove(&mut self, place: Place) -> Block {
         let group = &mut self.groups[place.group];
         let block = group.blocks.remove(place.at);
@@ -213,7 +213,7 @@ impl Blocks {
         block
     }
 
-    /// Takes a block away, any one.
+    /// Removes an arbitrary block.
     pub(crate) fn pop(&mut self) -> Option<Block> {
         let place = (!self.is_empty()).then(|| self.last())?;
         Some(self.remove(place))

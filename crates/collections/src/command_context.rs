@@ -10,7 +10,7 @@ use ringlane_types::hash::split_mix;
 use ringlane_types::limit_errors;
 use ringlane_types::time::Instant;
 
-/// Why a command did no more: the text of its error.
+/// The error message with which a command stops.
 pub(crate) type Refusal = &'static str;
 pub(crate) type Outcome = Result<(), Refusal>;
 
@@ -30,7 +30,7 @@ impl From<NoMemory> for Refusal {
     }
 }
 
-/// A command at work.
+/// The state of an executing command.
 pub(crate) struct CommandContext<'a, 'b, M> {
     pub(crate) collection: &'a mut Collection,
     pub(crate) memory: &'a mut M,
@@ -42,10 +42,10 @@ pub(crate) struct CommandContext<'a, 'b, M> {
     pub(crate) has_changed: bool,
     /// The time at which the command executes.
     pub(crate) now: Instant,
-    /// An element on its way into the collection.
+    /// Scratch buffer for the element being inserted.
     pub(crate) element: Vec<u8>,
     pub(crate) progress: &'a mut SliceProgress,
-    /// What is left of the slice, in bytes that may be gone through.
+    /// The remaining work budget of the slice, in bytes.
     pub(crate) time_left: usize,
     random: u64,
 }
@@ -79,7 +79,7 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
 
     /// Leaves the collection ready for the next command.
     pub(crate) fn end(mut self) {
-        // Each large collection keeps this, outside the memory of its owner.
+        // Each large collection retains this buffer, outside its shard's memory limit.
         self.element.clear();
         self.element.shrink_to(ELEMENT_BYTES_KEPT);
         self.collection.element = self.element;
@@ -88,17 +88,17 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
         }
     }
 
-    /// The next argument, which must be there.
+    /// Returns the next argument, which is required.
     pub(crate) fn argument(&mut self) -> Result<&'b [u8], Refusal> {
         self.arguments.next().ok_or(SYNTAX)
     }
 
-    /// The next argument as a whole number.
+    /// Parses the next argument as an integer.
     pub(crate) fn integer(&mut self) -> Result<i64, Refusal> {
         self.arguments.next().and_then(integer).ok_or(NOT_AN_INTEGER)
     }
 
-    /// How many elements are wanted, if the next argument says so.
+    /// Parses the optional count argument.
     pub(crate) fn wanted(&mut self) -> Result<Option<usize>, Refusal> {
         let Some(text) = self.arguments.next() else { return Ok(None) };
         let number = integer(text).and_then(|number| usize::try_from(number).ok());
@@ -115,7 +115,7 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
         if part.len() > self.context.element_bytes_max { Err(TOO_LONG) } else { Ok(()) }
     }
 
-    /// Prepares an element of these strings.
+    /// Encodes `parts` as one element in the scratch buffer.
     pub(crate) fn prepare(&mut self, parts: &[&[u8]]) -> Outcome {
         self.element.clear();
         for part in parts {
@@ -168,7 +168,7 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
         Ok(())
     }
 
-    /// A number below `bound`, which is not 0.
+    /// Returns a random number below `bound`, which must not be 0.
     pub(crate) fn random(&mut self, bound: usize) -> usize {
         ((u128::from(split_mix(&mut self.random)) * bound as u128) >> 64) as usize
     }

@@ -14,7 +14,7 @@ use crate::sequence::{BLOCK_BYTES, Sequence};
 use crate::{Collection, ValueType};
 
 impl Collection {
-    /// Appends a copy.
+    /// Appends the serialized collection to `copy`.
     pub fn copy_to(&mut self, memory: &impl Memory, copy: &mut Vec<u8>) {
         copy.push(self.value_type as u8);
         for sequence in [&mut self.elements, &mut self.scores] {
@@ -32,10 +32,10 @@ impl Collection {
         }
     }
 
-    /// The collection that was copied. `None` without memory.
+    /// Rebuilds a collection from `copy`. Returns `None` when out of memory.
     ///
     /// # Panics
-    /// If this is no copy of one.
+    /// If `copy` was not written by `copy_to`.
     pub fn from_copy(mut copy: &[u8], memory: &mut impl Memory) -> Option<Self> {
         let value_type = ValueType::from_bits(take::<1>(&mut copy)[0]);
         let mut collection = Self::new(value_type);

@@ -41,13 +41,13 @@ pub fn timed_call<'b>(call: &Call<'b>, now: Instant) -> (Call<'b>, Instant) {
     };
     match call.function {
         KeyCommand::HAt => unwrapped().unwrap_or((*call, now)),
-        // A part that has expired by now does not end the hash, whose other parts follow.
+        // Keep expired fields, so that an expired part does not delete a half-loaded hash.
         KeyCommand::HLoad => (*call, Instant::default()),
         _ => (*call, now),
     }
 }
 
-/// Appends the arguments with which [`KeyCommand::HAt`] does what `call` does at `time`.
+/// Appends the [`KeyCommand::HAt`] arguments that execute `call` at `time`.
 pub fn push_timed_call(call: &Call<'_>, time: Instant, arguments: &mut Vec<u8>) {
     for number in [time.as_millis(), call.function as u64] {
         Arguments::push(arguments, itoa::Buffer::new().format(number).as_bytes());
@@ -56,7 +56,7 @@ pub fn push_timed_call(call: &Call<'_>, time: Instant, arguments: &mut Vec<u8>) 
 }
 
 impl Collection {
-    /// Whether it may have fields that expire.
+    /// Whether this is a hash that may have expiring fields.
     #[inline]
     pub fn is_timed(&self) -> bool {
         self.value_type == ValueType::Hash
@@ -76,7 +76,7 @@ impl Collection {
         self.elements.packed_elements().filter(|element| !is_live(element, now)).count()
     }
 
-    /// When the first field expires, or has expired.
+    /// Returns the earliest field deadline, which may be in the past.
     pub fn next_deadline(&self, memory: &impl Memory) -> Option<Instant> {
         let millis = match self.is_timed() {
             false => None,
@@ -86,14 +86,14 @@ impl Collection {
         millis.map(Instant::from_millis)
     }
 
-    /// Lists a field of a large hash by its deadline.
+    /// Adds a field of a large hash to the deadline index.
     pub(crate) fn list_deadline(
         &mut self,
         (field, deadline): (&[u8], u64),
         memory: &mut impl Memory,
     ) -> Result<(), NoMemory> {
         if self.scores.is_packed() {
-            // A packed list would be on the heap, which is not counted and which no label leads to.
+            // A packed index would live on the heap, where it is neither accounted nor labelled.
             self.scores.spread(memory)?;
         }
         let mut element = Vec::new();
@@ -102,7 +102,7 @@ impl Collection {
         self.scores.insert(cursor, &element, memory)
     }
 
-    /// Takes it off that list.
+    /// Removes a field from the deadline index.
     pub(crate) fn unlist_deadline(&mut self, timed: (&[u8], u64), memory: &mut impl Memory) {
         let cursor = Bound::Member(timed.1 as f64, timed.0).locate(&self.scores, memory);
         self.scores.remove_at(cursor, memory);
@@ -170,7 +170,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.put_field(field, &kept, new).map(|_| 1)
     }
 
-    /// `FIELDS COUNT FIELD...`: a list of what `one` makes of each field that there is, and its deadline.
+    /// Parses `FIELDS COUNT FIELD...`, and replies with `one(field, deadline)` per existing field.
     fn for_fields(
         &mut self,
         one: impl Fn(&mut Self, &[u8], Option<u64>) -> Result<i64, Refusal>,
@@ -211,7 +211,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Stores fields as they are [shown](Collection::visit_block): one that is repeated at once has a deadline there.
+    /// Stores fields in [dump form](Collection::visit_block): a repeated name carries a deadline.
     pub(crate) fn load_fields(&mut self) -> Outcome {
         let added = self.for_arguments(|run| {
             let (field, value) = (run.argument()?, run.argument()?);

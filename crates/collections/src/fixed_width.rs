@@ -12,7 +12,7 @@ use ringlane_types::PackedForm;
 
 use crate::layout::{COUNT_BYTES, Layout, PACKED_BYTES_MAX};
 
-/// Longest string: the lengths of longer ones are a small share. This many bytes are copied in one step.
+/// Maximum string length, and the size of one copy step. Longer strings would save little.
 const STEP: usize = 32;
 
 /// The lengths of the strings of each element.
@@ -30,7 +30,7 @@ impl Even {
         (form == PackedForm::Even).then_some(Self { first: number & 63, second: number >> 6 })
     }
 
-    /// Whether `packed` is made of whole elements of this layout, which would be packed with their lengths, too.
+    /// Whether `packed` consists of whole elements of `layout`, and its plain form also fits.
     pub(crate) fn is_sound(self, layout: Layout, packed: &[u8]) -> bool {
         let has_parts = layout == Layout::Field
             || matches!(layout, Layout::Listed | Layout::Member) && self.second == 0;
@@ -45,7 +45,7 @@ impl Even {
         (packed.len() - COUNT_BYTES) / (self.first + self.second)
     }
 
-    /// Bytes of an element with its lengths.
+    /// The size of an element in the plain form, including its lengths.
     fn stride(self, layout: Layout) -> usize {
         self.first + self.second + if layout == Layout::Member { 1 } else { 2 }
     }
@@ -59,7 +59,7 @@ impl Even {
         for _ in 0..count {
             plain[to] = first as u8;
             copy(&packed[from..], &mut plain[to + 1..], first);
-            // Behind the string of a list stands how long it is with its length.
+            // A list element ends with its own size, including the length prefix.
             plain[to + 1 + first] = if layout == Layout::Field { second } else { first + 1 } as u8;
             if second > 0 {
                 copy(&packed[from + first..], &mut plain[to + first + 2..], second);
@@ -69,7 +69,7 @@ impl Even {
         plain.truncate(to);
     }
 
-    /// Writes this form of a plain one. False if it has none.
+    /// Writes the fixed-width form of `plain`. Returns false if there is none.
     pub(crate) fn compact(layout: Layout, plain: &[u8], packed: &mut Vec<u8>) -> bool {
         let Some(even) = Self::lengths_of(layout, plain) else { return false };
         let (Self { first, second }, mut to) = (even, COUNT_BYTES);
@@ -91,7 +91,7 @@ impl Even {
         true
     }
 
-    /// The lengths of the first element, if those of the others may be the same.
+    /// Returns the first element's lengths, if the total size allows all elements to match them.
     fn lengths_of(layout: Layout, plain: &[u8]) -> Option<Self> {
         let (form, count) = PackedForm::of(plain)?;
         if form != PackedForm::Plain || layout == Layout::Ranked || count < 2 {
@@ -105,7 +105,7 @@ impl Even {
     }
 }
 
-/// Copies at least `bytes`: a fixed number of them needs no call and no loop.
+/// Copies at least `bytes` bytes: a fixed-size copy needs no call and no loop.
 #[inline]
 fn copy(from: &[u8], to: &mut [u8], bytes: usize) {
     match from.first_chunk::<STEP>() {

@@ -80,7 +80,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// GEOSEARCH, GEORADIUS and their like.
+    /// GEOSEARCH, GEORADIUS and their variants.
     pub(crate) fn search_places(&mut self, function: KeyCommand) -> Outcome {
         let query = Query::read(function, self.arguments)?;
         let centre = match query.centre.expect("it was checked") {
@@ -114,7 +114,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Adds the members between two scores that are in the area to the matches, of which the best stay.
+    /// Adds the members of one cell (a score range) that lie in the area, keeping the best matches.
     fn search_cell(
         &mut self,
         (from, to): (f64, f64),

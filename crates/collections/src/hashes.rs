@@ -62,7 +62,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(is_new)
     }
 
-    /// Moves a packed hash into blocks, and lists its fields by their deadlines.
+    /// Moves a packed hash into blocks, and builds its deadline index.
     fn spread_hash(&mut self) -> Result<(), NoMemory> {
         let (hash, memory) = (&mut *self.collection, &mut *self.memory);
         let timed = |element| Some((deadline(element)?, text(element).to_vec()));
@@ -90,7 +90,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     pub(crate) fn remove_fields(&mut self) -> Outcome {
         let removed = self.for_arguments(|run| {
             let field = run.argument()?;
-            // Whether anything changes must not depend on sweeps.
+            // The outcome must not depend on whether expired fields were swept yet.
             let is_hidden = run.collection.is_timed() && run.live_field(field).is_none();
             Ok(!is_hidden && run.remove_field(field))
         })?;
@@ -167,7 +167,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// The value of a field that is added to, and its deadline, which stays.
+    /// Returns the value of a field to increment (0 if missing), and the deadline to keep.
     fn summand(&self, field: &[u8]) -> (&[u8], Option<u64>) {
         self.live_field(field).map_or((b"0", None), |element| (value(element), deadline(element)))
     }

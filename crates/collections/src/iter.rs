@@ -16,7 +16,7 @@ use crate::scores::{read, written};
 use crate::sequence::visit_integers;
 use crate::{BlockList, Collection, layout_of};
 
-/// A piece of a copy ends with the element that makes it this long.
+/// A piece of a partial dump ends with the element that reaches this size.
 const PIECE_BYTES: usize = 16 << 10;
 
 /// The function that adds the strings of a dump to a collection of this type.
@@ -31,7 +31,7 @@ pub fn adding_function(value_type: ValueType) -> KeyCommand {
     }
 }
 
-/// The length of the longest of these strings of a dump. `None` unless its [`adding_function`] takes them all.
+/// Returns the longest string's length in a dump; `None` if its [`adding_function`] rejects any.
 pub fn longest_dumped(value_type: ValueType, mut strings: Arguments<'_>) -> Option<usize> {
     let mut longest = 0;
     while !strings.0.is_empty() {
@@ -50,9 +50,9 @@ pub fn longest_dumped(value_type: ValueType, mut strings: Arguments<'_>) -> Opti
 }
 
 impl Collection {
-    /// Shows the strings of a collection in its packed form: each element of a list or set, field and value of a
-    /// hash, score (a little-endian double) and member of a sorted set. A field that expires is followed by its name
-    /// once more, with its deadline: six bytes of milliseconds, little-endian.
+    /// Visits the strings of a packed collection: each element of a list or set, field and value of
+    /// a hash, score (a little-endian double) and member of a sorted set. An expiring field is
+    /// followed by its name again and its deadline: six bytes of milliseconds, little-endian.
     pub fn visit_packed(value_type: ValueType, packed: &[u8], mut visit: impl FnMut(&[u8])) {
         match PackedForm::of(packed) {
             Some((PackedForm::Integers(width), _)) => {
@@ -71,21 +71,21 @@ impl Collection {
         }
     }
 
-    /// The same for the elements in one of its [blocks](Self::element_blocks).
+    /// Like `visit_packed`, for the elements in one of the [blocks](Self::element_blocks).
     pub fn visit_block(value_type: ValueType, elements: &[u8], mut visit: impl FnMut(&[u8])) {
         let layout = layout_of(value_type);
         layout.elements(elements).for_each(|element| visit_element(layout, element, &mut visit));
     }
 
-    /// The blocks of one that is not packed, in order, with the bytes of their elements.
+    /// Lists the element blocks of a large collection in order, with their used bytes.
     pub fn element_blocks(&self) -> BlockList {
         self.elements.blocks().list_all()
     }
 }
 
 impl<M: Memory> CommandContext<'_, '_, M> {
-    /// DUMP: the arguments of its [`adding_function`], as one string. With the index of an element, only a piece from
-    /// there on: those arguments, and behind them the index of the next piece and the number of all elements.
+    /// DUMP: replies with the arguments of the [`adding_function`] as one string. Given an element
+    /// index, replies with one piece: its arguments, the next piece's index and the element count.
     pub(crate) fn dump(&mut self) -> Outcome {
         let (value_type, count) = (self.collection.value_type, self.collection.count());
         let first = self.arguments.next().map(|text| integer(text)?.try_into().ok());

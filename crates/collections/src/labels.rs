@@ -21,7 +21,7 @@ impl Sequence {
         }
     }
 
-    /// Labels a block that is new at its place, and the one behind it.
+    /// Labels a newly placed block and its successor.
     pub(crate) fn label_new(&self, place: Place, memory: &mut impl Memory) {
         if memory.wants_labels() {
             self.write_label(place, memory);
@@ -47,7 +47,7 @@ impl Sequence {
         memory.label(id, BlockLabel { place, count, bytes, is_scores: self.is_index });
     }
 
-    /// Takes its blocks, which come in any order.
+    /// Rebuilds the block index from labelled blocks in any order.
     fn assemble<'m>(
         &mut self,
         labelled: &mut [(BlockId, BlockLabel)],
@@ -72,7 +72,7 @@ impl Sequence {
 }
 
 impl Collection {
-    /// The large collection that has these blocks, which `read` finds. `None` if their labels make up none.
+    /// Rebuilds a large collection from labelled blocks; `None` if the labels are inconsistent.
     pub fn from_labels<'m>(
         value_type: ValueType,
         labelled: &mut [(BlockId, BlockLabel)],

@@ -5,34 +5,34 @@ use std::cmp::Ordering;
 
 use ringlane_types::time::Instant;
 
-/// What an element is.
+/// The encoding and ordering of elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Layout {
-    /// A string with its length once more behind it, where it was put: lists are read from both ends.
+    /// A list element: a string followed by its length again, so lists can be read from both ends.
     Listed,
-    /// A string, among those with a similar hash.
+    /// A set member: one string, placed by its hash.
     Member,
-    /// A string and another one, among those whose first strings have a similar hash.
+    /// A hash field: name and value, placed by the hash of the name.
     Field,
     /// A score and a string, ordered by both.
     Ranked,
-    /// A string and its score, among those with a similar hash.
+    /// A string and its score, placed by the hash of the string.
     Scored,
-    /// A whole number of this many bytes, in order; only while they are packed.
+    /// A sorted integer of this many bytes; only in the packed form.
     Integer(u8),
 }
 
-/// The first byte of a string of any length up to 64 KiB.
+/// Marks a string with a two-byte length, up to 64 KiB.
 const LONG: u8 = 0xfe;
-/// The first byte of a longer one. Three bytes of length follow, and one that says whether it is [`TIMED`].
+/// Marks a longer string. Three length bytes follow, then a flag byte that may be [`TIMED`].
 const LONGEST: u8 = 0xff;
 /// The string is the value of a field, and begins with its deadline.
 const TIMED: u8 = 1;
 /// Bytes of a deadline.
 pub(crate) const DEADLINE_BYTES: usize = 6;
-/// Longest packed form.
+/// Maximum size of the packed form.
 pub(crate) const PACKED_BYTES_MAX: usize = 2000;
-/// The number of elements and their packed form, before them.
+/// Size of the packed form's header, which holds the element count and the encoding.
 pub(crate) const COUNT_BYTES: usize = 2;
 /// Bytes of a score.
 pub(crate) const SCORE_BYTES: usize = 8;
@@ -62,8 +62,8 @@ impl Layout {
         }
     }
 
-    /// Number and length of the elements at the beginning of `bytes` that `passes`, which is given their numbers and
-    /// the bytes from each on.
+    /// Skips leading elements while `passes`, which gets each element's index and the bytes from
+    /// its start. Returns the count and total length of the skipped elements.
     #[inline(always)]
     pub(crate) fn pass(
         self,
@@ -71,7 +71,7 @@ impl Layout {
         passes: impl Fn(usize, &[u8]) -> bool,
     ) -> (usize, usize) {
         let (mut count, mut rest) = (0, bytes);
-        // Ids are of one length. As long as that holds, the CPU need not wait for a length to find the next element.
+        // Ids often have equal lengths, so the CPU need not wait for a length to find the next.
         let stride = if bytes.is_empty() { 0 } else { self.element_bytes(bytes) };
         while !rest.is_empty() && self.element_bytes(rest) == stride && passes(count, rest) {
             (count, rest) = (count + 1, &rest[stride..]);
@@ -85,7 +85,7 @@ impl Layout {
     /// Length of the first `count` elements of `bytes`.
     pub(crate) fn skip(self, bytes: &[u8], count: usize) -> usize {
         let is_before = |number, _: &[u8]| number < count;
-        // A loop of its own for those that are asked by index.
+        // Specialize the loop for the layouts that are accessed by index.
         let (_, length) = match self {
             Self::Listed => Self::Listed.pass(bytes, is_before),
             Self::Ranked => Self::Ranked.pass(bytes, is_before),
@@ -102,13 +102,13 @@ impl Layout {
         })
     }
 
-    /// What places a block that begins with `bytes`, unless that is a hash.
+    /// The sort key of a block that begins with `bytes`; 0 unless the layout is `Ranked`.
     pub(crate) fn order(self, bytes: &[u8]) -> u64 {
         if self == Self::Ranked { score_order(score(bytes)) } else { 0 }
     }
 }
 
-/// Where the string with which `bytes` begin starts and ends.
+/// The start and end offsets of the first string in `bytes`.
 #[inline(always)]
 pub(crate) fn string(bytes: &[u8]) -> (usize, usize) {
     if bytes[0] < LONG { (1, 1 + bytes[0] as usize) } else { long_string(bytes) }
@@ -147,7 +147,7 @@ pub(crate) fn is_live(element: &[u8], now: Instant) -> bool {
     deadline(element).is_none_or(|deadline| deadline > now.as_millis())
 }
 
-/// The member of an element in order.
+/// The member name of a `Ranked` element.
 pub(crate) fn member(element: &[u8]) -> &[u8] {
     text(&element[SCORE_BYTES..])
 }
@@ -172,13 +172,13 @@ pub(crate) fn push_value(to: &mut Vec<u8>, value: &[u8], deadline: Option<u64>) 
     to.extend_from_slice(value);
 }
 
-/// Adds an element of a ranking.
+/// Appends a `Ranked` element.
 pub(crate) fn push_ranked(to: &mut Vec<u8>, score: f64, name: &[u8]) {
     to.extend_from_slice(&score.to_le_bytes());
     push_string(to, name);
 }
 
-/// Whether two strings are equal. Names mostly begin alike, so their last bytes are compared first, without a call.
+/// Compares two strings. Names often share a prefix, so the last bytes go first, inline.
 #[inline(always)]
 pub(crate) fn are_equal(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len()
@@ -200,7 +200,7 @@ pub(crate) fn push_listed(to: &mut Vec<u8>, string: &[u8]) {
     to.push(length.min(LONG as usize) as u8);
 }
 
-/// Where the element of a list begins that ends at `end`.
+/// Returns the start of the list element that ends at `end`.
 #[inline]
 pub(crate) fn listed_before(bytes: &[u8], end: usize) -> usize {
     match bytes[end - 1] {
@@ -234,7 +234,7 @@ pub(crate) fn score(bytes: &[u8]) -> f64 {
     f64::from_le_bytes(bytes[..SCORE_BYTES].try_into().expect("eight bytes"))
 }
 
-/// Numbers in the order of these scores. Both zeros are equal.
+/// Maps a score to an integer that sorts in the same order. Both zeros are equal.
 #[inline]
 pub fn score_order(score: f64) -> u64 {
     let bits = (score + 0.0).to_bits();

@@ -66,44 +66,44 @@ pub use scores::{read as read_score, written as written_score};
 use sequence::Sequence;
 pub use thresholds::Thresholds;
 
-/// A collection, on its own or with its blocks.
+/// A collection, either packed or stored in blocks.
 #[derive(Clone, Debug)]
 pub struct Collection {
     value_type: ValueType,
-    /// Its elements; those of a sorted set in their order.
+    /// The elements; in score order for a sorted set.
     elements: Sequence,
-    /// The members of a large sorted set with their scores, to be found by name; or the fields of a large hash that
-    /// expire, in the order of their deadlines.
+    /// The secondary index: a large sorted set's scores by member name, or a large hash's expiring
+    /// fields in deadline order.
     scores: Sequence,
-    /// An element on its way into it.
+    /// Scratch buffer for the element being inserted.
     element: Vec<u8>,
-    /// Its packed form, if that is [even](PackedForm::Even).
+    /// Buffer for the [fixed-width](PackedForm::Even) packed form.
     even: Vec<u8>,
-    /// Fields that had expired by then may have been removed from its blocks.
+    /// The time of the last sweep. Fields that had expired by then may be gone from the blocks.
     swept: Instant,
 }
 
 /// What a command may use besides the collection.
 #[derive(Clone, Copy, Debug)]
 pub struct CollectionContext {
-    /// By which elements are hashed: the same as long as its memory lives, and unknown to clients.
+    /// The seed for hashing elements: constant for the life of the memory, and unknown to clients.
     pub seed: u64,
     /// An unpredictable random number.
     pub random: u64,
-    /// Longest element.
+    /// Maximum element size in bytes.
     pub element_bytes_max: usize,
     /// Maximum reply size, larger than the longest element. The number of elements that a command
     /// may handle is derived from this size.
     pub reply_bytes_max: usize,
     /// How much of the command is done now.
     pub pace: Pace,
-    /// Commands never get slices, so those that would take long are refused.
+    /// Commands cannot run in slices, so long ones are rejected.
     pub is_bounded: bool,
     /// The remainder of a long reply may be deferred to [`SliceProgress::rest`].
     pub sends_parts: bool,
     /// The command's execution time, the same in all its slices; see [`timed_call`].
     pub now: Instant,
-    /// What stays packed.
+    /// The limits up to which a collection stays packed.
     pub thresholds: Thresholds,
 }
 
@@ -114,7 +114,7 @@ impl CollectionContext {
 }
 
 impl Collection {
-    /// One without elements.
+    /// Creates an empty collection.
     pub fn new(value_type: ValueType) -> Self {
         let elements = Sequence::new(layout_of(value_type));
         let mut scores = Sequence::new(index_layout_of(value_type));
@@ -123,10 +123,10 @@ impl Collection {
         Self { value_type, elements, scores, element, even, swept }
     }
 
-    /// Becomes the collection with this packed form; an empty string stands for none yet.
+    /// Replaces the contents with `packed`; an empty string means an empty collection.
     ///
     /// # Panics
-    /// If this one has blocks.
+    /// If this collection has blocks.
     pub fn load(&mut self, value_type: ValueType, packed: &[u8]) {
         if std::mem::replace(&mut self.value_type, value_type) != value_type {
             self.scores.load(index_layout_of(value_type), &[0, 0]);
@@ -136,7 +136,7 @@ impl Collection {
         self.elements.load(layout_of(value_type), packed);
     }
 
-    /// Its packed form. `None` of one that has blocks.
+    /// Returns the packed form, or `None` if the collection has blocks.
     pub fn packed(&mut self) -> Option<&[u8]> {
         let plain = self.elements.packed()?;
         let is_even = Even::compact(layout_of(self.value_type), plain, &mut self.even);
@@ -154,7 +154,7 @@ impl Collection {
         self.swept <= time
     }
 
-    /// Whether it has no blocks.
+    /// Whether the collection is packed, and so has no blocks.
     pub fn is_packed(&self) -> bool {
         self.elements.is_packed()
     }
@@ -164,27 +164,27 @@ impl Collection {
         self.value_type
     }
 
-    /// Number of its elements.
+    /// Number of elements.
     pub fn count(&self) -> usize {
         self.elements.count()
     }
 
-    /// Bytes of its elements.
+    /// Total size of the elements, including the secondary index.
     pub fn bytes(&self) -> usize {
         self.elements.bytes() + self.scores.bytes()
     }
 
-    /// Its blocks.
+    /// The ids of all blocks.
     pub fn blocks(&self) -> impl Iterator<Item = BlockId> {
         self.elements.blocks().iter().chain(self.scores.blocks().iter()).map(|block| block.id)
     }
 
-    /// Number of its blocks.
+    /// Number of blocks.
     pub fn block_count(&self) -> usize {
         self.elements.blocks().len() + self.scores.blocks().len()
     }
 
-    /// Takes a block away from a collection that is given up.
+    /// Detaches one block from a collection that is being freed.
     pub fn take_block(&mut self) -> Option<BlockId> {
         let block = self.elements.blocks_mut().pop().or_else(|| self.scores.blocks_mut().pop());
         block.map(|block| block.id)
@@ -229,7 +229,7 @@ pub fn run(
         None => run.execute(call.function),
     };
     let has_changed = run.has_changed;
-    // A piece of a copy has at least one element, and a field that expires is named twice in it.
+    // A dump piece may exceed the limit: it has at least one element, and repeats expiring fields.
     let is_piece = || call.function == KeyCommand::Dump && !call.arguments.0.is_empty();
     let is_given = has_changed || run.reply_fits() || is_piece();
     let outcome = if is_given { outcome } else { Err(limits::LONG_REPLY) };
@@ -244,7 +244,7 @@ pub fn run(
     has_changed
 }
 
-/// What a function is for; see [`CommandContext::execute`].
+/// Command dispatch; see [`CommandContext::execute`].
 impl<M: Memory> CommandContext<'_, '_, M> {
     fn execute(&mut self, function: KeyCommand) -> command_context::Outcome {
         use KeyCommand::*;
@@ -327,7 +327,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             HPersist => self.persist_fields(),
             HSweep => self.sweep(),
             HLoad => self.load_fields(),
-            // A sound one has been unwrapped by `timed_call`.
+            // A valid `HAt` has already been unwrapped by `timed_call`.
             HAt => Err(command_context::SYNTAX),
             _ => unreachable!("{function:?} works on no collection"),
         }

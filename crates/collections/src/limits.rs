@@ -14,22 +14,22 @@ pub(crate) const LONG_REPLY: Refusal = limit_errors::LONG_REPLY;
 const MANY_ELEMENTS: Refusal = limit_errors::MANY_ELEMENTS;
 
 impl CollectionContext {
-    /// Bytes that a command may go through.
+    /// Maximum bytes that a command may scan.
     fn budget_bytes(&self) -> usize {
         8 * self.reply_bytes_max.max(1 << 20)
     }
 
-    /// Refuses to remove this many elements, or blocks, without slices.
+    /// Fails if `count` elements or blocks are too many to remove without slices.
     pub(crate) fn check_removed(&self, count: usize) -> Outcome {
         if self.is_bounded { self.check_count(count) } else { Ok(()) }
     }
 
-    /// Refuses to draw this many elements.
+    /// Fails if `count` elements are too many for one command.
     pub(crate) fn check_count(&self, count: usize) -> Outcome {
         if count > self.budget_bytes() / SINGLED_BYTES { Err(MANY_ELEMENTS) } else { Ok(()) }
     }
 
-    /// Refuses to search on after this many bytes.
+    /// Fails if a command without slices has scanned too many bytes.
     pub(crate) fn check_searched(&self, bytes: usize) -> Outcome {
         if self.is_bounded && bytes > self.budget_bytes() { Err(MANY_ELEMENTS) } else { Ok(()) }
     }
@@ -46,12 +46,12 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.reply_fits() && self.reply.0.len() <= self.reply_limit
     }
 
-    /// Refuses a command that would store some elements and then find one too long.
+    /// Rejects an oversized argument up front, so that the command does not fail halfway.
     pub(crate) fn check_arguments(&self) -> Outcome {
         if self.is_resumed() {
             return Ok(());
         }
-        // Together they are usually short enough.
+        // Fast path: all arguments together are usually within the limit.
         self.check(self.arguments.0)
             .or_else(|_| { self.arguments }.try_for_each(|it| self.check(it)))
     }

@@ -11,7 +11,7 @@ use crate::progress::{PAUSED, Pace, Removal, SLICE_ELEMENTS};
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 
-/// Elements that LREM passes in the time in which it removes one.
+/// Number of elements that LREM can scan in the time of one removal.
 const PASSED_AT_ONCE: usize = 16;
 
 impl<M: Memory> CommandContext<'_, '_, M> {
@@ -22,7 +22,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Moves a packed list into blocks if it is to get `more` elements than it may have.
+    /// Moves a packed list into blocks if `more` new elements would exceed its threshold.
     fn make_way(&mut self, more: usize) -> Outcome {
         let list = &mut self.collection.elements;
         if list.is_packed()
@@ -177,7 +177,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.remove(Removal::Found)
     }
 
-    /// The same without a list of all that it has found. The position counts the elements that it has passed and left.
+    /// LREM that removes matches as it finds them. `position` counts the elements scanned and kept.
     fn remove_while_searching(&mut self, value: &[u8], most: usize, from_end: bool) -> Outcome {
         while self.progress.tally < most && self.progress.position < self.collection.count() {
             let (list, left) = (&mut self.collection.elements, self.progress.position);

@@ -17,11 +17,11 @@ use crate::{BlockList, Collection};
 /// The parts of an element that the reply includes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Shown {
-    /// That of a list or set.
+    /// A list element or set member.
     Text,
-    /// Its name, its value or both, unless it has expired at this time.
+    /// A hash field's name, value or both; nothing if the field has expired at `now`.
     Field { name: bool, value: bool, now: Instant },
-    /// That of a sorted set.
+    /// A sorted-set member.
     Member { with_score: bool },
 }
 
@@ -65,7 +65,7 @@ impl LongReply {
         Self { range, is_reversed, shown, layout }
     }
 
-    /// The blocks that it needs, in its order and with the bytes of their elements. To be asked once, at once.
+    /// Lists the blocks that the reply needs, in reply order. Call once, right after the command.
     pub fn blocks(&mut self, collection: &Collection) -> BlockList {
         let blocks = collection.elements.blocks();
         let (first, before) = blocks.at_index(self.range.start);
@@ -76,7 +76,7 @@ impl LongReply {
         blocks.list((first, last), self.is_reversed)
     }
 
-    /// Writes what it has of the `elements` of its next block.
+    /// Writes the part of the reply that comes from the next block's `elements`.
     pub fn write_block(&mut self, elements: &[u8], reply: &mut DataWriter<'_>) {
         let mut all: Vec<_> = self.layout.elements(elements).collect();
         if self.is_reversed {

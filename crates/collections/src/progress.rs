@@ -7,46 +7,46 @@ use std::ops::Range;
 use crate::long_reply::LongReply;
 use ringlane_types::program::EventOverride;
 
-/// What an element counts besides its bytes: one that is passed, and one that is looked up or removed.
+/// The fixed cost, in budget bytes, of scanning an element, and of looking one up or removing it.
 pub(crate) const PASSED_BYTES: usize = 32;
 pub(crate) const SINGLED_BYTES: usize = 512;
 
-/// No error: the slice has ended before the command.
+/// Not an error: the slice ended before the command finished.
 pub(crate) const PAUSED: &str = "";
 
-/// Elements that a slice looks up, adds or removes, at a few microseconds each. It passes 16 times as many.
+/// Elements that a slice looks up, adds or removes, a few microseconds each; it scans 16x as many.
 pub(crate) const SLICE_ELEMENTS: usize = 128;
 pub(crate) const SLICE_BYTES: usize = SLICE_ELEMENTS * SINGLED_BYTES;
 
 /// How much of a command is done at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pace {
-    /// All of it.
+    /// The whole command.
     #[default]
     Whole,
-    /// All of it if that is about a slice, and else nothing.
+    /// The whole command if it fits in about one slice, and otherwise nothing.
     IfShort,
     /// A slice.
     Sliced,
 }
 
-/// How far a command has come.
+/// A command's progress, kept between slices.
 #[derive(Debug, Default)]
 pub struct SliceProgress {
     /// The reply's length at the end of the last slice, if the command is unfinished.
     pub(crate) paused_at: Option<usize>,
-    /// Where its loop goes on: bytes of arguments that are left, or elements that are done.
+    /// Where the command's loop resumes: argument bytes left, or elements done.
     pub(crate) position: usize,
-    /// What it counts.
+    /// A counter whose meaning depends on the command.
     pub(crate) tally: usize,
-    /// Bytes that it has searched.
+    /// Bytes scanned so far.
     pub(crate) searched: usize,
-    /// The elements that it has found or drawn.
+    /// The indexes of the elements found or sampled.
     pub(crate) indexes: Vec<usize>,
     /// Geo members found but not yet written to the reply: the sort key and the rank of each.
     pub(crate) matches: BTreeSet<(u64, usize)>,
     pub(crate) removal: Option<Removal>,
-    /// What keyspace notifications call what it has changed.
+    /// Overrides the keyspace notification for the change.
     pub reported: EventOverride,
     /// The remainder of the reply, if the reply is sent in parts.
     pub rest: Option<LongReply>,

@@ -16,18 +16,18 @@ use ringlane_types::call::{Arguments, KeyCommand, integer};
 pub(crate) enum Bound<'b> {
     /// Before everything.
     Start,
-    /// Behind everything.
+    /// After everything.
     End,
-    /// Before the members with this score, or behind them.
+    /// Before the members with this score, or after them if the flag is set.
     Score(f64, bool),
-    /// Before the member with this name, or behind it, where all have the same score.
+    /// Before the member with this name, or after it if the flag is set. Assumes equal scores.
     Name(&'b [u8], bool),
     /// Before this member.
     Member(f64, &'b [u8]),
 }
 
 impl Bound<'_> {
-    /// The number of members before it, and where it is.
+    /// Returns the number of members before the bound, and a cursor to it.
     pub(crate) fn rank(&self, set: &Sequence, memory: &impl Memory) -> (usize, Cursor) {
         let (within, cursor) = match self {
             Bound::Start => return (0, set.start()),
@@ -38,7 +38,7 @@ impl Bound<'_> {
         (set.count_before(cursor) + within, cursor)
     }
 
-    /// Where a member is, or belongs.
+    /// Returns a cursor to a member, or to its insertion point.
     pub(crate) fn locate(&self, set: &Sequence, memory: &impl Memory) -> Cursor {
         self.search(set, memory).1
     }
@@ -55,8 +55,8 @@ impl Bound<'_> {
         set.locate(memory, is_block_before, |it| score(it) < value || self.is_behind(it))
     }
 
-    /// The same by ranks alone. Among several scores names are in no order, so the outcome is arbitrary, as in Redis.
-    /// But it must not depend on where blocks end: they end elsewhere when a log is replayed.
+    /// Like `rank`, by binary search. With differing scores, names are unordered and the result is
+    /// arbitrary, as in Redis. But it must not depend on block boundaries, which a replay moves.
     fn bisect(&self, set: &Sequence, memory: &impl Memory) -> (usize, Cursor) {
         let (mut low, mut high) = (0, set.count());
         while low < high {
@@ -93,7 +93,7 @@ fn has_several_scores(set: &Sequence, memory: &impl Memory) -> bool {
     set.count() > 1 && score_at(0) != score_at(set.count() - 1)
 }
 
-/// By what a part is chosen.
+/// What a range selects by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum By {
     Rank,
@@ -109,7 +109,7 @@ pub(crate) struct Selection {
     pub(crate) with_scores: bool,
 }
 
-/// The ranks between two points that a client names.
+/// Parses a range's two bounds and returns the ranks between them.
 pub(crate) fn between(
     (from, to): (&[u8], &[u8]),
     by: By,
@@ -128,7 +128,7 @@ pub(crate) fn between(
     Ok(from..to.max(from))
 }
 
-/// `1.5`, or `(1.5` without the members that have that score.
+/// Parses `1.5` (inclusive) or `(1.5` (exclusive).
 fn score_bound(text: &[u8], is_end: bool) -> Result<Bound<'_>, Refusal> {
     let (text, excludes) = match text {
         [b'(', rest @ ..] => (rest, true),
@@ -138,7 +138,7 @@ fn score_bound(text: &[u8], is_end: bool) -> Result<Bound<'_>, Refusal> {
     Ok(Bound::Score(score, is_end != excludes))
 }
 
-/// `[name`, `(name` without that one, `-` and `+` for all.
+/// Parses `[name` (inclusive), `(name` (exclusive), or `-` and `+` (unbounded).
 fn name_bound(text: &[u8], is_end: bool) -> Result<Bound<'_>, Refusal> {
     match text {
         b"-" => Ok(Bound::Start),
@@ -150,7 +150,7 @@ fn name_bound(text: &[u8], is_end: bool) -> Result<Bound<'_>, Refusal> {
 }
 
 impl Selection {
-    /// What `function` chooses by its arguments.
+    /// Parses the arguments of `function` and resolves them to ranks.
     pub(crate) fn read(
         function: KeyCommand,
         mut arguments: Arguments<'_>,

@@ -9,9 +9,9 @@ use crate::sequence::BLOCK_BYTES;
 /// A block and its position, which is valid until the next command on the collection.
 #[derive(Clone, Copy, Debug)]
 pub struct LocatedBlock {
-    /// Its memory.
+    /// The block's id.
     pub id: BlockId,
-    /// The smallest capacity that it may be moved to.
+    /// The smallest capacity that the block may be moved to.
     pub bytes_needed: usize,
     place: Place,
     is_scores: bool,

@@ -14,9 +14,9 @@ use ringlane_types::data::DataWriter;
 use ringlane_types::glob::Pattern;
 use ringlane_types::limit_errors;
 
-/// Most elements of one step of a scan, whatever its `COUNT` is.
+/// Maximum elements per scan call, regardless of `COUNT`.
 const SCANNED_MAX: usize = 2048;
-/// A cursor is one of these hashes, below as much of a signature of the seed as leaves it exact in a double.
+/// A cursor is a 48-bit hash plus a signature of the seed, small enough to be exact in a double.
 const HASHES: u64 = 1 << 48;
 const CURSOR_SIGNATURES: u64 = 32;
 
@@ -98,7 +98,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         index
     }
 
-    /// Draws this many different elements, or all, in order (Floyd's algorithm).
+    /// Samples `count` distinct elements, or all, in index order (Floyd's algorithm).
     pub(crate) fn draw_different(&mut self, count: usize) -> Outcome {
         let bound = self.collection.live_count(self.now, self.memory);
         let count = count.min(bound);

@@ -6,7 +6,7 @@ use ringlane_types::data::DataWriter;
 /// Whole numbers below this are written without an exponent.
 const WHOLE_MAX: f64 = (1u64 << 52) as f64;
 
-/// A score as Redis writes it: the shortest text that is read as the same number.
+/// Formats a score as Redis does: the shortest text that parses to the same number.
 pub fn written(score: f64) -> String {
     if score.is_infinite() {
         return if score > 0.0 { "inf" } else { "-inf" }.to_owned();
@@ -50,7 +50,7 @@ pub(crate) fn reply_score(reply: &mut DataWriter<'_>, score: f64) {
     }
 }
 
-/// A score from a client. `None` of what is no number.
+/// Parses a score. Returns `None` if the text is not a number.
 pub fn read(text: &[u8]) -> Option<f64> {
     if let Some(whole) = integer(text) {
         return Some(whole as f64);

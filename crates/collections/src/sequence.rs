@@ -25,7 +25,7 @@ mod tests;
 
 pub(crate) use integers::{are_integers, visit_integers};
 
-/// Bytes of a usual block: with what its owner adds, two KiB.
+/// Size of a normal block: 2 KiB with the allocator's overhead.
 pub(crate) const BLOCK_BYTES: usize = 2032;
 /// A position between elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(crate) struct Cursor {
     at: usize,
 }
 
-/// An element, by its name.
+/// The location of an element that was found by name.
 #[derive(Clone, Debug)]
 pub(crate) struct Found {
     cursor: Cursor,
@@ -46,17 +46,17 @@ pub(crate) struct Found {
 #[derive(Clone, Debug)]
 pub(crate) struct Sequence {
     layout: Layout,
-    /// All elements behind their number, unless there are blocks.
+    /// The header followed by all elements, unless there are blocks.
     packed: Vec<u8>,
     packed_count: usize,
     blocks: Blocks,
-    /// It only repeats elements of another one, to find them in another way.
+    /// Whether this is a secondary index over another sequence.
     pub(crate) is_index: bool,
-    /// While it is packed: some of its fields may have deadlines.
+    /// Whether the packed form may hold fields with deadlines.
     pub(crate) is_timed: bool,
 }
 
-/// Where the element begins that has this name, and its length.
+/// Returns the offset and length of the element called `name`.
 #[inline(always)]
 fn position(layout: Layout, bytes: &[u8], name: &[u8]) -> Option<(usize, usize)> {
     let (_, at) = layout.pass(bytes, |_, element| !are_equal(text(element), name));
@@ -76,13 +76,13 @@ impl Sequence {
         Self { layout, packed, packed_count: 0, blocks, is_index: false, is_timed: false }
     }
 
-    /// Takes the packed form.
+    /// Replaces the layout, and the contents with `packed`.
     pub(crate) fn load(&mut self, layout: Layout, packed: &[u8]) {
         self.layout = layout;
         self.load_packed(packed);
     }
 
-    /// The same for one of this layout.
+    /// Replaces the contents with `packed`, in the current layout.
     pub(crate) fn load_packed(&mut self, packed: &[u8]) {
         assert!(self.is_packed(), "blocks have an owner");
         if let Some(even) = Even::of(packed) {
@@ -98,7 +98,7 @@ impl Sequence {
         }
     }
 
-    /// The packed form, if it has one.
+    /// Returns the packed form, or `None` if there are blocks.
     pub(crate) fn packed(&mut self) -> Option<&[u8]> {
         if !self.is_packed() {
             return None;
@@ -113,7 +113,7 @@ impl Sequence {
         Some(&self.packed)
     }
 
-    /// The elements of one that is packed.
+    /// Iterates over the elements of a packed sequence.
     pub(crate) fn packed_elements(&self) -> impl Iterator<Item = &[u8]> {
         self.layout.elements(&self.packed[COUNT_BYTES..])
     }
@@ -146,7 +146,7 @@ impl Sequence {
         &mut self.blocks
     }
 
-    /// Whether another element of this length leaves it packed.
+    /// Whether the sequence can grow by `bytes` and stay packed.
     pub(crate) fn stays_packed(&self, bytes: usize) -> bool {
         self.is_packed() && self.packed.len() + bytes <= PACKED_BYTES_MAX
     }
@@ -173,7 +173,7 @@ impl Sequence {
         Cursor { place, at: self.blocks.get(place).bytes as usize }
     }
 
-    /// Before element number `index`.
+    /// Returns a cursor before element `index`.
     pub(crate) fn seek(&self, index: usize, memory: &impl Memory) -> Cursor {
         if index == self.count() {
             return self.end();
@@ -200,7 +200,7 @@ impl Sequence {
         &self.elements(place, memory)[at..]
     }
 
-    /// The number of elements in the blocks before that of a cursor.
+    /// The number of elements in the blocks before the cursor's block.
     pub(crate) fn count_before(&self, cursor: Cursor) -> usize {
         if self.is_packed() { 0 } else { self.blocks.index_of(cursor.place) }
     }
@@ -228,7 +228,7 @@ impl Sequence {
         (count, Cursor { place, at })
     }
 
-    /// Shows elements from number `index` on, until `visit` has enough.
+    /// Visits elements from `index` on, until `visit` returns false.
     pub(crate) fn visit(
         &self,
         index: usize,
@@ -256,7 +256,7 @@ impl Sequence {
         }
     }
 
-    /// The same in the other direction.
+    /// Like `visit`, in reverse order.
     pub(crate) fn visit_back(
         &self,
         index: usize,
@@ -304,9 +304,9 @@ impl Sequence {
         }
     }
 
-    /// Shows elements from a hash on, about `count` of them or `bytes_max`: whole blocks.
-    /// Returns where to go on, or 0. So all
-    /// that are there from the first call to the last one are shown, whatever is added or removed meanwhile.
+    /// Visits whole blocks from the hash `from` on, up to about `count` elements or `bytes_max`.
+    /// Returns the next cursor, or 0. Every element that exists throughout the scan is visited,
+    /// whatever is added or removed meanwhile.
     pub(crate) fn scan(
         &self,
         from: u64,
@@ -356,7 +356,7 @@ impl Sequence {
         Ok(())
     }
 
-    /// Inserts an element of a list or ranking.
+    /// Inserts an element into a list or a score-ordered sequence.
     pub(crate) fn insert(
         &mut self,
         mut cursor: Cursor,
@@ -415,7 +415,7 @@ impl Sequence {
             if self.is_packed() { Place::default() } else { self.hashed_place(hash(name, seed)) };
         let bytes = self.elements(place, memory);
         memory.prefetch(bytes);
-        // A loop of its own for each layout.
+        // Specialize the loop for each layout.
         let (at, bytes) = match self.layout {
             Layout::Integer(width) => return self.find_integer(name, width.into()),
             Layout::Member => position(Layout::Member, bytes, name),
@@ -430,7 +430,7 @@ impl Sequence {
         &self.elements(found.cursor.place, memory)[found.cursor.at..][..found.bytes]
     }
 
-    /// Puts another element with the same name in the place of the one that was found.
+    /// Replaces the found element with another of the same name.
     pub(crate) fn replace(
         &mut self,
         found: &Found,
@@ -463,7 +463,7 @@ impl Sequence {
         self.cut(found.cursor, (found.bytes, 1), memory);
     }
 
-    /// Removes the element behind a cursor.
+    /// Removes the element after a cursor.
     pub(crate) fn remove_at(&mut self, mut cursor: Cursor, memory: &mut impl Memory) {
         if !self.is_packed() && cursor.at == self.blocks.get(cursor.place).bytes as usize {
             cursor = Cursor { place: self.blocks.next(cursor.place).expect("one follows"), at: 0 };
@@ -494,7 +494,7 @@ impl Sequence {
         }
     }
 
-    /// Gives all blocks back.
+    /// Frees all blocks and empties the sequence.
     pub(crate) fn clear(&mut self, memory: &mut impl Memory) {
         while let Some(block) = self.blocks.pop() {
             memory.free(block.id);
@@ -508,7 +508,7 @@ impl Sequence {
         self.packed_count = 0;
     }
 
-    /// The block whose range of hashes has this one.
+    /// The block whose hash range contains `hash`.
     #[inline]
     fn hashed_place(&self, hash: u64) -> Place {
         self.blocks.last_up_to(hash)
@@ -546,7 +546,7 @@ impl Sequence {
         });
     }
 
-    /// Removes this many bytes, which are this many elements of one block.
+    /// Removes `count` elements, `bytes` long in total, from one block.
     fn cut(&mut self, cursor: Cursor, (bytes, count): (usize, usize), memory: &mut impl Memory) {
         if self.is_packed() {
             self.splice_packed(cursor.at..cursor.at + bytes, b"");
@@ -558,7 +558,7 @@ impl Sequence {
         self.label(cursor.place, memory);
         let block = *self.blocks.get(cursor.place);
         if block.count == 0 {
-            // Its hashes belong to the block before it, or else to the next one.
+            // The empty block's hash range passes to the previous block, or else to the next.
             let next = self.blocks.next(cursor.place);
             if let (None, Some(next)) = (self.blocks.previous(cursor.place), next)
                 && self.layout.is_hashed()

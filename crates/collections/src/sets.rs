@@ -29,7 +29,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(self.collection.elements.insert_hashed(&self.element, self.context.seed, self.memory)?)
     }
 
-    /// Makes strings of a set of integers, and adds `member`; or nothing of that.
+    /// Converts an integer set to strings and adds `member`. Changes nothing on failure.
     fn leave_integers(&mut self, member: &[u8]) -> Result<(), NoMemory> {
         let (mut all, mut longest) = (Vec::new(), member.len());
         self.collection.elements.visit(0, self.memory, |element| {

@@ -21,7 +21,7 @@ use ringlane_types::ValueType;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 
-/// This many bytes of an element count as one: copying is cheaper than finding.
+/// This many copied bytes cost one budget byte: copying is cheaper than searching.
 const COPIED_BYTES: usize = 4;
 /// Members of a sorted set that are removed together.
 const RANKS_AT_ONCE: usize = 16;
@@ -44,14 +44,14 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
     }
 
-    /// Counts elements that were handled one by one, with this many bytes. True if the slice is over.
+    /// Charges the slice for individually handled `elements` and `bytes`. True if it is used up.
     pub(crate) fn spend(&mut self, elements: usize, bytes: usize) -> bool {
         self.time_left =
             self.time_left.saturating_sub(elements * SINGLED_BYTES + bytes / COPIED_BYTES);
         self.time_left == 0 && self.context.pace == Pace::Sliced
     }
 
-    /// Pauses before this many elements are handled one by one, unless there is time for all or a slice is wanted.
+    /// At the pace `IfShort`, pauses if handling `elements` one by one would exceed a slice.
     pub(crate) fn expect(&self, elements: usize) -> Outcome {
         match self.context.pace {
             Pace::IfShort if elements > SLICE_ELEMENTS => Err(PAUSED),
@@ -59,7 +59,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
     }
 
-    /// Calls `take`, which takes some arguments, until none are left. Returns how often it has said true.
+    /// Calls `take` until it has consumed all arguments. Returns how often it returned true.
     pub(crate) fn for_arguments(
         &mut self,
         mut take: impl FnMut(&mut Self) -> Result<bool, Refusal>,

@@ -19,7 +19,7 @@ use ringlane_types::call::{Arguments, KeyCommand};
 const NO_FLOAT: Refusal = "ERR value is not a valid float";
 const NO_NUMBER: Refusal = "ERR resulting score is not a number (NaN)";
 
-/// When ZADD changes something.
+/// The options of ZADD.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Conditions {
     only_new: bool,
@@ -31,7 +31,7 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
-    /// Whether they ask for members that are both new and present.
+    /// Whether both `NX` and `XX` are set.
     pub(crate) fn contradict(self) -> bool {
         self.only_new && self.only_present
     }
@@ -42,7 +42,7 @@ impl Conditions {
     }
 }
 
-/// What has become of a member.
+/// The result of adding one member.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Scored {
     New(f64),
@@ -56,7 +56,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.find_member(name).map(|(score, _)| score)
     }
 
-    /// The score of a member, and where a large set lists it by name.
+    /// Returns a member's score and, in a large set, its entry in the name index.
     fn find_member(&self, name: &[u8]) -> Option<(f64, Option<Found>)> {
         let (set, scores) = (&self.collection.elements, &self.collection.scores);
         if set.is_packed() {
@@ -68,14 +68,14 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Some((score(&element[string(element).1..]), Some(found)))
     }
 
-    /// Prepares the element by which a member is found by name.
+    /// Encodes a member's entry for the name index in the scratch buffer.
     fn prepare_named(&mut self, name: &[u8], value: f64) {
         self.element.clear();
         push_string(&mut self.element, name);
         self.element.extend_from_slice(&value.to_le_bytes());
     }
 
-    /// Gives a member its place in the order.
+    /// Inserts a member into the score order.
     fn insert_ranked(&mut self, name: &[u8], value: f64) -> Outcome {
         self.element.clear();
         push_ranked(&mut self.element, value, name);
@@ -86,7 +86,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Takes it away.
+    /// Removes a member from the score order.
     fn remove_ranked_member(&mut self, name: &[u8], value: f64) {
         let set = &mut self.collection.elements;
         set.remove_at(Bound::Member(value, name).locate(set, self.memory), self.memory);
@@ -137,7 +137,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         )?)
     }
 
-    /// Moves a packed set into blocks, and lists its members by name.
+    /// Moves a packed set into blocks, and builds its name index.
     fn spread(&mut self) -> Outcome {
         let (set, scores) = (&mut self.collection.elements, &mut self.collection.scores);
         let mut all = Vec::new();
@@ -147,7 +147,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             all.push(named);
             true
         });
-        // A packed list would be on the heap, which no label leads to.
+        // A packed index would live on the heap, where it has no label for a warm restart.
         let mut outcome =
             if self.memory.wants_labels() { scores.spread(self.memory) } else { Ok(()) };
         for named in &all {
@@ -221,7 +221,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(Scored::Changed(new))
     }
 
-    /// Reads the options of ZADD, or only those that need not `compare` scores.
+    /// Parses the options of ZADD. `GT`, `LT` and `INCR` are accepted only with `compare`.
     pub(crate) fn conditions(&mut self, compare: bool) -> Conditions {
         let (mut conditions, mut rest) = (Conditions::default(), self.arguments);
         while let Some(option) = rest.next() {
@@ -336,7 +336,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// ZRANGE and its like.
+    /// ZRANGE and its variants.
     pub(crate) fn ranked_range(&mut self, function: KeyCommand) -> Outcome {
         let set = &self.collection.elements;
         let Selection { range, is_reversed, with_scores } =

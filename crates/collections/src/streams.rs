@@ -27,7 +27,7 @@ mod rows;
 
 /// The most entries that an approximate trim removes by default, as in Redis.
 const TRIMMED_MAX: usize = 10_000;
-/// Ids of one XDEL, which is not done in slices.
+/// Maximum ids per XDEL, which does not run in slices.
 const DELETED_MAX: usize = 256;
 
 const NOT_GREATER: Refusal =
@@ -35,7 +35,7 @@ const NOT_GREATER: Refusal =
 const EXHAUSTED: Refusal =
     "ERR The stream has exhausted the last possible ID, unable to add more items";
 
-/// What is left of a stream by a trim.
+/// The entries that a trim keeps: `MAXLEN` or `MINID`.
 #[derive(Clone, Copy)]
 enum Kept {
     Newest(usize),
@@ -46,13 +46,13 @@ enum Kept {
 #[derive(Default)]
 struct Trim {
     kept: Option<Kept>,
-    /// Most entries that it removes.
+    /// Maximum entries to remove.
     limit: Option<usize>,
     is_approximate: bool,
     only_if_there: bool,
 }
 
-/// The id and the words of an element.
+/// Splits an element into its id and its strings.
 fn entry(element: &[u8]) -> (StreamId, Arguments<'_>) {
     let (id, words) = text(element).split_first_chunk().unwrap_or((&[0; 16], b""));
     (StreamId(u128::from_be_bytes(*id)), Arguments(words))
@@ -70,7 +70,7 @@ fn parse_id(word: &[u8], sequence: u64) -> Result<StreamId, Refusal> {
     StreamId::parse(word, sequence).ok_or(INVALID_STREAM_ID)
 }
 
-/// One end of a range, as the last id within it.
+/// Parses one end of a range into an inclusive id.
 fn parse_bound(word: &[u8], is_end: bool) -> Result<StreamId, Refusal> {
     let sequence = if is_end { u64::MAX } else { 0 };
     match word {
@@ -87,7 +87,7 @@ fn parse_bound(word: &[u8], is_end: bool) -> Result<StreamId, Refusal> {
     }
 }
 
-/// The id of a new entry, for which a client has said `word` at the time `millis`.
+/// Resolves XADD's id argument `word` at the time `millis`.
 fn new_id(word: &[u8], millis: u64, last: StreamId) -> Result<StreamId, Refusal> {
     let next = last.next().ok_or(EXHAUSTED);
     let id = match word {
@@ -105,7 +105,7 @@ fn new_id(word: &[u8], millis: u64, last: StreamId) -> Result<StreamId, Refusal>
     if id < next? { Err(NOT_GREATER) } else { Ok(id) }
 }
 
-/// The first index of a range that is not before, or its end.
+/// Returns the first index in the range for which `is_before` is false, or the range's end.
 fn first_not(
     Range { mut start, mut end }: Range<usize>,
     is_before: impl Fn(usize) -> bool,
@@ -129,7 +129,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         if end > 1 && is_row(1) { first_not(2..end, is_row)..end } else { 1..end }
     }
 
-    /// The index of the first entry whose id is not before.
+    /// Returns the index of the first entry for whose id `is_before` is false.
     fn first_entry_not(&self, is_before: impl Fn(StreamId) -> bool) -> usize {
         first_not(self.entries(), |index| is_before(self.id_at(index)))
     }
@@ -140,12 +140,12 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         (index < self.collection.count() && self.id_at(index) == id).then_some(index)
     }
 
-    /// About how many blocks have this many elements. Blocks are removed as a whole.
+    /// Estimates how many blocks `elements` occupy. Blocks are removed as a whole.
     fn blocks_of(&self, elements: usize) -> usize {
         elements * self.collection.block_count() / self.collection.count().max(1)
     }
 
-    /// Has the removal of so many elements be put off for slices, or refused, if it would take long.
+    /// Defers the removal of `elements` to slices, or rejects it, if it would take long.
     fn expect_removal(&mut self, elements: usize) -> Outcome {
         let blocks = self.blocks_of(elements);
         self.context.check_removed(blocks).and(self.expect(blocks))
@@ -188,7 +188,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Reads options as long as there are any.
+    /// Parses the leading options of XADD or XTRIM.
     fn read_trim(&mut self) -> Result<Trim, Refusal> {
         let mut trim = Trim::default();
         loop {
@@ -230,7 +230,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(trim)
     }
 
-    /// How many entries a trim removes, with one of the id `added` behind those that there are.
+    /// Returns how many entries a trim removes, counting `added` as an appended entry.
     fn excess(&self, trim: &Trim, added: Option<StreamId>) -> usize {
         let count = self.entries().len() + usize::from(added.is_some());
         let excess = match trim.kept {
@@ -243,7 +243,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         excess.min(most)
     }
 
-    /// XADD. Its first argument is the time, so that it has the same outcome wherever and whenever it is repeated.
+    /// XADD. The first argument is the time, so that a replay has the same outcome on any node.
     pub(crate) fn add_entry(&mut self) -> Outcome {
         let millis = self.integer()? as u64;
         let trim = self.read_trim()?;
@@ -258,7 +258,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             return Ok(());
         }
         let (first, excess) = (self.entries().start, self.excess(&trim, Some(id)));
-        // It has no slices: a replica could not put off the entry, for which memory may lack.
+        // No slices: a replica could not defer the entry, for which memory may run out.
         self.context.check_count(self.blocks_of(excess))?;
         if is_new {
             self.insert_entry(0, StreamId(0), b"")?;

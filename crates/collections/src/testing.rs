@@ -2,7 +2,7 @@
 
 use crate::memory::{BlockId, Memory};
 
-/// Blocks of the heap, this many of them.
+/// A heap allocator that can allocate `left` more blocks.
 #[derive(Debug)]
 pub(crate) struct Heap {
     blocks: Vec<Option<Vec<u8>>>,

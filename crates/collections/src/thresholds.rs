@@ -3,25 +3,25 @@
 
 use ringlane_types::ValueType;
 
-/// The settings of Redis with the same names. Whatever they say, no packed form has more than about 2,000 bytes, or
-/// twice that of integers: each command copies it.
+/// The Redis settings of the same names. Regardless of them, a packed form never exceeds about
+/// 2,000 bytes (twice that for integers), because each command copies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
     /// Most elements of a list. Redis' negative numbers stand for 4 KiB and more, so they set no limit here.
     pub list_size: i32,
     /// Most fields of a hash.
     pub hash_entries: u32,
-    /// Its longest field or value, in bytes.
+    /// Longest field or value of a hash, in bytes.
     pub hash_value: u32,
     /// Most members of a set of integers.
     pub intset_entries: u32,
-    /// Most members of another set.
+    /// Most members of any other set.
     pub set_entries: u32,
-    /// Its longest member, in bytes.
+    /// Longest member of a set, in bytes.
     pub set_value: u32,
     /// Most members of a sorted set.
     pub zset_entries: u32,
-    /// Its longest member, in bytes.
+    /// Longest member of a sorted set, in bytes.
     pub zset_value: u32,
 }
 
@@ -43,7 +43,7 @@ impl Default for Thresholds {
 }
 
 impl Thresholds {
-    /// Whether one with `count` elements and a string of `bytes` may be packed.
+    /// Whether a collection of `count` elements with a string of `bytes` may be packed.
     #[inline]
     pub(crate) fn allow(&self, value_type: ValueType, count: usize, bytes: usize) -> bool {
         let (count_max, bytes_max) = match value_type {

@@ -9,12 +9,12 @@ use crate::layout::{compare, member, score};
 use crate::sequence::are_integers;
 use crate::{Collection, layout_of};
 
-/// The most that the length before a string, or behind one of a list, takes.
+/// Maximum size of a string's length prefix, or of a list element's length suffix.
 const LENGTH_BYTES_MAX: usize = 5;
 
 impl Collection {
-    /// Whether `packed` is made of whole elements of this type, as many as it says and at least one. Where
-    /// elements will be listed in two ways, both must be able to agree: no name is there twice, and scores are in order.
+    /// Whether `packed` consists of whole elements of this type, as many as its header says and at
+    /// least one. If a secondary index may be built, names must be unique and scores in order.
     pub fn is_sound(value_type: ValueType, packed: &[u8]) -> bool {
         if value_type == ValueType::String || packed.len() <= COUNT_BYTES {
             return false;
@@ -79,7 +79,7 @@ fn checked_element(layout: Layout, bytes: &[u8]) -> Option<usize> {
     }
 }
 
-/// Where the string ends that begins at `start`, if all of it is there.
+/// Returns the end of the string that begins at `start`, if the string is complete.
 fn string_end(bytes: &[u8], start: usize) -> Option<usize> {
     let rest = bytes.get(start..).filter(|rest| !rest.is_empty())?;
     let mut length = [0; LENGTH_BYTES_MAX];

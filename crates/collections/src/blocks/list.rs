@@ -11,17 +11,17 @@ use std::ops::Range;
 use super::{Blocks, Place, Row};
 use crate::memory::BlockId;
 
-/// Blocks with the bytes of their elements.
+/// An iterator over block ids and their used bytes.
 #[derive(Debug, Default)]
 pub struct BlockList {
-    /// What is left of each row, the next one last.
+    /// The remaining range of each row; the next row is last.
     rows: Vec<(Row, Range<usize>)>,
     is_reversed: bool,
     left: usize,
 }
 
 impl Blocks {
-    /// Those from `first` to `last`, or the other way round.
+    /// Lists the blocks from `first` to `last`, or in reverse.
     pub(crate) fn list(&self, (first, last): (Place, Place), is_reversed: bool) -> BlockList {
         let part = |group: usize| {
             let row = self.groups[group].blocks.clone();
@@ -36,7 +36,7 @@ impl Blocks {
         BlockList { left: rows.iter().map(|(_, range)| range.len()).sum(), rows, is_reversed }
     }
 
-    /// All of them.
+    /// Lists all blocks.
     pub(crate) fn list_all(&self) -> BlockList {
         match self.is_empty() {
             true => BlockList::default(),

@@ -10,17 +10,17 @@ const BITS: u32 = 26;
 const LONGITUDE_MAX: f64 = 180.0;
 /// Where the Web Mercator projection ends.
 const LATITUDE_MAX: f64 = 85.051_128_78;
-/// That of Redis, in metres.
+/// The Earth's radius in metres, as in Redis.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
 
-/// A place, in degrees.
+/// A geographic position, in degrees.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Point {
     pub(super) longitude: f64,
     pub(super) latitude: f64,
 }
 
-/// What is searched around a place, in metres.
+/// The search area around a centre, in metres.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Area {
     Circle { radius: f64 },
@@ -28,7 +28,7 @@ pub(super) enum Area {
 }
 
 impl Point {
-    /// Whether it has a score.
+    /// Whether the coordinates are within the encodable range.
     pub(super) fn is_valid(self) -> bool {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
     }
@@ -47,7 +47,7 @@ impl Point {
         self.bits(LATITUDE_MAX) as f64
     }
 
-    /// The usual geohash, whose latitudes reach the poles. Its last letter says nothing.
+    /// The standard geohash, whose latitudes reach the poles. Its last character is always `0`.
     pub(super) fn geohash(self) -> [u8; 11] {
         let (bits, letters) = (self.bits(90.0), b"0123456789bcdefghjkmnpqrstuvwxyz");
         std::array::from_fn(|at| match at {
@@ -61,7 +61,7 @@ impl Point {
         interleave(column, step_of(self.latitude, latitude_max, BITS))
     }
 
-    /// Metres to another place along a great circle.
+    /// The great-circle distance to `other`, in metres.
     pub(super) fn distance(self, other: Self) -> f64 {
         let (here, there) = (self.latitude.to_radians(), other.latitude.to_radians());
         let across = ((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();
@@ -75,7 +75,7 @@ impl Point {
 }
 
 impl Area {
-    /// How far `point` is from the centre, if it is inside.
+    /// Returns the distance of `point` from the centre, if the point is inside the area.
     pub(super) fn distance(self, centre: Point, point: Point) -> Option<f64> {
         match self {
             Self::Circle { radius } => Some(centre.distance(point)).filter(|it| *it <= radius),
@@ -88,7 +88,7 @@ impl Area {
         }
     }
 
-    /// Ranges of scores that hold all places inside, and do not overlap. That of the centre is the first.
+    /// Returns disjoint score ranges that cover the area, starting with the centre's cell.
     pub(super) fn cells(self, centre: Point) -> Vec<Range<f64>> {
         let (across, up) = self.reach(centre);
         // The finest grid in which the area ends within the neighbours of its centre's cell.
@@ -120,7 +120,7 @@ impl Area {
         cells
     }
 
-    /// Degrees of longitude and latitude that no place inside is further from the centre.
+    /// The area's maximum extent from the centre, in degrees of longitude and latitude.
     fn reach(self, centre: Point) -> (f64, f64) {
         const ROUNDING: f64 = 1e-9;
         let (across, up) = match self {
@@ -135,7 +135,7 @@ impl Area {
     }
 }
 
-/// In which of `2^bits` steps from `-max` to `max` a coordinate is.
+/// Quantizes a coordinate to one of `2^bits` steps from `-max` to `max`.
 fn step_of(degrees: f64, max: f64, bits: u32) -> u64 {
     (((degrees + max) / (2.0 * max) * f64::from(1 << bits)) as u64).min((1 << bits) - 1)
 }

@@ -7,7 +7,7 @@ use ringlane_types::call::{Arguments, KeyCommand, integer};
 
 const NO_FLOAT: Refusal = "ERR value is not a valid float";
 
-/// Around what is searched.
+/// The centre of a search.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Centre<'b> {
     Point(Point),
@@ -24,7 +24,7 @@ pub(super) struct Query<'b> {
     /// Whether the nearest come first, if there is an order.
     pub(super) ascends: Option<bool>,
     pub(super) count: Option<usize>,
-    /// The first that are found will do.
+    /// `ANY`: stop as soon as enough matches are found.
     pub(super) takes_any: bool,
     pub(super) with_distance: bool,
     pub(super) with_hash: bool,
@@ -35,7 +35,7 @@ pub(super) struct Query<'b> {
 }
 
 impl<'b> Query<'b> {
-    /// What `function` asks for with these arguments.
+    /// Parses the arguments of `function`.
     pub(super) fn read(
         function: KeyCommand,
         mut arguments: Arguments<'b>,
@@ -142,7 +142,7 @@ pub(super) fn point(rest: &mut Arguments<'_>) -> Result<Point, Refusal> {
     if point.is_valid() { Ok(point) } else { Err("ERR invalid longitude,latitude pair") }
 }
 
-/// The metres of the unit with this name.
+/// Returns the length of the named unit in metres.
 pub(super) fn unit(name: &[u8]) -> Result<f64, Refusal> {
     let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
     let found = units.into_iter().find(|(other, _)| name.eq_ignore_ascii_case(other.as_bytes()));

@@ -30,7 +30,7 @@ impl Sequence {
             return Ok(Cursor { place, at });
         }
         if block.count == 1 || (neighbour.is_none() && (is_end || cursor.at == 0)) {
-            // What grows at an end has full blocks.
+            // Start a new block instead of splitting, so that growth at an end leaves full blocks.
             let id = memory.allocate(BLOCK_BYTES.max(more)).ok_or(NoMemory)?;
             let fresh = Block { id, count: 0, bytes: 0, order: block.order };
             let place = self.blocks.insert(cursor.place, !is_end, fresh);
@@ -40,7 +40,7 @@ impl Sequence {
         self.share(cursor, more, memory).map_or_else(|| self.halve(cursor, memory), Ok)
     }
 
-    /// Divides a block of a list or ranking. Returns where the cursor is now.
+    /// Splits a block of a list or a score-ordered sequence. Returns the adjusted cursor.
     pub(super) fn halve(
         &mut self,
         cursor: Cursor,
@@ -74,7 +74,7 @@ impl Sequence {
         })
     }
 
-    /// Divides a block by hashes, for an element with this hash and length. Perhaps that is not enough yet.
+    /// Splits a block by hash for an element with this hash and length. One call may not suffice.
     pub(super) fn divide(
         &mut self,
         place: Place,
@@ -117,7 +117,7 @@ impl Sequence {
         self.blocks.get(place).count.max(1) as usize
     }
 
-    /// How many elements the block of element number `index` has from that on.
+    /// Number of elements from `index` to the end of its block.
     pub(crate) fn count_in_block_from(&self, index: usize) -> usize {
         if self.is_packed() {
             return self.packed_count - index;
@@ -174,7 +174,7 @@ impl Sequence {
     }
 }
 
-/// Whether a block is moved to a larger one for an element of this many bytes: several long ones share one.
+/// Whether to enlarge the block for an element of `more` bytes: long elements share a block.
 fn widens(block: &Block, more: usize) -> bool {
     let wide = more > BLOCK_BYTES / 4 && block.bytes as usize + more <= 4 * BLOCK_BYTES;
     block.count == 0 || wide

@@ -28,7 +28,7 @@ impl Sequence {
         Some(Found { cursor: Cursor { place: Place::default(), at }, bytes: width })
     }
 
-    /// Adds a number that it lacks to a set of integers, or to an empty one. False if it is neither, or full.
+    /// Adds a new number to an integer set or an empty set. False if the set is neither, or full.
     pub(crate) fn insert_integer(&mut self, number: i64) -> bool {
         let narrow = match self.layout {
             Layout::Integer(width) => usize::from(width),
@@ -54,7 +54,7 @@ impl Sequence {
     }
 }
 
-/// Shows numbers of `width` bytes as members, until `visit` has enough.
+/// Visits integers of `width` bytes as decimal strings, until `visit` returns false.
 pub(crate) fn visit_integers(numbers: &[u8], width: usize, visit: &mut dyn FnMut(&[u8]) -> bool) {
     let (mut digits, mut element) = (itoa::Buffer::new(), [0; 21]);
     numbers.chunks(width).all(|number| {

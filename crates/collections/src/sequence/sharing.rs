@@ -11,7 +11,7 @@ use crate::memory::Memory;
 /// The least free space in a neighbour that justifies moving elements.
 const CAPACITY_MIN: usize = BLOCK_BYTES / 8;
 
-/// The elements of a block: the hash and the bytes of each.
+/// The hash and length of each element of a block.
 pub(super) type Hashed = Vec<(u64, usize)>;
 
 impl Sequence {
@@ -26,7 +26,7 @@ impl Sequence {
         (capacity >= CAPACITY_MIN.max(2 * more)).then_some((other, capacity / 2))
     }
 
-    /// Moves elements at one end of a block of a list or ranking to its neighbour. Returns where the cursor is now.
+    /// Moves elements from one end of an unhashed block to its neighbour. Returns the new cursor.
     pub(super) fn share(
         &mut self,
         cursor: Cursor,
@@ -63,7 +63,7 @@ impl Sequence {
         })
     }
 
-    /// The same of a block with hashes, whose border moves. False if nothing has.
+    /// Like `share` for a hashed block, whose hash boundary moves. False if nothing moved.
     pub(super) fn share_hashed(
         &mut self,
         (place, elements): (Place, &Hashed),
@@ -128,7 +128,7 @@ impl Sequence {
         self.recount((place, other), count, memory);
     }
 
-    /// Notes that `count` elements have gone from one block to another.
+    /// Records that `count` elements have moved from one block to another.
     fn recount(&mut self, (from, to): (Place, Place), count: u32, memory: &mut impl Memory) {
         self.blocks.update(from, |block| block.count -= count);
         self.blocks.update(to, |block| block.count += count);

@@ -14,30 +14,30 @@ use ringlane_types::call::integer;
 use ringlane_types::program::EventOverride;
 use ringlane_types::stream_id::StreamId;
 
-/// Entries that one command hands out, and the bytes from which on they are fewer: it is not done in slices.
+/// Maximum entries and reply bytes of one delivery, which does not run in slices.
 const HANDED_MAX: usize = 64;
 const HANDED_BYTES: usize = 48 << 10;
-/// Entries that one command considers for that.
+/// Maximum entries that one claim examines.
 const CONSIDERED_MAX: usize = 128;
 
-/// Entries on their way to a consumer.
+/// A delivery of entries to a consumer.
 #[derive(Default)]
 struct Handover<'b> {
     group: &'b [u8],
     consumer: &'b [u8],
     millis: i64,
-    /// When they count as delivered.
+    /// The delivery time to record.
     delivered: i64,
     only_ids: bool,
-    /// Those that it gets, with how often they will have been delivered; `None` if nothing is noted of one.
+    /// The entries with their new delivery counts; `None` if no delivery is to be recorded.
     entries: Vec<(StreamId, Option<i64>)>,
-    /// Those that were pending, and have been removed from the stream.
+    /// Pending entries that have been deleted from the stream.
     vanished: Vec<StreamId>,
     last_delivered: Option<StreamId>,
 }
 
 impl<'b, M: Memory> CommandContext<'_, 'b, M> {
-    /// `GROUP CONSUMER`, and the last id that the group has delivered.
+    /// Parses `GROUP CONSUMER`. Also returns the group's last delivered id.
     fn begin_handover(&mut self, millis: i64) -> Result<(Handover<'b>, StreamId), Refusal> {
         let ((group, last), consumer) = (self.group()?, self.name()?);
         Ok((Handover { group, consumer, millis, delivered: millis, ..Handover::default() }, last))
@@ -87,7 +87,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         Ok(())
     }
 
-    /// XREADGROUP on one stream: `GROUP CONSUMER COUNT >|ID [NOACK]`. With a count of 0 it only looks for the group.
+    /// XREADGROUP on one stream: `GROUP CONSUMER COUNT >|ID [NOACK]`. Count 0 just checks GROUP.
     pub(super) fn deliver(&mut self, millis: i64) -> Outcome {
         let (mut handover, last) = self.begin_handover(millis)?;
         let (most, word) = (self.integer()?.max(0) as usize, self.argument()?);
@@ -135,7 +135,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         }
     }
 
-    /// Takes an entry over if it has been pending for `idle_min`, or with `is_forced` if it is not pending.
+    /// Claims an entry that has been idle for `idle_min` or, if `is_forced`, is not pending.
     fn consider(
         &mut self,
         handover: &mut Handover<'_>,
@@ -191,7 +191,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
             handover.delivered = millis;
         }
         for id in ids {
-            // One that is named twice is no longer idle.
+            // An id that is listed twice is no longer idle the second time.
             let is_fresh = idle_min > 0 && handover.entries.iter().any(|(other, _)| *other == id);
             if !is_fresh && !self.has_enough(&handover, HANDED_MAX) {
                 self.consider(&mut handover, id, (idle_min, is_forced));

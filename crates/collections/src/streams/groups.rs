@@ -19,7 +19,7 @@ pub(super) fn group_row(group: &[u8], last: StreamId) -> NewRow<'_> {
     Kind::Group.of(group).with(&[&last.0.to_be_bytes()])
 }
 
-/// The row of a consumer that is made now, or gets entries.
+/// The row of a consumer that is being created or receives entries.
 pub(super) fn consumer_row<'k>(
     (group, consumer): (&'k [u8], &'k [u8]),
     millis: i64,
@@ -31,7 +31,7 @@ pub(super) fn consumer_row<'k>(
 }
 
 impl<'b, M: Memory> CommandContext<'_, 'b, M> {
-    /// A function about groups. Its first argument is the time, as that of XADD.
+    /// Executes a consumer-group command. The first argument is the time, as for XADD.
     pub(crate) fn execute_on_groups(&mut self, function: KeyCommand) -> Outcome {
         use KeyCommand::*;
         let millis = self.integer()?;
@@ -70,7 +70,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         name.ok_or(limit_errors::LONG_GROUP_NAME)
     }
 
-    /// The same of a group that there is, with the last id that it has delivered.
+    /// Parses the name of an existing group. Also returns the group's last delivered id.
     pub(super) fn group(&mut self) -> Result<(&'b [u8], StreamId), Refusal> {
         let group = self.name()?;
         Ok((group, self.last_delivered(group).ok_or(NO_GROUP)?))
@@ -90,7 +90,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         while let Some(option) = self.option() {
             match &option[..] {
                 b"MKSTREAM" => makes_stream = true,
-                // Redis estimates the lag from it. Here entries are counted.
+                // Redis estimates the lag from this option; Ringlane counts the entries.
                 b"ENTRIESREAD" => _ = self.integer()?,
                 _ => return Err(SYNTAX),
             }

@@ -13,11 +13,11 @@ use ringlane_types::call::integer;
 use ringlane_types::limit_errors;
 use ringlane_types::stream_id::StreamId;
 
-/// Entries, groups, consumers and pending entries that XINFO STREAM FULL shows in all: it is not done in slices.
+/// Maximum entries, groups, consumers and pending entries in XINFO STREAM FULL, which cannot pause.
 const SHOWN_MAX: usize = 256;
 const TOO_MUCH: Refusal = limit_errors::LONG_STREAM_INFO;
 
-/// The first `most` of a range, which are taken from what may still be shown.
+/// Returns the first `most` indexes of `range`, and charges them to the budget `left`.
 fn some(range: Range<usize>, most: usize, left: &mut usize) -> Result<Range<usize>, Refusal> {
     let count = range.len().min(most);
     *left = left.checked_sub(count).ok_or(TOO_MUCH)?;
@@ -108,7 +108,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Three fields: how far a group has read.
+    /// Writes the fields `last-delivered-id`, `entries-read` and `lag`.
     fn write_position(&mut self, group: &[u8]) {
         let last = self.last_delivered(group).unwrap_or_default();
         self.write_text("last-delivered-id", last.to_string());
@@ -136,7 +136,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// The name of the consumer of a row, when it was seen, and when it was active.
+    /// Returns a consumer row's name, seen time and active time.
     fn consumer_at(&self, row: usize) -> (Vec<u8>, i64, i64) {
         let (key, mut values) = self.row_at(row);
         (key.name.to_vec(), number_of(values.next()), number_of(values.next()))
@@ -191,7 +191,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.describe_fully(if most == 0 { usize::MAX } else { most })
     }
 
-    /// A map of this many fields, and the first three of them.
+    /// Starts a map of `fields` fields, and writes the first three.
     fn begin_description(&mut self, fields: usize) {
         let first = self.entries().next().map_or(StreamId(0), |index| self.id_at(index));
         self.reply.map(fields);
@@ -212,7 +212,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             }
         }
         while row < self.entries().start {
-            // A group takes as many searches as four of anything else.
+            // A group costs as many searches as four other items.
             some(0..4, 4, left)?;
             let group = self.row_at(row).0.group.to_vec();
             row = self.rows_of_group(&group).end.max(row + 1);
@@ -238,7 +238,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Two fields: how many entries are pending for a group or one of its consumers, and the first of them.
+    /// Writes `pel-count` and the first `pending` entries of a group or one of its consumers.
     fn write_pending(
         &mut self,
         group: &[u8],

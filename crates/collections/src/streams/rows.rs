@@ -22,10 +22,10 @@ use ringlane_types::call::{Arguments, integer};
 use ringlane_types::data::DataWriter;
 use ringlane_types::stream_id::StreamId;
 
-/// For how many elements of a slice it counts to deal with a few rows, each of which is searched for.
+/// The slice cost, in elements, of handling a few rows, each of which needs a search.
 pub(super) const ROW_ELEMENTS: usize = 4;
 
-/// Longest name of a group or consumer: each pending entry has both twice. Only forged rows have longer ones.
+/// Maximum group or consumer name: each pending entry stores both twice. Forged rows may exceed it.
 pub(super) const NAME_BYTES_MAX: usize = 256;
 
 /// What a row is about.
@@ -37,7 +37,7 @@ pub(super) enum Kind {
     Pending,
 }
 
-/// By which rows are sorted.
+/// The sort key of a row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RowKey<'k> {
     pub(super) group: &'k [u8],
@@ -72,7 +72,7 @@ impl<'k> RowKey<'k> {
     }
 }
 
-/// A row on its way into the stream.
+/// An encoded row, ready to insert.
 pub(super) struct NewRow<'k> {
     key: RowKey<'k>,
     words: Vec<u8>,
@@ -113,7 +113,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         super::first_not(all, |index| self.row(index).is_some_and(|(key, _)| is_before(key)))
     }
 
-    /// The rows from `first` on of which `holds`.
+    /// The consecutive rows from `first` on whose keys satisfy `holds`.
     fn rows_from(&self, first: RowKey<'_>, holds: impl Fn(RowKey<'_>) -> bool) -> Range<usize> {
         let start = self.first_row_not(|key| key < first);
         start..self.first_row_not(|key| key < first || holds(key)).max(start)
@@ -132,7 +132,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.rows_from(first, |key| key <= first.at(last))
     }
 
-    /// Where a row is, or else where it belongs.
+    /// Returns a row's index, or else its insertion point.
     fn find_row(&self, key: RowKey<'_>) -> Result<usize, usize> {
         let index = self.first_row_not(|other| other < key);
         let is_there =
@@ -144,7 +144,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Some(self.row_at(self.find_row(key).ok()?).1)
     }
 
-    /// Stores all rows, or none if memory runs out: those that they replace stay until the last one has its place.
+    /// Stores all rows, or none if memory runs out: replaced rows stay until all are inserted.
     pub(super) fn put_rows(&mut self, rows: &[NewRow<'_>]) -> Outcome {
         let (mut inserted, mut replaced) = (Vec::new(), Vec::new());
         for row in rows {
@@ -187,7 +187,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         })
     }
 
-    /// False if the entry was not pending.
+    /// Removes a pending entry. Returns false if the entry was not pending.
     pub(super) fn remove_pending(&mut self, group: &[u8], id: StreamId) -> bool {
         let Some(old) = self.pending(group, id) else { return false };
         self.remove_row(Kind::Pending.of(group).at(id));
