@@ -16,16 +16,16 @@ use ringlane_types::data::DataWriter;
 const TYPE: Refusal = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported \
                        but i64 is.";
 
-/// Most numbers that a command may name: they take half a millisecond.
+/// Maximum operations per command; this many take half a millisecond.
 const STEPS_MAX: usize = 2048;
 
 /// A number within a value.
 #[derive(Clone, Copy, Debug)]
 struct Field {
     is_signed: bool,
-    /// Its width, 1 to 64.
+    /// The width, 1 to 64.
     bits: u32,
-    /// Its highest bit.
+    /// The offset of the most significant bit.
     offset: usize,
 }
 
@@ -51,7 +51,7 @@ struct Step {
     overflow: Overflow,
 }
 
-/// The steps of a command, as far as they are not read yet.
+/// A parser for the remaining operations of a command.
 #[derive(Clone, Copy)]
 struct Steps<'b> {
     words: Arguments<'b>,
@@ -92,7 +92,7 @@ impl Steps<'_> {
 }
 
 impl Field {
-    /// The field of type `kind`, such as `i16` or `u8`, at bit `offset`; `#3` is behind three of its width.
+    /// Parses a type such as `i16` or `u8` and a bit offset; `#3` means three times the width.
     fn named(kind: &[u8], offset: &[u8], offsets: i64) -> Result<Self, Refusal> {
         let (is_signed, width) = match kind {
             [b'i', width @ ..] => (true, width),
@@ -111,12 +111,12 @@ impl Field {
         Ok(Self { is_signed, bits: bits as u32, offset })
     }
 
-    /// The bytes that hold it: 9 at most.
+    /// The range of bytes that hold the field: 9 at most.
     fn bytes(&self) -> Range<usize> {
         self.offset / 8..(self.offset + self.bits as usize).div_ceil(8)
     }
 
-    /// How far its lowest bit is from that of these bytes.
+    /// The number of bits after the field in its last byte.
     fn shift(&self) -> usize {
         8 * self.bytes().end - self.offset - self.bits as usize
     }
@@ -125,13 +125,13 @@ impl Field {
         (1 << self.bits) - 1
     }
 
-    /// Its number, given its bytes.
+    /// Decodes the field from its bytes.
     fn read(&self, bytes: impl Iterator<Item = u8>) -> i128 {
         let all = bytes.fold(0, |all: u128, byte| all << 8 | u128::from(byte));
         self.signed((all >> self.shift() & self.mask()) as i128)
     }
 
-    /// Writes the lowest bits of a number to its bytes.
+    /// Writes the low bits of `number` into the field's bytes.
     fn write(&self, number: i128, bytes: &mut [u8]) {
         let all = bytes.iter().fold(0, |all: u128, byte| all << 8 | u128::from(*byte));
         let mask = self.mask() << self.shift();
@@ -139,13 +139,13 @@ impl Field {
         bytes.copy_from_slice(&all.to_be_bytes()[16 - bytes.len()..]);
     }
 
-    /// What its bits stand for, given as a number without sign.
+    /// Sign-extends the raw bits if the field is signed.
     fn signed(&self, number: i128) -> i128 {
         let is_negative = self.is_signed && number >> (self.bits - 1) & 1 == 1;
         if is_negative { number - (1 << self.bits) } else { number }
     }
 
-    /// What it holds after `number` was to be stored; `None` if that fails.
+    /// Applies the overflow policy to `number`. Returns `None` if the operation fails.
     fn fitted(&self, number: i128, overflow: Overflow) -> Option<i128> {
         let range = match self.is_signed {
             true => -(1 << (self.bits - 1))..=(1 << (self.bits - 1)) - 1,
@@ -193,7 +193,7 @@ pub(super) fn bit_field(
             return Err(TOO_LONG);
         }
     }
-    // Behind the end of a value all bits are 0.
+    // Bits past the end of the value are 0.
     let stored = |Range { start, end }: Range<usize>| {
         let there = item.into_iter().flat_map(move |item| slice(&item.value, start, end));
         let rest = std::iter::repeat(0);
@@ -215,7 +215,7 @@ pub(super) fn bit_field(
                 reply.integer(old as i64);
                 continue;
             }
-            // A negative number is a large one to a field without sign.
+            // An unsigned field treats a negative number as a large one.
             Action::Set(number) if !field.is_signed => (i128::from(number as u64), true),
             Action::Set(number) => (number.into(), true),
             Action::Add(number) => (old + i128::from(number), false),

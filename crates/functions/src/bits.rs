@@ -12,7 +12,7 @@ use ringlane_types::request::Value;
 
 pub(super) const OFFSET: Refusal = "ERR bit offset is not an integer or out of range";
 
-/// Above all offsets: Redis' default of 512 MiB, unless values may be longer.
+/// The exclusive limit of bit offsets: Redis' default of 512 MiB, unless values may be longer.
 pub(super) fn bits_max(context: &CallContext) -> i64 {
     8 * context.value_bytes_max.clamp(512 << 20, u32::MAX as usize) as i64
 }
@@ -31,7 +31,7 @@ fn byte(item: Option<&Item<'_>>, at: usize) -> u8 {
     part.map_or(0, |part| part[0])
 }
 
-/// `OFFSET`: one bit; 0 behind the end.
+/// `OFFSET`: returns one bit; 0 past the end.
 pub(super) fn get_bit(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
@@ -84,8 +84,8 @@ pub(super) fn overwritten_if_other(
     overwritten(item, context, (at, bytes), new)
 }
 
-/// Combines the bits of a value with those that others have left in `combined`, or begins with it. What is
-/// shorter is filled up with zeros.
+/// Applies `operation` to `combined` and `value`; the first value initializes `combined`. The
+/// shorter operand is padded with zeros.
 pub fn combine_bits(operation: BitOperation, combined: &mut Option<Vec<u8>>, value: &[u8]) {
     let Some(combined) = combined else {
         let first = match operation {
@@ -108,7 +108,7 @@ pub fn combine_bits(operation: BitOperation, combined: &mut Option<Vec<u8>>, val
     }
 }
 
-/// The positions from one to another of something of a given length.
+/// Resolves a start and an end index against a length.
 type ToRange = fn(i64, i64, usize) -> std::ops::Range<usize>;
 
 /// `[START [END [BYTE|BIT]]]`
@@ -119,7 +119,7 @@ struct Bounds {
     by_bits: bool,
 }
 
-/// The rest of the arguments. Their faults are found in the order in which Valkey finds them.
+/// Parses the remaining arguments. Errors are detected in the same order as in Valkey.
 fn next_bounds(arguments: &mut Arguments<'_>) -> Result<Bounds, Refusal> {
     let number = |text| super::integer(text).ok_or(NOT_AN_INTEGER);
     let (start, end) = (arguments.next().map_or(Ok(0), number)?, arguments.next());
@@ -136,7 +136,7 @@ fn next_bounds(arguments: &mut Arguments<'_>) -> Result<Bounds, Refusal> {
 }
 
 impl Bounds {
-    /// The positions of the bits within them, of a value of `length` bytes.
+    /// Returns the selected bit positions in a value of `length` bytes.
     fn bits(self, range: ToRange, length: usize) -> std::ops::Range<usize> {
         let (start, end) = (self.start, self.end.unwrap_or(-1));
         if self.by_bits {
@@ -184,7 +184,7 @@ pub(super) fn bit_count(
     Ok(Change::Nothing)
 }
 
-/// The number of these bits that are set: eight bytes at a time, without those that are not selected.
+/// Counts the set bits in `bits`: eight bytes at a time, then subtracts the unselected bits.
 fn ones(value: &Value<'_>, bits: std::ops::Range<usize>) -> i64 {
     if bits.is_empty() {
         return 0;
@@ -192,7 +192,7 @@ fn ones(value: &Value<'_>, bits: std::ops::Range<usize>) -> i64 {
     let (first, last) = (bits.start / 8, bits.end.div_ceil(8) - 1);
     let all = slice(value, first, last + 1).map(|part| {
         let (words, rest) = part.as_chunks::<8>();
-        // Two sums of one kind of numbers each: the compiler counts several words at a time.
+        // Separate sums for words and bytes let the compiler vectorize the count.
         let words: u64 =
             words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
         words as i64 + rest.iter().map(|byte| i64::from(byte.count_ones())).sum::<i64>()
@@ -203,7 +203,7 @@ fn ones(value: &Value<'_>, bits: std::ops::Range<usize>) -> i64 {
         - unselected.map(|(byte, mask)| i64::from((byte & mask).count_ones())).sum::<i64>()
 }
 
-/// The first byte from `from` to before `to` that is not `usual`.
+/// The index of the first byte in `from..to` that differs from `usual`.
 fn unusual(value: &Value<'_>, from: usize, to: usize, usual: u8) -> Option<usize> {
     let mut at = from;
     for part in slice(value, from, to) {
@@ -217,8 +217,8 @@ fn unusual(value: &Value<'_>, from: usize, to: usize, usual: u8) -> Option<usize
     None
 }
 
-/// `0|1 [START [END [BYTE|BIT]]]`: the position of the first such bit, or -1. Behind a value without END
-/// all bits are 0.
+/// `0|1 [START [END [BYTE|BIT]]]`: returns the position of the first such bit, or -1. Without END,
+/// bits past the end of the value count as 0.
 pub(super) fn bit_pos(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,

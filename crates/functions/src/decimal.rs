@@ -11,7 +11,7 @@ const PLACES: i32 = 17;
 /// Numbers below this, in multiples of 10^-17, are added exactly.
 const EXACT_MAX: i128 = 10i128.pow(37);
 
-/// The sum of two numbers, as text. `None` if one is no number, and within that if the sum is infinite.
+/// Adds two decimal strings. `None` if either is no number; `Some(None)` for a non-finite sum.
 pub fn sum(one: &[u8], other: &[u8]) -> Option<Option<String>> {
     let (one, other) = (std::str::from_utf8(one).ok()?, std::str::from_utf8(other).ok()?);
     if let (Some(one), Some(other)) = (exact(one), exact(other)) {
@@ -21,7 +21,7 @@ pub fn sum(one: &[u8], other: &[u8]) -> Option<Option<String>> {
     Some(sum.is_finite().then(|| sum.to_string()))
 }
 
-/// Which of two numbers is greater. `None` if one is no number.
+/// Compares two decimal strings. `None` if either is not a number.
 pub(super) fn compare(one: &[u8], other: &[u8]) -> Option<Ordering> {
     let (one, other) = (std::str::from_utf8(one).ok()?, std::str::from_utf8(other).ok()?);
     match (exact(one), exact(other)) {
@@ -30,7 +30,7 @@ pub(super) fn compare(one: &[u8], other: &[u8]) -> Option<Ordering> {
     }
 }
 
-/// A number with the other sign.
+/// Negates a decimal string.
 pub(super) fn negative(text: &[u8]) -> Vec<u8> {
     match text {
         [b'-', digits @ ..] => digits.to_vec(),
@@ -43,7 +43,7 @@ fn float(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| is_number && !number.is_nan())
 }
 
-/// `text` in multiples of 10^-17, if it is one and not too large.
+/// Parses `text` as a multiple of 10^-17; `None` if that is inexact or too large.
 fn exact(text: &str) -> Option<i128> {
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, exponent.parse::<i32>().ok()?),
@@ -70,7 +70,7 @@ fn exact(text: &str) -> Option<i128> {
     (number < EXACT_MAX).then_some(signed)
 }
 
-/// The number that is this many times 10^-17, without zeros at the end.
+/// Formats `number` times 10^-17, without trailing zeros.
 fn written(number: i128) -> String {
     let one = 10i128.pow(PLACES as u32);
     let (whole, fraction) = (number.abs() / one, number.abs() % one);

@@ -5,8 +5,8 @@ use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::time::Deadline;
 
-/// `MILLIS [NX|XX|GT|LT]...`: sets the deadline, as milliseconds since 1970, if all conditions hold: there
-/// is none yet, there is one, it becomes later, it becomes earlier. An item without one lives forever.
+/// `MILLIS [NX|XX|GT|LT]...`: sets the expiry time, in milliseconds since 1970, if all conditions
+/// hold, as in Redis. An item without an expiry time counts as living forever.
 #[inline(always)]
 pub(super) fn expire(
     arguments: &mut Arguments<'_>,

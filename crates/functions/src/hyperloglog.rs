@@ -22,7 +22,7 @@ use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::request::Value;
 
-/// How many scans of its string a count takes as long as: registers are unpacked one by one.
+/// The cost of a count, in scans of the string: registers are unpacked one by one.
 pub(super) const COUNTING_PASSES: usize = 32;
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
@@ -33,7 +33,7 @@ const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
 /// Longest sparse value: Redis' default.
 const SPARSE_BYTES_MAX: usize = 3000;
 const SPARSE_RANK_MAX: u8 = 32;
-/// In the last byte of the header.
+/// The flag in the header's last byte that marks the cached count as stale.
 const OUTDATED: u8 = 0x80;
 
 const NOT_ONE: Refusal = "WRONGTYPE Key is not a valid HyperLogLog string value.";
@@ -53,22 +53,22 @@ impl Default for HyperLogLog {
 }
 
 impl HyperLogLog {
-    /// Adds what the string `value` has counted.
+    /// Merges the serialized HyperLogLog `value` into this one.
     ///
     /// # Errors
-    /// The error for the client, if that is no HyperLogLog.
+    /// The error for the client, if `value` is not a valid HyperLogLog.
     pub fn merge(&mut self, value: &[u8]) -> Result<(), &'static str> {
         visit(value, |(index, rank)| self.0[index] = self.0[index].max(rank))
     }
 
-    /// About how many different elements it has seen.
+    /// Estimates the number of distinct elements.
     pub fn count(&self) -> i64 {
         let mut histogram = [0; 64];
         self.0.iter().for_each(|rank| histogram[*rank as usize] += 1);
         estimate(histogram)
     }
 
-    /// The string that keeps it.
+    /// Serializes the registers in Redis' string format.
     pub fn to_bytes(&self) -> Vec<u8> {
         let set: Vec<_> = self.0.iter().copied().enumerate().filter(|it| it.1 > 0).collect();
         let mut value = Vec::new();
@@ -111,7 +111,7 @@ pub(super) fn add(
     if new.len() > context.value_bytes_max { Err(TOO_LONG) } else { Ok(kept(item, context)) }
 }
 
-/// Overwrites no more than what lies between the first and the last byte that change.
+/// PFADD on a dense value. Overwrites only the range from the first to the last changed byte.
 fn add_to_dense(
     elements: Arguments<'_>,
     value: &[u8],
@@ -155,7 +155,7 @@ pub(super) fn count(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outc
 fn whole<'s>(item: &Item<'s>) -> Result<Cow<'s, [u8]>, Refusal> {
     match item.value {
         Value::Whole(bytes) => Ok(Cow::Borrowed(bytes)),
-        // No sparse one has more than two bytes for a register.
+        // Even a sparse value has at most two bytes per register.
         value if value.len() > HEADER_BYTES + 2 * REGISTERS => Err(NOT_ONE),
         value => Ok(Cow::Owned(value.to_vec())),
     }
@@ -169,7 +169,7 @@ fn is_dense(value: &[u8]) -> Result<bool, Refusal> {
     }
 }
 
-/// Shows the registers that are not zero, in order.
+/// Visits the nonzero registers in order.
 fn visit(value: &[u8], mut visit: impl FnMut(Register)) -> Result<(), Refusal> {
     if is_dense(value)? {
         let all = (0..REGISTERS).map(|index| (index, dense(value, index)));
@@ -194,7 +194,7 @@ fn visit(value: &[u8], mut visit: impl FnMut(Register)) -> Result<(), Refusal> {
     if index == REGISTERS { Ok(()) } else { Err(CORRUPT) }
 }
 
-/// Writes a value with these registers, which ascend: a sparse one if that is possible and short.
+/// Encodes these ascending registers: as a sparse value if that is possible and short.
 fn write(set: &[Register], value: &mut Vec<u8>) {
     value.extend_from_slice(b"HYLL\x01\0\0\0\0\0\0\0\0\0\0");
     value.push(OUTDATED);
@@ -232,7 +232,7 @@ fn make_dense(set: &[Register], value: &mut Vec<u8>) {
     set.iter().for_each(|register| raise_dense(value, *register));
 }
 
-/// Where the three bytes begin that hold a register with three others, and their bits.
+/// Returns the offset and bits of the three-byte group of four registers that contains `index`.
 fn dense_group(value: &[u8], index: usize) -> (usize, u32) {
     let at = HEADER_BYTES + index / 4 * 3;
     (at, u32::from_le_bytes([value[at], value[at + 1], value[at + 2], 0]))
@@ -248,7 +248,7 @@ fn raise_dense(value: &mut [u8], (index, rank): Register) {
     value[at..at + 3].copy_from_slice(&bits.to_le_bytes()[..3]);
 }
 
-/// The register that counts an element, and the least value that it has then.
+/// Returns an element's register and the rank to which the element raises it.
 fn register_of(element: &[u8]) -> Register {
     let hash = murmur64a(element);
     let rest = hash >> INDEX_BITS | 1 << (RANK_MAX - 1);
@@ -294,7 +294,7 @@ fn sigma(share: f64) -> f64 {
     sum
 }
 
-/// The same for those that can rise no further, if this share can.
+/// The paper's correction for saturated registers; `share` is the unsaturated fraction.
 fn tau(share: f64) -> f64 {
     if share == 0.0 || share == 1.0 {
         return 0.0;

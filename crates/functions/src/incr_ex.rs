@@ -20,10 +20,10 @@ struct Options<'b> {
     is_decimal: bool,
     lowest: Option<&'b [u8]>,
     highest: Option<&'b [u8]>,
-    /// What would pass a bound stops there. Otherwise it is not done.
+    /// Clamp a result to the bounds, instead of skipping the increment.
     saturates: bool,
     deadline: Option<Deadline>,
-    /// A deadline that the item has stays.
+    /// `ENX`: keep the item's existing expiry time.
     keeps_deadline: bool,
 }
 
@@ -63,7 +63,7 @@ impl<'b> Options<'b> {
         Ok(options)
     }
 
-    /// The new number and by how much it differs from `old`; `None` if a bound is in the way.
+    /// Returns the new integer and its difference from `old`; `None` if a bound blocks the change.
     fn whole_sum(&self, old: i64) -> Result<Option<(i64, i64)>, Refusal> {
         let number = |text| integer(text).ok_or(NOT_AN_INTEGER);
         let lowest = self.lowest.map_or(Ok(i64::MIN), number)?;
@@ -80,7 +80,7 @@ impl<'b> Options<'b> {
         Ok(Some((allowed as i64, difference)))
     }
 
-    /// The same for decimal numbers.
+    /// Like `whole_sum`, for decimal numbers.
     fn decimal_sum(&self, old: &[u8]) -> Result<Option<(String, String)>, Refusal> {
         let order = |one, other| decimal::compare(one, other).ok_or(NO_FLOAT);
         let (lowest, highest) =

@@ -39,53 +39,53 @@ pub use subsequence::{COMMON_STEPS_MAX, COMMON_TOO_LONG, common_steps, common_su
 /// The item that a function works on.
 #[derive(Clone, Copy, Debug)]
 pub struct Item<'s> {
-    /// The kind of its value.
+    /// The type of the value.
     pub value_type: ValueType,
-    /// Its value.
+    /// The value.
     pub value: Value<'s>,
     /// Client flags.
     pub flags: u32,
-    /// When it expires.
+    /// The expiry time.
     pub deadline: Deadline,
-    /// How often it was used lately, if the eviction policy goes by that.
+    /// The recent access frequency, under an LFU eviction policy.
     pub frequency: Option<u32>,
 }
 
-/// What becomes of the item.
+/// The change that a command makes to the item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It stays as it is.
+    /// Leave the item unchanged.
     Nothing,
-    /// It is removed.
+    /// Remove the item.
     Remove,
-    /// It gets this deadline.
+    /// Set the item's expiry time.
     Expire(Deadline),
-    /// [`new_value`] is its value from now on; it is created if there is none.
+    /// Store [`new_value`], creating the item if it is missing.
     Replace {
         /// Client flags.
         flags: u32,
-        /// When it expires.
+        /// The expiry time.
         deadline: Deadline,
     },
-    /// [`Scratch::value`] overwrites a part of its value, whose length stays.
+    /// Overwrite a part of the value with [`Scratch::value`]; the length stays the same.
     Overwrite {
         /// Where the part begins, in bytes.
         at: usize,
     },
 }
 
-/// What functions write; reused from call to call.
+/// The output buffers of a command, reused from call to call.
 #[derive(Debug, Default)]
 pub struct Scratch {
     /// The reply, in the format of [`EncodedResp`](ringlane_types::data::EncodedResp).
     pub reply: Vec<u8>,
     /// The new value, or a part of it.
     pub value: Vec<u8>,
-    /// The time that it has spent on the old value, as the bytes that could have been scanned meanwhile.
+    /// The work spent on the old value, as an equivalent number of scanned bytes.
     pub read_bytes: usize,
 }
 
-/// The value that [`Change::Replace`] brings. SET stores a long one from where it has arrived.
+/// Returns the value for [`Change::Replace`]. SET's value is borrowed from the request, not copied.
 #[inline]
 pub fn new_value<'v>(call: &Call<'v>, scratch: &'v Scratch) -> &'v [u8] {
     match call.function {
@@ -106,13 +106,13 @@ pub struct CallContext {
 }
 
 impl CallContext {
-    /// When an item expires that is created without a TTL.
+    /// The expiry time of an item that is created without a TTL.
     fn default_deadline(&self) -> Deadline {
         self.default_ttl.map_or(Deadline::NEVER, |ttl| Deadline::at(self.now.after(ttl)))
     }
 }
 
-/// Why a function did nothing: the text of its error.
+/// The error message of a command that changed nothing.
 type Refusal = &'static str;
 type Outcome = Result<Change, Refusal>;
 
@@ -184,7 +184,7 @@ pub fn run(
     })
 }
 
-/// How many scans of its value a function takes as long as.
+/// The cost of a command, in scans of its value.
 #[inline]
 fn passes(function: KeyCommand) -> usize {
     match function {
@@ -200,7 +200,7 @@ fn next_integer<'b>(arguments: &mut impl Iterator<Item = &'b [u8]>) -> Result<i6
     arguments.next().and_then(integer).ok_or(NOT_AN_INTEGER)
 }
 
-/// The bytes from `from` to before `to` of a value, in parts.
+/// Iterates over the parts of the byte range `from..to` of a value.
 fn slice<'s>(
     value: &Value<'s>,
     from: usize,

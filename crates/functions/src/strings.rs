@@ -99,20 +99,20 @@ pub(super) fn get_range(
 /// Returns the maximum size of the reply to GETRANGE with these arguments, for a value of this
 /// length.
 pub fn range_reply_bytes(mut arguments: Arguments<'_>, length: usize) -> usize {
-    /// Its length, and its end.
+    /// The reply's length prefix and terminator.
     const AROUND_BYTES: usize = 16;
     let bounds = (next_integer(&mut arguments), next_integer(&mut arguments));
     let (Ok(start), Ok(end)) = bounds else { return 0 };
     AROUND_BYTES + range(start, end, length).len()
 }
 
-/// The positions from `start` to `end`, which may be negative, of something of this length. None if `end`
-/// comes first, even where both lie before the beginning.
+/// Resolves the indexes `start` and `end`, which may be negative, against `length`. The range is
+/// empty if `end` comes first, even if both lie before the beginning.
 pub(super) fn range(start: i64, end: i64, length: usize) -> std::ops::Range<usize> {
     if start < 0 && end < 0 && start > end { 0..0 } else { clamped_range(start, end, length) }
 }
 
-/// The same, but two positions before the beginning stand for the first one.
+/// Like `range`, but two indexes before the beginning select the first position.
 pub(super) fn clamped_range(start: i64, end: i64, length: usize) -> std::ops::Range<usize> {
     let absolute = |position: i64| match usize::try_from(position) {
         Ok(position) => position,
@@ -176,7 +176,7 @@ pub(super) fn kept(item: Option<&Item<'_>>, context: &CallContext) -> Change {
     }
 }
 
-/// The text of a short value. Longer ones are no numbers.
+/// Returns a value that is short enough to be a number.
 pub(super) fn text<'s>(item: &Item<'s>) -> Option<&'s [u8]> {
     match item.value {
         Value::Whole(text) if text.len() <= 64 => Some(text),
@@ -201,7 +201,7 @@ pub(super) fn incr_by(
     let number = number.checked_add(delta).ok_or("ERR increment or decrement would overflow")?;
     reply.integer(number);
     new.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
-    // A counter seldom gets another digit.
+    // A counter's length rarely changes, so it is usually overwritten in place.
     let has_same_length = item.is_some_and(|item| item.value.len() == new.len());
     Ok(if has_same_length { Change::Overwrite { at: 0 } } else { kept(item, context) })
 }
@@ -235,7 +235,7 @@ pub(super) fn length(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Out
     Ok(Change::Nothing)
 }
 
-/// A string for RESTORE.
+/// DUMP: serializes a string for RESTORE.
 pub(super) fn dump(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outcome {
     match item {
         None => reply.null(),
@@ -247,9 +247,9 @@ pub(super) fn dump(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outco
     Ok(Change::Nothing)
 }
 
-/// Redis' name for how a collection is kept: as one string while it is small.
+/// Redis' name for a collection's encoding.
 fn collection_encoding(item: &Item<'_>) -> &'static [u8] {
-    // What lies in blocks is no value.
+    // A collection that is stored in blocks has no packed value.
     let form = item.value.parts().next().and_then(PackedForm::of).map(|(form, _)| form);
     match item.value_type {
         ValueType::Stream => b"stream",
@@ -262,13 +262,13 @@ fn collection_encoding(item: &Item<'_>) -> &'static [u8] {
     }
 }
 
-/// `TYPE|ENCODING|FREQ|REFCOUNT`: what Redis would say about a value and how it keeps it.
+/// `TYPE|ENCODING|FREQ|REFCOUNT`: replies as Redis' TYPE and OBJECT would.
 pub(super) fn object(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,
     reply: &mut DataWriter<'_>,
 ) -> Outcome {
-    /// Longest value that Redis keeps beside its length.
+    /// Longest value that Redis encodes as `embstr`.
     const EMBEDDED_BYTES_MAX: usize = 44;
     let asked = arguments.next().ok_or(SYNTAX)?;
     match item {

@@ -12,21 +12,21 @@
 use ringlane_types::call::CommonForm;
 use ringlane_types::data::DataWriter;
 
-/// Most [steps](common_steps) that two values may take: as many as for two of 2,000 bytes. That holds up a core
-/// for an eighth of a millisecond, and for four times as long if memory is busy.
+/// Maximum [steps](common_steps) of one comparison: enough for two values of 2,000 bytes. That
+/// blocks a core for an eighth of a millisecond, or four times as long if memory is busy.
 pub const COMMON_STEPS_MAX: usize = 68_000;
 
-/// The error for longer values, in the words of Redis, which has another limit.
+/// Redis' error message for values that are too long; Redis has a different limit.
 pub const COMMON_TOO_LONG: &str = "ERR String too long for LCS";
 
-/// What it takes to compare two values of these lengths: words of rows, and bytes that are looked at.
+/// The cost of comparing values of these lengths: words of rows plus bytes examined.
 pub fn common_steps(first: usize, second: usize) -> usize {
     first.saturating_mul(second.div_ceil(ROW_BITS)).saturating_add(first).saturating_add(second)
 }
 
 const ROW_BITS: usize = u64::BITS as usize;
 
-/// Where both values have the same bytes. They are a part of the subsequence.
+/// A run of bytes that both values share, and that belongs to the subsequence.
 #[derive(Clone, Copy)]
 struct Match {
     /// Where it begins in each value.
@@ -34,10 +34,10 @@ struct Match {
     bytes: usize,
 }
 
-/// Writes the longest common subsequence of two values, or what is asked of it.
+/// Replies with the longest common subsequence of two values, in the requested `form`.
 ///
 /// # Panics
-/// If they take more than [`COMMON_STEPS_MAX`] steps.
+/// If the values take more than [`COMMON_STEPS_MAX`] steps.
 pub fn common_subsequence(
     form: CommonForm,
     [first, second]: [&[u8]; 2],
@@ -99,7 +99,7 @@ impl Rows {
             for ((new, &above), &places) in
                 row.iter_mut().zip(above).zip(&places[usize::from(byte)])
             {
-                // Each growth moves to the first common byte behind the growth before it, if there is one.
+                // Each set bit moves to the first match after the previous set bit, if any.
                 let flat = !above;
                 let sum = u128::from(flat) + u128::from(flat & places) + carry;
                 carry = sum >> ROW_BITS;
@@ -118,13 +118,13 @@ impl Rows {
 
     /// The length of the whole subsequence.
     fn length(&self) -> usize {
-        // Behind the end of the value nothing is common, and nothing grows.
+        // Bits past the end of the value are never set.
         let last = &self.words[self.words.len().saturating_sub(self.words_per_row)..];
         last.iter().map(|word| word.count_ones() as usize).sum()
     }
 }
 
-/// Where in `second` each byte of `first` is.
+/// For each byte value in `first`, a bitmap of its positions in `second`.
 fn places(first: &[u8], second: &[u8], words: usize) -> [Vec<u64>; 256] {
     let mut places = [const { Vec::new() }; 256];
     for &byte in first {
