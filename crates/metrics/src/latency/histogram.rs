@@ -47,7 +47,7 @@ impl LatencyHistogram {
         other.clear();
     }
 
-    /// Forgets all calls and keeps its memory.
+    /// Resets the histogram, keeping its allocation.
     pub fn clear(&mut self) {
         self.counts.iter_mut().for_each(|counts| counts.reset());
         (self.sum_micros, self.max_micros) = (0, 0);
@@ -80,7 +80,7 @@ impl LatencyHistogram {
         last.map_or(0, |last| counts.count_between(0, last))
     }
 
-    /// The time within which this many thousandths of the calls ended; 0 without any.
+    /// Returns the percentile given in `thousandths`, in microseconds; 0 without calls.
     pub fn percentile(&self, thousandths: u32) -> u32 {
         let Some(counts) = self.used_counts() else { return 0 };
         // The crate rounds the rank up, so half a call less keeps rounding errors from adding one.

@@ -18,13 +18,13 @@ pub(super) const KEY_BYTES_MAX: usize = 64;
 pub struct SlowCalls {
     /// The command.
     pub command: CommandId,
-    /// How many.
+    /// The number of calls.
     pub count: u32,
-    /// The beginning of the first one's first key; empty if it has none.
+    /// A prefix of the first call's first key; empty if there is no key.
     pub key: ArrayVec<u8, KEY_BYTES_MAX>,
     /// The length of that key.
     pub key_bytes: u32,
-    /// Bytes of the receive that brought them, and of the rest of a long value.
+    /// Size of the receive that carried the calls, plus the rest of a long value.
     pub received_bytes: u32,
     /// Microseconds from their arrival to the turn that decoded them: their connection was held back.
     pub queued_micros: u32,
@@ -38,13 +38,13 @@ pub struct SlowCalls {
 }
 
 impl SlowCalls {
-    /// Their whole time in microseconds.
+    /// The total latency in microseconds.
     pub fn micros(&self) -> u64 {
         [self.queued_micros, self.waited_micros, self.turn_micros].map(u64::from).iter().sum()
     }
 }
 
-/// Slow calls, and whose they were.
+/// A slow log entry: the calls and their client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowEntry {
     /// The calls.
@@ -55,7 +55,7 @@ pub struct SlowEntry {
     pub core: u32,
     /// The client's address.
     pub client: String,
-    /// The beginning of what it calls itself; empty if nothing.
+    /// A prefix of the client's name; empty if it has none.
     pub client_name: String,
     /// Size of the send that carried the replies, and possibly other replies.
     pub sent_bytes: u64,
@@ -67,35 +67,35 @@ pub struct SlowLog {
     config: SlowLogConfig,
     /// The latest first.
     entries: VecDeque<SlowEntry>,
-    /// Entries that it ever had.
+    /// The number of entries ever added.
     added: u64,
 }
 
 impl SlowLog {
-    /// An empty one.
+    /// Creates an empty slow log.
     pub fn new(config: SlowLogConfig) -> Self {
         Self { config, ..Self::default() }
     }
 
-    /// Its settings.
+    /// The current settings.
     pub fn config(&self) -> SlowLogConfig {
         self.config
     }
 
-    /// Changes them. The oldest entries go if there are too many.
+    /// Changes the settings, and drops the oldest entries if there are too many.
     pub fn configure(&mut self, config: SlowLogConfig) {
         self.config = config;
         self.entries.truncate(config.entries_max as usize);
     }
 
-    /// Adds an entry, in the place of the oldest if it is full.
+    /// Adds an entry, replacing the oldest if the log is full.
     pub fn add(&mut self, entry: SlowEntry) {
         self.entries.push_front(entry);
         self.entries.truncate(self.config.entries_max as usize);
         self.added += 1;
     }
 
-    /// Forgets all entries. Their numbers are not used again.
+    /// Removes all entries. Their ids are not reused.
     pub fn clear(&mut self) {
         self.entries.clear();
     }

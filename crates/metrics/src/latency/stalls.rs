@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 
 use ringlane_types::time::Instant;
 
-/// The least length of a stall: twice what any work may hold a core for.
+/// The minimum length of a stall: twice the longest that any work may hold a core.
 pub const STALL_MICROS: u32 = 2000;
-/// Seconds with stalls that are kept of each cause, as in Redis.
+/// Samples kept per cause, one per second with a stall, as in Redis.
 const SECONDS_KEPT: usize = 160;
 
 /// What a core did for most of a stall.
@@ -15,30 +15,30 @@ const SECONDS_KEPT: usize = 160;
 pub enum StallCause {
     /// Executing requests from clients, or from other cores and nodes.
     Requests,
-    /// Its part of a command for the whole node.
+    /// The core's part of a node-wide command.
     NodeCommand,
     /// Transactions, and long commands on collections.
     Transactions,
-    /// It coordinated replicas.
+    /// Coordinating replicas.
     Cluster,
-    /// It expired items, reclaimed memory, or looked at all connections.
+    /// Expiring items, reclaiming memory, or checking all connections.
     Maintenance,
-    /// It carried messages and changes to subscribers.
+    /// Delivering messages and notifications to subscribers.
     Notifications,
-    /// Handshakes of TLS.
+    /// TLS handshakes.
     Tls,
     /// Sending replies and closing connections.
     Sending,
     /// Waiting for the write-ahead log.
     Log,
-    /// Nothing: it was off its CPU in the middle of a turn.
+    /// The thread was off its CPU in the middle of a turn.
     Descheduled,
-    /// Nothing: it was woken late.
+    /// The thread was woken late.
     LateWakeUp,
 }
 
 impl StallCause {
-    /// All of them, in the order of their numbers.
+    /// All causes, in discriminant order.
     pub const ALL: [Self; 11] = [
         Self::Requests,
         Self::NodeCommand,
@@ -53,7 +53,7 @@ impl StallCause {
         Self::LateWakeUp,
     ];
 
-    /// Its name in statistics, and as an event of LATENCY.
+    /// The cause's name in statistics, and its event name in LATENCY.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Requests => "requests",
@@ -70,7 +70,7 @@ impl StallCause {
         }
     }
 
-    /// The one with this name.
+    /// Looks up a cause by name.
     pub fn named(name: &[u8]) -> Option<Self> {
         Self::ALL.into_iter().find(|cause| cause.name().as_bytes() == name)
     }
@@ -79,9 +79,9 @@ impl StallCause {
 /// One stall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stall {
-    /// Its length.
+    /// The duration in microseconds.
     pub micros: u32,
-    /// Its cause.
+    /// The main cause.
     pub cause: StallCause,
     /// When it ended.
     pub at: Instant,
@@ -90,20 +90,20 @@ pub struct Stall {
 /// The stalls of one cause, on all cores of a node.
 #[derive(Clone, Debug, Default)]
 pub struct StallSeries {
-    /// The longest of each of the latest seconds that had any, oldest first.
+    /// The longest stall of each recent second that had any, oldest first.
     pub latest: VecDeque<Stall>,
-    /// How many there were.
+    /// The number of stalls.
     pub count: u64,
     /// The length of the longest.
     pub max_micros: u32,
 }
 
-/// Those of each cause.
+/// A node's stalls, by cause.
 #[derive(Clone, Debug, Default)]
 pub struct StallHistory([StallSeries; StallCause::ALL.len()]);
 
 impl StallHistory {
-    /// Adds one.
+    /// Records a stall.
     pub fn add(&mut self, stall: Stall) {
         let series = &mut self.0[stall.cause as usize];
         series.count += 1;
@@ -121,12 +121,12 @@ impl StallHistory {
         series.latest.push_back(stall);
     }
 
-    /// Those of this cause.
+    /// Returns the stalls of `cause`.
     pub fn of(&self, cause: StallCause) -> &StallSeries {
         &self.0[cause as usize]
     }
 
-    /// Forgets those of this cause. False if there were none.
+    /// Clears the stalls of `cause`. Returns false if there were none.
     pub fn forget(&mut self, cause: StallCause) -> bool {
         std::mem::take(&mut self.0[cause as usize]).count > 0
     }

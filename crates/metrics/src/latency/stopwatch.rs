@@ -14,21 +14,21 @@ use ringlane_engine::TimedCalls;
 use ringlane_protocol::command_stats::CommandId;
 use ringlane_types::time::Instant;
 
-/// Entries for open calls of one connection, and of all. Further calls are counted as untimed.
+/// Maximum open-call entries per connection and per core. Further calls are counted as untimed.
 const OPEN_OF_ONE_MAX: usize = 128;
 const OPEN_MAX: usize = 16 << 10;
-/// The end of a list: no key of the table.
+/// Marks the end of a list; never a valid slab key.
 const NONE: u16 = u16::MAX;
 const _: () = assert!(OPEN_MAX <= NONE as usize);
 
-/// Times the calls of one core's connections, which it knows by their slots.
+/// Times the calls of one core's connections, which are identified by slot.
 #[derive(Debug)]
 pub struct Stopwatch {
     /// When this turn began.
     turn: u32,
     connections: Vec<TimedConnection>,
     open: Slab<OpenCalls>,
-    /// For each command its place in `commands`, or [`NONE`].
+    /// Each command's index in `commands`, or [`NONE`].
     places: Box<[u16; CommandId::COUNT]>,
     commands: Vec<(CommandId, LatencyHistogram)>,
     windows: Windows,
@@ -40,7 +40,7 @@ pub struct Stopwatch {
 struct TimedConnection {
     /// When its latest bytes arrived.
     arrived: u32,
-    /// How many they were.
+    /// The size of that receive.
     received_bytes: u32,
     oldest: u16,
 }
@@ -58,7 +58,7 @@ struct OpenCalls {
     arrived: u32,
     /// The beginning of the turn in which they were decoded.
     begun: u32,
-    // The rest is for the slow log: by the time that it is known to be wanted, the input is gone.
+    // The remaining fields are for the slow log: the input is gone when a call turns out slow.
     were_pending: bool,
     received_bytes: u32,
     key_bytes: u32,
@@ -91,16 +91,16 @@ pub struct HandOver {
     pub micros: u32,
     /// The second of the turn, in Unix time.
     pub second: u64,
-    /// The least time of a slow call.
+    /// The slow log threshold in microseconds.
     pub slow_micros: u64,
 }
 
-/// The times of one core, or of several.
+/// The command latencies of one core, or of several.
 #[derive(Clone, Debug, Default)]
 pub struct LatencyReport {
-    /// Of each command that was called, since the statistics were reset.
+    /// A histogram for each command called since the statistics were reset.
     pub commands: Vec<(CommandId, LatencyHistogram)>,
-    /// Of all commands, in each of the [`WINDOWS`].
+    /// A histogram over all commands for each of the [`WINDOWS`].
     pub windows: [LatencyHistogram; WINDOWS.len()],
     /// Calls that were not timed because too many were open.
     pub untimed: u64,
@@ -130,7 +130,7 @@ impl Stopwatch {
         self.turn = micros;
     }
 
-    /// Bytes have arrived for a connection in this turn.
+    /// Records that bytes have arrived for a connection in this turn.
     #[inline]
     pub fn arrive(&mut self, slot: u32, bytes: u32) {
         let slot = slot as usize;
@@ -142,8 +142,8 @@ impl Stopwatch {
         (connection.arrived, connection.received_bytes) = (self.turn, bytes);
     }
 
-    /// The bytes that have arrived belong to the value of the store that ends at `end`. Its time begins with
-    /// the last of them: how fast a client sends says nothing about the node.
+    /// Records that the arrived bytes continue the value of the store that ends at `end`. Timing
+    /// starts at the value's last byte, because a client's upload speed is not server latency.
     #[cold]
     pub fn continue_value(&mut self, slot: u32, end: u32) {
         let TimedConnection { oldest: mut at, received_bytes, .. } =
@@ -255,7 +255,7 @@ impl Stopwatch {
         }
     }
 
-    /// Forgets the calls that have ended.
+    /// Clears the statistics of completed calls.
     pub fn reset(&mut self) {
         self.places.fill(NONE);
         self.commands.clear();
@@ -263,7 +263,7 @@ impl Stopwatch {
         (self.untimed, self.slow) = (0, 0);
     }
 
-    /// The times of the calls that have ended.
+    /// Returns the latencies of completed calls.
     pub fn report(&self, now: Instant) -> LatencyReport {
         LatencyReport {
             commands: self.commands.clone(),

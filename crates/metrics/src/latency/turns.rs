@@ -13,29 +13,29 @@ use ringlane_types::time::Instant;
 /// The times of one core's loop, since the statistics were reset.
 #[derive(Clone, Debug, Default)]
 pub struct LoopReport {
-    /// Of turns that had work.
+    /// The duration of turns that had work.
     pub turns: LatencyHistogram,
-    /// From when its timer was due to the turn that found it.
+    /// The delay from a timer's due time to the turn that handled it.
     pub lag: LatencyHistogram,
-    /// Of a sample of buffers from other cores, until this one began with them.
+    /// How long sampled buffers from other cores waited for this core.
     pub mesh_queue: LatencyHistogram,
-    /// Of a sample of frames for other nodes, until the kernel had taken them.
+    /// How long sampled frames for other nodes waited for the kernel to accept them.
     pub link_queue: LatencyHistogram,
     /// Stalls by their cause.
     pub stalls: [u64; StallCause::ALL.len()],
-    /// The longest of them.
+    /// The longest stall.
     pub longest: Option<Stall>,
 }
 
 /// Times the turns of one core. Times are microseconds that wrap.
 #[derive(Debug, Default)]
 pub struct TurnTimer {
-    /// What it has found.
+    /// The measurements so far.
     pub report: LoopReport,
     begun: u32,
     /// When the last turn ended.
     ended: u32,
-    /// From then until this one began.
+    /// The time between the last turn and this one.
     waited: u32,
     is_open: bool,
     /// When the last part ended, if this turn is timed in parts.
@@ -45,7 +45,7 @@ pub struct TurnTimer {
     due: Option<u32>,
     /// Whether the turn has found anything to do; others are not recorded.
     pub has_worked: bool,
-    /// Whether it has left work for the next one.
+    /// Whether the turn has left work for the next one.
     pub has_left_work: bool,
 }
 
@@ -60,7 +60,7 @@ impl TurnTimer {
         }
     }
 
-    /// Has this turn be timed in parts.
+    /// Times the parts of this turn separately.
     #[inline]
     pub fn time_parts(&mut self) {
         if self.lap.is_none() {
@@ -68,7 +68,7 @@ impl TurnTimer {
         }
     }
 
-    /// A part ends that had this work. The `clock` is read only if parts are timed.
+    /// Ends a part and attributes it to `work`. Reads `clock` only if parts are timed.
     #[inline]
     pub fn end_part(&mut self, work: StallCause, clock: impl FnOnce() -> u32) {
         if let Some(lap) = &mut self.lap {
@@ -99,18 +99,18 @@ impl TurnTimer {
         longest.filter(|_| self.lap.is_some()).unwrap_or(StallCause::Requests)
     }
 
-    /// The timer will be due at this time.
+    /// Records when the timer will be due.
     pub fn expect_timer(&mut self, due: u32) {
         self.due = Some(due);
     }
 
-    /// This turn has found the timer.
+    /// Records the lag of the timer that this turn has handled.
     pub fn find_timer(&mut self) {
         self.report.lag.record(self.lag(), 1);
     }
 
-    /// For how long the core has overslept before this turn, if that was a stall: the rest of its lag was spent
-    /// in turns. The timer itself may be found later, as after a signal.
+    /// Returns how long the core overslept before this turn, if that was a stall; the rest of the
+    /// lag was spent in turns. The timer itself may be handled later, as after a signal.
     pub fn overslept(&self) -> Option<u32> {
         Some(self.lag().min(self.waited)).filter(|micros| *micros >= STALL_MICROS)
     }

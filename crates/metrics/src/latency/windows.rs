@@ -16,12 +16,12 @@ pub(super) struct Windows {
     /// The second of `current`.
     second: u64,
     pub(super) current: LatencyHistogram,
-    /// For each window its parts, with their numbers since the beginning of time.
+    /// Each window's intervals, with their numbers since the Unix epoch.
     parts: [[(u64, LatencyHistogram); PARTS as usize + 1]; WINDOWS.len()],
 }
 
 impl Windows {
-    /// What is recorded from now on belongs to `second`.
+    /// Attributes further recordings to `second`.
     #[inline]
     pub(super) fn advance(&mut self, second: u64) {
         if second != self.second {

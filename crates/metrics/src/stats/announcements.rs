@@ -12,14 +12,14 @@ use ringlane_cluster::link::ClientEndpoint;
 use ringlane_cluster::membership::Health;
 use ringlane_types::data::DataWriter;
 
-/// Where the members other than `me` take clients, as far as they are well.
+/// The client endpoints of the live members other than `me`.
 pub fn successors(view: &ClusterView, me: &str) -> Vec<ClientEndpoint> {
     let others = view.ring_nodes.iter().filter(|it| *it.id != *me && it.health == Health::Alive);
     others.filter_map(|node| view.clients_of(node)).filter(|clients| clients.port > 0).collect()
 }
 
-/// `MOVING number seconds endpoint`: the node that started as `boot` may end `within` this time. Without an
-/// endpoint clients connect again to the name that they were given.
+/// `MOVING number seconds endpoint`: the node that started as `boot` may stop `within` this time.
+/// Without an endpoint, clients reconnect to their configured host name.
 pub fn moving(boot: Boot, within: Duration, to: Option<SocketAddr>) -> Vec<u8> {
     let mut push = b">4\r\n".to_vec();
     let mut data = DataWriter(&mut push);
@@ -70,7 +70,7 @@ pub fn migrated(
     (!moves.is_empty()).then_some(push)
 }
 
-/// Clients split this at its last colon, and take no brackets off.
+/// Formats `ip:port` without brackets: clients split at the last colon and do not strip them.
 fn endpoint(address: SocketAddr) -> String {
     format!("{}:{}", address.ip(), address.port())
 }

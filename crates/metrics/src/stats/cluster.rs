@@ -20,19 +20,19 @@ use ringlane_ring::Point;
 /// A node with points on the ring, and its client address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingNodeView {
-    /// Its id.
+    /// The node's id.
     pub id: Arc<str>,
-    /// The start of its process that has the points.
+    /// The incarnation that owns the points.
     pub boot: Boot,
-    /// Its share of the points relative to others.
+    /// The node's share of the points relative to others.
     pub weight: u32,
-    /// Its zone; empty for none.
+    /// The node's zone; empty for none.
     pub zone: Box<str>,
-    /// Above 0 if it was promoted.
+    /// Above 0 if the node was promoted.
     pub rank: u64,
-    /// Health of that start as seen from here; dead once another start has replaced it.
+    /// That incarnation's health as seen from here; dead once another has replaced it.
     pub health: Health,
-    /// What it announced in the handshake; `None` before that.
+    /// What the node announced in its handshake; `None` before the handshake.
     pub handshake_facts: Option<(PeerFacts, ClientEndpoint)>,
 }
 
@@ -41,7 +41,7 @@ pub struct RingNodeView {
 pub struct GossipBytes {
     /// Sent by this node.
     pub sent: u64,
-    /// Received by it.
+    /// Received by this node.
     pub received: u64,
 }
 
@@ -52,15 +52,15 @@ pub struct ClusterView {
     pub epoch: u64,
     /// All members including this node, by id.
     pub members: Vec<MemberStatus>,
-    /// Each member's share of the circle, 0 to 1, in the order of `members`.
+    /// Each member's share of the ring, 0 to 1, in the order of `members`.
     pub shares: Vec<f64>,
-    /// Those with points on the ring, by id.
+    /// The nodes with points on the ring, by id.
     pub ring_nodes: Vec<RingNodeView>,
-    /// Where the keys are that are read very often, through any node.
+    /// The ring positions of keys that are read very often, through any node.
     pub hot_points: Vec<Point>,
     /// The keys that clients ask for most, through all nodes together.
     pub hot_keys: KeyRates,
-    /// What the living nodes hold and serve, a few seconds ago.
+    /// The usage of each live node, a few seconds old.
     pub usage: BTreeMap<NodeKey, NodeUsage>,
     /// Why there is no cluster yet.
     pub awaits: Option<String>,
@@ -96,13 +96,13 @@ impl ClusterView {
         Some(text)
     }
 
-    /// Where a node of the ring takes other nodes.
+    /// The address at which a ring node accepts links from other nodes.
     pub fn link_of(&self, node: &RingNodeView) -> Option<SocketAddr> {
         let found = self.members.binary_search_by(|member| member.id.cmp(&node.id));
         found.ok().map(|at| self.members[at].link)
     }
 
-    /// Where it takes clients, once it has said so: if at any of its addresses, then at that of its link.
+    /// A node's client endpoint, once announced. A wildcard address becomes the IP of its link.
     pub fn clients_of(&self, node: &RingNodeView) -> Option<ClientEndpoint> {
         let (_, clients) = node.handshake_facts?;
         let ip = clients.ip.or_else(|| Some(self.link_of(node)?.ip()));

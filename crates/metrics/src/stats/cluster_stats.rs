@@ -20,17 +20,17 @@ pub struct CoreClusterStats {
     pub hints: u64,
     /// Bytes of stored hints.
     pub hint_bytes: u64,
-    /// When the oldest of them was made.
+    /// When the oldest hint was created.
     pub oldest_hint: Option<Instant>,
     /// Transactions whose outcome is being recovered.
     pub transactions_in_doubt: u64,
     /// Operations in flight.
     pub operations: u64,
-    /// Bytes of requests, responses and previous values held by them.
+    /// Bytes of requests, responses and previous values held by those operations.
     pub operation_bytes: u64,
     /// Bytes queued on links or partly received.
     pub link_bytes: u64,
-    /// Counters of its links.
+    /// Counters of the core's links.
     pub link_counters: LinkCounters,
     /// How often circuit breakers have opened and closed.
     pub breaker_counters: BreakerCounters,
@@ -38,7 +38,7 @@ pub struct CoreClusterStats {
     pub arriving: f64,
     /// Transfers of ranges from other nodes that are under way.
     pub transfers: u64,
-    /// About how many bytes they have still to bring.
+    /// Estimated bytes left in those transfers.
     pub transfer_bytes_left: u64,
     /// Tombstones.
     pub tombstones: u64,
@@ -73,7 +73,7 @@ pub struct LinkCounters {
     pub bad_frames: u64,
 }
 
-/// Name, kind, meaning and value of a core.
+/// A statistic's name, kind, help text and per-core getter.
 type Stat = (&'static str, Kind, &'static str, fn(&CoreClusterStats) -> u64);
 
 /// All statistics that are summed over the cores, in the order of `stats cluster`.

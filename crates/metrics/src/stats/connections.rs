@@ -9,13 +9,13 @@ use super::Emit;
 /// One listener or connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionStats {
-    /// Its descriptor, or another unique number.
+    /// The file descriptor, or another unique number.
     pub id: u64,
     /// The client's address; for a listener, its own.
     pub address: ConnectionAddress,
     /// The address the client connected to; `None` for a listener.
     pub listen_address: Option<ConnectionAddress>,
-    /// Its state.
+    /// The current state.
     pub state: ConnectionState,
     /// Seconds since its last request, or since it was opened.
     pub idle_seconds: u64,
@@ -31,7 +31,7 @@ pub enum ConnectionAddress {
 }
 
 impl ConnectionAddress {
-    /// The address, unless it is that of a unix socket.
+    /// The TCP address; `None` for a unix socket.
     pub fn tcp(&self) -> Option<SocketAddr> {
         if let Self::Tcp(address) = self { Some(*address) } else { None }
     }

@@ -3,17 +3,17 @@
 
 use ringlane_ring::{Point, Ring};
 
-/// Number of places on the circle.
+/// Number of positions on the ring.
 const PLACES: u64 = 1 << 32;
 
 /// One node's shares, each from 0 to 1.
 #[derive(Clone, Copy, Debug)]
 pub struct RingShare {
-    /// Of the weight.
+    /// The node's share of the total weight.
     pub fair: f64,
-    /// Of the keys: those of which it is the first replica.
+    /// The share of keys for which the node is the first replica.
     pub first: f64,
-    /// Of all copies.
+    /// The node's share of all copies.
     pub copies: f64,
 }
 
@@ -39,7 +39,7 @@ pub fn shares(ring: &Ring) -> Vec<RingShare> {
     (0..nodes.len()).map(of_node).collect()
 }
 
-/// This many places on the circle, at equal distances.
+/// Returns `count` evenly spaced positions on the ring.
 pub fn evenly_spaced(count: u32) -> impl Iterator<Item = Point> {
     (0..count).map(move |sample| Point(sample * (u32::MAX / count)))
 }

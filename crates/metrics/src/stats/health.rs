@@ -14,28 +14,28 @@ use ringlane_cluster::membership::Health;
 use ringlane_cluster::quorum::Replication;
 use ringlane_types::time::Instant;
 
-/// The state of a node. All but the first ask load balancers to look elsewhere.
+/// The state of a node. Load balancers should avoid a node in any state but `Ok`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeStatus {
     /// The node serves requests.
     Ok,
-    /// It loads a snapshot.
+    /// The node is loading a snapshot.
     Loading,
-    /// It belongs to no cluster yet.
+    /// The node belongs to no cluster yet.
     Forming,
     /// Fewer members are alive than requests need.
     NoQuorum,
-    /// It ends, or hands over its keys before it does.
+    /// The node is stopping, or handing over its keys first.
     Draining,
 }
 
 impl NodeStatus {
-    /// A page that says nothing else.
+    /// A JSON body with only the status.
     pub fn page(self) -> Value {
         json!({ "status": self.name() })
     }
 
-    /// Its name on the pages.
+    /// The status name in JSON bodies.
     pub fn name(self) -> &'static str {
         match self {
             NodeStatus::Ok => "ok",
@@ -47,14 +47,14 @@ impl NodeStatus {
     }
 }
 
-/// The state of a node that has read this much of a snapshot, and its page.
+/// Returns the status and JSON body of a node that has loaded `percent` of a snapshot.
 pub fn loading(percent: u8) -> (NodeStatus, Value) {
     let mut page = NodeStatus::Loading.page();
     page["percent"] = percent.into();
     (NodeStatus::Loading, page)
 }
 
-/// The state of a node and its page. `cluster` is absent on a standalone node.
+/// Returns a node's status and JSON body. `cluster` is `None` on a standalone node.
 pub fn report(
     is_stopping: bool,
     cluster: Option<(&ClusterView, Replication)>,
@@ -69,7 +69,7 @@ pub fn report(
         let mut row = json!({ "id": &*member.id, "state": health(member.health) });
         if let Some(age) = member.heard.map(|heard| now.since(heard)) {
             row["last_check_ms"] = (age.as_millis() as u64).into();
-            // The view itself may be as old as a report.
+            // Allow one second, because the view itself may be one report interval old.
             row["failures"] = age.as_secs().saturating_sub(1).into();
         }
         row

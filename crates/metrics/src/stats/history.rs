@@ -11,7 +11,7 @@ use ringlane_cluster::node_usage::NodeUsage;
 
 /// The time between two samples.
 pub const PERIOD: Duration = Duration::from_secs(5);
-/// Five minutes, and the sample before them. Older ones are dropped.
+/// Five minutes of samples plus one. Older samples are dropped.
 const SAMPLES_MAX: usize = 61;
 /// The statistics that a sample keeps, of the node and of each core.
 const KEPT: [&str; 12] = [
@@ -32,9 +32,9 @@ const KEPT: [&str; 12] = [
 /// The samples of one node, the oldest first.
 #[derive(Debug, Default)]
 pub struct History {
-    /// Each with the node's uptime, which no clock step changes.
+    /// Each sample with the node's uptime, which clock steps do not affect.
     samples: VecDeque<(Duration, Value)>,
-    /// The count of requests at the latest one.
+    /// The request count at the latest sample.
     requests: u64,
 }
 

@@ -15,12 +15,12 @@ use ringlane_cluster::hot_keys::HotKey;
 use ringlane_config::cluster::HotKeyConfig;
 use ringlane_types::key::KeyBuf;
 
-/// What the cores of a node know of a key.
+/// A key's request counts, summed over the cores.
 #[derive(Clone, Copy, Debug, Default)]
 struct Requests {
-    /// An estimate.
+    /// Estimated by sampling.
     sampled: u64,
-    /// To other nodes.
+    /// Forwarded to other nodes.
     forwarded: u64,
     /// Served from a copy.
     copied: u64,
@@ -80,7 +80,7 @@ fn per_second(requests: u64, window: Duration) -> f64 {
     requests as f64 / window.as_secs_f64()
 }
 
-/// Those of the cluster, which a standalone node has by default.
+/// The cluster's hot-key settings, or the defaults on a standalone node.
 fn settings(snapshot: &Snapshot<'_>) -> HotKeyConfig {
     snapshot.config.cluster.as_ref().map_or_else(HotKeyConfig::default, |cluster| cluster.hot_keys)
 }

@@ -15,8 +15,8 @@ use ringlane_config::values::printable;
 use ringlane_shard::counters::Counters;
 use ringlane_types::key::Database;
 
-/// The release of Redis whose protocol and commands are followed. redis-py keeps values only with one from
-/// 7.4 on.
+/// The Redis release whose protocol and commands are followed. redis-py caches values only with 7.4
+/// or later.
 pub const REDIS_VERSION: &str = "7.4.0";
 
 type Section = fn(&Snapshot<'_>, &mut String);
@@ -48,7 +48,7 @@ pub fn render<'n>(names: impl Iterator<Item = &'n [u8]>, snapshot: &Snapshot<'_>
     });
     let mut text = String::new();
     for (name, section) in SECTIONS {
-        // As in Redis, the usual ones leave out what is long.
+        // As in Redis, the default sections omit the long ones.
         let is_usual = !["Commandstats", "Latencystats"].contains(name);
         if all && (is_usual || everything)
             || names.iter().any(|wanted| wanted.eq_ignore_ascii_case(name.as_bytes()))
@@ -70,7 +70,7 @@ macro_rules! lines {
     };
 }
 
-/// How Redis calls what a client sees.
+/// The `redis_mode` that a client sees.
 pub fn mode_name(redis_cluster: bool) -> &'static str {
     if redis_cluster { "cluster" } else { "standalone" }
 }
@@ -132,7 +132,7 @@ fn memory(snapshot: &Snapshot<'_>, text: &mut String) {
     }
 }
 
-/// Bytes as Redis writes them for people.
+/// A byte count in Redis' human-readable format.
 struct Human(u64);
 
 impl std::fmt::Display for Human {

@@ -8,8 +8,8 @@ use serde_json::{Map, Value};
 
 use super::{Snapshot, Topic, render as render_topic};
 
-/// The version of the admin port's pages of JSON, which each gives as `schema`. It rises when a field is removed
-/// or changes its meaning, not when one is added.
+/// The version of the admin port's JSON responses, reported as `schema`. It rises when a field is
+/// removed or changes its meaning, not when one is added.
 pub const SCHEMA: u32 = 1;
 
 /// Topics of the object with their names. Sizes are omitted, since counting them means visiting

@@ -12,10 +12,10 @@ use ringlane_engine::{BigKey, BigKeysReport, PREFIX_WINDOWS, PrefixCounters, Pre
 use ringlane_shard::Usage;
 use ringlane_types::time::Instant;
 
-/// Prefixes that are shown for their memory, and at most as many more for their reads.
+/// Maximum prefixes listed by memory; at most as many more are listed by reads.
 const PREFIXES_SHOWN: usize = 32;
 
-/// A topic that takes a walk.
+/// A topic that requires a scan of all keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeysTopic {
     /// `bigkeys`: the largest keys of each type.
@@ -25,7 +25,7 @@ pub enum KeysTopic {
 }
 
 impl KeysTopic {
-    /// The one with this name.
+    /// Looks up a topic by name.
     pub fn named(name: &[u8]) -> Option<Self> {
         match name {
             b"bigkeys" => Some(Self::BigKeys),

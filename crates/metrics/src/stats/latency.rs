@@ -17,7 +17,7 @@ pub(super) fn by_command(
     for (command, times) in cores.iter().flat_map(|core| &core.latency.commands) {
         by_id.entry(command).or_default().add(times);
     }
-    // Quiet forms have ids of their own.
+    // Merge by name, because the quiet variants of a command have their own ids.
     let mut by_name = BTreeMap::<_, LatencyHistogram>::new();
     for (command, times) in by_id {
         by_name.entry((command.protocol(), command.name().to_lowercase())).or_default().add(&times);
@@ -34,7 +34,7 @@ fn by_window(cores: &[CoreStats]) -> impl Iterator<Item = (&'static str, Latency
     })
 }
 
-/// What is shown of a histogram.
+/// The summary statistics of a histogram.
 pub(super) fn stats(times: &LatencyHistogram) -> [(&'static str, u64); 7] {
     let calls = times.calls();
     [
@@ -48,7 +48,7 @@ pub(super) fn stats(times: &LatencyHistogram) -> [(&'static str, u64); 7] {
     ]
 }
 
-/// Renders `stats latency`: `WINDOW:FIGURE`, then `PROTOCOL:COMMAND:FIGURE`.
+/// Renders `stats latency`: `WINDOW:STATISTIC`, then `PROTOCOL:COMMAND:STATISTIC`.
 pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     for (window, times) in by_window(snapshot.cores) {
         for (name, value) in stats(&times) {
@@ -70,7 +70,7 @@ pub(super) fn shortest_window(snapshot: &Snapshot<'_>) -> Value {
     by_window(snapshot.cores).take(1).flat_map(|(_, times)| stats(&times)).collect()
 }
 
-/// All that `stats latency` has, as JSON.
+/// Returns the contents of `stats latency` as JSON.
 pub fn page(snapshot: &Snapshot<'_>) -> Value {
     let object = |times: &LatencyHistogram| -> Map<String, Value> {
         stats(times).into_iter().map(|(name, value)| (name.into(), value.into())).collect()

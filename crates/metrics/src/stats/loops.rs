@@ -10,7 +10,7 @@ use crate::latency::{LatencyHistogram, LoopReport, Stall, StallCause};
 
 type Times = fn(&LoopReport) -> &LatencyHistogram;
 
-/// Name, meaning and place of each histogram.
+/// Name, help text and getter of each histogram.
 const HISTOGRAMS: [(&str, &str, Times); 4] = [
     ("turn", "Duration of event-loop iterations.", |it| &it.turns),
     ("loop_lag", "Delay between a timer's due time and its execution.", |it| &it.lag),
@@ -20,7 +20,7 @@ const HISTOGRAMS: [(&str, &str, Times); 4] = [
     }),
 ];
 
-/// Name, meaning and times of each histogram.
+/// Returns each histogram's name, help text and sum over all cores.
 pub(super) fn histograms(
     cores: &[CoreStats],
 ) -> impl Iterator<Item = (&'static str, &'static str, LatencyHistogram)> {
@@ -70,7 +70,7 @@ pub(super) fn fields(cores: &[CoreStats]) -> Map<String, Value> {
     fields
 }
 
-/// Renders the same as `NAME` and `NAME:FIGURE`.
+/// Renders `fields` as `NAME` and `NAME:STATISTIC` lines.
 pub(super) fn render(cores: &[CoreStats], emit: Emit<'_>) {
     for (name, field) in fields(cores) {
         if field.is_number() {

@@ -21,18 +21,18 @@ pub(super) struct MemoryUse {
     pub(super) limit: u64,
     /// Headers, keys and values.
     pub(super) items: u64,
-    /// What chunks in use hold besides: an item takes the smallest that fits.
+    /// Unused bytes in allocated chunks: an item takes the smallest chunk that fits.
     slack: u64,
-    /// What pages of slab classes hold besides.
+    /// Bytes of slab pages outside allocated chunks.
     free_chunks: u64,
     pub(super) index: u64,
     /// Pages that neither a class nor the index has.
     unassigned: u64,
     /// Pages that were ever used.
     touched: u64,
-    /// What connections hold, beside the limit.
+    /// Connection memory, which is outside the limit.
     connections: u64,
-    /// Their receive buffers, beside it too.
+    /// Receive buffers, also outside the limit.
     receive_buffers: u64,
     keys: u64,
     pub(super) types: UsageByType,
@@ -61,17 +61,17 @@ impl MemoryUse {
         }
     }
 
-    /// What Redis calls used: items and index.
+    /// Redis' `used_memory`: items and index.
     pub(super) fn used(&self) -> u64 {
         self.items + self.index
     }
 
-    /// Pages that have an owner.
+    /// Bytes of pages assigned to a slab class or the index.
     fn assigned(&self) -> u64 {
         self.used() + self.slack + self.free_chunks
     }
 
-    /// The pages of the slab classes by the bytes of the items in them.
+    /// The ratio of slab page bytes to item bytes.
     fn fragmentation(&self) -> Option<f64> {
         ratio(self.items + self.slack + self.free_chunks, self.items)
     }
@@ -102,7 +102,7 @@ pub(super) fn report(snapshot: &Snapshot<'_>) -> Value {
     })
 }
 
-/// The same with the slab classes that have pages.
+/// Returns `stats memory` as JSON, plus the slab classes that have pages.
 pub fn page(snapshot: &Snapshot<'_>) -> Value {
     let class = |class: &ClassStats| {
         json!({
@@ -158,7 +158,7 @@ pub fn write_stats(snapshot: &Snapshot<'_>, reply: &mut DataWriter<'_>) {
         reply.double(&ratio.unwrap_or(0.0).to_string());
     }
     for (database, keys) in databases {
-        // All databases have one index, and deadlines are part of their items.
+        // All databases share one index, and expiry times are stored in the items.
         let share = u128::from(memory.index) * u128::from(keys) / u128::from(memory.keys.max(keys));
         reply.bytes(format!("db.{}", database.number()).as_bytes());
         reply.map(2);

@@ -110,49 +110,49 @@ counters! {
 /// One core's part of the statistics.
 #[derive(Clone, Debug, Default)]
 pub struct CoreStats {
-    /// Counters of its shard.
+    /// Counters of the core's shard.
     pub counters: Counters,
-    /// Changes that clients have made to its items since the start; wraps.
+    /// Changes that clients have made to the core's items since startup; wraps.
     pub changes: u64,
-    /// Counters of its connections.
+    /// Counters of the core's connections.
     pub connections: ConnectionCounters,
     /// Counts of commands.
     pub commands: CommandStats,
-    /// How long they took.
+    /// Command latencies.
     pub latency: LatencyReport,
-    /// How long its turns took, and its stalls.
+    /// Turn durations and stalls.
     pub loop_times: LoopReport,
-    /// Messages of channels.
+    /// Pub/sub message counters.
     pub messages: MessageCounters,
     /// Connections that have subscribed to channels.
     pub subscribers: u64,
-    /// Connections that have said `watch` or MONITOR.
+    /// Connections that run `watch` or MONITOR.
     pub watchers: u64,
     /// Connections with client tracking enabled.
     pub trackers: u64,
     /// Keys that tracking clients have read, and for which they will receive invalidations.
     pub tracked_keys: u64,
-    /// Current state of its shard.
+    /// Current state of the core's shard.
     pub gauges: Gauges,
-    /// Its items of each type.
+    /// Item usage by type.
     pub types: UsageByType,
-    /// How its commands have ended lately.
+    /// Recent command outcomes.
     pub recent: rates::RecentOutcomes,
-    /// Live items of each of its databases.
+    /// Live items per database.
     pub database_items: [u64; Database::COUNT_MAX],
-    /// Items with a deadline of each, including flushed ones whose memory is still to be reclaimed.
+    /// Items with a TTL per database, including flushed items that are not yet reclaimed.
     pub expiring_items: [u64; Database::COUNT_MAX],
-    /// Most bytes that its items and their index have had, as seen a few times a second.
+    /// Peak bytes of items and index, sampled a few times a second.
     pub peak_bytes: u64,
     /// Connections that wait for an element or for replicas.
     pub blocked_clients: u64,
-    /// Its slab classes, at least those with pages.
+    /// The slab classes, at least those with pages.
     pub classes: Vec<ClassStats>,
     /// Open connections.
     pub curr_connections: u64,
     /// Connection memory in use, in bytes.
     pub connection_bytes: u64,
-    /// Peak of it.
+    /// Peak connection memory, in bytes.
     pub connection_bytes_peak: u64,
     /// Receive buffers of the core.
     pub receive_buffers: u64,
@@ -171,16 +171,16 @@ pub struct CoreStats {
     /// CPU time of the longest turn since the counters were reset; measured only while the log
     /// level is debug or trace.
     pub longest_turn: Duration,
-    /// Completions of its net ring that named no operation under way and were ignored. Other than
-    /// zero they are a fault of the server or of the kernel.
+    /// Completions of the core's io_uring that matched no pending operation and were ignored. A
+    /// nonzero count is a bug in the server or the kernel.
     pub stale_completions: u64,
     /// Time spent waiting for work, polling included.
     pub idle: Duration,
     /// Time spent polling.
     pub polled: Duration,
-    /// The keys that its connections ask for most.
+    /// The keys that the core's connections request most.
     pub asked_keys: Vec<HotKey>,
-    /// Its cluster statistics, on a node of a cluster.
+    /// The core's cluster statistics, on a cluster node.
     pub cluster: Option<Box<CoreClusterStats>>,
 }
 
@@ -206,7 +206,7 @@ pub struct ProcessStats {
 pub struct Resident {
     /// In RAM.
     pub bytes: u64,
-    /// The most that ever was.
+    /// The peak in RAM.
     pub peak_bytes: u64,
     /// In swap.
     pub swapped_bytes: u64,
@@ -215,13 +215,13 @@ pub struct Resident {
 /// All statistics at one moment.
 #[derive(Clone, Copy)]
 pub struct Snapshot<'a> {
-    /// When it was taken.
+    /// When the statistics were collected.
     pub now: Instant,
     /// The process.
     pub process: &'a ProcessStats,
     /// The node's configuration.
     pub config: &'a Config,
-    /// Settings changed by clients since.
+    /// The memcached settings that clients can change at run time.
     pub knobs: &'a MemcachedKnobs,
     /// The latest slow calls.
     pub slow_log: &'a SlowLog,
@@ -233,7 +233,7 @@ pub struct Snapshot<'a> {
     pub boot: ringlane_cluster::identity::Boot,
     /// When the first of the TLS certificates expires, in Unix seconds.
     pub certificate_expiry: Option<u64>,
-    /// Its snapshots on disk, if it takes any.
+    /// The status of snapshots on disk, if the node takes any.
     pub persistence: Option<&'a persistence::SnapshotStatus>,
     /// All cores, in order.
     pub cores: &'a [CoreStats],
@@ -243,14 +243,14 @@ pub struct Snapshot<'a> {
     pub connections: &'a [ConnectionStats],
     /// The scripts and functions that the node knows.
     pub scripts: ringlane_scripts::ScriptCounts,
-    /// Whether the client that asks sees Redis' cluster mode.
+    /// Whether the requesting client sees Redis' cluster mode.
     pub redis_cluster: bool,
 }
 
 /// How many keys a database has.
 struct DatabaseKeys {
     all: u64,
-    /// Those with a deadline.
+    /// Keys with a TTL.
     expiring: u64,
 }
 
@@ -318,7 +318,7 @@ pub enum Topic {
     Cluster,
     /// `hotkeys`: keys that clients of this node ask for very often.
     HotKeys,
-    /// `memory`: where it is, and what is wrong with it.
+    /// `memory`: memory usage and advice.
     Memory,
     /// `rates`: hit ratio and errors, lately.
     Rates,
@@ -364,7 +364,7 @@ impl Topic {
         })
     }
 
-    /// Whether it renders anything of a snapshot.
+    /// Whether the topic renders anything from a `Snapshot`.
     pub fn is_shown(self) -> bool {
         !matches!(
             self,
@@ -405,7 +405,7 @@ pub fn render(topic: Topic, snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     }
 }
 
-/// Renders a topic as text: a line for each name, with its value behind a space.
+/// Renders a topic as text, with one `name value` line per statistic.
 pub fn lines(topic: Topic, snapshot: &Snapshot<'_>) -> String {
     let mut text = String::new();
     render(topic, snapshot, &mut |name, value| {

@@ -7,64 +7,64 @@ use ringlane_types::time::Instant;
 /// The state of a node's snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotStatus {
-    /// While one is loaded: how much of it has been read.
+    /// The progress of loading, while a snapshot is being loaded.
     pub loading_percent: Option<u8>,
-    /// The same in bytes, and how many it has.
+    /// Bytes loaded so far, and total bytes.
     pub loading_bytes: (u64, u64),
-    /// What the start has found in the one that it loaded.
+    /// The item counts of the snapshot loaded at startup.
     pub loaded: LoadTally,
-    /// One has been asked for, and not begun.
+    /// A snapshot has been requested but not started.
     pub is_scheduled: bool,
-    /// While one is written: since when.
+    /// When the snapshot in progress started.
     pub saving_since: Option<Instant>,
-    /// When the newest one that this process has written or loaded was complete.
+    /// When the newest snapshot that this process has written or loaded was completed.
     pub saved_at: Option<Instant>,
-    /// The changes that the cores had counted when the last one was begun that this process has written.
+    /// The cores' change count at the start of the last snapshot that this process wrote.
     pub changes_saved: u64,
-    /// How many this process has written.
+    /// Snapshots written by this process.
     pub saves: u64,
-    /// How long the last of them took.
+    /// How long the last snapshot took.
     pub last_duration: Option<Duration>,
-    /// Its bytes.
+    /// The size of the last snapshot.
     pub last_bytes: u64,
     /// Why the last attempt has failed, if it has.
     pub failure: Option<String>,
-    /// The log that follows them, if there is one.
+    /// The status of the write-ahead log, if there is one.
     pub journal: Option<JournalStatus>,
 }
 
 /// The state of a node's write-ahead log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JournalStatus {
-    /// Bytes of its segments.
+    /// Total size of the log's segments.
     pub bytes: u64,
-    /// Bytes of the snapshot that it follows.
+    /// Size of the snapshot that the log follows.
     pub base_bytes: u64,
     /// Bytes that wait for the writer.
     pub queued_bytes: u64,
     /// Bytes that this process has added.
     pub written_bytes: u64,
-    /// How often it was synced.
+    /// Number of syncs.
     pub syncs: u64,
-    /// How long that took.
+    /// Total time spent syncing.
     pub sync_time: Duration,
     /// How often a core has waited for space in the log's queue.
     pub delays: u64,
     /// How often the disk has begun to fail.
     pub failures: u64,
-    /// Why it cannot be written, while it cannot.
+    /// The current write error, if any.
     pub failure: Option<String>,
 }
 
-/// What has become of the items of a snapshot.
+/// The outcome of loading a snapshot's items.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoadTally {
-    /// They are in memory.
+    /// Items now in memory.
     pub items: u64,
-    /// Their deadline had passed.
+    /// Items that had expired.
     pub expired: u64,
     /// Items that did not fit in memory.
     pub left_out: u64,
-    /// They have given way to others, by the policy of eviction.
+    /// Items evicted to make space for others.
     pub evicted: u64,
 }

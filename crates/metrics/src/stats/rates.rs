@@ -16,25 +16,25 @@ use ringlane_protocol::command_stats::{CommandStats, ERROR_CODES, Outcomes, PROT
 /// The outcomes of each of [`WINDOWS`], with the seconds that it covers: fewer, if counting began later.
 pub type RecentOutcomes = [(Outcomes, u64); WINDOWS.len()];
 
-/// What a core's counters were in the last minutes.
+/// A core's outcome counters over the last minutes.
 #[derive(Debug)]
 pub struct OutcomeHistory {
     /// When counting began, in Unix seconds.
     begun: u64,
-    /// The second that was last looked at.
+    /// The last second that was sampled.
     looked: u64,
-    /// The counters at the beginning of each second before which they had changed, as far back as the longest
-    /// window and one more.
+    /// The counters at the start of each second that followed a change, covering the longest window
+    /// plus one sample.
     notes: VecDeque<(u64, Outcomes)>,
 }
 
 impl OutcomeHistory {
-    /// For counters that are zero in this `second`.
+    /// Creates a history whose counters are zero at `second`.
     pub fn new(second: u64) -> Self {
         Self { begun: second, looked: second, notes: VecDeque::new() }
     }
 
-    /// Looks at the counters if a new second has begun.
+    /// Samples the counters if a new second has begun.
     pub fn record(&mut self, second: u64, commands: &CommandStats) {
         if second <= self.looked {
             return;
@@ -92,7 +92,7 @@ pub fn report(snapshot: &Snapshot<'_>) -> Value {
 fn window(outcomes: &Outcomes, seconds: Option<u64>) -> Value {
     let errors = |count: u64| json!({ "count": count, "per_second": seconds.and_then(|seconds| ratio(count, seconds)) });
     let reads = |Reads { keys, misses }: Reads| {
-        // A read that was under way when the window began has only its miss in it.
+        // A read that was pending at the window's start contributes only its miss.
         json!({ "reads": keys, "misses": misses, "hit_ratio": ratio(keys.saturating_sub(misses), keys) })
     };
     let protocols = PROTOCOLS.into_iter().zip(outcomes.reads).filter(|(_, it)| it.keys > 0);

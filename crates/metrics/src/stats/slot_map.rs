@@ -27,9 +27,9 @@ use ringlane_types::data::{DataWriter, EncodedResp};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotNode {
     id: String,
-    /// Where it takes such clients; `None` if it does not, or has yet to say so.
+    /// The address for Redis Cluster clients; `None` if there is none, or it is not announced yet.
     address: Option<SocketAddr>,
-    /// Its port for other nodes.
+    /// The port for other nodes.
     link_port: u16,
     health: Health,
     is_this: bool,
@@ -39,12 +39,12 @@ pub struct SlotNode {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Facts {
     epoch: u64,
-    /// Whether requests can have their quorums.
+    /// Whether enough members are alive for the quorums.
     has_quorum: bool,
     nodes: Vec<SlotNode>,
 }
 
-/// Slots in a row with the same node, which is named by its position.
+/// Consecutive slots of one node, which is identified by its index.
 #[derive(Clone, Copy, Debug)]
 struct Range {
     first: u16,
@@ -61,7 +61,7 @@ pub struct SlotMap {
     masters: usize,
     /// The slots of this node.
     own: Vec<Range>,
-    /// Those of all nodes.
+    /// The slots of all nodes.
     ranges: Vec<Range>,
     /// The latest epoch in which slots moved, and the push that announces the move.
     pub migrated: Option<(u64, Arc<[u8]>)>,
@@ -91,19 +91,19 @@ impl SharedAnswer {
     }
 }
 
-/// The id of a node by which Redis' clients know it: 40 hexadecimal digits, which follow from its own id.
+/// Derives the 40-digit hexadecimal Redis Cluster id from a node's id.
 pub fn redis_id(node_id: &str) -> String {
     let part = |number| NodeKey::of(&format!("{node_id} {number}")).0;
     format!("{:016x}{:016x}{:08x}", part(0), part(1), part(2) as u32)
 }
 
-/// The id of the shard that a node is alone in.
+/// The id of a node's Redis Cluster shard, which contains only that node.
 pub fn redis_shard_id(node_id: &str) -> String {
     redis_id(&format!("{node_id} shard"))
 }
 
 impl SlotMap {
-    /// The map of a node without a cluster, which takes clients at `address`.
+    /// The map of a standalone node that accepts clients at `address`.
     pub fn alone(node_id: &str, address: SocketAddr) -> Self {
         let node = SlotNode {
             id: redis_id(node_id),
@@ -116,7 +116,7 @@ impl SlotMap {
         Self::new(Facts { epoch: 0, has_quorum: true, nodes: vec![node] }, &[all])
     }
 
-    /// The map of a cluster in which nothing is decided yet.
+    /// The map of a cluster that has not formed yet.
     pub fn unformed() -> Self {
         Self::new(Facts::default(), &[])
     }
@@ -253,7 +253,7 @@ fn slots(nodes: &[SlotNode], ranges: &[Range]) -> SharedAnswer {
     SharedAnswer::new(data)
 }
 
-/// For each node its ranges and itself.
+/// Builds CLUSTER SHARDS: one shard per node, with its slot ranges.
 fn shards(nodes: &[SlotNode], ranges: &[Vec<Range>]) -> SharedAnswer {
     let mut data = Vec::new();
     let mut reply = DataWriter(&mut data);

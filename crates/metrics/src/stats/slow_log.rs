@@ -64,7 +64,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     }
 }
 
-/// The same as JSON, with all entries.
+/// Returns the slow log as JSON, with all entries.
 pub fn page(snapshot: &Snapshot<'_>) -> Value {
     let entries = snapshot.slow_log.entries().map(|(id, entry)| {
         let fields = fields(entry).chain([("id", id.into())]);
@@ -75,7 +75,7 @@ pub fn page(snapshot: &Snapshot<'_>) -> Value {
     page
 }
 
-/// Writes the latest `count` entries as Redis does: number, time, microseconds, words, address and name.
+/// Writes the latest `count` entries as Redis does: id, time, duration, arguments, address, name.
 pub fn write_entries(slow_log: &SlowLog, count: usize, reply: &mut DataWriter<'_>) {
     let entries = slow_log.entries().take(count);
     reply.list(entries.len());

@@ -56,7 +56,7 @@ fn seen(history: &StallHistory) -> impl Iterator<Item = (StallCause, &StallSerie
     all.filter(|(_, series)| series.count > 0)
 }
 
-/// The causes in sentences, the worst first.
+/// Builds the text of LATENCY DOCTOR, with the worst cause first.
 fn report(history: &StallHistory, now: Instant) -> String {
     let mut causes: Vec<_> = seen(history).collect();
     causes.sort_by_key(|(_, series)| u32::MAX - series.max_micros);

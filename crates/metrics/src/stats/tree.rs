@@ -31,7 +31,7 @@ fn render_at(path: &str, value: &Value, emit: Emit<'_>) {
     }
 }
 
-/// `part` by `whole` with four decimals; `None` of nothing.
+/// Returns `part / whole` to four decimals; `None` if `whole` is 0.
 pub(super) fn ratio(part: u64, whole: u64) -> Option<f64> {
     (whole > 0).then(|| (part as f64 / whole as f64 * 1e4).round() / 1e4)
 }

@@ -14,7 +14,7 @@ const MIB: u64 = 1 << 20;
 const EVICTIONS_MIN: u64 = 1000;
 /// An item that is evicted this soon after its last use would probably have been used again.
 const YOUNG_SECONDS: u64 = 60;
-/// What the program itself and each core may take beside all limits.
+/// Memory that the process and each core may use outside all limits.
 const PROGRAM_BYTES: u64 = 64 * MIB;
 const CORE_BYTES: u64 = 16 * MIB;
 
@@ -24,12 +24,12 @@ type Finding = fn(&MemoryUse, &Snapshot<'_>) -> Option<String>;
 const FINDINGS: [Finding; 8] =
     [swapped, refusing, outgrown, connections, churning, stranded, slack, sparse_index];
 
-/// All that applies.
+/// Returns all findings that apply.
 pub(super) fn all(memory: &MemoryUse, snapshot: &Snapshot<'_>) -> Vec<String> {
     FINDINGS.iter().filter_map(|finding| finding(memory, snapshot)).collect()
 }
 
-/// The same as one text, behind a sentence on the state.
+/// Returns a usage summary followed by all findings, as one text.
 pub(super) fn letter(memory: &MemoryUse, snapshot: &Snapshot<'_>) -> String {
     let (used, limit) = (Bytes(memory.used()), Bytes(memory.limit));
     let mut text = format!("Items and their index take {used} of the limit of {limit}");
@@ -147,7 +147,7 @@ fn slack(memory: &MemoryUse, _: &Snapshot<'_>) -> Option<String> {
 }
 
 fn sparse_index(memory: &MemoryUse, _: &Snapshot<'_>) -> Option<String> {
-    /// Several times what a key needs of it.
+    /// Several times the index space that one key needs.
     const BYTES_PER_KEY: u64 = 64;
     (memory.index > memory.limit / 10 && memory.index > BYTES_PER_KEY * memory.keys).then(|| {
         format!(
@@ -159,7 +159,7 @@ fn sparse_index(memory: &MemoryUse, _: &Snapshot<'_>) -> Option<String> {
     })
 }
 
-/// Bytes as people read them.
+/// A byte count in human-readable form.
 struct Bytes(u64);
 
 impl Display for Bytes {

@@ -11,7 +11,7 @@ use super::Page;
 use crate::stats::{self, Snapshot, Topic, classes, info};
 use ringlane_types::key::Database;
 
-/// Whose names are wanted beside our own.
+/// The exporters whose metric names are emitted in addition to Ringlane's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Aliases {
     memcached: bool,
@@ -29,7 +29,7 @@ impl Aliases {
     }
 }
 
-/// Families of one sample, by the name in `stats` that they show.
+/// Single-sample memcached aliases, each with its source name in `stats`.
 const MEMCACHED: [(&str, &str); 15] = [
     ("memcached_uptime_seconds", "uptime"),
     ("memcached_process_user_cpu_seconds_total", "rusage_user"),
@@ -48,7 +48,7 @@ const MEMCACHED: [(&str, &str); 15] = [
     ("memcached_items_reclaimed_total", "reclaimed"),
 ];
 
-/// The same for INFO.
+/// Single-sample Redis aliases, each with its source name in INFO.
 const REDIS: [(&str, &str); 20] = [
     ("redis_uptime_in_seconds", "uptime_in_seconds"),
     ("redis_cpu_user_seconds_total", "used_cpu_user"),
@@ -99,7 +99,7 @@ fn memcached(snapshot: &Snapshot<'_>, page: &mut Page) {
         commands.push((command, "hit", count(&format!("{command}_hits"))));
         commands.push((command, "miss", count(&format!("{command}_misses"))));
     }
-    // `cmd_set` includes them.
+    // `cmd_set` includes CAS commands.
     let swaps = count("cas_hits") + count("cas_misses") + count("cas_badval");
     commands.extend([
         ("cas", "badval", count("cas_badval")),

@@ -9,7 +9,7 @@ use crate::stats::{ClusterView, Snapshot};
 use ringlane_cluster::manager::MemberStatus;
 use ringlane_cluster::membership::Health;
 
-/// Renders them, if this node is to be in a cluster.
+/// Renders the cluster families, if a cluster is configured.
 pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
     let (Some(_), Some(view)) = (&snapshot.config.cluster, snapshot.cluster) else { return };
     members(view, page);
@@ -80,7 +80,7 @@ fn on_roster(view: &ClusterView) -> impl Iterator<Item = (&MemberStatus, f64)> {
     members.filter(|(member, _)| member.weight.is_some())
 }
 
-/// A text between the quotes of a label.
+/// A label value, escaped for use between quotes.
 struct Label<'a>(&'a str);
 
 impl std::fmt::Display for Label<'_> {

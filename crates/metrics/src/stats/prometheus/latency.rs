@@ -16,14 +16,14 @@ use crate::stats::{CoreStats, Snapshot, loops};
 const NAME: &str = "ringlane_request_duration_seconds";
 /// The commands that are not counted as `other`.
 const COMMANDS: [&str; 8] = ["get", "gets", "mget", "mg", "set", "ms", "delete", "del"];
-/// The ends of the buckets in microseconds. Buckets of the cores end there too, so the counts are exact.
+/// Upper bucket bounds in microseconds. They match the cores' buckets, so counts are exact.
 const BOUNDS: [u64; 13] =
     [16, 32, 64, 128, 256, 512, 1024, 2048, 5120, 10_240, 25_600, 102_400, 1_048_576];
 
-/// The same for the times of the cores' loops.
+/// Upper bucket bounds for the event-loop histograms.
 const LOOP_BOUNDS: [u64; 5] = [64, 256, 1024, 5120, 25_600];
 
-/// Renders the histogram, the calls that it lacks, and those that were slow.
+/// Renders the histogram, and the counts of untimed and slow calls.
 pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
     let mut series = BTreeMap::<_, LatencyHistogram>::new();
     for ((protocol, command), times) in by_command(snapshot.cores) {

@@ -26,7 +26,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
     labelled(page, family, ("type", names), types.each_ref().map(|usage| usage.items));
     let family = ("type_item_bytes", Kind::Gauge, "Bytes of the type's items.");
     labelled(page, family, ("type", names), types.map(|usage| usage.bytes));
-    // Hits are the difference. As a counter they would fall when a read that was under way misses.
+    // Export misses: a hit counter (reads minus misses) would fall when a pending read misses.
     let reads = snapshot.commands().outcomes().reads;
     let family = ("protocol_reads", Kind::Counter, "Key reads by clients.");
     labelled(page, family, ("protocol", PROTOCOLS), reads.map(|reads| reads.keys));
