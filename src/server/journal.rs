@@ -85,18 +85,17 @@ impl JournalHandle {
             grown_bytes: recovery.bytes(),
         };
         let (turnstile, writing) = (Mutex::new(()), Mutex::new(writing));
-        let snapshot_writer =
-            Arc::new(Self { node: node.clone(), shared, directory, turnstile, writing });
-        snapshot_writer.record_sizes(base_bytes);
+        let journal = Arc::new(Self { node: node.clone(), shared, directory, turnstile, writing });
+        journal.record_sizes(base_bytes);
         if node.config.cluster.is_some() {
-            snapshot_writer.await_space();
+            journal.await_space();
         }
         // The cores learn of a full disk before they serve.
-        let _ = snapshot_writer.write(&mut snapshot_writer.writing(), false);
+        let _ = journal.write(&mut journal.writing(), false);
         let (thread, running) =
-            (std::thread::Builder::new().name("journal".into()), snapshot_writer.clone());
+            (std::thread::Builder::new().name("journal".into()), journal.clone());
         match thread.spawn(move || running.run()) {
-            Ok(_) => Ok(snapshot_writer),
+            Ok(_) => Ok(journal),
             Err(error) => Err(format!("cannot start the write-ahead log thread: {error}")),
         }
     }

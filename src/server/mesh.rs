@@ -7,7 +7,7 @@ pub use ringlane_core::mesh::{Mesh, MessageLane};
 use ringlane_sys::doorbell::Doorbell;
 
 /// Builds the meshes of all cores, and the control executor's lanes to them, in core order.
-/// `ring_bytes` is the size of each byte ring; the last doorbell is the control executor's.
+/// `ring_bytes` limits the bytes in transit on a lane; the last doorbell is the control executor's.
 pub fn build(
     core_count: usize,
     ring_bytes: usize,

@@ -38,8 +38,8 @@ pub enum ConsensusEffect {
     /// A roster was decided. Rosters come in order, each the parent of the next; the first ones may
     /// predate this node's membership.
     Decided(Arc<Roster>),
-    /// Another history of this cluster supersedes ours: leave ours, drop all data if quorums are
-    /// strict, and join the other.
+    /// Another history of this cluster supersedes ours: leave ours and join the other. Only loaded
+    /// data of the same lineage that has not been served yet is kept.
     HistorySuperseded(Arc<Roster>),
 }
 
