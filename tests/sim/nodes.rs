@@ -36,6 +36,12 @@ fn blocking_tracking_and_transactions_survive_faults() {
     }
 }
 
+/// The links of a node return one by one, and requests fail until the last one is up.
+#[test]
+fn a_circuit_breaker_does_not_outlast_the_reconnection_of_links() {
+    World::run(23066, None).expect("the cluster serves again");
+}
+
 #[test]
 fn a_seed_repeats_exactly() {
     for seed in [1, 2] {

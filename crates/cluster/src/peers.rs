@@ -180,10 +180,11 @@ impl Peers {
         }
     }
 
-    /// The link to a node was established, or broke.
+    /// Records a new link to a node, or the loss of its last link. Each new link closes the breaker:
+    /// links return one by one, and requests for a core without one have counted as failures.
     pub fn link(&mut self, node: NodeKey, connected: bool, now: Instant) {
         let peer = self.peer(node, now);
-        let closes = connected && !peer.connected && peer.breaker.reset(now);
+        let closes = connected && peer.breaker.reset(now);
         peer.connected = connected;
         if closes {
             self.changed(node, false);
@@ -315,6 +316,18 @@ mod tests {
         assert!(peers.admits(NODE, NOW));
         (0..10).for_each(|_| peers.failed(NODE, NOW));
         peers.link(NODE, false, NOW);
+        peers.link(NODE, true, NOW);
+        assert!(peers.admits(NODE, NOW));
+    }
+
+    #[test]
+    fn failures_between_the_first_and_the_last_link_do_not_outlast_the_last() {
+        let mut peers =
+            Peers::new(BreakerSettings::default(), HashSecret::of_seed(1).table_hasher());
+        peers.liveness(NODE, Boot(1), true, NOW);
+        peers.link(NODE, true, NOW);
+        (0..10).for_each(|_| peers.failed(NODE, NOW));
+        assert!(!peers.admits(NODE, NOW));
         peers.link(NODE, true, NOW);
         assert!(peers.admits(NODE, NOW));
     }

@@ -125,6 +125,9 @@ impl World {
 
     fn execute(&mut self, at: usize, effect: ManagerEffect) {
         let now = self.node(at).state.clock.now();
+        if matches!(effect, ManagerEffect::Link { .. } | ManagerEffect::Notice(_)) {
+            self.trace(|| format!("n{at} {:.160}", format!("{effect:?}")));
+        }
         match effect {
             ManagerEffect::Datagram { to, bytes } => {
                 self.post(at, self.number_at(to), Delivery::Datagram(bytes))
@@ -178,7 +181,9 @@ impl World {
 
     fn dial(&mut self, at: usize, dial: &Dial) {
         let (other, now) = (self.number_at(dial.address), self.node(at).state.clock.now());
-        let Some(sessions) = self.handshake(at, other, dial) else {
+        let sessions = self.handshake(at, other, dial);
+        self.trace(|| format!("n{at} dials n{other}, {:?}: {}", dial.link, sessions.is_some()));
+        let Some(sessions) = sessions else {
             self.node(at).control().dialler.failed(dial, now);
             return self.refuse_if_down(at, other);
         };
