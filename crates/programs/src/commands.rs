@@ -7,7 +7,7 @@
 use std::fmt::Debug;
 
 use ringlane_types::codec;
-use ringlane_types::limit_errors::abort_reason;
+use ringlane_types::limit_errors::{abort_reason, reports_limit};
 use ringlane_types::program::{Ask, EventOverride, Program, ProgramContext, ProgramStep};
 use ringlane_types::request::{Request, Response};
 
@@ -48,12 +48,15 @@ impl<Q: CommandQueue> Program for Commands<'_, Q> {
     }
 
     fn replied(&mut self, response: &Response<'_>) {
-        let request = self.queue.front().expect("a response follows its request");
-        match abort_reason(&request.operation, response) {
-            Some(reason) if self.queue.can_roll_back() => {
-                codec::append_response(&reason, self.failure.insert(Vec::new()));
-            }
-            _ => self.queue.pop(response),
+        // Only these responses can abort, so the others need no second look at their request.
+        if (matches!(response, Response::NotStored) || reports_limit(response))
+            && self.queue.can_roll_back()
+            && let Some(request) = self.queue.front()
+            && let Some(reason) = abort_reason(&request.operation, response)
+        {
+            codec::append_response(&reason, self.failure.insert(Vec::new()));
+        } else {
+            self.queue.pop(response);
         }
     }
 

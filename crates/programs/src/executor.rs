@@ -17,6 +17,8 @@ use ringlane_types::request::{Request, Response};
 
 /// Buffer capacity that is retained between requests.
 const KEPT_BYTES: usize = 8 << 10;
+/// The first capacity for responses, which most fit.
+const FIRST_BYTES: usize = 256;
 const ENCODED: &str = "the executor or its keyspace has encoded it";
 
 /// The keys on which a program runs.
@@ -101,6 +103,9 @@ impl Executor {
         keyspace: &mut K,
     ) -> Result<Finish, K::Stop> {
         let counts_reads = program.counts_reads();
+        if self.response.capacity() == 0 {
+            self.response = Vec::with_capacity(FIRST_BYTES);
+        }
         if let Some((event, completes_change)) = self.pending {
             let request = codec::decode_request(&self.request).expect(ENCODED);
             let request = ProgramRequest { request, event, counts_reads, completes_change };

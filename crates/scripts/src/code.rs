@@ -17,11 +17,37 @@ pub(crate) fn digest(text: &[u8]) -> Digest {
     hexadecimal(&sha1_smol::Sha1::from(text))
 }
 
+/// The digest of the latest script text, which EVAL clients send again and again.
+#[derive(Debug, Default)]
+pub(crate) struct LatestDigest {
+    text: Vec<u8>,
+    digest: Option<Digest>,
+}
+
+impl LatestDigest {
+    /// A longer text is not kept.
+    const TEXT_BYTES_MAX: usize = 4 << 10;
+
+    /// Returns the digest of `text`, and computes it only if the text has changed.
+    pub(crate) fn of(&mut self, text: &[u8]) -> Digest {
+        match self.digest {
+            Some(known) if self.text == text => known,
+            _ if text.len() > Self::TEXT_BYTES_MAX => digest(text),
+            _ => {
+                text.clone_into(&mut self.text);
+                *self.digest.insert(digest(text))
+            }
+        }
+    }
+}
+
 pub(crate) fn hexadecimal(hash: &sha1_smol::Sha1) -> Digest {
-    let bytes = hash.digest().bytes();
-    std::array::from_fn(|at| {
-        b"0123456789abcdef"[usize::from(bytes[at / 2] >> (4 - at % 2 * 4) & 15)]
-    })
+    let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
+    let mut digits: Digest = [0; size_of::<Digest>()];
+    for (pair, byte) in digits.chunks_exact_mut(2).zip(hash.digest().bytes()) {
+        pair.copy_from_slice(&[digit(byte >> 4), digit(byte & 15)]);
+    }
+    digits
 }
 
 /// Whether `name` is a valid library or function name.
@@ -180,4 +206,17 @@ fn script_flags(text: &[u8]) -> Result<Flags, String> {
         }
     }
     Ok(flags)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_digest_follows_the_text() {
+        let (mut latest, long) = (LatestDigest::default(), vec![b' '; 5000]);
+        for text in [&b""[..], b"return 1", b"return 1", b"return 2", &long, b"return 2", b""] {
+            assert_eq!(latest.of(text), digest(text));
+        }
+    }
 }

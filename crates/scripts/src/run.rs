@@ -96,6 +96,7 @@ pub struct ScriptRun {
     /// Scripts by digest and functions by name, as of this edition of the node's registry.
     known: [HashMap<Box<[u8]>, Callee>; 2],
     known_bytes: usize,
+    latest_digest: code::LatestDigest,
     /// Cached libraries of other nodes, newest first.
     foreign: Vec<Library>,
     edition: u64,
@@ -129,6 +130,7 @@ impl ScriptRun {
             fiber: None,
             known: Default::default(),
             known_bytes: 0,
+            latest_digest: code::LatestDigest::default(),
             foreign: Vec::new(),
             edition: 0,
             command: RespCommand::Eval,
@@ -337,7 +339,10 @@ impl ScriptRun {
                 return self.call_foreign(text, name, (keys, arguments.0));
             }
             (FCall | FCallRo, None) => (Some(self.find(true, name).ok_or(NO_FUNCTION)?), None),
-            (Eval | EvalRo, None) => (self.find(false, &code::digest(checked(name)?)), Some(name)),
+            (Eval | EvalRo, None) => {
+                let digest = self.latest_digest.of(checked(name)?);
+                (self.find(false, &digest), Some(name))
+            }
             _ => (named_digest(name).and_then(|digest| self.find(false, &digest)), foreign),
         };
         let Some(callee) = found else {

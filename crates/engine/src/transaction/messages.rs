@@ -4,6 +4,9 @@ use ringlane_types::codec;
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::request::{Request, Response};
 
+/// The first capacity of a list: enough for most transactions, which then never reallocate.
+const FIRST_BYTES: usize = 256;
+
 /// A list that is read from its beginning.
 #[derive(Debug, Default)]
 pub(super) struct Messages {
@@ -21,6 +24,9 @@ pub(super) fn encoded(response: &Response<'_>) -> Vec<u8> {
 impl Messages {
     /// Appends a message of `bytes` bytes, which `write` fills in.
     pub(super) fn push(&mut self, bytes: usize, write: impl FnOnce(&mut [u8])) {
+        if self.bytes.capacity() == 0 {
+            self.bytes = Vec::with_capacity(FIRST_BYTES.max(size_of::<u32>() + bytes));
+        }
         let start = self.bytes.len() + size_of::<u32>();
         self.bytes.extend_from_slice(&(bytes as u32).to_le_bytes());
         self.bytes.resize(start + bytes, 0);

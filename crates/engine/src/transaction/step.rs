@@ -31,6 +31,7 @@ pub(super) enum Step {
 
 impl Storage {
     /// Executes a request or its next slice, and appends the response to the empty `response`.
+    #[inline]
     pub(super) fn execute_step(
         &mut self,
         asked: &ProgramRequest<'_>,
@@ -56,8 +57,10 @@ impl Storage {
         if let Some(count) = changes {
             self.shard.set_change_count(count);
         }
-        self.shard.set_change_origin(recorded, client.number());
-        self.shard.notify_changes(recorded, asked.event);
+        if self.shard.is_followed() {
+            self.shard.set_change_origin(recorded, client.number());
+            self.shard.notify_changes(recorded, asked.event);
+        }
         if let Some(continuation) = continuation {
             *continuation = self.shard.take_unfinished_call();
         }

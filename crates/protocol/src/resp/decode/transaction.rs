@@ -18,6 +18,9 @@ use ringlane_types::key::Database;
 use ringlane_types::limit_errors;
 use ringlane_types::transaction::WatchedState;
 
+/// The first capacity of the queue of commands: enough for most transactions.
+const FIRST_BYTES: usize = 256;
+
 /// A connection's transaction state: the queued commands and the watched keys.
 #[derive(Debug, Default)]
 pub struct Collected {
@@ -242,6 +245,9 @@ impl RespDecoder {
             if bytes > context.limits.transaction_bytes_max {
                 collected.refuse(TOO_LONG);
                 return Err(TOO_LONG.into());
+            }
+            if collected.commands.capacity() == 0 {
+                collected.commands = Vec::with_capacity(FIRST_BYTES);
             }
             collected.commands.push(b'*');
             collected.commands.extend_from_slice(itoa::Buffer::new().format(count).as_bytes());
