@@ -65,9 +65,11 @@ struct Scenario {
 }
 
 const HIT: usize = "VALUE  0 32\r\n\r\nEND\r\n".len() + 16 + VALUE_BYTES;
+const MULTI_REPLY: usize =
+    "+OK\r\n*3\r\n+OK\r\n:1\r\n$32\r\n\r\n".len() + 3 * "+QUEUED\r\n".len() + VALUE_BYTES;
 
 #[rustfmt::skip]
-const SCENARIOS: [Scenario; 27] = [
+const SCENARIOS: [Scenario; 32] = [
     scenario("text get, 1 request", support::text_get, 1, HIT),
     scenario("text set, 1 request", support::text_set, 1, "STORED\r\n".len()),
     scenario("text get, 64 requests", support::text_get, 64, HIT),
@@ -104,6 +106,11 @@ const SCENARIOS: [Scenario; 27] = [
         cores: 2, keys: KEYS - 100,
         ..scenario("other core: text get, 64 requests", support::text_get_elsewhere, 64, HIT)
     },
+    scenario("redis multi of 3 commands", redis_multi, 1, MULTI_REPLY),
+    Scenario { cores: 2, ..scenario("two cores: redis multi of 3 commands", redis_multi, 1, MULTI_REPLY) },
+    scenario("redis rename and back", redis_rename, 1, 2 * "+OK\r\n".len()),
+    Scenario { cores: 2, ..scenario("two cores: redis rename and back", redis_rename, 1, 2 * "+OK\r\n".len()) },
+    scenario("redis eval of one call", redis_eval, 1, "$32\r\n\r\n".len() + VALUE_BYTES),
 ];
 
 const fn scenario(name: &'static str, write: Write, depth: usize, reply_bytes: usize) -> Scenario {
@@ -143,6 +150,25 @@ fn redis_incr(number: u64, input: &mut Vec<u8>) {
     support::redis(&[b"INCR", &key(KEYS + number / 2)], input);
 }
 
+/// SET, EXPIRE and GET on two keys, in a transaction.
+fn redis_multi(number: u64, input: &mut Vec<u8>) {
+    support::redis(&[b"MULTI"], input);
+    support::redis_set(number, input);
+    redis_expire(number, input);
+    support::redis_get((number + 37) % KEYS, input);
+    support::redis(&[b"EXEC"], input);
+}
+
+fn redis_rename(number: u64, input: &mut Vec<u8>) {
+    let (key, other) = (key(number), key(KEYS + number));
+    support::redis(&[b"RENAME", &key, &other], input);
+    support::redis(&[b"RENAME", &other, &key], input);
+}
+
+fn redis_eval(number: u64, input: &mut Vec<u8>) {
+    support::redis(&[b"EVAL", b"return redis.call('GET', KEYS[1])", b"1", &key(number)], input);
+}
+
 impl Scenario {
     fn repetitions(&self) -> usize {
         let keys = self.depth * if self.name.contains("multiget") { 50 } else { 1 };
@@ -158,7 +184,7 @@ impl Scenario {
             SCARCE_BYTES => (4 * KEYS, Duration::from_millis(1)),
             _ => (KEYS, Duration::ZERO),
         };
-        let mut node = Node::of(&shard, self.cores).fill(fill, step);
+        let mut node = Node::of(&shard, self.cores).with_scripts().fill(fill, step);
         let evicted = node.engine.shard().counters().evictions;
         assert_eq!(evicted > 0, self.memory_bytes == SCARCE_BYTES, "{evicted} evicted");
         let inputs = pipelines(self.write, self.depth, self.keys, self.repetitions());

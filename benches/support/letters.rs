@@ -2,8 +2,8 @@
 //! messages back to back, for two cores that run on one thread.
 
 use ringlane_cluster::link::Peer;
-use ringlane_engine::Outbox;
 use ringlane_engine::cluster::PeerOutbox;
+use ringlane_engine::{Outbox, Transaction};
 use ringlane_types::codec;
 use ringlane_types::request::{Consistency, Request};
 
@@ -16,11 +16,13 @@ const CAPACITY_BYTES: usize = 256 << 10;
 pub struct Letters {
     capacity: Vec<u8>,
     used: usize,
+    /// The transaction that is in transit, and the core to which it goes.
+    pub transaction: Option<(u32, Box<Transaction>)>,
 }
 
 impl Default for Letters {
     fn default() -> Self {
-        Self { capacity: vec![0; CAPACITY_BYTES], used: 0 }
+        Self { capacity: vec![0; CAPACITY_BYTES], used: 0, transaction: None }
     }
 }
 
@@ -77,6 +79,10 @@ impl Outbox for Letters {
     fn send(&mut self, _core: u32, sequence: u32, _: Consistency, request: &Request<'_>) {
         let place = self.add(sequence, codec::encoded_request_bytes(request));
         codec::encode_request(request, place);
+    }
+
+    fn transact(&mut self, core: u32, transaction: Box<Transaction>) {
+        self.transaction = Some((core, transaction));
     }
 
     #[inline]

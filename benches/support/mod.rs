@@ -6,17 +6,20 @@
 use bumpalo::Bump;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_engine::cluster::NoPeers;
-use ringlane_engine::{BoundedOutput, CoreRequest, Engine, EngineConfig, Session, Stop};
+use ringlane_engine::{
+    BoundedOutput, CoreRequest, Engine, EngineConfig, ScriptHost, Session, Stop,
+};
 use ringlane_protocol::compact::client::Frame;
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::{Context, Limits, Output};
+use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_shard::ShardConfig;
-use ringlane_types::codec;
 use ringlane_types::hash::{HashSecret, KeyHash, core_of};
 use ringlane_types::request::{Consistency, Get, ItemRef, Operation, Request, Store, Value};
 use ringlane_types::time::Instant;
+use ringlane_types::{Budget, codec};
 use std::rc::Rc;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 mod letters;
@@ -274,6 +277,10 @@ impl Node {
             let context = Context { limits, now: NOW, hash_secret: &SECRET, scratch };
             let fed = engine.feed(session, &input[at..], &context, out, requests);
             at += fed.consumed;
+            if session.has_transaction() {
+                self.carry_transaction();
+                continue;
+            }
             let is_waiting = !session.pipeline.is_empty();
             match fed.stop {
                 Stop::NeedInput if !is_waiting => break,
@@ -284,6 +291,39 @@ impl Node {
         }
         assert_eq!(at, input.len(), "everything is taken");
         &self.out.0
+    }
+
+    /// Passes the connection's transaction from core to core until it has finished.
+    #[inline(never)]
+    fn carry_transaction(&mut self) {
+        let Self { engine: first, second, session, out, requests, .. } = self;
+        first.resume(session, NOW, out, requests);
+        while let Some((core, transaction)) = requests.transaction.take() {
+            if transaction.is_done() {
+                return session.end_transaction(transaction);
+            }
+            let engine = second.as_mut().filter(|_| core == 1).unwrap_or(first);
+            engine.accept(transaction);
+            let budget = &mut { Budget::UNLIMITED };
+            let mut pass_on = |core, it| requests.transaction = Some((core, it));
+            while engine.advance_transactions(NOW, budget, &mut pass_on) {}
+        }
+    }
+
+    /// Allows Lua scripts.
+    pub fn with_scripts(mut self) -> Self {
+        let scripts = Arc::new(Scripts::new(ScriptSettings {
+            memory_bytes: 16 << 20,
+            instructions_max: u64::MAX,
+            time_limit: Duration::from_secs(5),
+            clock: || Duration::ZERO,
+            seed: 7,
+        }));
+        let host = Arc::new(ScriptHost::new(scripts, Limits::default(), SECRET.clone(), 2));
+        for engine in [Some(&mut self.engine), self.second.as_mut()].into_iter().flatten() {
+            engine.allow_scripts(host.clone());
+        }
+        self
     }
 
     /// Lets the second core execute the requests sent to it, and collects the responses.
