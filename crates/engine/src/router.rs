@@ -1,10 +1,10 @@
-//! Maps a key to the core that owns it, and a client's database number to the number that the shard
-//! stores, which differs after SWAPDB.
+//! Maps a key to the core that owns it, and a client's database number to the shard's number for
+//! that database. The two numbers differ after SWAPDB.
 //!
-//! The core follows from the hash of the key or of its hash tag. A *pinned* database is kept whole
-//! on one core: all its keys count as having one hash tag ([`Key::placed_as`]), so they get every
-//! guarantee that keys of one tag have. Parsing ignores pinning and the owner is corrected
-//! afterwards, so pinning costs nothing on a node that does not use it.
+//! The hash of the key or of its hash tag selects the core. A *pinned* database is kept whole on
+//! one core: all its keys count as having one hash tag ([`Key::placed_as`]), so they get every
+//! guarantee that keys of one tag have. The parser computes each request's owner without regard to
+//! pinning, and only a node with pinned databases corrects that owner afterwards.
 //!
 //! A pinned database is never swapped, so clients and shards know it by the same number.
 

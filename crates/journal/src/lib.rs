@@ -1,14 +1,13 @@
-//! The write-ahead log, which the code calls the *journal* to distinguish it from the message log.
+//! The write-ahead log, which the code calls the *journal* to distinguish it from the server's log.
 //!
 //! ```text
 //! shard -> records -> JournalQueue -> JournalWriter -> segments -> JournalRecovery -> JournalReplay -> shards
-//!          of a turn  a lane per core batches          on a JournalDisk
 //! ```
 //!
 //! In each turn (event-loop iteration), a core writes its shard's records into its own lane of a
-//! queue, and the writer merges the lanes. One sync therefore serves all cores, and a crash cuts
-//! off all cores at the same point. A position at which no transaction is partly logged is *whole*;
-//! replay ends at the last whole position that has reached the disk.
+//! queue, and the writer merges the lanes into segment files. One sync therefore serves all cores,
+//! and a crash cuts off all cores at the same point. A position in the log is *whole* if it splits
+//! no transaction; replay ends at the last whole position that has reached the disk.
 //!
 //! Each snapshot starts a new segment. Replay starts with the segment of the loaded snapshot, which
 //! may already contain some of that segment's changes. This is safe because a record either holds a

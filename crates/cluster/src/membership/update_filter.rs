@@ -1,11 +1,11 @@
 //! Filters a member's gossip before SWIM processes it.
 //!
 //! SWIM trusts everything that members report about each other. A lying member, or any sender in a
-//! cluster without a key, could thus replace a live node with a later boot (incarnation) that
-//! cannot be refuted, or make all others contact addresses at which no node has been seen. An
-//! update about an unknown node or boot therefore counts only once that boot has replied at its
-//! address; until then the boot is probed, and joins through its own reply. Updates about known
-//! boots are left to SWIM, since those boots can refute them.
+//! cluster without a shared secret, could thus report that a live node has restarted, which that
+//! node cannot refute, or make all others contact addresses at which no node has been seen. A
+//! report of an unknown node or of a new run (*boot*) of a node therefore counts only once that
+//! process has replied at its address; until then the address is probed. Updates about known
+//! processes are left to SWIM, since those can refute them.
 
 use foca::{Codec, Header, Member, State};
 
