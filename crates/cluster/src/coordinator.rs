@@ -79,6 +79,7 @@ use ringlane_ring::{Point, REPLICAS_MAX};
 use ringlane_types::call::Arguments;
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::codec;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::program::Program;
 use ringlane_types::request::{Consistency, Request, Response};
@@ -88,6 +89,7 @@ use shared::shared;
 use tag_lock::TagLock;
 use timer::{Timer, Timers};
 use topology::Topology;
+use transaction_keys::Transaction;
 
 mod ack_count;
 mod anti_entropy;
@@ -386,6 +388,12 @@ impl Coordinator {
             self.counters.busy += 1;
             return turn.effects.reply(requester, &Response::Busy);
         }
+        let transaction = match Transaction::of(request, self.settings.pinned) {
+            Ok(transaction) => transaction,
+            Err(error) => {
+                return turn.effects.reply(requester, &Response::Data(EncodedResp(error)));
+            }
+        };
         let kind = Kind::of(&request.operation);
         let is_stale = self.settings.stale_reads && consistency == Consistency::Configured;
         let consistency = if is_stale { Consistency::Stale } else { consistency };
@@ -398,8 +406,7 @@ impl Coordinator {
                 .reply(requester, &Response::QuorumNotReached { needed, reached: 0 });
         };
         let task = &mut operation.task;
-        let is_whole = task.set_keys(request, self.settings.pinned);
-        assert!(is_whole, "the caller makes transactions of few steps on one tag");
+        task.set_keys(request, transaction);
         task.request.resize(bytes, 0);
         // Other nodes hash under their own secrets and must not learn this one's.
         let unreported = Request { hash: request.hash.public(), ..*request };

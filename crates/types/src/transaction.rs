@@ -31,6 +31,11 @@ pub const KEYS_MAX: usize = 16 << 10;
 pub const TOO_LARGE: &[u8] =
     b"-ERR in a cluster a transaction reads or changes too much: nothing was performed\r\n";
 
+/// The error for a transaction with more than [`STEPS_MAX`] steps or keys, or too many bytes.
+pub const TOO_LONG: &[u8] =
+    b"-ERR in a cluster a transaction has at most 512 keys and commands of \
+    one {tag}, and about --max-item-size: nothing was performed\r\n";
+
 /// The error for a multi-key command that old and new nodes would execute differently.
 pub const MIXED_VERSIONS: &str =
     "TRYAGAIN this command is available again when all nodes have been upgraded";

@@ -16,10 +16,9 @@ use ringlane_ring::Point;
 use ringlane_types::call::KeyCommand;
 use ringlane_types::codec;
 use ringlane_types::command::Access;
-use ringlane_types::key::{Database, Databases, Key, KeyBuf};
+use ringlane_types::key::{Database, Key, KeyBuf};
 use ringlane_types::request::{Consistency, Operation as Command, ReplyLimit, Request};
 use ringlane_types::time::Instant;
-use ringlane_types::transaction::steps_of;
 
 /// Capacity that a finished operation's buffers may keep.
 pub(super) const BYTES_KEPT: usize = 4 << 10;
@@ -190,13 +189,15 @@ impl Task {
         }
     }
 
-    /// Records the keys of `request`. Returns false for a malformed transaction.
+    /// Records the key of `request`, and the keys of its transaction if it is one.
     #[inline]
-    pub(super) fn set_keys(&mut self, request: &Request<'_>, pinned: Databases) -> bool {
+    pub(super) fn set_keys(
+        &mut self,
+        request: &Request<'_>,
+        transaction: Option<Box<Transaction>>,
+    ) {
         self.key.set(request.full_key());
-        let Some(steps) = steps_of(&request.operation) else { return true };
-        self.transaction = Transaction::of(request, steps, pinned);
-        self.transaction.is_some()
+        self.transaction = transaction;
     }
 
     /// The state of the task's intent.

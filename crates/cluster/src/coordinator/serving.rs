@@ -2,6 +2,7 @@
 
 use super::congested::reply_must_wait;
 use super::operation::{Ending, Kind, Origin, RequestInfo, Step, Versioning};
+use super::transaction_keys::Transaction;
 use super::{Coordinator, Effects, Turn};
 use crate::link::Peer;
 use crate::message::{Forward, ForwardOutcome, Message, OperationId};
@@ -67,8 +68,9 @@ impl Coordinator {
             operation.task.versioning = Versioning::Fixed(forward.after);
         }
         // Only a single write may carry a version from the forwarding node.
-        let is_whole = operation.task.set_keys(request, self.settings.pinned)
-            && !(forward.is_fixed && operation.task.transaction.is_some());
+        let transaction = Transaction::of(request, self.settings.pinned);
+        let is_whole = transaction.as_ref().is_ok_and(|it| !forward.is_fixed || it.is_none());
+        operation.task.set_keys(request, transaction.unwrap_or_default());
         operation.task.request.extend_from_slice(forward.request);
         self.start(operation, turn, |this, operation, turn| match waits {
             _ if !is_whole => Step::End(Ending::NotBegun),

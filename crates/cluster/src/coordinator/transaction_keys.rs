@@ -10,9 +10,12 @@ use super::Turn;
 use super::phase::Write;
 use super::undo::UndoRecord;
 use ringlane_types::key::{Databases, KEY_BYTES_MAX, Key, KeyBuf};
+use ringlane_types::limit_errors::INVALID_KEY;
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::Request;
-use ringlane_types::transaction::{KEYS_MAX, STEPS_MAX, TransactionStep};
+use ringlane_types::transaction::{KEYS_MAX, STEPS_MAX, TOO_LONG, TransactionStep, steps_of};
+
+const MALFORMED: &[u8] = b"-ERR the transaction is malformed or spans several hash tags\r\n";
 
 /// Bytes of an entry beside its key and value, at most.
 const ENTRY_BYTES: usize = 48;
@@ -116,19 +119,36 @@ impl KeyState {
 }
 
 impl Transaction {
-    /// Collects the keys of the `steps` of `request`. Returns `None` if they are malformed, too
-    /// many, or not all of the request's tag.
-    pub(super) fn of(request: &Request<'_>, steps: &[u8], pinned: Databases) -> Option<Box<Self>> {
+    /// Collects the keys of `request`, if it is a transaction. Each mention of a key counts towards
+    /// the limit.
+    ///
+    /// # Errors
+    /// The error reply, if the steps are malformed, or name too many keys or keys of another tag.
+    #[inline]
+    pub(super) fn of(
+        request: &Request<'_>,
+        pinned: Databases,
+    ) -> Result<Option<Box<Self>>, &'static [u8]> {
+        steps_of(&request.operation).map(|steps| Self::of_steps(request, steps, pinned)).transpose()
+    }
+
+    fn of_steps(
+        request: &Request<'_>,
+        steps: &[u8],
+        pinned: Databases,
+    ) -> Result<Box<Self>, &'static [u8]> {
         let mut keys = vec![KeyBuf::from(request.full_key())];
         for step in TransactionStep::read_all(steps) {
-            let step = step.ok()?.request;
+            let step = step.map_err(|_| MALFORMED)?.request;
             let call = ProgramCall::of_step(&step.operation);
             let named = call.into_iter().flat_map(|it| it.keys_in(step.database()));
             for key in named.filter(|key| *key != step.full_key()).chain([step.full_key()]) {
-                let is_key = (1..=KEY_BYTES_MAX).contains(&key.bytes.len());
-                let has_tag = key.tag(pinned) == request.full_key().tag(pinned);
-                if keys.len() > STEPS_MAX || !is_key || !has_tag {
-                    return None;
+                if !(1..=KEY_BYTES_MAX).contains(&key.bytes.len()) {
+                    return Err(INVALID_KEY);
+                } else if key.tag(pinned) != request.full_key().tag(pinned) {
+                    return Err(MALFORMED);
+                } else if keys.len() > STEPS_MAX {
+                    return Err(TOO_LONG);
                 }
                 keys.push(key.into());
             }
@@ -136,14 +156,15 @@ impl Transaction {
         keys.sort_unstable();
         keys.dedup();
         let keys: Vec<_> = keys.into_iter().map(KeyState::new).collect();
-        (keys.len() <= STEPS_MAX).then(|| {
-            Box::new(Self {
-                order: (0..keys.len() as u32).collect(),
-                key_bytes: keys.iter().map(|state| state.key.bytes.len()).sum(),
-                keys,
-                ..Self::default()
-            })
-        })
+        if keys.len() > STEPS_MAX {
+            return Err(TOO_LONG);
+        }
+        Ok(Box::new(Self {
+            order: (0..keys.len() as u32).collect(),
+            key_bytes: keys.iter().map(|state| state.key.bytes.len()).sum(),
+            keys,
+            ..Self::default()
+        }))
     }
 
     /// The transaction for a single-key command that has replaced `prior` by `record` in the view

@@ -26,7 +26,7 @@ use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Consistency, Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{
-    Role, STEPS_MAX, TOO_LARGE, TransactionOutcome, TransactionStep, replies_in,
+    Role, STEPS_MAX, TOO_LARGE, TOO_LONG, TransactionOutcome, TransactionStep, replies_in,
 };
 
 /// Maximum requests of a split transaction, because they are grouped by tag without yielding.
@@ -44,8 +44,6 @@ const SEVERAL_SLOTS: &[u8] =
 /// The error for a transaction that `--split-transactions` would allow.
 const NOT_SPLIT: &[u8] = b"-CROSSSLOT Keys in request don't hash to the same slot: give them one \
                                {tag}, or see --split-transactions\r\n";
-const TOO_LONG: &[u8] = b"-ERR in a cluster a transaction has at most 512 keys and commands of \
-                                     one {tag}, and about --max-item-size: nothing was performed\r\n";
 
 /// The transactions that run through this core's coordinator.
 #[derive(Default)]

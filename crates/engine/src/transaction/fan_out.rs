@@ -21,7 +21,7 @@ use ringlane_types::key::{Database, Key};
 use ringlane_types::program::{ProgramCall, ProgramContext};
 use ringlane_types::request::{Consistency, ReplyLimit, Response};
 use ringlane_types::time::Instant;
-use ringlane_types::transaction::TOO_LARGE;
+use ringlane_types::transaction::{TOO_LARGE, TOO_LONG};
 
 /// The cost, in requests, of sending one request to the coordinator.
 const ASKED_REQUESTS: u32 = 8;
@@ -91,7 +91,7 @@ impl Planner<'_> {
     ) -> Option<Box<Transaction>> {
         let failure = codec::decode_response(&refused.failure).ok()?;
         if call.writes()
-            || !matches!(failure, Response::Data(EncodedResp(TOO_LARGE)))
+            || !matches!(failure, Response::Data(EncodedResp(TOO_LARGE | TOO_LONG)))
             || refused.fans_out()
         {
             return None;

@@ -217,6 +217,27 @@ fn a_program_that_an_older_member_lacks_is_refused() {
 }
 
 #[test]
+fn too_many_keys_of_one_tag_are_refused_or_read_one_by_one() {
+    for (replication, tag) in
+        REPLICATIONS.into_iter().flat_map(|it| (0..4).map(move |tag| (it, tag)))
+    {
+        let mut pair = pair(replication);
+        let mut say = |commands: &str| pair.say(&commands.replace('#', &format!("{{{tag}}}")));
+        let sources: String = (0..600).map(|key| format!(" #{key}")).collect();
+        assert_eq!(say("SADD #0 x"), ":1\r\n");
+        assert_eq!(say(&format!("SUNION{sources}")), "*1\r\n$1\r\nx\r\n");
+        for refused in [
+            format!("SUNIONSTORE #new{sources}"),
+            format!("MULTI; DEL #0; SUNION{sources}; EXEC"),
+            format!("MULTI; {}EXEC", "RENAME #0 #new; ".repeat(257)),
+        ] {
+            assert!(say(&refused).contains("at most 512 keys"), "{refused:.40}");
+            assert_eq!(say("EXISTS #0; EXISTS #new"), ":1\r\n:0\r\n");
+        }
+    }
+}
+
+#[test]
 fn what_no_message_takes_is_refused_and_leaves_nothing() {
     for (replication, tag) in
         REPLICATIONS.into_iter().flat_map(|it| (0..4).map(move |tag| (it, tag)))
