@@ -587,7 +587,7 @@ impl Core {
         }
         let coordinator = self.engine.coordinator().expect("one of a cluster's");
         assert_eq!(coordinator.operations(), 0, "something is under way forever");
-        self.engine.shard.check_invariants();
+        self.engine.shard().check_invariants();
     }
 }
 

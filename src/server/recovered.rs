@@ -30,7 +30,7 @@ struct State {
 }
 
 impl Recovered {
-    /// Merges the [`Engine::recovery_metadata`] bytes that were saved with the loaded records.
+    /// Merges the recovery metadata that was saved with the loaded records.
     pub(super) fn add(&self, bytes: &[u8]) {
         let mut state = self.state();
         let all =
