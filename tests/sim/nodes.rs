@@ -43,6 +43,11 @@ fn a_circuit_breaker_does_not_outlast_the_reconnection_of_links() {
 }
 
 #[test]
+fn a_pop_that_still_awaits_its_outcome_loses_no_job() {
+    World::run(83980, None).expect("the client learns that the outcome is unknown");
+}
+
+#[test]
 fn a_seed_repeats_exactly() {
     for seed in [1, 2] {
         assert_eq!(World::run(seed, None), World::run(seed, None));

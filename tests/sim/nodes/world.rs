@@ -88,6 +88,8 @@ impl World {
         self.wait_for("a stale cached value is invalidated", |world| {
             world.workload.is_caught_up()
         })?;
+        // A pop whose reply was lost with a link reports its unknown outcome only at its timeout.
+        self.wait_for("the operations end", |world| !world.has_operations())?;
         let until = self.net.now() + Duration::from_millis(100);
         self.wait_for("the last jobs arrive", |world| world.net.now() >= until)?;
         self.workload.check_jobs()?;
@@ -204,14 +206,17 @@ impl World {
         })
     }
 
+    fn has_operations(&self) -> bool {
+        let mut cores = self.nodes.iter().flatten().flat_map(|node| &node.cores);
+        cores.any(|it| it.core.engine().coordinator().is_some_and(|it| it.operations() > 0))
+    }
+
     fn is_idle(&self) -> bool {
-        self.nodes.iter().flatten().all(|node| {
+        let is_idle = |node: &SimNode| {
             node.state.connections.load(Relaxed) == 0
-                && node.cores.iter().map(|it| it.core.engine()).all(|engine| {
-                    !engine.has_locks()
-                        && engine.coordinator().is_none_or(|it| it.operations() == 0)
-                })
-        })
+                && node.cores.iter().all(|it| !it.core.engine().has_locks())
+        };
+        self.nodes.iter().flatten().all(is_idle) && !self.has_operations()
     }
 
     fn pass_up_to(&mut self, millis: u64) -> Result<(), String> {
