@@ -3,16 +3,16 @@
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::wait_for;
 
-use crate::THREE_COPIES;
 use crate::admin::{key_file, refused, ringlane};
 use crate::load::{Load, Plan};
 use crate::network_latency::behind_relay;
+use crate::{LONG_TIMEOUTS, THREE_COPIES};
 
 #[test]
 fn an_eavesdropper_sees_keys_and_values_only_without_a_key() {
     let key = ["--cluster-key-file", &key_file("sealed", "a secret that all nodes share")];
     for flags in [&[][..], &key] {
-        let (cluster, relay) = behind_relay(0..1, flags);
+        let (cluster, relay) = behind_relay(0..1, &[flags, &LONG_TIMEOUTS].concat());
         for value in [b"a short value".to_vec(), b"a long value".repeat(50_000)] {
             cluster.nodes[0].client().store("a-telling-key", &value);
             assert_eq!(cluster.nodes[1].client().fetch("a-telling-key"), Some(value));
