@@ -25,7 +25,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         IncrEx => "From Redis 8.8.",
         IncrByFloat => "Exact; refuses hexadecimal numbers and those above 1.8e308.",
         MSet => "Atomic only on one tag of a strict cluster.",
-        MSetNx => "At most 1,024 keys inside `MULTI`. A cluster needs one tag.",
+        MSetNx => "At most 1,024 keys inside `MULTI`. A cluster needs one tag, and takes 256 keys.",
         Lcs => "Values up to about 2,000 bytes.",
         BitCount => "`START` without `END` is from Valkey 8.",
         Save => "Needs `--snapshot-dir`. Blocks only its client.",
