@@ -62,7 +62,7 @@ fn undeclared_keys_are_those_of_the_cores_of_declared_ones() {
     for command in [
         "'rename', i, KEYS[1]",
         "'copy', i, KEYS[1]",
-        "'msetnx', i, 1, '{tag}new', 1",
+        "'msetnx', i, 1, '{tag}new' .. i, 1",
         "'renamenx', KEYS[1], 'key' .. i",
     ] {
         let script = format!("for i = 1, 64 do redis.pcall({command}) end");
