@@ -25,7 +25,8 @@
 //! - A write computed from the current record (`incr`, `cas`, `append`, `delete`) is *guarded*: a
 //!   replica refuses the write if it holds a record that the coordinator had not seen.
 //!
-//! Requests from one connection for one key execute in order (`clients`).
+//! Requests from one connection for one key execute in order (`clients`). Short writes that queue
+//! up for one key are replicated together (`batching`).
 //!
 //! If a link is congested, an operation keeps its request until the link has capacity
 //! (`congested`). Congestion does not count as a failure.
@@ -69,7 +70,7 @@ use flushing::Barriers;
 use handoff::HintedHandoff;
 use intents::Intents;
 use local_replica::LocalReplica;
-use operation::{Kind, Origin, Progress, RequestInfo};
+use operation::{Kind, Operation, Origin, Progress, RequestInfo};
 use operations::Operations;
 use phase::Phase;
 use range_transfer::RangeTransfers;
@@ -93,6 +94,7 @@ use transaction_keys::Transaction;
 
 mod ack_count;
 mod anti_entropy;
+mod batching;
 mod catch_up;
 mod client_ref;
 mod clients;
@@ -382,45 +384,70 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         debug_assert!(point == self.point_of(request.full_key()), "computed from the key");
-        let bytes = codec::encoded_request_bytes(request);
-        let origin = Origin::Client(requester);
-        if self.operations.holds_too_much(origin, request.key.len() + bytes, &self.settings) {
-            self.counters.busy += 1;
-            return turn.effects.reply(requester, &Response::Busy);
-        }
-        let transaction = match Transaction::of(request, self.settings.pinned) {
-            Ok(transaction) => transaction,
-            Err(error) => {
-                return turn.effects.reply(requester, &Response::Data(EncodedResp(error)));
-            }
-        };
         let kind = Kind::of(&request.operation);
         let is_stale = self.settings.stale_reads && consistency == Consistency::Configured;
         let consistency = if is_stale { Consistency::Stale } else { consistency };
-        let asked = RequestInfo { origin, kind, consistency, point, until: self.until(turn.now) };
-        let Some(mut operation) = self.operations.begin(asked) else {
-            self.counters.quorum_failures += 1;
-            let needed = self.needed(kind, consistency);
-            return turn
-                .effects
-                .reply(requester, &Response::QuorumNotReached { needed, reached: 0 });
+        let (origin, until) = (Origin::Client(requester), self.until(turn.now));
+        let asked = RequestInfo { origin, kind, consistency, point, until };
+        let Some(mut operation) = self.open_operation(requester, asked, request, turn) else {
+            return;
         };
-        let task = &mut operation.task;
-        task.set_keys(request, transaction);
-        task.request.resize(bytes, 0);
-        // Other nodes hash under their own secrets and must not learn this one's.
-        let unreported = Request { hash: request.hash.public(), ..*request };
-        codec::encode_request(&unreported, &mut task.request);
-        let id = task.id;
+        let (id, bytes) = (operation.task.id, operation.task.request.len());
+        operation.task.is_batchable = self.is_batchable(request, bytes, consistency);
         // Half, so that the message around the request need not be measured.
         let may_be_overtaken =
             self.settings.replication.replicas() > 1 || bytes > crate::flow::LONG_BYTES / 2;
-        if !self.clients.admit(requester, request.full_key(), id, may_be_overtaken) {
+        let mut may_start = self.clients.admit(requester, request.full_key(), id, may_be_overtaken);
+        if may_start && operation.task.is_batchable {
+            let hash = self.settings.hash(request.full_key()).to_bits();
+            may_start = self.clients.batches().try_lead(hash, requester);
+            if !may_start {
+                self.clients.batches().enlist(hash, id);
+            }
+        }
+        if !may_start {
             operation.phase = Phase::Queued;
             return self.operations.give_back(operation, Progress::Waits);
         }
         self.start(operation, turn, Self::begin);
         self.begin_queued(turn);
+    }
+
+    /// Creates and lends the operation for a client's request, or replies that there can be none.
+    #[inline]
+    fn open_operation<S: ReplicaStore, O: Effects>(
+        &mut self,
+        requester: ClientRef,
+        asked: RequestInfo,
+        request: &Request<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Option<Box<Operation>> {
+        let bytes = codec::encoded_request_bytes(request);
+        let refusal = if self.operations.holds_too_much(
+            asked.origin,
+            request.key.len() + bytes,
+            &self.settings,
+        ) {
+            self.counters.busy += 1;
+            Response::Busy
+        } else {
+            match Transaction::of(request, self.settings.pinned) {
+                Err(error) => Response::Data(EncodedResp(error)),
+                Ok(transaction) => match self.operations.begin(asked) {
+                    Some(mut operation) => {
+                        operation.task.set_request(request, bytes, transaction);
+                        return Some(operation);
+                    }
+                    None => {
+                        self.counters.quorum_failures += 1;
+                        let needed = self.needed(asked.kind, asked.consistency);
+                        Response::QuorumNotReached { needed, reached: 0 }
+                    }
+                },
+            }
+        };
+        self.clients.refuse(requester, request.full_key(), &refusal, turn);
+        None
     }
 
     /// The deadline of an operation that starts now.

@@ -62,6 +62,22 @@ impl<'b> Call<'b> {
         }
     }
 
+    /// Whether this is a write that ends soon and has a short reply. It needs no reply limit, so
+    /// later requests cannot overtake it.
+    #[inline]
+    pub fn is_short_write(&self) -> bool {
+        self.function.is(SHORT)
+            && !self.has_many_arguments()
+            && (self.function != KeyCommand::XAdd || !self.trims())
+    }
+
+    /// Whether an XADD may have a trimming option, which follows the time and NOMKSTREAM.
+    fn trims(&self) -> bool {
+        let is_option =
+            |word: &[u8]| [&b"MAXLEN"[..], b"MINID"].iter().any(|it| word.eq_ignore_ascii_case(it));
+        self.arguments.take(3).any(is_option)
+    }
+
     /// Whether the reply may contain any number of a collection's elements.
     pub fn has_many_elements(&self) -> bool {
         self.function.is(MANY | PARTS)
@@ -96,6 +112,8 @@ const WALKS: u8 = 8;
 const QUEUED: u8 = 16;
 /// The command removes data, now or later, so it is allowed when memory is full.
 const FREES: u8 = 32;
+/// The command is a write whose reply is a number, a status or an id, whatever the key holds.
+const SHORT: u8 = 64;
 
 macro_rules! functions {
     ($(#[doc = $summary:literal] $variant:ident = $code:literal, $access:ident $(, $extent:expr)?;)*) => {
@@ -197,15 +215,15 @@ functions! {
     /// Overwrites a part of a value.
     SetRange = 4, Write;
     /// Adds to a signed number.
-    IncrBy = 5, Write;
+    IncrBy = 5, Write, SHORT;
     /// Adds to a decimal number.
     IncrByFloat = 6, Write;
     /// Removes an item that has a certain value.
     DelIfEq = 7, Write, FREES;
     /// Sets a deadline under conditions.
-    Expire = 8, Write, FREES;
+    Expire = 8, Write, SHORT | FREES;
     /// Removes the deadline.
-    Persist = 9, Write, FREES;
+    Persist = 9, Write, SHORT | FREES;
     /// Returns a bit.
     GetBit = 10, Read;
     /// Changes a bit.
@@ -241,13 +259,13 @@ functions! {
     /// Counts the replicas that hold the latest write, in a cluster.
     AckCount = 31, Read;
     /// Adds to the beginning of a list.
-    LPush = 32, Write;
+    LPush = 32, Write, SHORT;
     /// Adds to the end of a list.
-    RPush = 33, Write;
+    RPush = 33, Write, SHORT;
     /// Adds to the beginning of a list, only if the list exists.
-    LPushX = 34, Write;
+    LPushX = 34, Write, SHORT;
     /// Adds to the end of a list, only if the list exists.
-    RPushX = 35, Write;
+    RPushX = 35, Write, SHORT;
     /// Takes the first elements of a list.
     LPop = 36, Write, COUNTED | FREES;
     /// Takes the last elements of a list.
@@ -269,11 +287,11 @@ functions! {
     /// Finds elements of a list.
     LPos = 45, Read, MANY | QUEUED;
     /// Stores fields of a hash.
-    HSet = 64, Write;
+    HSet = 64, Write, SHORT;
     /// Stores a field of a hash, only if the field does not exist.
-    HSetNx = 65, Write;
+    HSetNx = 65, Write, SHORT;
     /// Stores fields of a hash, and replies OK instead of a count.
-    HMSet = 66, Write;
+    HMSet = 66, Write, SHORT;
     /// Returns a field of a hash.
     HGet = 67, Read;
     /// Returns fields of a hash.
@@ -289,11 +307,11 @@ functions! {
     /// Returns whether a hash has a field.
     HExists = 73, Read;
     /// Removes fields of a hash.
-    HDel = 74, Write, FREES;
+    HDel = 74, Write, SHORT | FREES;
     /// Returns the length of a field of a hash.
     HStrLen = 75, Read;
     /// Adds to a number in a field of a hash.
-    HIncrBy = 76, Write;
+    HIncrBy = 76, Write, SHORT;
     /// Adds to a decimal number in a field of a hash.
     HIncrByFloat = 77, Write;
     /// Returns random fields of a hash.
@@ -325,9 +343,9 @@ functions! {
     /// Executes another hash command as of a given time.
     HAt = 91, Write;
     /// Adds members to a set.
-    SAdd = 96, Write;
+    SAdd = 96, Write, SHORT;
     /// Removes members of a set.
-    SRem = 97, Write, FREES;
+    SRem = 97, Write, SHORT | FREES;
     /// Returns whether a set has a member.
     SIsMember = 98, Read;
     /// Returns which of the given members a set has.
@@ -343,11 +361,11 @@ functions! {
     /// Returns some members of a set and the next cursor.
     SScan = 104, Read, MANY;
     /// Adds members to a sorted set, or changes their scores.
-    ZAdd = 128, Write;
+    ZAdd = 128, Write, SHORT;
     /// Adds to the score of a member of a sorted set.
-    ZIncrBy = 129, Write;
+    ZIncrBy = 129, Write, SHORT;
     /// Removes members of a sorted set.
-    ZRem = 130, Write, FREES;
+    ZRem = 130, Write, SHORT | FREES;
     /// Returns the number of members of a sorted set.
     ZCard = 131, Read;
     /// Returns the score of a member of a sorted set.
@@ -417,7 +435,7 @@ functions! {
     /// Runs a script or function, as a step of a transaction in a cluster.
     Script = 220, Write;
     /// Adds an entry to a stream, at the time that is its first argument.
-    XAdd = 230, Write;
+    XAdd = 230, Write, SHORT;
     /// Removes the oldest entries of a stream.
     XTrim = 231, Write, QUEUED | FREES;
     /// Removes entries of a stream.

@@ -135,7 +135,13 @@ impl Operation<'_> {
     /// a copy of a replaced value.
     #[inline]
     pub fn returns_copy(&self) -> bool {
-        matches!(self, Operation::Call(call) if call.function != KeyCommand::GetDel && !call.function.is_brief())
+        matches!(self, Operation::Call(call) if call.function != KeyCommand::GetDel && !call.is_short_write())
+    }
+
+    /// See [`Call::is_short_write`].
+    #[inline]
+    pub fn is_short_write(&self) -> bool {
+        matches!(self, Operation::Call(call) if call.is_short_write())
     }
 
     /// Whether this is a command on a collection, or may turn out to be one.

@@ -116,6 +116,13 @@ impl<'b> TransactionStep<'b> {
         codec::encode_request(&request, &mut steps[start..]);
     }
 
+    /// Appends a [`Role::Command`] whose request is already encoded, with its public hash.
+    pub fn write_command(request: &[u8], steps: &mut Vec<u8>) {
+        steps.put_u32(1 + request.len() as u32);
+        steps.put_u8(0);
+        steps.extend_from_slice(request);
+    }
+
     /// Decodes the steps of a list, which may hold arbitrary bytes.
     pub fn read_all(steps: &'b [u8]) -> impl Iterator<Item = Result<Self, CodecError>> {
         Reader::new(steps).longs().map(|step| Self::read(step?))
@@ -212,7 +219,12 @@ impl<'b> TransactionOutcome<'b> {
 
 /// Decodes the responses in a list of replies, which may hold arbitrary bytes.
 pub fn replies_in(replies: &[u8]) -> impl Iterator<Item = Result<Response<'_>, CodecError>> {
-    Reader::new(replies).longs().map(|reply| codec::decode_response(reply?))
+    encoded_replies_in(replies).map(|reply| codec::decode_response(reply?))
+}
+
+/// Like [`replies_in`], without decoding the responses.
+pub fn encoded_replies_in(replies: &[u8]) -> impl Iterator<Item = Result<&[u8], CodecError>> {
+    Reader::new(replies).longs()
 }
 
 #[cfg(test)]

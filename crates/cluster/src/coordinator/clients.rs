@@ -8,12 +8,14 @@ use super::{ClientRef, CoordinatorSettings, Effects, Turn};
 use crate::message::OperationId;
 use crate::store::ReplicaStore;
 use crate::version::Version;
+use batches::Batches;
 use key_queue::{KeyQueues, QueueKey};
 use ringlane_types::codec;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::Key;
 use ringlane_types::request::Response;
 
+pub(super) mod batches;
 mod key_queue;
 
 /// The state that one core keeps about the requests of this node's clients.
@@ -21,13 +23,15 @@ mod key_queue;
 pub(super) struct Clients {
     secret: Rc<HashSecret>,
     key_queues: KeyQueues,
+    batches: Batches,
     latest_writes: LatestWrites,
 }
 
 impl Clients {
     pub(super) fn new(secret: Rc<HashSecret>) -> Self {
         let key_queues = KeyQueues::new(secret.table_hasher());
-        Self { secret, key_queues, latest_writes: LatestWrites::default() }
+        let batches = Batches::new(secret.table_hasher());
+        Self { secret, key_queues, batches, latest_writes: LatestWrites::default() }
     }
 
     fn hash(&self, key: Key<'_>) -> KeyHash {
@@ -53,7 +57,7 @@ impl Clients {
         if !may_be_overtaken && !self.has_queues() {
             return true;
         }
-        let queue = QueueKey::of(requester, self.hash(key));
+        let queue = QueueKey::of(requester, self.hash(key).to_bits());
         !may_be_overtaken && !self.key_queues.has(queue)
             || self.key_queues.enter(queue, requester.sequence, id)
     }
@@ -62,6 +66,30 @@ impl Clients {
     #[inline]
     pub(super) fn take_ready(&mut self) -> Option<OperationId> {
         self.key_queues.take_ready()
+    }
+
+    /// Lets an operation start that is the first of its queue.
+    pub(super) fn make_ready(&mut self, id: OperationId) {
+        self.key_queues.make_ready(id);
+    }
+
+    /// The operations that a connection has queued for the key with this hash, in order.
+    pub(super) fn queued_behind(
+        &self,
+        requester: ClientRef,
+        hash: u64,
+    ) -> impl Iterator<Item = OperationId> {
+        self.key_queues.waiting(QueueKey::of(requester, hash))
+    }
+
+    #[inline]
+    pub(super) fn batches(&mut self) -> &mut Batches {
+        &mut self.batches
+    }
+
+    /// Lets the short writes of `key` start, if they wait for a request of `requester`.
+    pub(super) fn release_batch(&mut self, requester: ClientRef, key: Key<'_>) {
+        self.batches.release(self.hash(key).to_bits(), requester);
     }
 
     /// The version of the latest write of `key`; [`Version::NONE`] if it is not remembered.
@@ -77,8 +105,28 @@ impl Clients {
         response: &Response<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        turn.effects.reply(requester, response);
+        if Batches::is_batch(requester) {
+            let mut encoded = Vec::new();
+            codec::append_response(response, &mut encoded);
+            self.batches.end(requester, encoded);
+        } else {
+            turn.effects.reply(requester, response);
+        }
         self.leave_queue(requester, key);
+    }
+
+    /// Replies to a request that has joined no queue.
+    pub(super) fn refuse<S: ReplicaStore, O: Effects>(
+        &mut self,
+        requester: ClientRef,
+        key: Key<'_>,
+        response: &Response<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        match Batches::is_batch(requester) {
+            true => self.reply(requester, key, response, turn),
+            false => turn.effects.reply(requester, response),
+        }
     }
 
     /// Like `reply`, with a response encoded by the codec.
@@ -89,7 +137,11 @@ impl Clients {
         response: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) {
-        turn.effects.pass_on(requester, response);
+        if Batches::is_batch(requester) {
+            self.batches.end(requester, response.to_vec());
+        } else {
+            turn.effects.pass_on(requester, response);
+        }
         self.leave_queue(requester, key);
     }
 
@@ -112,10 +164,14 @@ impl Clients {
         self.reply(requester, task.key.get(), &response, turn);
     }
 
-    /// Lets the connection's next request for `key` start.
+    /// Lets the requests for `key` start that wait for this one.
     pub(super) fn leave_queue(&mut self, requester: ClientRef, key: Key<'_>) {
-        if self.has_queues() {
-            self.key_queues.leave(QueueKey::of(requester, self.hash(key)), requester.sequence);
+        if self.has_queues() || self.batches.is_active() {
+            let hash = self.hash(key).to_bits();
+            self.key_queues.leave(QueueKey::of(requester, hash), requester.sequence);
+            if self.batches.is_active() {
+                self.batches.release(hash, requester);
+            }
         }
     }
 

@@ -146,6 +146,8 @@ pub(super) struct Task {
     pub is_parked: bool,
     /// The request changed nothing on top of an intent, so it must rerun after the decision.
     pub needs_decided_keys: bool,
+    /// The request may join a batch, or is one. Later writes of its key may wait for it.
+    pub is_batchable: bool,
     /// The newest version issued for the operation. Replicas may hold a write under it.
     pub version: Version,
     pub versioning: Versioning,
@@ -177,6 +179,7 @@ impl Task {
             replied: false,
             is_parked: false,
             needs_decided_keys: false,
+            is_batchable: false,
             version: Version::NONE,
             versioning: Versioning::Open,
             counted: None,
@@ -198,6 +201,23 @@ impl Task {
     ) {
         self.key.set(request.full_key());
         self.transaction = transaction;
+    }
+
+    /// Like `set_keys`, and encodes the request of a client, which takes `bytes`.
+    #[inline]
+    pub(super) fn set_request(
+        &mut self,
+        request: &Request<'_>,
+        bytes: usize,
+        transaction: Option<Box<Transaction>>,
+    ) {
+        self.set_keys(request, transaction);
+        self.request.resize(bytes, 0);
+        // Other nodes hash under their own secrets and must not learn this one's.
+        codec::encode_request(
+            &Request { hash: request.hash.public(), ..*request },
+            &mut self.request,
+        );
     }
 
     /// The state of the task's intent.

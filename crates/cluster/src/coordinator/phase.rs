@@ -16,7 +16,7 @@ use ringlane_types::time::Instant;
 pub(super) enum Phase {
     /// To be started, or started again, at the next check.
     Waiting,
-    /// Not started: the connection's previous request for the same key has no reply yet.
+    /// Not started: the request waits for an earlier one for the same key, or for its batch.
     Queued,
     /// The link with the peer has no capacity for the request or the reply.
     Congested(Congested),

@@ -3,7 +3,7 @@
 
 use super::congested::check_replicas;
 use super::intents::Intent;
-use super::operation::{Ending, Operation, Progress, Step};
+use super::operation::{Ending, Operation, Origin, Progress, Step};
 use super::phase::{Congested, Phase};
 use super::scheduler::hedging::may_be_hedged;
 use super::shared::shared;
@@ -103,26 +103,53 @@ impl Coordinator {
         progress
     }
 
-    /// Starts the queued requests whose predecessor has its reply. A request that has waited until
-    /// its deadline ends without an attempt: otherwise each of many requests for one silent replica
-    /// would delay the next by a whole timeout.
+    /// Starts the queued requests whose predecessor has its reply, and ends the requests of batches
+    /// that have ended.
     pub(super) fn begin_queued<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         while self.intents.has_woken() {
             self.resume_woken(turn);
         }
-        while let Some(id) = self.clients.take_ready() {
-            let operation = self.operations.lend(id).expect("it waits until it is its turn");
-            assert!(matches!(operation.phase, Phase::Queued), "it has not been started");
-            self.start(operation, turn, |this, operation, turn| {
-                let asked = operation.task.asked;
-                if asked.until > turn.now {
-                    return this.begin(operation, turn);
+        // Batches begin last, so that they take all writes that are ready.
+        loop {
+            if let Some((members, response)) = self.clients.batches().take_ended() {
+                self.end_batch(&members, &response, turn);
+            } else if let Some(id) = self.clients.take_ready() {
+                match self.operations.get(id).map(|operation| &operation.task) {
+                    // It has ended with its batch.
+                    None => {}
+                    Some(task) if task.is_batchable => {
+                        let hash = self.settings.hash(task.key.get()).to_bits();
+                        self.clients.batches().enlist(hash, id);
+                    }
+                    Some(_) => self.begin_waiting(id, turn),
                 }
-                let needed = this.needed(asked.kind, asked.consistency);
-                Step::End(Ending::Short { needed, reached: 0 })
-            });
+            } else if let Some((hash, firsts)) = self.clients.batches().take_due() {
+                self.begin_batches(hash, &firsts, turn);
+            } else {
+                break;
+            }
         }
         assert!(self.operations.lent() == 0, "an operation was not given back");
+    }
+
+    /// Starts a queued request. A request that has waited until its deadline ends without an
+    /// attempt: otherwise each of many requests for one silent replica would delay the next by a
+    /// whole timeout.
+    pub(super) fn begin_waiting<S: ReplicaStore, O: Effects>(
+        &mut self,
+        id: OperationId,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let operation = self.operations.lend(id).expect("it waits until it is its turn");
+        assert!(matches!(operation.phase, Phase::Queued), "it has not been started");
+        self.start(operation, turn, |this, operation, turn| {
+            let asked = operation.task.asked;
+            if asked.until > turn.now {
+                return this.begin(operation, turn);
+            }
+            let needed = this.needed(asked.kind, asked.consistency);
+            Step::End(Ending::Short { needed, reached: 0 })
+        });
     }
 
     /// Checks the operations that are due.
@@ -169,6 +196,11 @@ impl Coordinator {
     ) -> Step {
         if let Phase::Queued = operation.phase {
             return Step::Wait;
+        }
+        if let (true, Origin::Client(requester)) =
+            (operation.task.is_batchable, operation.task.asked.origin)
+        {
+            self.clients.release_batch(requester, operation.task.key.get());
         }
         if operation.task.asked.until <= turn.now {
             return self.give_up(operation, turn);

@@ -142,6 +142,8 @@ pub struct CoordinatorCounters {
     pub served: u64,
     /// Requests coordinated for this node's own clients.
     pub coordinated: u64,
+    /// Writes that were replicated in a batch with other writes of their key.
+    pub batched: u64,
     /// Replicas that were sent a newer record than they had returned.
     pub read_repairs: u64,
     /// Writes retried under a newer version.

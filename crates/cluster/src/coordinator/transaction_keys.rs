@@ -137,18 +137,21 @@ impl Transaction {
         steps: &[u8],
         pinned: Databases,
     ) -> Result<Box<Self>, &'static [u8]> {
-        let mut keys = vec![KeyBuf::from(request.full_key())];
+        let (mut keys, mut mentions) = (vec![KeyBuf::from(request.full_key())], 0);
         for step in TransactionStep::read_all(steps) {
             let step = step.map_err(|_| MALFORMED)?.request;
             let call = ProgramCall::of_step(&step.operation);
             let named = call.into_iter().flat_map(|it| it.keys_in(step.database()));
             for key in named.filter(|key| *key != step.full_key()).chain([step.full_key()]) {
+                mentions += 1;
                 if !(1..=KEY_BYTES_MAX).contains(&key.bytes.len()) {
                     return Err(INVALID_KEY);
+                } else if mentions > STEPS_MAX {
+                    return Err(TOO_LONG);
+                } else if key == request.full_key() {
+                    continue;
                 } else if key.tag(pinned) != request.full_key().tag(pinned) {
                     return Err(MALFORMED);
-                } else if keys.len() > STEPS_MAX {
-                    return Err(TOO_LONG);
                 }
                 keys.push(key.into());
             }

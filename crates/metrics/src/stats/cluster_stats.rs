@@ -77,7 +77,7 @@ pub struct LinkCounters {
 type Stat = (&'static str, Kind, &'static str, fn(&CoreClusterStats) -> u64);
 
 /// All statistics that are summed over the cores, in the order of `stats cluster`.
-pub(super) const STATS: [Stat; 54] = [
+pub(super) const STATS: [Stat; 55] = [
     ("operations", Kind::Gauge, "Operations in flight.", |core| core.operations),
     (
         "coordinated",
@@ -183,6 +183,9 @@ pub(super) const STATS: [Stat; 54] = [
     }),
     ("breakers_closed", Kind::Counter, "Times that a circuit breaker has closed.", |core| {
         core.breaker_counters.closed
+    }),
+    ("batched_writes", Kind::Counter, "Writes replicated in a batch for their key.", |core| {
+        core.counters.batched
     }),
     ("write_retries", Kind::Counter, "Writes retried under a newer version.", |core| {
         core.counters.write_retries

@@ -65,6 +65,7 @@ impl ReplySizeEstimate {
         held: impl FnOnce() -> usize,
     ) -> usize {
         let (is_read, is_list) = returns(&mut { request.operation });
+        let is_read = is_read && !request.operation.is_short_write();
         // Each number in the reply is no longer than the arguments that request it.
         let mut expected = if is_list { bytes } else { 0 };
         if is_read {

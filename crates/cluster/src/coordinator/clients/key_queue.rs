@@ -3,6 +3,7 @@
 //! Clients pipeline requests and expect each request to see the effect of the previous one: a `get`
 //! after a `delete` without a reply must miss. Operations take different amounts of time, so a
 //! request starts only when the connection's previous request for the same key has its reply.
+//! The writes of a [batch](crate::coordinator::batching) start together, and leave in order.
 //! Requests for other keys, or from other connections, do not wait.
 //!
 //! If each key has a single replica, the link to that replica keeps short requests in order. Only a
@@ -13,7 +14,6 @@ use std::collections::{HashMap, VecDeque};
 
 use crate::coordinator::ClientRef;
 use crate::message::OperationId;
-use ringlane_types::hash::KeyHash;
 
 /// One connection and one key. Keys of equal hash share a queue, which only costs them a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -25,9 +25,9 @@ pub(super) struct QueueKey {
 }
 
 impl QueueKey {
-    pub(super) fn of(requester: ClientRef, key: KeyHash) -> Self {
+    pub(super) fn of(requester: ClientRef, key: u64) -> Self {
         let ClientRef { core, connection, generation, sequence: _ } = requester;
-        Self { core, connection, generation, key: key.to_bits() }
+        Self { core, connection, generation, key }
     }
 }
 
@@ -78,6 +78,16 @@ impl KeyQueues {
     /// Whether a key has a queue.
     pub(super) fn has(&self, key: QueueKey) -> bool {
         self.queues.contains_key(&key)
+    }
+
+    /// The operations of a queue that wait for the one that has started.
+    pub(super) fn waiting(&self, key: QueueKey) -> impl Iterator<Item = OperationId> {
+        self.queues.get(&key).into_iter().flat_map(|queue| &queue.waiting).map(|(_, id)| *id)
+    }
+
+    /// Lets an operation start that is the first of its queue.
+    pub(super) fn make_ready(&mut self, id: OperationId) {
+        self.ready.push_back(id);
     }
 
     /// Records that a request has its reply. The request is either the head of the queue or older
