@@ -7,71 +7,97 @@ use log::Level;
 
 use super::listener::Listener;
 use super::node::Node;
-use ringlane_config::{ListenerKind, ListenerReach};
+use ringlane_config::{CORES_MAX, ListenerKind, ListenerReach};
 use ringlane_sys::net_ring::NetRing;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
 /// Pause after accepting has failed for lack of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// A core's listeners.
+
+/// A core's listeners. A ring knows each by a number that includes the core.
 pub(super) struct Acceptors {
+    core: usize,
     listeners: Vec<Listener>,
-    /// Listeners that could not accept, to be retried after a pause.
-    paused: Vec<u32>,
+    /// For each listener, whether it has an accept in flight.
+    armed: Vec<bool>,
     /// When an accept last failed.
     paused_at: Instant,
+    /// The core is leaving its thread.
+    is_suspended: bool,
+}
+
+/// The core of the listener that a ring knows by `number`.
+pub(super) fn core_of_listener(number: u32) -> usize {
+    number as usize % CORES_MAX
 }
 
 impl Acceptors {
-    /// Wraps `listeners`, without accepting yet.
-    pub(super) fn new(listeners: Vec<Listener>) -> Self {
-        Self { listeners, paused: Vec::new(), paused_at: Instant::default() }
+    /// Wraps the `listeners` of `core`, without accepting yet.
+    pub(super) fn new(core: usize, listeners: Vec<Listener>) -> Self {
+        let armed = vec![false; listeners.len()];
+        Self { core, listeners, armed, paused_at: Instant::default(), is_suspended: true }
+    }
+
+    fn number(&self, listener: &Listener) -> u32 {
+        listener.number * CORES_MAX as u32 + self.core as u32
+    }
+
+    fn arm(&mut self, place: usize, net: &mut NetRing) {
+        if !self.is_suspended && !std::mem::replace(&mut self.armed[place], true) {
+            net.accept(self.listeners[place].fd(), self.number(&self.listeners[place]));
+        }
     }
 
     /// Starts to accept.
-    pub(super) fn start(&self, net: &mut NetRing) {
-        for listener in &self.listeners {
-            net.accept(listener.fd(), listener.number);
-        }
+    pub(super) fn start(&mut self, net: &mut NetRing) {
+        self.is_suspended = false;
+        (0..self.listeners.len()).for_each(|place| self.arm(place, net));
+    }
+
+    /// Cancels the accepts. New connections wait in the listeners' queues.
+    pub(super) fn suspend(&mut self, net: &mut NetRing) {
+        self.is_suspended = true;
+        self.listeners.iter().for_each(|listener| net.cancel_accept(self.number(listener)));
+    }
+
+    /// Whether no accept is in flight.
+    pub(super) fn are_idle(&self) -> bool {
+        !self.armed.contains(&true)
     }
 
     /// Returns which cores serve this listener's connections, and the listener's kind.
     pub(super) fn offer(&self, number: u32) -> (ListenerReach, ListenerKind) {
-        let Listener { reach, kind, .. } = self.listeners[number as usize];
+        let Listener { reach, kind, .. } = self.listeners[number as usize / CORES_MAX];
         (reach, kind)
     }
 
     /// Handles the end of an accept: starts the next one, at once or after a pause.
     pub(super) fn ended(
         &mut self,
-        listener: u32,
+        number: u32,
         error: Option<io::Error>,
         net: &mut NetRing,
         node: &Node,
     ) {
-        if let Some(error) = error.filter(lasts) {
-            node.log(
-                Level::Warn,
-                LogKind::Accept,
-                listener,
-                format_args!("pausing before accepting more connections: {error}"),
-            );
-            self.paused_at = node.clock.now();
-            return self.paused.push(listener);
+        let place = number as usize / CORES_MAX;
+        self.armed[place] = false;
+        match error.filter(lasts) {
+            _ if node.is_stopping() => {}
+            None => self.arm(place, net),
+            Some(error) => {
+                let line = format_args!("pausing before accepting more connections: {error}");
+                node.log(Level::Warn, LogKind::Accept, place, line);
+                self.paused_at = node.clock.now();
+            }
         }
-        net.accept(self.listeners[listener as usize].fd(), listener);
     }
 
     /// Rearms listeners that could not accept, after a pause: doing so at once would spin as long
     /// as no descriptor is available.
     pub(super) fn resume(&mut self, net: &mut NetRing, now: Instant) {
-        if now.distance(self.paused_at) < ACCEPT_PAUSE {
-            return;
-        }
-        for listener in self.paused.drain(..) {
-            let listener = &self.listeners[listener as usize];
-            net.accept(listener.fd(), listener.number);
+        if now.distance(self.paused_at) >= ACCEPT_PAUSE {
+            (0..self.listeners.len()).for_each(|place| self.arm(place, net));
         }
     }
 }
@@ -79,5 +105,8 @@ impl Acceptors {
 /// Whether accepting would fail again at once, as it does without free descriptors or memory,
 /// rather than for a single connection that is already gone.
 fn lasts(error: &io::Error) -> bool {
-    !matches!(error.raw_os_error(), Some(libc::ECONNABORTED | libc::EINTR | libc::EAGAIN))
+    !matches!(
+        error.raw_os_error(),
+        Some(libc::ECONNABORTED | libc::EINTR | libc::EAGAIN | libc::ECANCELED)
+    )
 }

@@ -103,7 +103,7 @@ impl ControlMesh {
 
     fn publish(&self, core: usize, lane: &mut MessageLane) {
         if lane.publish() {
-            self.node.doorbells[core].ring();
+            self.node.host.wake(core);
         }
     }
 

@@ -340,15 +340,15 @@ impl JournalHandle {
     }
 
     fn wake_waiting(&self, cores: &[AtomicBool]) {
-        for (awaits, bell) in cores.iter().zip(&*self.node.doorbells) {
+        for (core, awaits) in cores.iter().enumerate() {
             if awaits.swap(false, SeqCst) {
-                bell.ring();
+                self.node.host.wake(core);
             }
         }
     }
 
     fn wake_cores(&self) {
-        self.node.doorbells[..self.node.config.core_count()].iter().for_each(|bell| bell.ring());
+        (0..self.node.config.core_count()).for_each(|core| self.node.host.wake(core));
     }
 
     fn record_sizes(&self, base_bytes: u64) {

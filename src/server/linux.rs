@@ -26,7 +26,8 @@ pub(super) struct Linux {
 impl Linux {
     /// The host of a node that starts now, with one doorbell for each executor.
     pub(super) fn host(doorbells: Arc<[Doorbell]>) -> Host {
-        Host::new(Self { started: Instant::now(), doorbells })
+        let core_count = doorbells.len().saturating_sub(1);
+        Host::new(Self { started: Instant::now(), doorbells }, core_count)
     }
 }
 
@@ -61,12 +62,12 @@ impl Platform for Linux {
         host::raise_file_limit(needed)
     }
 
-    fn wake(&self, executor: usize) {
-        self.doorbells[executor].ring();
+    fn wake_thread(&self, thread: usize) {
+        self.doorbells[thread].ring();
     }
 
-    fn take_sleeper(&self, core: usize) -> Option<RawFd> {
-        self.doorbells[core].take_sleeper()
+    fn take_sleeping_thread(&self, thread: usize) -> Option<RawFd> {
+        self.doorbells[thread].take_sleeper()
     }
 
     fn peer_address(&self, socket: BorrowedFd<'_>) -> io::Result<ConnectionAddress> {

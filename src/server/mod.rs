@@ -13,7 +13,9 @@ use std::sync::mpsc;
 use glommio::{ExecutorJoinHandle, GlommioError, Placement};
 
 use ringlane_config::{Config, LogFormat};
+use ringlane_core::Core;
 use ringlane_engine::{LoadingState, ScriptHost};
+use ringlane_io::Inboxes;
 use ringlane_sys::prefault::{self, PrefaultSender, Prefaulter};
 use ringlane_sys::process;
 use ringlane_sys::random::{draw_secret, random_seed};
@@ -22,6 +24,7 @@ use ringlane_types::hash::HashSecret;
 mod accepting;
 mod admin;
 mod cluster;
+mod consolidation;
 mod control_executor;
 mod control_mesh;
 mod executor;
@@ -72,6 +75,7 @@ pub mod users_file {
     pub use ringlane_sys::users_file::{hash_password, read_users};
 }
 
+use accepting::Acceptors;
 use doorbell::Doorbell;
 use listener::Listener;
 use log_writer::LogWriter;
@@ -79,11 +83,12 @@ use mesh::{Mesh, MessageLane};
 use net_ring::{NetRing, NetRingConfig};
 use node::Node;
 use pid_file::PidFileError;
+use pinning::Affinity;
 use signals::Signals;
 use snapshots::{CoreSnapshots, SnapshotWriter};
 use tls::Tls;
 use warm::{Beginning, CoreMemory, WarmMemory};
-use worker::{Worker, WorkerParts};
+use worker::{CoreEdge, MovingCore, Worker};
 
 /// Submission queue entries of a net ring.
 const NET_RING_ENTRIES: u32 = 1024;
@@ -263,8 +268,6 @@ fn start_cores(
         .collect::<io::Result<Arc<[_]>>>()
         .map_err(ServerError::Doorbell)?;
     process::reserve_descriptors(doorbells[0].eventfd(), preflight::files_needed(&config));
-    let ring_bytes = config.queues.mesh_ring_bytes as usize;
-    let (meshes, lanes) = mesh::build(core_count, ring_bytes, doorbells.clone());
     let secret = draw_secret().map_err(ServerError::Random)?;
     let tls = config.tls.as_ref().map(Tls::load).transpose().map_err(ServerError::Tls)?;
     let (snapshot_writer, mut snapshots) =
@@ -276,7 +279,9 @@ fn start_cores(
         warm::begin(&config, hash_seed, secret).map_err(ServerError::Memory)?;
     let other_files = preflight::files_besides_connections(core_count, &config);
     let node = Arc::new(Node::new(config, doorbells, tls, other_files));
-
+    let ring_bytes = node.config.queues.mesh_ring_bytes as usize;
+    let (meshes, lanes) = ringlane_core::mesh::build(core_count, ring_bytes, &node.host);
+    let inboxes = Arc::new(Inboxes::new(core_count));
     let kept = node.scripts.iter().try_for_each(|it| scripts::keep(it, &node.config));
     kept.map_err(ServerError::Snapshot)?;
     let scripts = node.scripts.clone().map(|scripts| {
@@ -287,17 +292,16 @@ fn start_cores(
     let mut handles = Vec::new();
     for ((core, mesh), listeners) in (0..core_count).zip(meshes).zip(listeners) {
         let cpu = node.config.cpus[core];
-        let (node, prefault_sender) = (node.clone(), prefault_sender.clone());
-        let (hash_secret, scripts) = (hash_secret.clone(), scripts.clone());
         let parts = CoreParts {
             core,
             mesh,
             listeners,
             hash_seed,
-            hash_secret,
-            scripts,
-            node,
-            prefault_sender,
+            hash_secret: hash_secret.clone(),
+            scripts: scripts.clone(),
+            node: node.clone(),
+            prefault_sender: prefault_sender.clone(),
+            inboxes: inboxes.clone(),
         };
         let (snapshots, memory) = (snapshots.next(), memories.next());
         let started = started.clone();
@@ -327,6 +331,7 @@ struct CoreParts {
     scripts: Option<Arc<ScriptHost>>,
     node: Arc<Node>,
     prefault_sender: PrefaultSender,
+    inboxes: Arc<Inboxes<MovingCore>>,
 }
 
 fn run_core(
@@ -335,17 +340,16 @@ fn run_core(
     mut memory: Option<CoreMemory>,
     started: mpsc::Sender<(usize, io::Result<()>)>,
 ) {
-    let CoreParts { core, mesh, listeners, hash_seed, hash_secret, scripts, node, prefault_sender } =
-        parts;
+    let CoreParts { core, mesh, listeners, hash_seed, hash_secret, scripts, node, .. } = parts;
     let config = &node.config;
     // First, so that the shard's memory comes from the NUMA node of its CPU.
-    let pin = pinning::apply(config.pinning, config.cpus[core]);
+    let affinity = Affinity::apply(config, core);
     let mut engine = ringlane_core::setup::engine(&node, core, hash_seed, Rc::new(hash_secret));
     scripts.into_iter().for_each(|host| engine.allow_scripts(host));
     memory.iter_mut().for_each(|memory| memory.move_in(&mut engine, &node));
     let allowed = engine.shard().allowed_bytes();
     process::prefer_huge_pages(&mut engine.shard_mut().memory_mut()[..allowed]);
-    let mut prefaulter = Prefaulter::new(engine.shard_mut().memory_mut(), prefault_sender);
+    let mut prefaulter = Prefaulter::new(engine.shard_mut().memory_mut(), parts.prefault_sender);
     prefaulter.is_shared = memory.is_some();
     if config.lock_memory
         && let Err(error) = prefaulter.lock_all()
@@ -380,9 +384,11 @@ fn run_core(
         if engine.service() == LoadingState::Full {
             node.end_loading(&mut engine);
         }
-        let parts =
-            WorkerParts { net, mesh, engine, node: node.clone(), listeners, prefaulter, pin };
-        let mut engine = Worker::new(parts).run(&mut snapshots);
+        let listening = listeners.iter().map(Listener::stats).collect();
+        let edge = CoreEdge { acceptors: Acceptors::new(core, listeners), prefaulter, snapshots };
+        let worker = Worker::new(core, net, affinity, node.clone(), parts.inboxes);
+        let (mut engine, snapshots) =
+            worker.run(Core::new(engine, node.state.clone(), mesh, listening), edge);
         snapshots.into_iter().for_each(|it| it.finish(&mut engine, &node));
         engine.keep_recovery_metadata();
         engine.into_shard().close(node.clock.now());

@@ -4,6 +4,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use super::consolidation::Consolidation;
 use super::linux::Linux;
 use super::recovered::Recovered;
 use super::scripts;
@@ -20,7 +21,7 @@ use ringlane_tls::Tls;
 pub struct Node {
     /// The part that the cores use.
     pub(super) state: Arc<SharedNode>,
-    /// One doorbell per core, followed by the control executor's.
+    /// One doorbell per core's home thread, followed by the control executor's.
     pub doorbells: Arc<[Doorbell]>,
     /// The certificates, if any port is encrypted.
     pub tls: Option<Arc<Tls>>,
@@ -28,6 +29,8 @@ pub struct Node {
     pub(super) recovered: Recovered,
     /// The stored data that the node could not use.
     pub(super) stored: StoredData,
+    /// Chooses the number of threads, if the cores may share threads.
+    pub(super) consolidation: Option<Consolidation>,
 }
 
 impl Node {
@@ -46,7 +49,8 @@ impl Node {
         let scripts = scripts::of(&config, host.system_time().as_micros() as u64);
         let state = SharedNode::new(config, NodeParts { host, layers, scripts, other_files });
         let (recovered, stored) = Default::default();
-        Self { state: Arc::new(state), doorbells, tls, recovered, stored }
+        let consolidation = Consolidation::of(&state.config);
+        Self { state: Arc::new(state), doorbells, tls, recovered, stored, consolidation }
     }
 
     /// Records that a core has loaded all its data. After the last core the node may join its cluster.
@@ -54,6 +58,9 @@ impl Node {
         if self.config.cluster.is_some() {
             self.recovered.finish(engine, self.clock.now());
             self.wake_control();
+        }
+        if let Some(consolidation) = &self.consolidation {
+            consolidation.record_loaded(engine.config().core as usize, self);
         }
     }
 

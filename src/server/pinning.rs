@@ -1,4 +1,5 @@
-//! Binds a core's thread to its CPU, and under `--pin auto` releases it while that CPU is shared.
+//! Binds a core's thread to its CPU, and under `--pin auto` releases it while that CPU is shared. A
+//! thread that runs several cores may use the CPUs of all cores.
 //!
 //! A pinned thread that waits in the kernel's run queue holds up every connection that needs its
 //! shard. The kernel counts that wait in the thread's `schedstat`.
@@ -7,7 +8,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
-use ringlane_config::Pinning;
+use ringlane_config::{Config, Pinning};
 use ringlane_sys::host;
 use rustix::thread::{CpuSet, sched_setaffinity};
 
@@ -48,46 +49,74 @@ impl PinPolicy {
     }
 }
 
-/// The automatic pin of the thread that created it.
-pub(super) struct AutoPin {
+/// The CPU affinity of the thread that created it.
+pub(super) struct Affinity {
     cpu: usize,
-    allowed: CpuSet,
-    schedstat: File,
+    pinning: Pinning,
+    /// The CPUs of a thread that is not pinned.
+    released: CpuSet,
+    is_pinned: bool,
+    has_guests: bool,
     policy: PinPolicy,
+    run_queue: Option<RunQueue>,
     /// When the current window began, and the thread's total wait then.
     window: (Instant, Duration),
 }
 
-/// Pins the calling thread according to `pinning`. Returns the state to review periodically.
-pub(super) fn apply(pinning: Pinning, cpu: usize) -> Option<Box<AutoPin>> {
-    let mut allowed = CpuSet::new();
-    host::allowed_cpus().into_iter().for_each(|cpu| allowed.set(cpu));
-    if pinning != Pinning::Off {
-        pin(cpu);
+impl Affinity {
+    /// Pins the calling thread, the home of `core`, as `config` says.
+    pub(super) fn apply(config: &Config, core: usize) -> Box<Self> {
+        let (cpu, pinning, mut released) = (config.cpus[core], config.pinning, CpuSet::new());
+        let cpus = if pinning == Pinning::On { config.cpus.clone() } else { host::allowed_cpus() };
+        cpus.into_iter().for_each(|cpu| released.set(cpu));
+        let run_queue = RunQueue::open();
+        let waited = run_queue.as_ref().and_then(RunQueue::total_wait).unwrap_or_default();
+        let mut affinity = Self {
+            cpu,
+            pinning,
+            released,
+            is_pinned: false,
+            has_guests: false,
+            policy: PinPolicy::new(),
+            run_queue,
+            window: (Instant::now(), waited),
+        };
+        affinity.update();
+        Box::new(affinity)
     }
-    let schedstat = (pinning == Pinning::Auto).then(|| File::open("/proc/thread-self/schedstat"));
-    let schedstat = schedstat?.ok()?;
-    let window = (Instant::now(), total_wait(&schedstat)?);
-    Some(Box::new(AutoPin { cpu, allowed, schedstat, policy: PinPolicy::new(), window }))
-}
 
-impl AutoPin {
-    /// Releases or restores the pin if a window has ended.
+    /// The time that the thread has waited for a CPU; zero if the kernel does not report it.
+    pub(super) fn total_wait(&self) -> Duration {
+        self.run_queue.as_ref().and_then(RunQueue::total_wait).unwrap_or_default()
+    }
+
+    /// Records whether the thread runs other cores than its own.
+    pub(super) fn set_has_guests(&mut self, has_guests: bool) {
+        self.has_guests = has_guests;
+        self.update();
+    }
+
+    /// Releases or restores an automatic pin if a window has ended.
     pub(super) fn review(&mut self) {
         let (now, (began, before)) = (Instant::now(), self.window);
-        if now - began < WINDOW {
+        if self.pinning != Pinning::Auto || now - began < WINDOW {
             return;
         }
-        let Some(total) = total_wait(&self.schedstat) else { return };
-        self.window = (now, total);
-        let (cpu, was_pinned) = (self.cpu, self.policy.calm_left.is_none());
-        match (was_pinned, self.policy.observe(now - began, total.saturating_sub(before))) {
-            (true, false) => {
-                log::debug!(kind = "pin"; "unpinning a core, because CPU {cpu} is shared");
-                // This fails only if the cpuset has changed, and then the kernel has moved the thread.
-                let _ = sched_setaffinity(None, &self.allowed);
-            }
-            (false, true) => pin(cpu),
+        self.window = (now, self.total_wait());
+        let may_pin = self.policy.observe(now - began, self.window.1.saturating_sub(before));
+        if self.is_pinned && !may_pin {
+            log::debug!(kind = "pin"; "unpinning a core, because CPU {} is shared", self.cpu);
+        }
+        self.update();
+    }
+
+    fn update(&mut self) {
+        let pins =
+            self.pinning != Pinning::Off && !self.has_guests && self.policy.calm_left.is_none();
+        match (std::mem::replace(&mut self.is_pinned, pins), pins) {
+            // This fails only if the cpuset has changed, and then the kernel has moved the thread.
+            (true, false) => _ = sched_setaffinity(None, &self.released),
+            (false, true) => pin(self.cpu),
             _ => {}
         }
     }
@@ -99,12 +128,21 @@ fn pin(cpu: usize) {
     }
 }
 
-/// The time that the thread has spent in run queues: the second number of its `schedstat`.
-fn total_wait(schedstat: &File) -> Option<Duration> {
-    let mut text = [0; 64];
-    let length = schedstat.read_at(&mut text, 0).ok()?;
-    let nanos = str::from_utf8(&text[..length]).ok()?.split(' ').nth(1)?.parse().ok()?;
-    Some(Duration::from_nanos(nanos))
+/// The `schedstat` file of the thread that opened it.
+struct RunQueue(File);
+
+impl RunQueue {
+    fn open() -> Option<Self> {
+        File::open("/proc/thread-self/schedstat").ok().map(Self)
+    }
+
+    /// The time that the thread has spent in run queues: the second number of the file.
+    fn total_wait(&self) -> Option<Duration> {
+        let mut text = [0; 64];
+        let length = self.0.read_at(&mut text, 0).ok()?;
+        let nanos = str::from_utf8(&text[..length]).ok()?.split(' ').nth(1)?.parse().ok()?;
+        Some(Duration::from_nanos(nanos))
+    }
 }
 
 #[cfg(test)]

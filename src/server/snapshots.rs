@@ -233,7 +233,7 @@ impl SnapshotWriter {
     fn order(&self, node: &Node, core: usize, order: Order) {
         // A core that is gone has ended the process.
         let _ = self.orders[core].send(order);
-        node.doorbells[core].ring();
+        node.host.wake(core);
     }
 
     fn order_all(&self, node: &Node, order: impl Fn() -> Order) {

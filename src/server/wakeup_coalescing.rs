@@ -5,7 +5,7 @@
 //! every reply. Handling a few requests together saves both wakeups, but delays the first request.
 //! So a core waits only for as many requests as have recently arrived in half of `--gather`, and
 //! only for a small part of its active connections: the others may be waiting for these replies. A
-//! core does not wait while it works with other cores or nodes, since a request would wait at each
+//! core does not wait while it works with other threads or nodes, since a request would wait at each
 //! hop.
 
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(super) struct Effort {
     pub(super) at: Instant,
     /// The core's CPU time.
     pub(super) busy: Duration,
-    /// Requests that the core has sent to other cores, or served for them.
+    /// Requests that the core has sent to other threads, or served for them.
     pub(super) shared_requests: u64,
 }
 
@@ -41,6 +41,11 @@ pub(super) struct WakeupCoalescing {
 impl WakeupCoalescing {
     pub(super) fn new(limit: Duration) -> Self {
         Self { limit, last: Effort::default(), has_time: false }
+    }
+
+    /// Whether `--gather` allows any wait.
+    pub(super) fn is_enabled(&self) -> bool {
+        !self.limit.is_zero()
     }
 
     /// Decides from the load since the last call whether the core may wait.

@@ -1,5 +1,5 @@
-//! A core's event loop on io_uring: runs one iteration (*turn*) after another, and sleeps when
-//! idle.
+//! A thread's event loop on io_uring: runs one iteration (*turn*) of its cores after another, and
+//! sleeps when they are idle.
 //!
 //! The operations of a turn are submitted with one system call, which also waits for the next
 //! completions.
@@ -9,154 +9,190 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::accepting::Acceptors;
-use super::listener::Listener;
-use super::mesh::Mesh;
+use super::consolidation::LoadMeter;
 use super::node::Node;
-use super::pinning::AutoPin;
+use super::pinning::Affinity;
 use super::snapshots::CoreSnapshots;
 use super::wakeup_coalescing::{Effort, WakeupCoalescing};
-use ringlane_core::{Core, TurnOutcome};
+use ringlane_core::{Core, CoreGroup};
 use ringlane_engine::Engine;
+use ringlane_io::{CoreSet, Inboxes};
 use ringlane_sys::net_ring::{NetEvent, NetRing};
 use ringlane_sys::prefault::Prefaulter;
 
 mod idling;
+mod moving;
 mod ring_io;
 mod saving;
+
+pub(super) use moving::MovingCore;
 
 /// With fewer events in a turn, prefetching has too little to overlap.
 const PREFETCHED_EVENTS_MIN: usize = 4;
 
-/// A core with its back end.
-pub(super) struct Worker {
-    /// Dropped first, because its drop waits until the kernel has released the core's memory.
-    net: NetRing,
-    core: Core,
-    node: Arc<Node>,
-    acceptors: Acceptors,
-    events: Vec<NetEvent>,
-    wakeup_coalescing: WakeupCoalescing,
-    doorbell: usize,
-    /// A snapshot is being saved or loaded, or an order may have come.
-    minds_snapshots: bool,
-    prefaulter: Prefaulter,
-    pin: Option<Box<AutoPin>>,
-}
-
-/// The parts of a worker.
-pub(super) struct WorkerParts {
-    /// The core's io_uring.
-    pub net: NetRing,
-    /// The core's ends of the queues between cores.
-    pub mesh: Mesh,
-    /// The core's engine.
-    pub engine: Engine,
-    /// State shared by all cores of the node.
-    pub node: Arc<Node>,
+/// The parts of the back end that belong to one core, and move with it.
+pub(super) struct CoreEdge {
     /// The core's listeners.
-    pub listeners: Vec<Listener>,
+    pub acceptors: Acceptors,
     /// Prefaults the shard's memory.
     pub prefaulter: Prefaulter,
-    /// The CPU pin, under `--pin auto`.
-    pub pin: Option<Box<AutoPin>>,
+    /// The core's side of snapshots, if the node takes any.
+    pub snapshots: Option<CoreSnapshots>,
+}
+
+/// A thread's cores with their back end.
+pub(super) struct Worker {
+    /// Dropped first, because its drop waits until the kernel has released the cores' memory.
+    net: NetRing,
+    group: CoreGroup,
+    /// By core number.
+    edges: Box<[Option<Box<CoreEdge>>]>,
+    /// The thread's own core, once it has stopped.
+    stopped: Option<(Box<Core>, Box<CoreEdge>)>,
+    thread: usize,
+    node: Arc<Node>,
+    inboxes: Arc<Inboxes<MovingCore>>,
+    /// The doorbell has rung, so cores may have arrived.
+    checks_inbox: bool,
+    /// The cores whose accepts are cancelled.
+    suspended: CoreSet,
+    /// The cores that save or load a snapshot, or may have an order.
+    minding_snapshots: CoreSet,
+    events: Vec<NetEvent>,
+    wakeup_coalescing: WakeupCoalescing,
+    affinity: Box<Affinity>,
+    load: LoadMeter,
 }
 
 impl Worker {
-    /// A worker that has not started.
-    pub(super) fn new(parts: WorkerParts) -> Self {
-        let WorkerParts { net, mesh, engine, node, listeners, prefaulter, pin } = parts;
+    /// The worker of the home thread of core `thread`, without any core.
+    pub(super) fn new(
+        thread: usize,
+        net: NetRing,
+        affinity: Box<Affinity>,
+        node: Arc<Node>,
+        inboxes: Arc<Inboxes<MovingCore>>,
+    ) -> Self {
         let gather =
             if node.config.cluster.is_some() { Duration::ZERO } else { node.config.gather };
-        let listening = listeners.iter().map(Listener::stats).collect();
         Self {
             net,
-            doorbell: engine.config().core as usize,
-            core: Core::new(engine, node.state.clone(), mesh, listening),
+            group: CoreGroup::new(thread, node.state.clone()),
+            edges: node.cores.iter().map(|_| None).collect(),
+            stopped: None,
+            thread,
             node,
-            acceptors: Acceptors::new(listeners),
+            inboxes,
+            checks_inbox: true,
+            suspended: CoreSet::default(),
+            minding_snapshots: CoreSet::default(),
             events: Vec::with_capacity(256),
             wakeup_coalescing: WakeupCoalescing::new(gather),
-            minds_snapshots: true,
-            prefaulter,
-            pin,
+            affinity,
+            load: LoadMeter::new(thread),
         }
     }
 
-    /// Runs until the node shuts down and everything due has been sent. Returns its engine.
+    /// Runs, at first with the thread's own core, until the node shuts down and everything due has
+    /// been sent. Returns what that core needs for its last snapshot.
     ///
     /// It never yields to its executor, which has no other task and might not resume it: see
     /// [`super::executor`].
-    pub(super) fn run(mut self, snapshots: &mut Option<CoreSnapshots>) -> Engine {
-        self.node.doorbells[self.doorbell].set_ring(self.net.fd());
-        self.acceptors.start(&mut self.net);
-        loop {
+    pub(super) fn run(mut self, core: Core, edge: CoreEdge) -> (Engine, Option<CoreSnapshots>) {
+        self.node.doorbells[self.thread].set_ring(self.net.fd());
+        self.adopt(Box::new(core), Box::new(edge));
+        let (core, edge) = loop {
             // The measurement costs a system call or two, so it runs only with debug logging.
             let is_measured = log::max_level() >= log::LevelFilter::Debug;
-            let begun = is_measured.then(|| self.core.busy_time());
-            let outcome = self.turn();
-            let has_stopped = self.core.stop_if_due(outcome);
+            let begun = is_measured.then(|| self.group.busy_time());
+            self.turn();
             self.queue_requests();
-            if has_stopped {
-                break;
+            self.minding_snapshots.clone().for_each(|core| self.save(core));
+            self.move_cores();
+            if self.node.is_stopping()
+                && let Some(stopped) = self.take_stopped()
+            {
+                break stopped;
             }
-            let saves = self.minds_snapshots && self.save(snapshots);
-            let is_busy = outcome == TurnOutcome::Busy || saves || self.core.has_arrivals();
+            let is_busy = self.group.has_work();
             if is_busy || is_measured {
                 self.submit();
             }
             if let Some(begun) = begun {
-                self.core.record_turn_time(begun);
+                self.group.record_turn_time(begun);
             }
             if !is_busy {
                 self.wait_for_work();
             }
-        }
-        self.node.doorbells[self.doorbell].set_ring(-1);
+        };
+        self.node.doorbells[self.thread].set_ring(-1);
         drop(self.net);
-        self.core.into_engine()
+        (core.into_engine(), edge.snapshots)
     }
 
-    fn turn(&mut self) -> TurnOutcome {
+    fn turn(&mut self) {
         // Reaped first, so that the turn sees every change of the node that preceded a request.
         let mut events = mem::take(&mut self.events);
         self.net.reap(&mut events);
-        self.core.begin_turn();
+        self.minding_snapshots |= &self.group.begin_turn();
         self.prefetch(&events);
         for event in events.drain(..) {
             self.handle(event);
         }
         self.events = events;
-        let (outcome, now) = (self.core.end_turn(), self.core.now());
-        let prefaults = self.prefaulter.follow(self.core.engine_mut().shard_mut(), now);
-        if prefaults { TurnOutcome::Busy } else { outcome }
+        self.group.end_turn();
+        let (now, uptime) = self.group.now();
+        for core in self.group.ran() {
+            let shard = self.group.core_mut(core).engine_mut().shard_mut();
+            if edge(&mut self.edges, core).prefaulter.follow(shard, now) {
+                self.group.schedule(core);
+            }
+        }
+        if let Some(consolidation) = &self.node.consolidation
+            && self.load.is_due(uptime)
+        {
+            self.load.report(&self.group, &self.affinity, consolidation, &self.node);
+        }
     }
 
     /// Starts loading the items of each arrival's first request. Most clients send one request at a
     /// time, and the cache misses of several such clients can overlap like those of a pipeline.
     #[inline]
     fn prefetch(&self, events: &[NetEvent]) {
-        if events.len() >= PREFETCHED_EVENTS_MIN {
-            self.core.engine().prefetch_inputs(events.iter().filter_map(|event| match event {
+        let engine = |core: usize| self.group.core(core).map(Core::engine);
+        if events.len() >= PREFETCHED_EVENTS_MIN
+            && let Some(own) = engine(self.thread)
+        {
+            let inputs = events.iter().filter_map(|event| match event {
                 NetEvent::Received { buffer, .. } => Some(self.net.bytes(buffer)),
                 _ => None,
-            }));
+            });
+            own.prefetch_inputs(inputs, |core| engine(core as usize).map(Engine::shard));
         }
     }
 
     /// The back end's periodic work: reviews its policies and resumes paused listeners.
     fn heartbeat(&mut self) {
-        let now = self.core.now();
-        self.pin.iter_mut().for_each(|pin| pin.review());
-        self.acceptors.resume(&mut self.net, now);
-        self.core.set_stale_completions(self.net.stale_completions());
-        self.prefaulter.trim(self.core.engine_mut().shard_mut().untouched_mut(), now);
-        let traffic = &self.core.engine().traffic();
-        let shared_requests = traffic.forwarded + traffic.served;
-        self.wakeup_coalescing.review(Effort {
-            at: now,
-            busy: self.core.busy_time(),
-            shared_requests,
-        });
+        let (now, _) = self.group.now();
+        self.affinity.review();
+        self.group.set_stale_completions(self.net.stale_completions());
+        let mut shared_requests = 0;
+        for core in self.group.cores() {
+            let (edge, engine) =
+                (edge(&mut self.edges, core), self.group.core_mut(core).engine_mut());
+            if !self.node.is_stopping() {
+                edge.acceptors.resume(&mut self.net, now);
+            }
+            edge.prefaulter.trim(engine.shard_mut().untouched_mut(), now);
+            shared_requests += engine.traffic().forwarded + engine.traffic().served;
+        }
+        if self.group.member_count() == self.edges.len() {
+            shared_requests = 0;
+        }
+        if self.wakeup_coalescing.is_enabled() {
+            let busy = self.group.busy_time();
+            self.wakeup_coalescing.review(Effort { at: now, busy, shared_requests });
+        }
     }
 
     fn submit(&mut self) {
@@ -167,4 +203,9 @@ impl Worker {
             panic!("io_uring_enter failed for good: {error}");
         }
     }
+}
+
+#[inline]
+fn edge(edges: &mut [Option<Box<CoreEdge>>], core: usize) -> &mut CoreEdge {
+    edges[core].as_mut().expect("the core is on this thread")
 }

@@ -62,7 +62,7 @@ const IMPURE: [(&str, &str); 22] = [
 ];
 
 /// Files that may hold unsafe code: each opens its fence with `#![allow(unsafe_code)]`.
-const UNSAFE_ALLOWED: [&str; 19] = [
+const UNSAFE_ALLOWED: [&str; 20] = [
     "crates/scripts/src/lua/exit.rs",
     "crates/scripts/src/lua/fiber.rs",
     "crates/scripts/src/lua/meter.rs",
@@ -74,6 +74,7 @@ const UNSAFE_ALLOWED: [&str; 19] = [
     "crates/shard/src/prefetch.rs",
     "src/server/glommio_fd.rs",
     "crates/sys/src/prefault.rs",
+    "src/server/worker/moving.rs",
     "src/server/worker/ring_io.rs",
     "crates/sys/src/net_ring.rs",
     "crates/sys/src/net_ring/buffers.rs",

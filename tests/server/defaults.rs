@@ -48,7 +48,8 @@ fn reads_of_collections_count_but_the_steps_of_a_move_do_not() {
 fn a_core_is_unpinned_while_its_cpu_is_shared() {
     let allowed = ringlane::server::host::allowed_cpus();
     let cpu = allowed[0].to_string();
-    let start = |pin| Server::listening(&["--cpus", &format!("{cpu},{cpu}"), "--pin", pin]);
+    let twice = format!("{cpu},{cpu}");
+    let start = |pin| Server::listening(&["--cpus", &twice, "--pin", pin, "--consolidate", "off"]);
     let cpus = |it: &Server| thread_status(it, it.threads("core-")[0], "Cpus_allowed_list:");
     let all = ringlane::config::describe::ranges(&allowed);
     assert_eq!([cpus(&start("on")), cpus(&start("off"))], [cpu.clone(), all.clone()]);

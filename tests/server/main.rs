@@ -14,6 +14,7 @@ mod clients;
 mod clocks;
 mod collections;
 mod compact_protocol;
+mod consolidation;
 mod data_integrity;
 mod defaults;
 mod event_loop_latency;

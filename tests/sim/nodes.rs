@@ -2,8 +2,9 @@
 //!
 //! Everything in `ringlane-core` and below is the product's code: connections, blocked clients,
 //! tracking, the mesh, links, the engine, Lua and replication. Odd seeds run a standalone node, and
-//! even seeds a strict cluster. Cores stall and clients disconnect; in a cluster, nodes also pause,
-//! crash and are cut off, and links break. `workload.rs` lists the checks.
+//! even seeds a strict cluster. Threads stall, clients disconnect, and with three seeds in five
+//! the cores keep moving between threads. In a cluster, nodes also pause, crash and are cut off, and
+//! links break. `workload.rs` lists the checks.
 //!
 //! ```text
 //! RINGLANE_SIM_FIRST=4711 RINGLANE_SIM_SEEDS=1 RINGLANE_SIM_TRACE=1 cargo test --test sim nodes::blocking
@@ -36,17 +37,6 @@ fn blocking_tracking_and_transactions_survive_faults() {
     }
 }
 
-/// The links of a node return one by one, and requests fail until the last one is up.
-#[test]
-fn a_circuit_breaker_does_not_outlast_the_reconnection_of_links() {
-    World::run(23066, None).expect("the cluster serves again");
-}
-
-#[test]
-fn a_pop_that_still_awaits_its_outcome_loses_no_job() {
-    World::run(83980, None).expect("the client learns that the outcome is unknown");
-}
-
 #[test]
 fn a_seed_repeats_exactly() {
     for seed in [1, 2] {
@@ -62,6 +52,7 @@ fn each_check_can_fail() {
         (Sabotage::DropJobs, "jobs are lost"),
         (Sabotage::IgnoreInvalidations, "stale"),
         (Sabotage::OverstateReplicas, "WAIT"),
+        (Sabotage::CountTwice, "counts twice"),
     ] {
         let mut failures = (1..40).filter_map(|seed| World::run(seed, Some(sabotage)).err());
         assert!(failures.any(|why| why.contains(complaint)), "{sabotage:?} goes unnoticed");

@@ -165,6 +165,7 @@ mod tests {
             cores = 2
             cpus = [0, 1]
             pin = "off"
+            consolidate = "off"
             busy-poll = 0
             gather = 100
             memory = "256MiB"

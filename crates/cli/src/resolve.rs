@@ -67,6 +67,10 @@ fn complete(
     if !settings.has("pin") {
         config.pinning = default_pinning(&inputs, host);
     }
+    if !settings.has("consolidate") {
+        config.consolidate =
+            config.pinning != Pinning::On || config.cpu_count() < config.core_count();
+    }
     config.queues.mesh_ring_bytes = Queues::for_cores(config.core_count()).mesh_ring_bytes;
     if !settings.has("connection-memory") {
         let for_cores = CORE_CONNECTION_MEMORY_BYTES * config.core_count() as u64;

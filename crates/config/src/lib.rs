@@ -127,6 +127,8 @@ pub struct Config {
     pub cpus: Vec<usize>,
     /// Whether the cores are bound to those CPUs.
     pub pinning: Pinning,
+    /// Whether the cores share as few threads as the load needs.
+    pub consolidate: bool,
     /// Memory in bytes for items and index, all cores together.
     pub memory_bytes: u64,
     /// To which that can be raised while the node runs; addresses are reserved for it. `None` for no more.
@@ -347,6 +349,7 @@ impl Default for Config {
             backlog: 1024,
             cpus: vec![0],
             pinning: Pinning::Auto,
+            consolidate: true,
             memory_bytes: MEMORY_BYTES,
             memory_bytes_max: None,
             starved_bytes: None,
@@ -418,6 +421,11 @@ impl Config {
     /// Number of cores, at least one.
     pub fn core_count(&self) -> usize {
         self.cpus.len()
+    }
+
+    /// The number of different CPUs that the cores have.
+    pub fn cpu_count(&self) -> usize {
+        std::collections::BTreeSet::from_iter(&self.cpus).len()
     }
 
     /// The zone of the node, if it has one.

@@ -48,7 +48,7 @@ impl Clients {
         let share = config.connection_memory_bytes / config.core_count() as u64;
         Self {
             core,
-            table: ConnectionTable::default(),
+            table: ConnectionTable::new(core),
             ready: ReadyLists::default(),
             eof_probes: EofProbeQueue::default(),
             memory: ConnectionMemory::new(share as usize, config.queues.output_bytes_max as usize),
@@ -170,6 +170,19 @@ impl Clients {
                 connection.session.abandon_transaction();
                 self.mark_dirty(index);
             }
+        }
+    }
+
+    /// Requests the end of all receives and sends. The connections start them again.
+    pub(crate) fn cancel_io(&self, io: &mut IoQueue) {
+        for connection in (0..self.table.slots()).filter_map(|index| self.table.get(index)) {
+            let token = connection.token;
+            io.extend(match connection.receive {
+                Receive::Idle => None,
+                Receive::IntoItem => Some(IoRequest::CancelReceiveInto(token)),
+                _ => Some(IoRequest::CancelReceive(token)),
+            });
+            io.extend(connection.out.is_sending().then_some(IoRequest::CancelSend(token)));
         }
     }
 

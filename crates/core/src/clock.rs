@@ -51,14 +51,14 @@ impl Clock {
     /// The current time.
     #[inline]
     pub fn now(&self) -> Instant {
-        self.now_with_micros().0
+        self.now_with_uptime().0
     }
 
-    /// The current time, and [`Clock::micros`] of the same moment.
+    /// The current time, and the uptime of the same moment.
     #[inline]
-    pub fn now_with_micros(&self) -> (Instant, u32) {
+    pub fn now_with_uptime(&self) -> (Instant, Duration) {
         let (timescale, uptime) = self.sample();
-        (timescale.at(uptime), uptime.as_micros() as u32)
+        (timescale.at(uptime), uptime)
     }
 
     /// The current time in Unix microseconds.

@@ -67,6 +67,7 @@ impl CoreCluster {
         let cluster = node.config.cluster.as_ref()?;
         let links = LinkTable::new(
             LinkSettings {
+                core: core.into(),
                 queue_bytes_max: cluster.link_queue_bytes_max as usize,
                 message_bytes_max: frame_bytes_max(&node.config, cluster) as usize,
                 bytes_max: (cluster.link_bytes_max / node.config.core_count() as u64) as usize,

@@ -175,7 +175,7 @@ impl Connection {
     /// Whether more replies of the same batch are expected from other cores at any moment, so that
     /// one send can probably carry all of them.
     pub(super) fn should_defer_send(&mut self) -> bool {
-        let waits = !self.session.pipeline.is_empty()
+        let waits = (!self.session.pipeline.is_empty() || self.session.is_transaction_away())
             && !self.session.is_receiving_value()
             && self.input != Input::AwaitingNode
             && !self.is_aborted()

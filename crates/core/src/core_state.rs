@@ -25,13 +25,12 @@ use crate::node_commands::NodeCommands;
 use crate::node_commands::users::CoreLogins;
 use crate::node_view::NodeView;
 use crate::scheduler::Scheduler;
-use crate::scheduler::poll_policy::PollPolicy;
 use crate::sending::SendContext;
 use crate::stats::Statistics;
+use crate::stats::event_loop::LoopHandle;
 use crate::stats::request_timer::RequestTimer;
-use crate::stats::turn_times::TurnTimes;
 use ringlane_engine::Engine;
-use ringlane_metrics::latency::{StallCause, TurnTimer};
+use ringlane_metrics::latency::StallCause;
 use ringlane_metrics::stats::ConnectionStats;
 
 mod commands;
@@ -53,7 +52,6 @@ pub(crate) struct CoreState {
     /// Memory for decoders, reset in every turn.
     scratch: Rc<Bump>,
     scheduler: Scheduler,
-    poll_policy: PollPolicy,
     uploads: Uploads,
     layers: LayerTurn,
     rate_limiters: RateLimiters,
@@ -65,7 +63,7 @@ pub(crate) struct CoreState {
     maintenance: MaintenanceNotifications,
     statistics: Statistics,
     request_timer: RequestTimer,
-    turns: TurnTimes,
+    event_loop: LoopHandle,
 }
 
 impl CoreState {
@@ -81,7 +79,6 @@ impl CoreState {
             clients: Clients::new(engine.config().core, config),
             scratch: Rc::new(Bump::new()),
             scheduler: Scheduler::default(),
-            poll_policy: PollPolicy::default(),
             uploads: Uploads::default(),
             layers: LayerTurn::default(),
             rate_limiters: RateLimiters::new(config.per_address),
@@ -93,7 +90,7 @@ impl CoreState {
             maintenance: MaintenanceNotifications::default(),
             statistics: Statistics::new(listeners, view.now()),
             request_timer: RequestTimer::default(),
-            turns: TurnTimes::default(),
+            event_loop: LoopHandle::new(),
             engine,
             view,
         }
@@ -123,24 +120,13 @@ impl CoreState {
         &self.scheduler
     }
 
-    #[inline]
-    pub(crate) fn poll_policy(&self) -> &PollPolicy {
-        &self.poll_policy
-    }
-
-    /// The poll policy, with the node view that provides its settings and host.
-    #[inline]
-    pub(crate) fn poll_policy_mut(&mut self) -> (&mut PollPolicy, &NodeView) {
-        (&mut self.poll_policy, &self.view)
-    }
-
     pub(crate) fn statistics(&mut self) -> &mut Statistics {
         &mut self.statistics
     }
 
     #[inline]
-    pub(crate) fn turn_timer(&mut self) -> &mut TurnTimer {
-        self.turns.timer()
+    pub(crate) fn event_loop(&mut self) -> &mut LoopHandle {
+        &mut self.event_loop
     }
 
     /// Lends the engine and the clients to a part outside this type.
@@ -163,17 +149,11 @@ impl CoreState {
     /// Attributes the time since the last part of the turn to `work`.
     #[inline]
     pub(crate) fn end_part(&mut self, work: StallCause) {
-        self.turns.end_part(self.view.node(), work);
+        self.event_loop.current().turns.end_part(self.view.node(), work);
     }
 
     /// Begins rare work among the requests, which is timed as a part of its own.
     pub(crate) fn begin_rare_part(&mut self) {
-        self.turns.begin_rare_part(self.view.node());
-    }
-
-    /// Stops timing the turn at this reading of the clock.
-    #[inline]
-    pub(crate) fn stop_timing(&mut self, micros: u32) {
-        self.turns.end_turn(self.view.node(), micros);
+        self.event_loop.current().turns.begin_rare_part(self.view.node());
     }
 }

@@ -1,16 +1,18 @@
 //! One core of a node, without I/O: its connections, blocked clients, subscriptions and quotas, its
 //! queues to other cores and its links to other nodes.
 //!
-//! An I/O back end drives a [`Core`], one event-loop iteration (*turn*) at a time: the back end
-//! reports completions with [`Core::handle`], takes new operations from [`Core::poll_output`], and
-//! sleeps no longer than [`Core::next_deadline`]. `ringlane-io` defines those types. The server's
-//! back end uses io_uring; the simulation's uses memory, and so runs whole nodes deterministically.
+//! An I/O back end drives the [`CoreGroup`] of its thread, one event-loop iteration (*turn*) at a
+//! time: the back end reports completions with [`CoreGroup::handle`], takes new operations from
+//! [`CoreGroup::poll_output`], and sleeps no longer than [`CoreGroup::next_deadline`].
+//! `ringlane-io` defines those types. The server's back end uses io_uring; the simulation's uses
+//! memory, and so runs whole nodes deterministically.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 
 pub mod audit;
+pub mod balancer;
 mod blocking;
 mod clients;
 pub mod clock;
@@ -20,6 +22,7 @@ mod context;
 pub mod core_message;
 mod core_state;
 pub mod full_disk;
+mod group;
 mod held_sends;
 mod limits;
 mod links;
@@ -46,6 +49,7 @@ mod turn;
 mod wait_queue;
 mod watchers;
 
+pub use group::{CoreGroup, IdlePlan};
 pub use links::NewLink;
 pub use node::{NodeParts, SharedNode};
-pub use turn::{Core, IdlePlan, TurnOutcome};
+pub use turn::{Core, TurnOutcome};

@@ -41,9 +41,11 @@ const BYTES_KEPT: usize = 64 << 10;
 /// One of this many sends of a link is timed, since that takes two readings of the clock.
 const TIMED_EVERY: u32 = 32;
 
-/// Bounds of a core's links.
+/// The owner and the bounds of a core's links.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LinkSettings {
+    /// The core that has the links.
+    pub core: u32,
     /// Maximum bytes queued or in flight to one peer, separately for short requests, long requests
     /// and long responses.
     pub queue_bytes_max: usize,
@@ -192,7 +194,7 @@ impl LinkTable {
             self.slots.len() as u32 - 1
         });
         let slot = &mut self.slots[index as usize];
-        slot.generation = slot.generation.wrapping_add(1);
+        slot.generation = Token::next_generation(slot.generation, self.settings.core);
         slot.link = Some(Box::new(Link {
             socket,
             peer,
@@ -450,6 +452,16 @@ impl LinkTable {
                 self.long_bytes - mem::replace(&mut link.long_bytes, long_bytes) + long_bytes;
         }
         self.report_writable_peers();
+    }
+
+    /// Requests the end of all receives and sends. The links start them again.
+    pub(super) fn cancel_io(&self, io: &mut IoQueue) {
+        for (slot, index) in self.slots.iter().zip(LINKS_FROM..) {
+            let Some(link) = &slot.link else { continue };
+            let token = Token { index, generation: slot.generation };
+            io.extend(link.receiving.then_some(IoRequest::CancelReceive(token)));
+            io.extend(link.in_flight.then_some(IoRequest::CancelSend(token)));
+        }
     }
 
     /// Lists the peers whose links were full and have capacity again.

@@ -11,11 +11,14 @@
 //! still respond. Responses are always accepted; a request is accepted only if there is capacity
 //! for its response.
 //!
-//! A core that publishes to a sleeping core wakes it with a message from its own io_uring to that
-//! core's, which is submitted with the turn's sends and costs no extra system call; a running core
-//! is never disturbed. The control executor (the thread for the admin port and gossip) exchanges
-//! messages too, but has no such io_uring: it signals the core's *doorbell*, an eventfd that the
-//! core's io_uring watches, and is woken by a doorbell of its own.
+//! A turn visits only the cores that it has messages for or from, so its cost does not grow with
+//! the number of cores.
+//!
+//! A core that publishes to a core of a sleeping thread wakes that thread with a message between
+//! their io_urings, which is submitted with the turn's sends and costs no extra system call; a
+//! running thread is never disturbed. The control executor (the thread for the admin port and
+//! gossip) exchanges messages too, but has no such io_uring: it signals the thread's *doorbell*, an
+//! eventfd that its io_uring watches, and is woken by a doorbell of its own.
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
@@ -24,7 +27,7 @@ use std::sync::Arc;
 use super::core_message::{CoreMessage, ReplyTo};
 use ringlane_engine::cluster::PeerOutbox;
 use ringlane_engine::{CoreRequest, Engine, WORK_WEIGHT};
-use ringlane_io::Host;
+use ringlane_io::{CoreSet, Host, SharedCoreSet};
 use ringlane_metrics::latency::LatencyHistogram;
 use ringlane_pubsub::{ChangedKey, ChangedKeys};
 use ringlane_types::channel::Publication;
@@ -37,7 +40,7 @@ mod interest;
 mod lane;
 mod message_lane;
 
-use interest::Interest;
+use interest::Interests;
 use lane::{HEAD_BYTES, Head, Receiver, Sender, lane};
 pub use message_lane::MessageLane;
 
@@ -49,7 +52,13 @@ pub struct Mesh {
     /// For messages to each other core, and last to the control executor.
     lanes: Vec<Option<MessageLane>>,
     host: Host,
-    interests: Arc<[Interest]>,
+    /// For each core, the cores that have published to it since it last checked.
+    senders: Arc<[SharedCoreSet]>,
+    /// The cores whose lanes to this one may hold messages.
+    incoming: CoreSet,
+    /// The cores for which messages may be collected.
+    outgoing: CoreSet,
+    interests: Arc<Interests>,
     /// Whether keyspace notifications are enabled in this turn.
     reports_events: bool,
     sleepers: Vec<RawFd>,
@@ -70,19 +79,30 @@ struct Peer {
     replies_in: Receiver,
 }
 
+impl Peer {
+    #[inline]
+    fn has_arrivals(&self) -> bool {
+        self.requests_in.has_more() || self.replies_in.has_more()
+    }
+}
+
 /// Builds the meshes of all cores, and the control executor's lanes to them, in core order.
 /// `ring_bytes` limits the bytes that each lane collects, and has in transit.
 pub fn build(core_count: usize, ring_bytes: usize, host: &Host) -> (Vec<Mesh>, Vec<MessageLane>) {
-    let interests: Arc<[Interest]> = (0..core_count).map(|_| Interest::default()).collect();
+    let interests = Arc::new(Interests::new(core_count));
+    let senders: Arc<[_]> = (0..core_count).map(|_| SharedCoreSet::default()).collect();
     let mut meshes: Vec<Mesh> = (0..core_count)
         .map(|core| Mesh {
             staged_bytes_max: ring_bytes,
             peers: (0..core_count).map(|_| None).collect(),
             lanes: (0..=core_count).map(|_| None).collect(),
             host: host.clone(),
+            senders: senders.clone(),
+            incoming: CoreSet::default(),
+            outgoing: CoreSet::default(),
             interests: interests.clone(),
             reports_events: false,
-            sleepers: Vec::with_capacity(core_count),
+            sleepers: Vec::new(),
             full: false,
             serve_bytes_left: TURN_BYTES,
             take_bytes_left: TURN_BYTES,
@@ -96,7 +116,7 @@ pub fn build(core_count: usize, ring_bytes: usize, host: &Host) -> (Vec<Mesh>, V
             let (requests_back, requests_back_in) = lane(ring_bytes, host);
             let (replies_there, replies_there_in) = lane(ring_bytes, host);
             let (replies_back, replies_back_in) = lane(ring_bytes, host);
-            let (near, far) = MessageLane::pair();
+            let (near, far) = MessageLane::pair_among(core_count);
             meshes[one].lanes[other] = Some(near);
             meshes[other].lanes[one] = Some(far);
             meshes[one].peers[other] = Some(Peer {
@@ -137,8 +157,18 @@ impl Mesh {
         self.peers.len()
     }
 
+    /// The lanes to `core`, for collecting a message.
+    #[inline]
     fn peer(&mut self, core: u32) -> &mut Peer {
+        self.outgoing.insert(core as usize);
         self.peers[core as usize].as_mut().expect("no core sends to itself")
+    }
+
+    /// The cores whose messages may wait here.
+    #[inline]
+    fn poll_senders(&mut self) -> CoreSet {
+        self.incoming |= &self.senders[self.core as usize].take();
+        self.incoming.clone()
     }
 
     /// Collects a request for the core that owns its key.
@@ -170,6 +200,9 @@ impl Mesh {
 
     /// The mutable queue of unsent messages for core `to`.
     pub(super) fn waiting_messages(&mut self, to: u32) -> &mut VecDeque<CoreMessage> {
+        if to != self.core && to != self.control() {
+            self.outgoing.insert(to as usize);
+        }
         match &mut self.lanes[to as usize] {
             Some(lane) => lane.waiting(),
             None => &mut self.own,
@@ -178,25 +211,25 @@ impl Mesh {
 
     /// Records whether this core wants the messages of a channel slot.
     pub fn record_interest(&self, slot: usize, is_wanted: bool) {
-        self.interests[self.core as usize].set(slot, is_wanted);
+        self.interests.set(self.core, slot, is_wanted);
     }
 
     /// Whether core `core` may have subscribers to a channel of this slot.
     #[inline]
     pub fn may_subscribe(&self, core: u32, slot: usize) -> bool {
-        self.interests[core as usize].wants(slot)
+        self.interests.of(core).wants(slot)
     }
 
     /// Whether core `core` has clients that are notified of key changes. Subscribers count only if
     /// `events` are enabled.
     pub fn wants_changes(&self, core: u32, events: bool) -> bool {
-        self.interests[core as usize].wants_changes(events)
+        self.interests.of(core).wants_changes(events)
     }
 
     /// Whether any core has clients that are notified of key changes.
     #[inline]
     pub fn want_changes(&self, events: bool) -> bool {
-        self.interests.iter().any(|interest| interest.wants_changes(events))
+        self.interests.want_changes(events)
     }
 
     /// Whether keyspace notifications are enabled in this turn.
@@ -212,7 +245,7 @@ impl Mesh {
 
     /// Whether some core cannot keep up with its keyspace notifications.
     pub fn is_behind(&self) -> bool {
-        self.interests.iter().any(Interest::is_behind)
+        self.interests.is_any_behind()
     }
 
     /// Moves the sampled queue latencies of buffers from other cores to `times`.
@@ -236,17 +269,29 @@ impl Mesh {
         self.full = false;
         self.serve_bytes_left = TURN_BYTES;
         self.take_bytes_left = TURN_BYTES;
-        for ((core, peer), lane) in self.peers.iter_mut().enumerate().zip(&mut self.lanes) {
-            let (Some(peer), Some(lane)) = (peer, lane) else { continue };
+        // A lane from which messages were taken may owe its sender a notification.
+        let mut cores = std::mem::take(&mut self.outgoing);
+        cores |= &self.incoming;
+        for core in cores {
+            let (Some(peer), Some(lane)) = (&mut self.peers[core], &mut self.lanes[core]) else {
+                unreachable!("no core sends to itself");
+            };
             let mut published = peer.requests_out.publish();
             published |= peer.replies_out.publish();
             published |= lane.publish();
-            if published && let Some(ring) = self.host.take_sleeper(core) {
-                self.sleepers.push(ring);
+            if published && self.senders[core].insert(self.core as usize) {
+                self.sleepers.extend(self.host.notify(core));
             }
-            behind |= peer.requests_out.staged_bytes() > 0
+            if peer.requests_out.staged_bytes() > 0
                 || peer.replies_out.staged_bytes() > 0
-                || lane.is_behind();
+                || lane.is_behind()
+            {
+                behind = true;
+                self.outgoing.insert(core);
+            }
+            if !peer.has_arrivals() && !lane.has_arrivals() {
+                self.incoming.remove(core);
+            }
             self.full |= peer.requests_out.staged_bytes() > self.staged_bytes_max;
         }
         // Messages that do not fit wait without keeping this core awake: the control executor
@@ -266,12 +311,26 @@ impl Mesh {
     /// Whether messages of other cores wait here.
     #[inline]
     pub fn has_arrivals(&self) -> bool {
-        self.peers
-            .iter()
-            .flatten()
-            .any(|peer| peer.requests_in.has_more() || peer.replies_in.has_more())
-            || self.lanes.iter().flatten().any(MessageLane::has_arrivals)
+        let has_sent = |core: usize| {
+            self.peers[core].as_ref().is_some_and(Peer::has_arrivals)
+                || self.lanes[core].as_ref().is_some_and(MessageLane::has_arrivals)
+        };
+        !self.senders[self.core as usize].is_empty()
+            || self.incoming.clone().any(has_sent)
+            || self.lanes.last().into_iter().flatten().any(MessageLane::has_arrivals)
             || !self.own.is_empty()
+    }
+
+    /// Whether messages for other cores, or for this one, have been collected.
+    #[inline]
+    pub(crate) fn has_collected(&self) -> bool {
+        !self.outgoing.is_empty() || self.has_own()
+    }
+
+    /// Whether this core has sent a message to itself.
+    #[inline]
+    pub(crate) fn has_own(&self) -> bool {
+        !self.own.is_empty()
     }
 
     /// Executes requests of other cores, while there is capacity for the responses, up to the
@@ -285,9 +344,11 @@ impl Mesh {
     ) -> usize {
         let mut served = 0;
         let work = engine.shard().work();
-        let left = &mut self.serve_bytes_left;
-        for (peer, core) in self.peers.iter_mut().zip(0..) {
-            let Some(Peer { requests_in, replies_out, .. }) = peer else { continue };
+        for core in self.poll_senders() {
+            let left = &mut self.serve_bytes_left;
+            let Some(Peer { requests_in, replies_out, .. }) = &mut self.peers[core] else {
+                continue;
+            };
             while *left > 0
                 && is_turn_short(served, engine, work)
                 && replies_out.staged_bytes() <= self.staged_bytes_max
@@ -296,14 +357,13 @@ impl Mesh {
             {
                 // The requester may have enabled change notifications just before.
                 let events = self.reports_events;
-                if !engine.shard().is_followed()
-                    && self.interests.iter().any(|interest| interest.wants_changes(events))
-                {
+                if !engine.shard().is_followed() && self.interests.want_changes(events) {
                     engine.shard_mut().track_changes(true);
                 }
+                self.outgoing.insert(core);
                 let mut handled_bytes = 0;
                 let requests = requests_in.messages().map(|(Head { to, consistency }, message)| {
-                    CoreRequest { requester: to.requester(core), consistency, message }
+                    CoreRequest { requester: to.requester(core as u32), consistency, message }
                 });
                 let awaits_lock = engine.serve(requests, now, links, |asked, response| {
                     served += 1;
@@ -331,8 +391,9 @@ impl Mesh {
     /// Delivers the responses from other cores, up to the turn's limit. Returns their number.
     pub fn replies(&mut self, mut take: impl FnMut(ReplyTo, &Response<'_>)) -> usize {
         let mut taken = 0;
-        let left = &mut self.take_bytes_left;
-        for peer in self.peers.iter_mut().flatten() {
+        for core in self.poll_senders() {
+            let left = &mut self.take_bytes_left;
+            let Some(peer) = &mut self.peers[core] else { continue };
             while *left > 0 && peer.replies_in.take() {
                 let mut messages = peer.replies_in.messages();
                 let bytes = messages.0.len();
@@ -358,9 +419,7 @@ impl Mesh {
         if let Some(message) = self.own.pop_front() {
             return Some((self.core, message));
         }
-        let cores = self.peers.len();
-        let lanes = self.lanes[..cores].iter_mut().zip(0..);
-        lanes.flat_map(|(lane, core)| Some((core, lane.as_mut()?.take()?))).next()
+        self.poll_senders().find_map(|core| Some((core as u32, self.lanes[core].as_mut()?.take()?)))
     }
 
     /// Delivers one message of the control executor.
@@ -386,7 +445,7 @@ impl Mesh {
     /// Notifies the clients of core `core` of a change. Too many changes collapse into "all keys
     /// have changed", unless that core has subscribers, which must receive every change.
     pub fn notify_change(&mut self, core: u32, changed: &ChangedKey<'_>) {
-        let has_listeners = self.interests[core as usize].has_listeners();
+        let has_listeners = self.interests.of(core).has_listeners();
         let staged = self.waiting_messages(core);
         match staged.back_mut() {
             Some(CoreMessage::Changes(keys))

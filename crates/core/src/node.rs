@@ -6,7 +6,7 @@
 use std::fmt;
 use std::hash::Hash;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -61,6 +61,8 @@ pub struct SharedNode {
     pub scripts: Option<Arc<Scripts>>,
     /// Statistics of each core.
     pub cores: Box<[CoreLoad]>,
+    /// The number of threads that are to run the cores.
+    thread_count: AtomicUsize,
     /// Open connections of all cores.
     pub connections: AtomicU32,
     /// Open connections to the Redis port; counted only if that port has a limit.
@@ -161,6 +163,7 @@ impl SharedNode {
             settings: Mutex::new(Arc::new(settings::without_users(&config))),
             settings_news: AtomicU64::new(0),
             other_files,
+            thread_count: AtomicUsize::new(config.core_count()),
             config,
             boot: Boot(clock.now().as_millis()),
             clock,
@@ -199,6 +202,19 @@ impl SharedNode {
     /// Wakes all cores and the control executor.
     pub fn wake_all(&self) {
         (0..=self.cores.len()).for_each(|executor| self.host.wake(executor));
+    }
+
+    /// The number of threads that are to run the cores; at first, one for each core.
+    #[inline]
+    pub fn thread_count(&self) -> usize {
+        self.thread_count.load(Ordering::Relaxed)
+    }
+
+    /// Makes the cores move to this many threads.
+    pub fn set_thread_count(&self, count: usize) {
+        assert!((1..=self.cores.len()).contains(&count), "a thread in use has a core");
+        self.thread_count.store(count, Ordering::Relaxed);
+        (0..self.cores.len()).for_each(|core| self.host.wake(core));
     }
 
     /// Counts a new connection to a listener of this kind; false at the limit.

@@ -9,18 +9,27 @@ use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::flow::Class;
 use ringlane_cluster::link::{Peer, PeerBuffer};
 use ringlane_engine::cluster::PeerOutbox;
-use ringlane_engine::{Outbox, TimedCalls, Transaction};
+use ringlane_engine::{Engine, Outbox, TimedCalls, Transaction};
 use ringlane_io::Token;
 use ringlane_metrics::latency::Stopwatch;
 use ringlane_protocol::pipeline::Claim;
+use ringlane_shard::Shard;
 use ringlane_types::channel::Publication;
 use ringlane_types::request::{Consistency, Request};
 use ringlane_types::time::Instant;
+
+/// The other cores of a core's thread. [`Outbox`] documents each method.
+pub(super) trait Neighbours {
+    fn shard(&self, core: u32) -> Option<&Shard>;
+
+    fn engine(&mut self, core: u32, writes: bool) -> Option<&mut Engine>;
+}
 
 /// The outgoing paths from this core to other cores and nodes.
 pub(super) struct Outbound<'w> {
     pub(super) mesh: &'w mut Mesh,
     pub(super) links: Option<&'w mut LinkTable>,
+    pub(super) neighbours: Option<&'w mut dyn Neighbours>,
 }
 
 impl PeerOutbox for Outbound<'_> {
@@ -98,6 +107,16 @@ impl Outbox for ConnectionOutbox<'_, '_> {
     fn send(&mut self, core: u32, sequence: u32, consistency: Consistency, request: &Request<'_>) {
         let to = ReplyTo { token: self.token, sequence };
         self.outbound.mesh.request(core, to, consistency, request);
+    }
+
+    #[inline]
+    fn neighbour_shard(&self, core: u32) -> Option<&Shard> {
+        self.outbound.neighbours.as_ref()?.shard(core)
+    }
+
+    #[inline]
+    fn neighbour(&mut self, core: u32, writes: bool) -> Option<&mut Engine> {
+        self.outbound.neighbours.as_mut()?.engine(core, writes)
     }
 
     #[inline]

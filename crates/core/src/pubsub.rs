@@ -116,9 +116,7 @@ impl Publications {
         mesh: &mut Mesh,
     ) -> bool {
         // Publish the interest before a subscription is confirmed.
-        while let Some((slot, is_wanted)) = cx.engine.pubsub_mut().next_change() {
-            mesh.record_interest(slot, is_wanted);
-        }
+        record_interests(cx.engine, mesh);
         let mut queued = 0;
         while queued < QUEUED_PER_TURN
             && let Some((requester, publication)) = self.pop()
@@ -149,6 +147,14 @@ impl Publications {
         }
         let more = cx.engine.pubsub_mut().maintain();
         more || cx.engine.pubsub().has_due() || !self.is_empty() || !changes.is_empty()
+    }
+}
+
+/// Publishes this core's new and ended subscriptions.
+#[inline]
+pub(crate) fn record_interests(engine: &mut Engine, mesh: &Mesh) {
+    while let Some((slot, is_wanted)) = engine.pubsub_mut().next_change() {
+        mesh.record_interest(slot, is_wanted);
     }
 }
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::node_view::NodeView;
-use crate::scheduler::poll_policy::PollPolicy;
+use event_loop::EventLoop;
 use ringlane_engine::{BigKeysReport, BigKeysScan, Engine};
-use ringlane_metrics::latency::{Stopwatch, TurnTimer};
+use ringlane_metrics::latency::Stopwatch;
 use ringlane_metrics::stats::rates::OutcomeHistory;
 use ringlane_metrics::stats::{ConnectionStats, CoreClusterStats, CoreStats, LinkCounters};
 use ringlane_protocol::command_stats::{CommandStats, Reads};
@@ -18,6 +18,7 @@ use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
 use sampler::{Measured, Sampler};
 
+pub(crate) mod event_loop;
 pub(crate) mod request_timer;
 mod sampler;
 pub(crate) mod turn_times;
@@ -35,15 +36,13 @@ pub(crate) struct Statistics {
     /// Bytes held by links to other nodes, and the links' counters, at the last heartbeat.
     link_bytes: usize,
     link_counters: LinkCounters,
-    /// Completions that the back end has ignored.
-    stale_completions: u64,
 }
 
 /// The statistics that other parts of the core supply.
 pub(crate) struct StatsSources<'s> {
     pub(crate) stopwatch: &'s Stopwatch,
-    pub(crate) turn_timer: &'s TurnTimer,
-    pub(crate) poll_policy: &'s PollPolicy,
+    pub(crate) event_loop: &'s EventLoop,
+    pub(crate) thread: usize,
     pub(crate) watchers: usize,
     pub(crate) blocked_clients: usize,
 }
@@ -58,7 +57,6 @@ impl Statistics {
             listeners,
             link_bytes: 0,
             link_counters: LinkCounters::default(),
-            stale_completions: 0,
         }
     }
 
@@ -84,10 +82,6 @@ impl Statistics {
 
     pub(crate) fn record_links(&mut self, links: &LinkTable) {
         (self.link_bytes, self.link_counters) = (links.held_bytes(), links.counters());
-    }
-
-    pub(crate) fn set_stale_completions(&mut self, count: u64) {
-        self.stale_completions = count;
     }
 
     /// Resets the history and the counters of the engine and the clients, for `stats reset`.
@@ -118,7 +112,7 @@ impl Statistics {
         let shard = cx.engine.shard();
         let queues = &cx.node.config.queues;
         let traffic = cx.engine.traffic();
-        let busy = sources.poll_policy.busy(&cx.node.host);
+        let busy = sources.event_loop.busy(&cx.node.host);
         let (connection_bytes, connection_bytes_peak) = cx.clients.memory().usage();
         let buffer_bytes =
             u64::from(queues.receive_buffers) * u64::from(queues.receive_buffer_bytes);
@@ -130,8 +124,8 @@ impl Statistics {
             latency: sources.stopwatch.report(cx.now),
             messages: cx.engine.pubsub().counters.clone(),
             subscribers: cx.engine.pubsub().subscribers() as u64,
-            loop_times: sources.turn_timer.report.clone(),
-            polled: sources.poll_policy.polled,
+            loop_times: sources.event_loop.turns.report().clone(),
+            polled: sources.event_loop.poll_policy.polled,
             watchers: sources.watchers as u64,
             trackers: cx.engine.pubsub().trackers() as u64,
             tracked_keys: cx.engine.pubsub().tracked_keys() as u64,
@@ -153,9 +147,10 @@ impl Statistics {
             local_requests: traffic.taken - traffic.forwarded,
             forwarded_requests: traffic.forwarded,
             served_requests: traffic.served,
+            thread: sources.thread as u64,
             busy,
-            longest_turn: sources.poll_policy.longest_turn,
-            stale_completions: self.stale_completions,
+            longest_turn: sources.event_loop.poll_policy.longest_turn,
+            stale_completions: sources.event_loop.stale_completions,
             idle: cx.node.clock.uptime().saturating_sub(busy),
             asked_keys: cx.engine.asked_keys().list(cx.now),
             cluster: self.cluster_stats(cx.engine, cx.now),

@@ -1,8 +1,9 @@
-//! A turn: one iteration of a core's event loop.
+//! A core's share of a turn, which is one iteration of its thread's event loop.
 //!
-//! A turn reads the clock, handles completions and messages from other cores, expires a bounded
-//! number of items, publishes messages to other cores and requests one send per connection.
+//! The core handles its completions, exchanges messages with other cores, expires a bounded number
+//! of items and requests one send per connection.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +16,12 @@ use crate::limits::unauthenticated::UnauthenticatedClients;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use crate::node_commands::acl::audit_denials;
-use crate::outbound::Outbound;
-use crate::pubsub::{Publications, count_receivers};
+use crate::outbound::{Neighbours, Outbound};
+use crate::pubsub::{Publications, count_receivers, record_interests};
 use crate::sending::Sending;
 use crate::tracking::redirects::take_redirected;
 use crate::tracking::{KeyChanges, notify_flush, track_other_nodes};
+use ringlane_config::Config;
 use ringlane_engine::Engine;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_io::{IoQueue, IoRequest};
@@ -29,10 +31,8 @@ use ringlane_types::time::Instant;
 
 mod events;
 mod heartbeat;
-mod idling;
 mod journaling;
-
-pub use idling::IdlePlan;
+mod moving;
 
 /// Interval in milliseconds at which an idle core wakes up to expire items and check its
 /// connections. Half a level of the TTL wheel's first ring, so that items expire within a second of
@@ -54,10 +54,7 @@ const MESSAGES_PER_TURN: u32 = 8;
 /// Once messages have taken this long, only one more is handled in the turn.
 const MESSAGES_TIME: Duration = Duration::from_micros(500);
 
-/// One core of a node.
-///
-/// A back end calls [`Core::begin_turn`], then [`Core::handle`] for each completion, then
-/// [`Core::end_turn`], and carries out what [`Core::poll_output`] returns.
+/// One core of a node. A [`CoreGroup`](crate::CoreGroup) runs it.
 pub struct Core {
     core: CoreState,
     mesh: Mesh,
@@ -74,13 +71,17 @@ pub struct Core {
     number: usize,
     /// The completions of this turn.
     event_count: u32,
-    /// Whether this turn has handled a message of the control executor.
-    has_worked: bool,
-    heartbeat_armed: bool,
+    /// The outcome of this turn so far, apart from its completions.
+    outcome: TurnOutcome,
+    /// Whether this turn has run the coordinator's due work.
+    has_ticked: bool,
+    has_stopped: bool,
+    /// The uptime of the next heartbeat, which no move may postpone; `None` until the turn ends.
+    pub(crate) heartbeat_at: Option<Duration>,
 }
 
 /// The outcome of a turn.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TurnOutcome {
     /// There was nothing to do.
     Idle,
@@ -114,8 +115,10 @@ impl Core {
             io: IoQueue::with_capacity(256),
             number,
             event_count: 0,
-            has_worked: false,
-            heartbeat_armed: false,
+            outcome: TurnOutcome::Idle,
+            has_ticked: false,
+            has_stopped: false,
+            heartbeat_at: None,
         }
     }
 
@@ -147,50 +150,94 @@ impl Core {
         self.core.view().node()
     }
 
+    /// The node's settings as of this core's latest turn.
+    #[inline]
+    pub(crate) fn settings(&self) -> &Config {
+        self.core.view().settings()
+    }
+
+    /// The core's number within its node.
+    #[inline]
+    pub fn number(&self) -> usize {
+        self.number
+    }
+
     /// The next operation for the back end.
     #[inline]
-    pub fn poll_output(&mut self) -> Option<IoRequest> {
+    pub(crate) fn poll_output(&mut self) -> Option<IoRequest> {
         self.io.pop_front()
     }
 
-    /// Begins a turn at the node's current time, and follows changes of the node's state.
-    pub fn begin_turn(&mut self) {
+    /// Begins a turn, and applies changes of the node's state. `micros` is the wrapping uptime.
+    pub(crate) fn begin_turn(&mut self, now: Instant, micros: u32) {
         let core = &mut self.core;
-        core.begin_turn();
+        core.begin_turn(now, micros);
         if let Some(end) = self.journal.as_mut().and_then(|it| it.instruct(&mut core.context())) {
             core.pause_until(end);
         }
         core.resume_layers(&mut outbound(&mut self.mesh, &mut self.cluster));
         core.end_part(StallCause::Tls);
         core.poll_node(&mut self.mesh);
-        (self.event_count, self.has_worked) = (0, false);
+        (self.event_count, self.outcome, self.has_ticked) = (0, TurnOutcome::Idle, false);
+        let mut worked = false;
         while let Some(message) = self.mesh.next_control_message() {
-            self.has_worked = true;
+            worked = true;
             self.message(self.mesh.control(), message);
         }
         if let Some(cluster) = &mut self.cluster {
-            self.has_worked |= cluster.handle_updates(&mut self.core.context());
+            worked |= cluster.handle_updates(&mut self.core.context());
         }
+        self.record_outcome(worked, false);
     }
 
-    /// Ends a turn: serves other cores, does a slice of background work, and requests the sends.
-    pub fn end_turn(&mut self) -> TurnOutcome {
-        let mut worked = self.has_worked || self.event_count > 0;
-        worked |= self.serve_cores();
+    /// Serves other cores, and resumes the requests that have waited for them. False
+    /// if a budget is used up, so that this turn should have no other.
+    pub(crate) fn exchange(&mut self, neighbours: &mut dyn Neighbours) -> bool {
+        let mut worked = self.serve_cores();
         worked |= self.take_messages();
         self.core.end_part(StallCause::Requests);
         let is_log_overrun = self.is_log_overrun();
         let mut more = !is_log_overrun
             && self.core.advance_transactions(outbound(&mut self.mesh, &mut self.cluster));
         self.core.end_part(StallCause::Transactions);
-        self.core.resume_all(&mut outbound(&mut self.mesh, &mut self.cluster));
+        let paths = outbound(&mut self.mesh, &mut self.cluster);
+        self.core.resume_all(&mut Outbound { neighbours: Some(neighbours), ..paths });
         self.core.end_part(StallCause::Requests);
         if let Some(cluster) = &mut self.cluster {
-            if !is_log_overrun && cluster.tick(&mut self.core.context(), &mut self.mesh) {
+            if !is_log_overrun
+                && !mem::replace(&mut self.has_ticked, true)
+                && cluster.tick(&mut self.core.context(), &mut self.mesh)
+            {
                 self.core.end_barriers(&mut self.mesh);
             }
             worked |= cluster.coordinate(&mut self.core.context(), &mut self.mesh);
             more |= self.core.engine().has_transactions_to_replicate();
+            self.core.end_part(StallCause::Cluster);
+        }
+        self.record_outcome(worked, more);
+        !more && self.core.scheduler().has_time()
+    }
+
+    /// Publishes the messages of an exchange, so that the other cores of the thread can handle them
+    /// in this turn. True if the core has sent a message to itself.
+    #[inline]
+    pub(crate) fn publish_early(&mut self) -> bool {
+        if self.mesh.has_collected() {
+            // A read of a tracking client must find the changes tracked.
+            record_interests(self.core.engine_mut(), &self.mesh);
+            // The notifications of a write do not trail its response.
+            let more = self.core.notify_changes(outbound(&mut self.mesh, &mut self.cluster));
+            self.append_to_journal();
+            self.publish();
+            self.record_outcome(false, more);
+        }
+        self.mesh.has_own()
+    }
+
+    /// Ends a turn: does a slice of background work, and requests the sends.
+    pub(crate) fn end_turn(&mut self) -> TurnOutcome {
+        let mut more = false;
+        if let Some(cluster) = &mut self.cluster {
             more |= self.core.announce();
             let cx = self.core.context();
             track_other_nodes(cx.engine, cx.now, &mut self.mesh, &mut cluster.links);
@@ -203,23 +250,54 @@ impl Core {
         more |= self.publications.deliver_messages(cx, &mut self.key_changes, &mut self.mesh);
         self.core.end_part(StallCause::Notifications);
         more |= self.send_all();
-        let timer = self.core.turn_timer();
-        (timer.has_worked, timer.has_left_work) = (worked || more, more);
-        match (more, worked) {
+        self.record_outcome(self.event_count > 0, more);
+        self.outcome
+    }
+
+    #[inline]
+    fn record_outcome(&mut self, worked: bool, more: bool) {
+        self.outcome = self.outcome.max(match (more, worked) {
             (true, _) => TurnOutcome::Busy,
             (false, true) => TurnOutcome::Worked,
             (false, false) => TurnOutcome::Idle,
-        }
+        });
     }
 
-    /// Closes connections if the node is stopping. True once the core may end.
+    /// Whether messages of other cores wait here.
     #[inline]
-    pub fn stop_if_due(&mut self, outcome: TurnOutcome) -> bool {
+    pub(crate) fn has_arrivals(&self) -> bool {
+        self.mesh.has_arrivals()
+    }
+
+    /// The time until the core has work without any event, apart from its heartbeat.
+    #[inline]
+    pub(crate) fn due_in(&self) -> Option<Duration> {
+        self.core.due_in()
+    }
+
+    /// Whether replies wait for the rest of their batch.
+    #[inline]
+    pub(crate) fn has_deferred(&self) -> bool {
+        self.sending.has_deferred()
+    }
+
+    /// Makes the next turn send the replies that wait for the rest of their batch.
+    pub(crate) fn end_deferrals(&mut self) {
+        self.sending.end_deferrals(self.core.context().clients);
+    }
+
+    /// Closes connections if the node is stopping. Call it after the end of a turn.
+    pub(crate) fn stop_if_due(&mut self) {
         // Clients that never pause must not prevent the node from stopping.
-        self.node().is_stopping()
-            && (outcome == TurnOutcome::Idle || self.node().stopping_for() > PAUSE_MAX)
+        self.has_stopped |= (self.outcome == TurnOutcome::Idle
+            || self.node().stopping_for() > PAUSE_MAX)
             && self.wind_down()
-            && !self.node().owes_goodbye()
+            && !self.node().owes_goodbye();
+    }
+
+    /// Whether the node is stopping and this core may end.
+    pub fn has_stopped(&self) -> bool {
+        self.has_stopped
     }
 
     /// Does a slice of the shard's background work. True if there is more.
@@ -254,10 +332,7 @@ impl Core {
     fn send_all(&mut self) -> bool {
         self.end_journal_turn();
         // Before the sends, which take a while: other cores can process it meanwhile.
-        let mut more = self.mesh.publish();
-        while let Some(ring) = self.mesh.next_sleeper() {
-            self.io.push_back(IoRequest::Wake(ring));
-        }
+        let mut more = self.publish();
         if self.node().config.auth_file.is_some() {
             let max = self.core.view().settings().strangers_max();
             let cx = &mut self.core.context();
@@ -273,19 +348,22 @@ impl Core {
         more |= self.core.has_ready()
             || self.sending.has_long()
             || self.core.scheduler().is_held_back();
-        if !self.heartbeat_armed {
-            let millis = self.heartbeat_millis();
-            self.io.push_back(IoRequest::Timer(millis));
-            let due = self.node().clock.micros().wrapping_add(1000 * millis);
-            self.core.turn_timer().expect_timer(due);
-            self.heartbeat_armed = true;
-        }
         more
     }
 
-    /// How long an idle core may sleep: until the coordinator has work, at most until items are
-    /// due. In a cluster not for long, since new deadlines may appear meanwhile.
-    fn heartbeat_millis(&self) -> u32 {
+    /// Publishes the messages for other cores. True if some have to wait.
+    #[inline]
+    fn publish(&mut self) -> bool {
+        let is_behind = self.mesh.publish();
+        while let Some(ring) = self.mesh.next_sleeper() {
+            self.io.push_back(IoRequest::Wake(ring));
+        }
+        is_behind
+    }
+
+    /// The time to the next heartbeat: until the coordinator has work, at most until items are due.
+    /// In a cluster it is short, since new deadlines may appear meanwhile.
+    pub(crate) fn heartbeat_millis(&self) -> u32 {
         match self.core.engine().next_deadline() {
             Some(at) => (at.since(self.now()).as_millis() as u32).clamp(2, COORDINATION_MILLIS),
             None => HEARTBEAT_MILLIS,
@@ -295,20 +373,21 @@ impl Core {
     /// Handles messages of other cores. False if there were none.
     fn take_messages(&mut self) -> bool {
         let mut left = MESSAGES_PER_TURN;
-        let mut since = None;
+        let (mut since, mut any) = (None, false);
         while left > 0
             && let Some((from, message)) = self.mesh.next_message()
         {
-            // Check the time too: some messages match long keys against long patterns.
-            let uptime = self.node().clock.uptime();
-            if uptime - *since.get_or_insert(uptime) > MESSAGES_TIME {
-                left = 1;
-            }
             // Transactions have a budget of their own.
-            left -= u32::from(!matches!(message, CoreMessage::Transaction(_)));
+            if !matches!(message, CoreMessage::Transaction(_)) {
+                // Check the time too: some messages match long keys against long patterns.
+                let uptime = self.node().clock.uptime();
+                let is_late = uptime - *since.get_or_insert(uptime) > MESSAGES_TIME;
+                left = if is_late { 0 } else { left - 1 };
+            }
             self.message(from, message);
+            any = true;
         }
-        since.is_some()
+        any
     }
 
     fn message(&mut self, from: u32, message: CoreMessage) {
@@ -383,5 +462,6 @@ impl Core {
 
 /// The outgoing paths from a core to others.
 fn outbound<'w>(mesh: &'w mut Mesh, cluster: &'w mut Option<Box<CoreCluster>>) -> Outbound<'w> {
-    Outbound { mesh, links: cluster.as_deref_mut().map(|cluster| &mut cluster.links) }
+    let links = cluster.as_deref_mut().map(|cluster| &mut cluster.links);
+    Outbound { mesh, links, neighbours: None }
 }

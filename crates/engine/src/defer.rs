@@ -12,7 +12,9 @@ use ringlane_protocol::pipeline::{
 use ringlane_protocol::{Output, ReplyContext, encode};
 use ringlane_ring::Point;
 use ringlane_types::codec;
-use ringlane_types::request::{ItemRef, NEEDS_SLICES, ReplyLimit, Request, Response, Value};
+use ringlane_types::request::{
+    ItemRef, NEEDS_SLICES, Operation, ReplyLimit, Request, Response, Value,
+};
 use ringlane_types::time::Instant;
 
 /// Longest value that is copied to wait for earlier replies. A longer value of this core is read
@@ -55,7 +57,8 @@ impl Engine {
         let mut allowed = Allowed::default();
         let mut is_loose = self.storage.may_be_overtaken();
         let may_be_long = request.operation.is_on_collection();
-        if let Some(reply_limit) = request.operation.reply_limit() {
+        let is_limited = self.needs_reply_limit(&mut request.operation);
+        if let Some(reply_limit) = request.operation.reply_limit().filter(|_| is_limited) {
             let bytes_max = self.pipeline_bytes_max(outbox);
             allowed = pipeline.reply_limit(bytes_max, |bytes, claim| outbox.reserve(bytes, claim));
             if allowed.bytes < self.router.config().shard.item_bytes_max || may_be_long {
@@ -167,6 +170,14 @@ impl Engine {
         awaited
     }
 
+    /// Whether a request gets a reply limit. The only copy of a key may have a backlog, for which
+    /// even a short write is put off.
+    #[inline]
+    fn needs_reply_limit(&self, operation: &mut Operation<'_>) -> bool {
+        operation.reply_limit().is_some()
+            && (self.storage.may_be_overtaken() || !operation.is_short_write())
+    }
+
     /// Issues the deferred requests, except those that must run in slices.
     fn issue_deferred(
         &mut self,
@@ -188,14 +199,12 @@ impl Engine {
             let owner = self.router.owner(&request);
             let mut point = None;
             if owner == self.router.core() && self.storage.cluster.is_some() {
-                if left == 0 {
-                    break;
-                }
-                left -= 1;
+                let Some(fewer) = left.checked_sub(1) else { break };
+                left = fewer;
                 point = self.storage.point(request.full_key());
                 point.take_if(|at| self.storage.is_sole_replica(at));
             }
-            let is_read = request.operation.reply_limit().is_some();
+            let is_read = self.needs_reply_limit(&mut request.operation);
             let is_due = position == 0 || deferred.form().may_overtake();
             let in_place = owner == self.router.core() && point.is_none();
             if in_place && !is_due {
@@ -224,8 +233,9 @@ impl Engine {
                 Some(Ok(allowed)) => allowed,
                 Some(Err(awaited)) => return awaited,
             };
-            let limited = (is_read && allowed.bytes < self.router.config().shard.item_bytes_max)
-                || request.operation.is_on_collection();
+            let limited = is_read
+                && (allowed.bytes < self.router.config().shard.item_bytes_max
+                    || request.operation.is_on_collection());
             let is_loose = limited || self.storage.may_be_overtaken();
             let (sequence, deferred) = pipeline.undefer(position, allowed, is_loose);
             let request = codec::decode_request(&deferred.request).expect("decoded above");
@@ -288,12 +298,19 @@ impl Engine {
         if is_read && !is_modest && !self.storage.shard.may_pin() {
             return None;
         }
-        if !request.operation.returns_copy() && !deferred.form().copies_value() {
+        let is_copied = request.operation.returns_copy() || deferred.form().copies_value();
+        if !is_copied && !self.may_meet_backlog(request) {
             return Some(ReplyLimit::FULL);
         }
         let bytes = value_bytes.unwrap_or_default().max(COPIED_BYTES_MAX);
         let fits = bytes == COPIED_BYTES_MAX || outbox.reserve(bytes as usize, Claim::Known);
         fits.then_some(ReplyLimit(bytes))
+    }
+
+    /// Whether a request needs a reply limit in order to wait for the backlog of its collection.
+    #[inline]
+    pub(super) fn may_meet_backlog(&self, request: &Request<'_>) -> bool {
+        self.storage.cluster.is_some() && request.operation.is_on_collection()
     }
 
     /// Executes a deferred request whose reply is due, for a key with this node as the sole
@@ -333,7 +350,7 @@ fn needs_slices(deferred: &Deferred) -> bool {
 }
 
 /// An output that copies all values.
-struct Copied<'o, O>(&'o mut O);
+pub(super) struct Copied<'o, O>(pub(super) &'o mut O);
 
 impl<O: Output> Output for Copied<'_, O> {
     fn bytes(&mut self, bytes: &[u8]) {
@@ -370,7 +387,7 @@ pub(super) fn write_reply(
     response: &Response<'_>,
     pipeline: &mut Pipeline,
     now: Instant,
-    out: &mut impl BoundedOutput,
+    out: &mut impl Output,
 ) {
     if reply_context.form.is_part() {
         pipeline.push_part(reply_context.form, response, out);

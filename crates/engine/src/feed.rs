@@ -13,6 +13,7 @@ use ringlane_protocol::command_stats::CommandId;
 use ringlane_protocol::pipeline::{Order, Pipeline};
 use ringlane_protocol::{AdminCommand, Context, ImmediateReply, ReplyContext, Step, probable_key};
 use ringlane_ring::Point;
+use ringlane_shard::Shard;
 use ringlane_types::hash::{KeyHash, core_of};
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
@@ -23,7 +24,7 @@ const BATCH_BYTES: usize = 16 << 10;
 
 /// Maximum inputs whose first keys are prefetched together; more would thrash the CPU caches.
 const INPUTS_AHEAD_MAX: usize = 128;
-/// A shard smaller than this fits in the CPU caches and needs no prefetching.
+/// Shards smaller than this together fit in the CPU caches and need no prefetching.
 const CACHED_BYTES_MAX: usize = 4 << 20;
 
 impl Engine {
@@ -72,7 +73,14 @@ impl Engine {
                 self.execute_among_locks(&mut batch, session, context.now, out, outbox);
             } else if self.storage.cluster.is_none() {
                 let pipeline = &mut session.pipeline;
-                self.execute_batch::<STANDALONE>(&mut batch, pipeline, context.now, out, outbox);
+                let work = self.execute_batch::<STANDALONE>(
+                    &mut batch,
+                    pipeline,
+                    context.now,
+                    out,
+                    outbox,
+                );
+                taken += WORK_WEIGHT * work;
             } else {
                 self.execute_clustered(&mut batch, session, context.now, out, outbox);
             }
@@ -128,6 +136,9 @@ impl Engine {
                 Some(Step::Transaction { consumed, command, reply_context }) => {
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
+                    }
+                    if self.holds_script_back(session, command, context.now, outbox) {
+                        return session.stop_before(at, Stop::QuantumUsed);
                     }
                     self.storage.hooks.monitor_step(
                         &session.decoder,
@@ -207,20 +218,27 @@ impl Engine {
         self.router.config().pipeline_bytes_max >> outbox.pressure_level()
     }
 
-    /// Prefetches the first key of each input that is about to be fed. The key is a guess and
-    /// database 0 is assumed, because the connections' state is not known here.
+    /// Prefetches the first key of each input that is about to be fed, if `shard_of` returns the
+    /// shard of its core. The key is a guess and database 0 is assumed, because the connections'
+    /// state is not known here.
     #[inline(never)]
-    pub fn prefetch_inputs<'b>(&self, inputs: impl Iterator<Item = &'b [u8]>) {
-        if self.storage.shard.touched_bytes() <= CACHED_BYTES_MAX {
+    pub fn prefetch_inputs<'b, 's>(
+        &self,
+        inputs: impl Iterator<Item = &'b [u8]>,
+        shard_of: impl Fn(u32) -> Option<&'s Shard>,
+    ) {
+        let EngineConfig { core_count, hash_seed, ref hash_secret, .. } = *self.router.config();
+        if self.storage.shard.touched_bytes() * core_count as usize <= CACHED_BYTES_MAX {
             return;
         }
-        let EngineConfig { core, core_count, hash_seed, ref hash_secret, .. } =
-            *self.router.config();
-        let keys = inputs.take(INPUTS_AHEAD_MAX).filter_map(probable_key);
-        let own = keys.filter(|key| core_of(key, hash_seed, core_count) == core);
-        let hashes: ArrayVec<_, INPUTS_AHEAD_MAX> =
-            own.map(|key| KeyHash::of(key, hash_secret)).collect();
-        self.prefetch(hashes.iter().copied());
+        let keys = inputs.take(INPUTS_AHEAD_MAX).filter_map(probable_key).filter_map(|key| {
+            Some((shard_of(core_of(key, hash_seed, core_count))?, KeyHash::of(key, hash_secret)))
+        });
+        let keys: ArrayVec<_, INPUTS_AHEAD_MAX> = keys.collect();
+        keys.iter().for_each(|(shard, hash)| shard.prefetch_bucket(*hash));
+        for run in keys.chunk_by(|one, other| std::ptr::eq(one.0, other.0)) {
+            run[0].0.prefetch_items(run.iter().map(|(_, hash)| *hash));
+        }
     }
 
     /// Parses at most `capacity` requests into `batch` until it is full or a step is not a request;
@@ -306,7 +324,7 @@ impl Engine {
         self.execute_batch::<CLUSTERED>(batch, &mut session.pipeline, now, out, outbox);
     }
 
-    /// Executes or forwards the batch's requests in order.
+    /// Executes or forwards the batch's requests in order. Returns the work of neighbours' shards.
     #[inline]
     fn execute_batch<const IS_CLUSTERED: bool>(
         &mut self,
@@ -315,7 +333,11 @@ impl Engine {
         now: Instant,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
-    ) {
+    ) -> u32 {
+        if !IS_CLUSTERED && batch.len() > 1 && self.router.config().core_count > 1 {
+            self.prefetch_neighbours(batch, outbox);
+        }
+        let mut neighbour_work = 0;
         let points = if IS_CLUSTERED { self.points_of(batch) } else { ArrayVec::new() };
         let mut points = points.iter();
         let is_finished = self.storage.hooks.is_idle();
@@ -333,6 +355,7 @@ impl Engine {
                 // As for other cores' keys, a long value is copied only when there is memory for
                 // the copy.
                 && !(request.operation.returns_copy() || reply_context.form.copies_value())
+                && !(IS_CLUSTERED && self.may_meet_backlog(request))
             {
                 let commands = &mut self.commands;
                 let reply = |response: &Response<'_>| {
@@ -345,8 +368,17 @@ impl Engine {
                 out.pin_values(&mut self.storage.shard);
                 continue;
             }
+            if !IS_CLUSTERED
+                && !is_own
+                && pipeline.is_empty()
+                && let Some(work) = self.execute_on_neighbour(asked, pipeline, now, out, outbox)
+            {
+                neighbour_work += work;
+                continue;
+            }
             self.execute_in_order(asked, (is_here, point), pipeline, now, out, outbox);
         }
+        neighbour_work
     }
 
     /// Executes a batch while transactions hold locks on this core. Requests for locked keys are

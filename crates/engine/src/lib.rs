@@ -54,6 +54,7 @@ mod defer;
 mod feed;
 mod hot_key_sampler;
 mod login;
+mod neighbours;
 mod output;
 mod prefixes;
 mod progress;
@@ -106,6 +107,19 @@ pub trait Outbox: PeerOutbox {
     /// `sequence` to the connection being fed. The request is always accepted: one batch may exceed
     /// the limit of [`Outbox::is_full`].
     fn send(&mut self, core: u32, sequence: u32, consistency: Consistency, request: &Request<'_>);
+
+    /// The shard of core `core`, if this thread runs that core too.
+    #[inline]
+    fn neighbour_shard(&self, _core: u32) -> Option<&Shard> {
+        None
+    }
+
+    /// The engine of core `core`, if this thread runs that core too. A caller that `writes` must
+    /// say so: the core then takes part in this turn, to log and announce the changes.
+    #[inline]
+    fn neighbour(&mut self, _core: u32, _writes: bool) -> Option<&mut Engine> {
+        None
+    }
 
     /// Identifies the client of the request with `sequence`, for responses from other nodes.
     fn requester(&self, sequence: u32) -> ClientRef {
@@ -263,6 +277,7 @@ pub struct Engine {
     scripts: Option<Arc<ScriptHost>>,
     /// The executor of scripts that run without a transaction, kept for its buffers.
     inline_executor: Executor,
+    convoy: transaction::execution::Convoy,
     pubsub: PubSub,
     traffic: Traffic,
     commands: CommandStats,
@@ -285,6 +300,7 @@ impl Engine {
             transaction_rules: TransactionRules::default(),
             scripts: None,
             inline_executor: Executor::default(),
+            convoy: Default::default(),
             pubsub: PubSub::default(),
             traffic: Traffic::default(),
             commands: CommandStats::default(),

@@ -104,7 +104,8 @@ impl Node {
             .args(["--allow-anonymous", "--node-id", &self.id])
             .args(["--admin", &self.admin_address()])
             .args(["--cluster-listen", &format!("{}:{CLUSTER_PORT}", self.ip)])
-            .args(&self.flags);
+            .args(&self.flags)
+            .args(crate::cpu::thread_flags(&self.flags));
         if !self.flags.iter().any(|flag| flag == "--log") {
             command.args(["--log", "info"]);
         }

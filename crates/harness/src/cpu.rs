@@ -41,6 +41,15 @@ pub(crate) fn spread(flags: &mut Vec<String>, number: usize) {
     }
 }
 
+/// The flags that keep each core on its own thread, for about half of the tests. The light load of
+/// a test would otherwise leave all cores on one thread. A test always gets the same flags.
+pub(crate) fn thread_flags(flags: &[String]) -> &'static [&'static str] {
+    let thread = std::thread::current();
+    let is_odd = thread.name().is_some_and(|test| test.len() % 2 == 1);
+    let has_chosen = flags.iter().any(|flag| flag == "--consolidate");
+    if is_odd && !has_chosen { &["--consolidate", "off"] } else { &[] }
+}
+
 fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, NonZero::get)
 }

@@ -36,7 +36,8 @@ impl Server {
         if prefix.is_empty() {
             crate::cpu::spread(&mut flags, port.into());
         }
-        command.args(["-l", "127.0.0.1", "-p", &port.to_string(), "--log", "warn"]).args(flags);
+        command.args(["-l", "127.0.0.1", "-p", &port.to_string(), "--log", "warn"]);
+        command.args(&flags).args(crate::cpu::thread_flags(&flags));
         let server = Self::probe(Process::spawn_with_stderr(&mut command, stderr), port);
         server.wait_for_probes_to_close();
         server

@@ -37,7 +37,7 @@ pub trait LayerAcceptor: Send + Sync {
 pub struct Reload(pub u64);
 
 /// Transforms a connection's bytes in both directions.
-pub trait Layer: Debug {
+pub trait Layer: Debug + Send {
     /// Consumes received bytes, and appends their payload to `input`. Each expensive step is taken
     /// from `steps`; if none is left, the layer retains the bytes and is called again in a later
     /// turn, with empty `bytes`.

@@ -8,14 +8,24 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+mod core_set;
 mod event;
 pub mod layer;
 pub mod loans;
+mod placement;
 mod platform;
 mod request;
 mod send_buffer;
 
+/// The primitives that the model check replaces.
+mod sync {
+    pub(crate) use std::sync::Mutex;
+    pub(crate) use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
+}
+
+pub use core_set::{CoreSet, SharedCoreSet};
 pub use event::{IoEvent, ReceiveEnd, SendOutcome};
+pub use placement::{Inboxes, Placement, SleepFlag};
 pub use platform::{HangUp, Host, Moved, Platform};
 pub use request::{IoQueue, IoRequest, SEND_BYTES_MAX, SLOTS_MAX, Token};
 pub use send_buffer::{Pinned, PinnedValues, SendBuffer};

@@ -3,8 +3,8 @@
 //! A core's io_uring for sockets (its *net ring*) records the memory that it hands to the kernel
 //! and removes the record on completion. Code checks these records before it reuses, frees or
 //! returns memory. Memory that is still lent fails the test at that point, not a thousand requests
-//! later with one client's bytes in another's reply. Each core is one thread with one net ring, so
-//! the records are thread-local. In release builds the module compiles to nothing.
+//! later with one client's bytes in another's reply. Each thread has one net ring, and a core leaves it
+//! only with nothing in flight, so the records are thread-local. In release builds the module compiles to nothing.
 
 #[cfg(debug_assertions)]
 pub use recorded::{assert_free, end, end_all, lend};

@@ -7,6 +7,7 @@ use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::Placement;
 use ringlane_metrics::stats::{ConnectionAddress, ProcessStats};
 
 /// The operating system, as the cores of one node see it. No method blocks.
@@ -29,12 +30,12 @@ pub trait Platform: Debug + Send + Sync {
     /// Raises the limit on open files towards `needed`, and returns the resulting limit.
     fn raise_file_limit(&self, needed: u64) -> u64;
 
-    /// Wakes a core, or the control executor if `executor` equals the number of cores.
-    fn wake(&self, executor: usize);
+    /// Wakes a core's home thread, or the control executor if `thread` equals the number of cores.
+    fn wake_thread(&self, thread: usize);
 
-    /// If `core` sleeps and no other core is waking it, returns the handle for
+    /// If `thread` sleeps and no other thread is waking it, returns the handle for
     /// [`IoRequest::Wake`](crate::IoRequest::Wake).
-    fn take_sleeper(&self, core: usize) -> Option<RawFd>;
+    fn take_sleeping_thread(&self, thread: usize) -> Option<RawFd>;
 
     /// The address of the other end. Fails if the connection has been reset.
     fn peer_address(&self, socket: BorrowedFd<'_>) -> io::Result<ConnectionAddress>;
@@ -58,14 +59,34 @@ pub trait Platform: Debug + Send + Sync {
     fn close(&self, socket: OwnedFd, last_bytes: &[u8]);
 }
 
-/// A shared handle to a [`Platform`]. It takes one word, because every connection stores one.
+/// A shared handle to a [`Platform`] and to the [`Placement`] of the node's cores. It takes one
+/// word, because every connection stores one.
 #[derive(Clone, Debug)]
-pub struct Host(Arc<Box<dyn Platform>>);
+pub struct Host(Arc<(Box<dyn Platform>, Placement)>);
 
 impl Host {
-    /// The first handle to `platform`.
-    pub fn new(platform: impl Platform + 'static) -> Self {
-        Self(Arc::new(Box::new(platform)))
+    /// The first handle to `platform`, for a node whose cores are all at home.
+    pub fn new(platform: impl Platform + 'static, core_count: usize) -> Self {
+        Self(Arc::new((Box::new(platform), Placement::new(core_count))))
+    }
+
+    /// The threads of the cores.
+    #[inline]
+    pub fn placement(&self) -> &Placement {
+        &self.0.1
+    }
+
+    /// Wakes a core, or the control executor if `executor` equals the number of cores.
+    pub fn wake(&self, executor: usize) {
+        let is_core = executor < self.placement().core_count();
+        self.wake_thread(if is_core { self.placement().ring(executor) } else { executor });
+    }
+
+    /// Requests a turn for `core`. If its thread sleeps and no other thread is waking it, returns
+    /// the handle for [`IoRequest::Wake`](crate::IoRequest::Wake).
+    #[inline]
+    pub fn notify(&self, core: usize) -> Option<RawFd> {
+        self.take_sleeping_thread(self.placement().notify(core))
     }
 }
 
@@ -74,7 +95,7 @@ impl Deref for Host {
 
     #[inline]
     fn deref(&self) -> &Self::Target {
-        &**self.0
+        &*self.0.0
     }
 }
 

@@ -20,8 +20,26 @@ pub const SEND_BYTES_MAX: usize = 512 << 10;
 pub struct Token {
     /// Slot of the connection, below [`SLOTS_MAX`].
     pub index: u32,
-    /// Counts the users of the slot; wraps.
+    /// Counts the users of the slot in its lower 24 bits, which wrap. The rest is the core.
     pub generation: u32,
+}
+
+/// The bits of a generation that count.
+const COUNT_BITS: u32 = 24;
+const _: () = assert!(ringlane_config::CORES_MAX <= 1 << (32 - COUNT_BITS));
+
+impl Token {
+    /// The generation that follows `generation` in a slot of `core`.
+    #[inline]
+    pub fn next_generation(generation: u32, core: u32) -> u32 {
+        generation.wrapping_add(1) & ((1 << COUNT_BITS) - 1) | core << COUNT_BITS
+    }
+
+    /// The core that has the connection.
+    #[inline]
+    pub fn core(self) -> usize {
+        (self.generation >> COUNT_BITS) as usize
+    }
 }
 
 /// An operation for the back end. A socket stays open until its operations have completed, and has
@@ -36,11 +54,15 @@ pub enum IoRequest {
     ReceiveInto(RawFd, Token, Range<usize>),
     /// Ends a receive into buffers.
     CancelReceive(Token),
+    /// Ends a receive into the shard's memory, which reports the bytes that have arrived.
+    CancelReceiveInto(Token),
+    /// Ends a send that waits for its socket, which reports the bytes that it has sent.
+    CancelSend(Token),
     /// Sends a buffer from this byte on, at most [`SEND_BYTES_MAX`].
     Send(RawFd, Token, SendBuffer, usize),
     /// Sends a short buffer without pinned values. Its success need not wake the core.
     SendAtOnce(RawFd, Token, SendBuffer),
-    /// Wakes the core that [`Platform::take_sleeper`](crate::Platform::take_sleeper) has named.
+    /// Wakes the thread that [`Host::notify`](crate::Host::notify) has named.
     Wake(RawFd),
     /// Fires the timer once, after this many milliseconds.
     Timer(u32),

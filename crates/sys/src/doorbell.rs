@@ -1,13 +1,15 @@
-//! The doorbell, an eventfd that wakes a sleeping core.
+//! The doorbell, an eventfd that wakes a sleeping thread.
 
 use std::fs::File;
 use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd, RawFd};
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering, fence};
+use std::sync::atomic::{AtomicI32, Ordering};
 
-/// Wakes one core.
+use ringlane_io::SleepFlag;
+
+/// Wakes one thread.
 pub struct Doorbell {
-    sleeping: AtomicBool,
+    sleeping: SleepFlag,
     /// The owner's net ring, or -1 while it has none.
     ring: AtomicI32,
     bell: File,
@@ -16,11 +18,7 @@ pub struct Doorbell {
 impl Doorbell {
     /// A doorbell that rings by writing to `eventfd`.
     pub fn new(eventfd: OwnedFd) -> Self {
-        Self {
-            sleeping: AtomicBool::new(false),
-            ring: AtomicI32::new(-1),
-            bell: File::from(eventfd),
-        }
+        Self { sleeping: SleepFlag::default(), ring: AtomicI32::new(-1), bell: File::from(eventfd) }
     }
 
     /// Publishes the owner's net ring; -1 before it closes.
@@ -30,21 +28,18 @@ impl Doorbell {
 
     /// Marks the owner as about to sleep. It must check for work once more afterwards.
     pub fn begin_sleep(&self) {
-        self.sleeping.store(true, Ordering::SeqCst);
-        fence(Ordering::SeqCst);
+        self.sleeping.begin_sleep();
     }
 
     /// Marks the owner as awake.
     pub fn end_sleep(&self) {
-        self.sleeping.store(false, Ordering::Relaxed);
+        self.sleeping.end_sleep();
     }
 
     /// The net ring to send a message to, if the owner sleeps and no one else is waking it. The
     /// owner sees everything published before once it wakes up.
     pub fn take_sleeper(&self) -> Option<RawFd> {
-        fence(Ordering::SeqCst);
-        let asleep =
-            self.sleeping.load(Ordering::Relaxed) && self.sleeping.swap(false, Ordering::Relaxed);
+        let asleep = self.sleeping.take_sleeper();
         asleep.then(|| self.ring.load(Ordering::Acquire)).filter(|&ring| ring >= 0)
     }
 

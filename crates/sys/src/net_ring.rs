@@ -1,4 +1,4 @@
-//! The net ring: a core's dedicated io_uring for client and peer sockets.
+//! The net ring: a thread's dedicated io_uring for client and peer sockets.
 //!
 //! glommio runs the core, but client bytes do not pass through glommio's sockets: a plain receive,
 //! send and poll per request costs twice the CPU of memcached. This ring exploits the server's
@@ -243,11 +243,33 @@ impl NetRing {
 
     /// Stops the receive of `token`; its end arrives as an event.
     pub fn cancel_receive(&mut self, token: Token) {
-        let Token { index, generation } = token;
-        let receive = UserData::new(Kind::Receive, index, generation);
-        let entry = opcode::AsyncCancel::new(receive.encode())
+        self.cancel(UserData::new(Kind::Receive, token.index, token.generation));
+    }
+
+    /// Like [`NetRing::cancel_receive`], for [`NetRing::recv_into`].
+    pub fn cancel_recv_into(&mut self, token: Token) {
+        self.cancel(UserData::new(Kind::ReceiveInto, token.index, token.generation));
+    }
+
+    /// Stops the send of `token`, if it waits for its socket; its event reports the progress.
+    pub fn cancel_send(&mut self, token: Token) {
+        if let Some(Key { index, generation }) = self.sends.key_of(token) {
+            self.cancel(UserData::new(Kind::Send, index, generation));
+        }
+    }
+
+    /// Stops the accept of the listener with this number; its end arrives as an event.
+    pub fn cancel_accept(&mut self, number: u32) {
+        if let Some(accept) = self.accepts.get(number as usize) {
+            self.cancel(UserData::new(Kind::Accept, number, accept.generation()));
+        }
+    }
+
+    /// Cancels an operation, unless it has ended.
+    fn cancel(&mut self, name: UserData) {
+        let entry = opcode::AsyncCancel::new(name.encode())
             .build()
-            .user_data(UserData::new(Kind::Cancel, index, generation).encode());
+            .user_data(UserData { kind: Kind::Cancel, ..name }.encode());
         // SAFETY: the entry points to no memory.
         unsafe { self.push(&entry) }
     }

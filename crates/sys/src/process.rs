@@ -40,6 +40,17 @@ pub fn thread_cpu_time() -> Duration {
     Duration::new(time.tv_sec.max(0) as u64, time.tv_nsec as u32)
 }
 
+/// How often the calling thread has slept.
+pub fn thread_sleeps() -> u64 {
+    // SAFETY: all-zero bytes are a valid `rusage`, and the call only writes into it.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_THREAD, &mut usage);
+        usage
+    };
+    usage.ru_nvcsw as u64
+}
+
 /// Progress of a TCP connection: distinguishes a slow one from a stalled one while the kernel works
 /// on a long receive or send. `None` for other sockets.
 pub fn bytes_moved(socket: BorrowedFd<'_>) -> Option<Moved> {

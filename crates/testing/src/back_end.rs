@@ -1,4 +1,4 @@
-//! An in-memory replacement for io_uring in simulations: executes one core's socket operations
+//! An in-memory replacement for io_uring in simulations: executes one thread's socket operations
 //! ([`IoRequest`]s) on a simulated network ([`MemoryNet`]).
 
 use std::ops::Range;
@@ -11,7 +11,7 @@ use crate::network::{End, MemoryNet};
 /// The error number of a send on a broken connection.
 const EPIPE: i32 = 32;
 
-/// The operations that one core has in flight.
+/// The operations that one thread has in flight.
 #[derive(Debug)]
 pub struct MemoryBackEnd {
     net: MemoryNet,
@@ -26,6 +26,7 @@ struct Receive {
     end: usize,
     token: Token,
     mode: Mode,
+    is_cancelled: bool,
 }
 
 #[derive(Debug)]
@@ -33,7 +34,6 @@ enum Mode {
     Repeated,
     Once(usize),
     Into(Range<usize>),
-    Cancelled,
 }
 
 #[derive(Debug)]
@@ -42,6 +42,7 @@ struct Send {
     token: Token,
     output: SendBuffer,
     from: usize,
+    is_cancelled: bool,
 }
 
 /// An [`IoEvent`] that owns its received bytes.
@@ -77,9 +78,11 @@ impl MemoryBackEnd {
                 (socket, token, Mode::Once(bytes as usize))
             }
             IoRequest::ReceiveInto(socket, token, range) => (socket, token, Mode::Into(range)),
-            IoRequest::CancelReceive(token) => {
-                let receives = self.receives.iter_mut().filter(|it| it.token == token);
-                return receives.for_each(|receive| receive.mode = Mode::Cancelled);
+            IoRequest::CancelReceive(token) => return self.cancel_receive(token, false),
+            IoRequest::CancelReceiveInto(token) => return self.cancel_receive(token, true),
+            IoRequest::CancelSend(token) => {
+                let sends = self.sends.iter_mut().filter(|it| it.token == token);
+                return sends.for_each(|send| send.is_cancelled = true);
             }
             IoRequest::Send(socket, token, output, from) => {
                 return self.send(socket, token, output, from);
@@ -95,34 +98,46 @@ impl MemoryBackEnd {
         };
         let end = self.net.sockets().number(socket);
         assert!(self.receives.iter().all(|it| it.end != end), "one receive at a time");
-        self.receives.push(Receive { end, token, mode });
+        self.receives.push(Receive { end, token, mode, is_cancelled: false });
+    }
+
+    fn cancel_receive(&mut self, token: Token, is_into: bool) {
+        for receive in self.receives.iter_mut().filter(|it| it.token == token) {
+            receive.is_cancelled |= matches!(receive.mode, Mode::Into(_)) == is_into;
+        }
     }
 
     fn send(&mut self, socket: std::os::fd::RawFd, token: Token, output: SendBuffer, from: usize) {
         let end = self.net.sockets().number(socket);
         assert!(self.sends.iter().all(|it| it.end != end), "one send at a time");
-        self.sends.push(Send { end, token, output, from });
+        self.sends.push(Send { end, token, output, from, is_cancelled: false });
     }
 
     /// When [`Self::reap`] will next return a completion, unless a peer acts before.
     pub fn ready_at(&self) -> Option<Duration> {
         let mut sockets = self.net.sockets();
-        if self.sends.iter().any(|send| sockets.send_capacity(send.end) != Some(0)) {
+        if self
+            .sends
+            .iter()
+            .any(|send| send.is_cancelled || sockets.send_capacity(send.end) != Some(0))
+        {
             return Some(Duration::ZERO);
         }
-        let ready_at = |receive: &Receive| match receive.mode {
-            Mode::Cancelled => Some(Duration::ZERO),
-            _ => sockets.end(receive.end).readable_at(),
+        let ready_at = |receive: &Receive| match receive.is_cancelled {
+            true => Some(Duration::ZERO),
+            false => sockets.end(receive.end).readable_at(),
         };
         self.receives.iter().filter_map(ready_at).chain(self.timer).min()
     }
 
-    /// Carries out the operations that can proceed now. `memory` is the shard's.
-    pub fn reap(&mut self, memory: &mut [u8]) -> Vec<Completion> {
+    /// Carries out the operations that can proceed now. `fill` writes bytes at an offset of the
+    /// shard of a token's core.
+    pub fn reap(&mut self, mut fill: impl FnMut(Token, usize, &[u8])) -> Vec<Completion> {
         let (now, mut sockets, mut completions) = (self.net.now(), self.net.sockets(), Vec::new());
         for send in std::mem::take(&mut self.sends) {
             let outcome = match sockets.send_capacity(send.end) {
                 None => SendOutcome::Failed(EPIPE),
+                Some(0) if send.is_cancelled => SendOutcome::Rest(send.from),
                 Some(0) => {
                     self.sends.push(send);
                     continue;
@@ -144,7 +159,7 @@ impl MemoryBackEnd {
         }
         self.receives.retain(|receive| {
             let completion =
-                receive.complete(sockets.end(receive.end), self.buffer_bytes, memory, now);
+                receive.complete(sockets.end(receive.end), self.buffer_bytes, &mut fill, now);
             let Some(completion) = completion else { return true };
             let stays = matches!(completion.0, IoEvent::Received { is_last: false, .. });
             completions.push(completion);
@@ -162,13 +177,13 @@ impl Receive {
         &self,
         end: &mut End,
         buffer_bytes: usize,
-        memory: &mut [u8],
+        fill: &mut impl FnMut(Token, usize, &[u8]),
         now: Duration,
     ) -> Option<Completion> {
         let token = self.token;
         let ended = if end.is_reset() { ReceiveEnd::Failed } else { ReceiveEnd::EndOfStream };
         let taken = match &self.mode {
-            Mode::Cancelled => Err(ReceiveEnd::Cancelled),
+            _ if self.is_cancelled => Err(ReceiveEnd::Cancelled),
             Mode::Repeated => end.take(buffer_bytes, now).ok_or(ended),
             Mode::Once(bytes) => end.take(buffer_bytes.min(*bytes), now).ok_or(ended),
             Mode::Into(range) => end.take(range.len(), now).ok_or(ended),
@@ -176,7 +191,7 @@ impl Receive {
         let event = match (taken, &self.mode) {
             (Ok(bytes), _) if bytes.is_empty() => return None,
             (Ok(bytes), Mode::Into(range)) => {
-                memory[range.start..][..bytes.len()].copy_from_slice(&bytes);
+                fill(token, range.start, &bytes);
                 IoEvent::ReceivedInto { token, outcome: Ok(bytes.len()) }
             }
             (Err(end), Mode::Into(_)) => IoEvent::ReceivedInto { token, outcome: Err(end) },

@@ -144,14 +144,18 @@ impl MemoryNet {
         self.0.micros.fetch_add(time.as_micros() as u64, Relaxed);
     }
 
-    /// The host of a node that starts now.
+    /// The host of a node without cores that starts now.
     pub fn host(&self) -> Host {
-        self.host_with(Duration::ZERO, Arc::default())
+        self.host_with(0, Duration::ZERO, Arc::default())
     }
 
-    /// The same with a system clock that is `ahead`. Waking executor `n` sets bit `n` of `woken`.
-    pub fn host_with(&self, ahead: Duration, woken: Arc<AtomicU64>) -> Host {
-        Host::new(MemoryPlatform { net: self.clone(), started: self.now(), ahead, woken })
+    /// The same with cores, and with a system clock that is `ahead`. Waking thread `n` sets bit `n`
+    /// of `woken`.
+    pub fn host_with(&self, core_count: usize, ahead: Duration, woken: Arc<AtomicU64>) -> Host {
+        Host::new(
+            MemoryPlatform { net: self.clone(), started: self.now(), ahead, woken },
+            core_count,
+        )
     }
 
     /// The two ends of a new connection without latency.
@@ -271,12 +275,12 @@ impl Platform for MemoryPlatform {
         needed
     }
 
-    fn wake(&self, executor: usize) {
-        self.woken.fetch_or(1 << executor, Relaxed);
+    fn wake_thread(&self, thread: usize) {
+        self.woken.fetch_or(1 << thread, Relaxed);
     }
 
-    fn take_sleeper(&self, core: usize) -> Option<RawFd> {
-        self.wake(core);
+    fn take_sleeping_thread(&self, thread: usize) -> Option<RawFd> {
+        self.wake_thread(thread);
         None
     }
 

@@ -1,4 +1,4 @@
-//! Waits for work between two event-loop iterations of an idle core, by polling or sleeping.
+//! Waits for work between two event-loop iterations of an idle thread, by polling or sleeping.
 
 use std::time::Duration;
 
@@ -13,14 +13,13 @@ impl Worker {
         if self.net.queue.has_work() {
             return self.submit();
         }
-        match self.core.idle_plan() {
+        match self.group.idle_plan() {
             IdlePlan::Defer(time) => {
                 self.sleep(WaitLimit::Until(time));
-                if !self.net.queue.has_work() && !self.core.has_arrivals() {
-                    self.core.end_deferrals();
+                if !self.net.queue.has_work() && !self.group.has_work() {
+                    self.group.end_deferrals();
                 }
             }
-            IdlePlan::Pause(time) => _ = self.sleep(WaitLimit::Until(time)),
             IdlePlan::Poll(limit) if !self.net.queue.taskrun_flag_unreliable() => {
                 if self.net.queue.has_submissions() {
                     // Remaining deferred work is done before the next request arrives, not after it.
@@ -30,21 +29,21 @@ impl Worker {
                 }
             }
             IdlePlan::Poll(_) | IdlePlan::Sleep => {
-                let limit = self.wakeup_coalescing.wait_limit(self.core.active_connections());
+                let limit = self.wakeup_coalescing.wait_limit(self.group.active_connections());
                 let since = self.sleep(limit);
-                self.core.record_slept(self.node.clock.uptime() - since);
+                self.group.record_slept(self.node.clock.uptime() - since);
             }
         }
     }
 
     /// Polls for work for up to `limit`. True if some has arrived.
     fn poll(&mut self, limit: Duration) -> bool {
-        let since = self.core.begin_wait();
+        let since = self.group.begin_wait();
         let mut polled = Duration::ZERO;
         let mut arrived = false;
         while !arrived && polled < limit {
             for _ in 0..16 {
-                arrived = self.net.queue.has_work() || self.core.has_arrivals();
+                arrived = self.net.queue.has_work() || self.group.has_work();
                 if arrived {
                     self.submit();
                     break;
@@ -53,19 +52,20 @@ impl Worker {
             }
             polled = self.node.clock.uptime() - since;
         }
-        self.core.record_polled(polled, arrived);
+        self.group.record_polled(polled, arrived);
         arrived
     }
 
     /// Submits queued operations and sleeps until the net ring, another core or the heartbeat has
     /// work, or the wait limit is reached. Returns the uptime at its start.
     fn sleep(&mut self, patience: WaitLimit) -> Duration {
-        let patience = self.core.next_deadline().map_or(patience, |time| patience.at_most(time));
-        let since = self.core.begin_wait();
-        let doorbell = &self.node.doorbells[self.doorbell];
+        let since = self.group.begin_wait();
+        let deadline = self.group.next_deadline();
+        let patience = deadline.map_or(patience, |at| patience.at_most(at.saturating_sub(since)));
+        let doorbell = &self.node.doorbells[self.thread];
         doorbell.begin_sleep();
         // Check for messages published before the other core could see that this one sleeps.
-        let outcome = if self.core.has_arrivals() {
+        let outcome = if self.group.has_work() {
             self.net.queue.submit()
         } else {
             self.net.queue.wait(patience)

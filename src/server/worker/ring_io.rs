@@ -1,31 +1,36 @@
-//! Translates between a core and its io_uring: requests become submissions, and completions become
+//! Translates between a thread's cores and its io_uring: requests become submissions, and completions become
 //! events.
 
 #![allow(unsafe_code)]
 
-use super::Worker;
+use super::{Worker, edge};
+use crate::server::accepting::core_of_listener;
 use ringlane_io::{IoEvent, IoRequest, ReceiveEnd};
 use ringlane_sys::net_ring::NetEvent;
 
 impl Worker {
-    /// Queues the core's requests on the ring, without submitting them.
+    /// Queues the cores' requests on the ring, without submitting them.
     #[inline]
     pub(super) fn queue_requests(&mut self) {
         let net = &mut self.net;
-        while let Some(request) = self.core.poll_output() {
+        while let Some(request) = self.group.poll_output() {
             match request {
                 IoRequest::Receive(socket, token) => net.receive(socket, token),
                 IoRequest::ReceiveOnce(socket, token, bytes) => {
                     net.receive_once(socket, token, bytes)
                 }
                 IoRequest::ReceiveInto(socket, token, range) => {
-                    let target = &mut self.core.engine_mut().shard_mut().memory_mut()[range];
+                    let engine = self.group.core_mut(token.core()).engine_mut();
+                    let target = &mut engine.shard_mut().memory_mut()[range];
                     // SAFETY: the engine has lent this range: until the core has handled the
                     // completion, its shard neither reads, moves nor reuses it, which the engine
-                    // asserts. The worker drops the ring, which waits for the kernel, before the engine.
+                    // asserts. The core leaves this thread only after the completion, and the worker
+                    // drops the ring, which waits for the kernel, before the engine.
                     unsafe { net.recv_into(socket, token, target) }
                 }
                 IoRequest::CancelReceive(token) => net.cancel_receive(token),
+                IoRequest::CancelReceiveInto(token) => net.cancel_recv_into(token),
+                IoRequest::CancelSend(token) => net.cancel_send(token),
                 IoRequest::Send(socket, token, output, from) => {
                     net.send(socket, token, output, from)
                 }
@@ -34,7 +39,9 @@ impl Worker {
                 }
                 IoRequest::Wake(ring) => net.wake(ring),
                 IoRequest::Timer(millis) => net.heartbeat(millis),
-                IoRequest::TrimHeap => self.prefaulter.trim_heap(),
+                IoRequest::TrimHeap => {
+                    self.edges.iter().flatten().take(1).for_each(|edge| edge.prefaulter.trim_heap())
+                }
             }
         }
     }
@@ -62,20 +69,22 @@ impl Worker {
                 IoEvent::ReceivedInto { token, outcome }
             }
             NetEvent::Accepted { listener, socket } => {
-                let (reach, kind) = self.acceptors.offer(listener);
-                IoEvent::Accepted { socket, reach, kind }
+                let core = core_of_listener(listener);
+                let (reach, kind) = edge(&mut self.edges, core).acceptors.offer(listener);
+                return self.group.accept(core, IoEvent::Accepted { socket, reach, kind });
             }
             NetEvent::Heartbeat => {
                 self.heartbeat();
                 IoEvent::Timer
             }
-            NetEvent::AcceptEnded { listener, error } if !self.node.is_stopping() => {
-                return self.acceptors.ended(listener, error, &mut self.net, &self.node);
+            NetEvent::AcceptEnded { listener, error } => {
+                let acceptors = &mut edge(&mut self.edges, core_of_listener(listener)).acceptors;
+                return acceptors.ended(listener, error, &mut self.net, &self.node);
             }
-            NetEvent::Rung => return self.minds_snapshots = true,
-            NetEvent::AcceptEnded { .. } | NetEvent::Woken => return,
+            NetEvent::Rung => return self.checks_inbox = true,
+            NetEvent::Woken => return,
         };
-        if !self.core.handle(event) {
+        if !self.group.handle(event) {
             self.net.record_stale();
         }
         if let Some(buffer) = used_buffer {

@@ -1,36 +1,46 @@
 //! Does a bounded amount of snapshot saving or loading after each event-loop iteration.
 
-use super::Worker;
-use crate::server::snapshots::CoreSnapshots;
+use super::{Worker, edge};
 use ringlane_engine::LoadingState;
 
 impl Worker {
-    /// Does a turn's share of a snapshot, if one is being saved or loaded. True if there is more to do at once.
+    /// Does a turn's share of a core's snapshot, if one is being saved or loaded.
     ///
-    /// Each order rings the doorbell, so between two snapshots a turn costs no more than on a node that takes none.
+    /// Each order wakes the core, so between two snapshots a turn costs no more than on a node that
+    /// takes none.
     #[inline(never)]
-    pub(super) fn save(&mut self, snapshots: &mut Option<CoreSnapshots>) -> bool {
-        if self.core.engine().shard().is_mid_transaction() {
-            return false;
+    pub(super) fn save(&mut self, number: usize) {
+        // The shard's state changes only in the core's own turns.
+        if !self.group.ran().contains(number) {
+            return;
         }
-        self.minds_snapshots = false;
-        let Some(snapshots) = snapshots else { return false };
-        let is_loading = |worker: &Self| worker.core.engine().service() != LoadingState::Full;
-        let was_loading = is_loading(self);
-        let now = self.core.now();
-        let saves = snapshots.take_orders(self.core.engine_mut(), now);
-        if was_loading && !is_loading(self) {
-            self.node.end_loading(self.core.engine_mut());
+        let core = self.group.core_mut(number);
+        let (now, engine) = (core.now(), core.engine_mut());
+        if engine.shard().is_mid_transaction() {
+            return;
         }
-        if !saves && !is_loading(self) {
-            return false;
+        self.minding_snapshots.remove(number);
+        let Some(snapshots) = &mut edge(&mut self.edges, number).snapshots else { return };
+        let was_loading = engine.service() != LoadingState::Full;
+        let saves = snapshots.take_orders(engine, now);
+        let is_loading = engine.service() != LoadingState::Full;
+        if was_loading && !is_loading {
+            self.node.end_loading(engine);
         }
-        self.minds_snapshots = true;
+        if !saves && !is_loading {
+            return;
+        }
+        self.minding_snapshots.insert(number);
         // This turn's replies do not wait for the slice.
         self.submit();
-        match saves {
-            true => snapshots.advance(self.core.engine_mut(), now),
-            false => snapshots.load_in_turn(self.core.engine_mut(), &self.node, now),
+        let snapshots = edge(&mut self.edges, number).snapshots.as_mut().expect("checked above");
+        let engine = self.group.core_mut(number).engine_mut();
+        let has_more = match saves {
+            true => snapshots.advance(engine, now),
+            false => snapshots.load_in_turn(engine, &self.node, now),
+        };
+        if has_more {
+            self.group.schedule(number);
         }
     }
 }

@@ -3,9 +3,12 @@
 
 use super::{HARNESS, Source, has_path};
 
+/// Compiles product files a second time, against loom's atomics.
+const MODEL_CHECK: &str = "crates/io/tests/model.rs";
+
 /// A module is in the file that its name gives. Shared test code belongs in a crate.
 pub fn path_attributes(source: &Source, breaches: &mut Vec<String>) {
-    for (number, line) in source.code() {
+    for (number, line) in source.code().filter(|_| source.path != MODEL_CHECK) {
         let line = line.trim_start();
         if line.starts_with("#[") && (line.contains("[path =") || line.contains(" path =")) {
             breaches.push(format!("{}:{number}: #[path]: move the module instead", source.path));

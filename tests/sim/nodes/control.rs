@@ -59,7 +59,7 @@ impl SimNode {
     }
 
     fn command_all(&mut self, command: impl Fn() -> CoreCommand) {
-        (0..self.cores.len()).for_each(|core| self.command(core, command()));
+        (0..self.threads.len()).for_each(|core| self.command(core, command()));
     }
 }
 

@@ -1,5 +1,5 @@
-//! One server process of the whole-node simulation: real cores, each with an in-memory replacement
-//! for io_uring.
+//! One server process of the whole-node simulation: real cores, on threads that each have an
+//! in-memory replacement for io_uring.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -11,9 +11,9 @@ use std::time::Duration;
 use ringlane_config::{ClusterConfig, Config, ListenerKind, ListenerReach};
 use ringlane_core::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use ringlane_core::mesh::{self, MessageLane};
-use ringlane_core::{Core, IdlePlan, NodeParts, SharedNode, TurnOutcome, setup};
+use ringlane_core::{Core, CoreGroup, IdlePlan, NodeParts, SharedNode, setup};
 use ringlane_engine::ScriptHost;
-use ringlane_io::IoEvent;
+use ringlane_io::{Inboxes, IoEvent, Token};
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_testing::back_end::MemoryBackEnd;
 use ringlane_testing::network::MemoryNet;
@@ -56,20 +56,22 @@ fn config(number: usize, shape: Shape) -> Config {
     }
 }
 
-pub struct SimCore {
-    pub core: Core,
+pub struct SimThread {
+    group: CoreGroup,
     back_end: MemoryBackEnd,
-    accepted: Vec<OwnedFd>,
-    /// When the core has work without any event.
+    /// When the thread has work without any event.
     due: Option<Duration>,
     is_deferring: bool,
-    /// The core runs no turn before this time.
+    /// The thread runs no turn before this time.
     pub stalled_until: Duration,
 }
 
 pub struct SimNode {
     pub state: Arc<SharedNode>,
-    pub cores: Vec<SimCore>,
+    pub threads: Vec<SimThread>,
+    /// For each core, the connections in its listener's queue.
+    accepted: Vec<Vec<OwnedFd>>,
+    inboxes: Inboxes<Box<Core>>,
     pub control: Option<Control>,
     lanes: Vec<MessageLane>,
     woken: Arc<AtomicU64>,
@@ -79,7 +81,7 @@ pub struct SimNode {
 impl SimNode {
     pub fn start(number: usize, shape: Shape, clock_ahead: Duration, net: &MemoryNet) -> Self {
         let (config, woken) = (config(number, shape), Arc::new(AtomicU64::new(u64::MAX)));
-        let host = net.host_with(clock_ahead, woken.clone());
+        let host = net.host_with(shape.cores, clock_ahead, woken.clone());
         let (hash_seed, secret) = (host.random(), HashSecret::of_seed(host.random()));
         let scripts = Arc::new(Scripts::new(ScriptSettings {
             memory_bytes: config.scripts.memory_bytes as usize,
@@ -98,25 +100,44 @@ impl SimNode {
             mesh::build(shape.cores, config.queues.mesh_ring_bytes as usize, &host);
         let parts = NodeParts { host, layers: None, scripts: Some(scripts), other_files: 0 };
         let state = Arc::new(SharedNode::new(config, parts));
-        let cores = meshes.into_iter().enumerate().map(|(core, mesh)| {
+        let threads = meshes.into_iter().enumerate().map(|(core, mesh)| {
             let mut engine = setup::engine(&state, core, hash_seed, Rc::new(secret.clone()));
             engine.allow_scripts(script_host.clone());
-            SimCore {
-                core: Core::new(engine, state.clone(), mesh, Vec::new()),
+            let mut group = CoreGroup::new(core, state.clone());
+            group.add(Box::new(Core::new(engine, state.clone(), mesh, Vec::new())));
+            SimThread {
+                group,
                 back_end: MemoryBackEnd::new(net.clone(), shape.buffer_bytes),
-                accepted: Vec::new(),
                 due: None,
                 is_deferring: false,
                 stalled_until: Duration::ZERO,
             }
         });
         let control = (shape.nodes > 1).then(|| Control::new(&state, address(number), hash_seed));
-        Self { cores: cores.collect(), state, control, lanes, woken, paused_until: Duration::ZERO }
+        Self {
+            threads: threads.collect(),
+            accepted: (0..shape.cores).map(|_| Vec::new()).collect(),
+            inboxes: Inboxes::new(shape.cores),
+            state,
+            control,
+            lanes,
+            woken,
+            paused_until: Duration::ZERO,
+        }
+    }
+
+    pub fn cores(&self) -> impl Iterator<Item = &Core> {
+        self.threads.iter().flat_map(|it| it.group.cores().filter_map(|core| it.group.core(core)))
+    }
+
+    pub fn core_mut(&mut self, core: usize) -> &mut Core {
+        let thread = self.threads.iter_mut().find(|it| it.group.core(core).is_some());
+        thread.expect("every core has a thread").group.core_mut(core)
     }
 
     /// Has the listener of `core` accept a client's connection.
     pub fn accept(&mut self, core: usize, socket: OwnedFd) {
-        self.cores[core].accepted.push(socket);
+        self.accepted[core].push(socket);
         self.state.host.wake(core);
     }
 
@@ -141,44 +162,61 @@ impl SimNode {
         events
     }
 
-    /// When a core will run its next turn. A core that nobody wakes sleeps, as in the server.
+    /// When a thread will run its next turn. A thread that nobody wakes sleeps, as in the server.
     pub fn turn_at(&self, number: usize) -> Option<Duration> {
-        let core = &self.cores[number];
+        let thread = &self.threads[number];
         let at = match self.woken.load(Relaxed) >> number & 1 {
             1 => Duration::ZERO,
-            _ => core.back_end.ready_at().into_iter().chain(core.due).min()?,
+            _ => thread.back_end.ready_at().into_iter().chain(thread.due).min()?,
         };
-        Some(at.max(core.stalled_until).max(self.paused_until))
+        Some(at.max(thread.stalled_until).max(self.paused_until))
     }
 
-    pub fn turn(&mut self, number: usize, now: Duration) {
+    /// Runs a turn of a thread. Returns the number of cores that have left it.
+    pub fn turn(&mut self, number: usize, now: Duration) -> usize {
         self.woken.fetch_and(!(1 << number), Relaxed);
-        let SimCore { core, back_end, accepted, due, is_deferring, .. } = &mut self.cores[number];
-        let completions = back_end.reap(core.engine_mut().shard_mut().memory_mut());
-        if *is_deferring && completions.is_empty() && !core.has_arrivals() {
-            core.end_deferrals();
+        let SimThread { group, back_end, due, is_deferring, .. } = &mut self.threads[number];
+        let completions = back_end.reap(|token: Token, at, bytes: &[u8]| {
+            let memory = group.core_mut(token.core()).engine_mut().shard_mut().memory_mut();
+            memory[at..][..bytes.len()].copy_from_slice(bytes);
+        });
+        if *is_deferring && completions.is_empty() && !group.has_work() {
+            group.end_deferrals();
         }
-        core.begin_turn();
-        for socket in accepted.drain(..) {
-            core.handle(IoEvent::Accepted {
-                socket,
-                reach: ListenerReach::Node,
-                kind: ListenerKind::PLAIN,
-            });
+        group.begin_turn();
+        for core in group.cores() {
+            for socket in self.accepted[core].drain(..) {
+                let (reach, kind) = (ListenerReach::Node, ListenerKind::PLAIN);
+                group.accept(core, IoEvent::Accepted { socket, reach, kind });
+            }
         }
         for completion in completions {
-            completion.deliver(|event| assert!(core.handle(event), "a completion is expected"));
+            completion.deliver(|event| assert!(group.handle(event), "a completion is expected"));
         }
-        let is_busy = core.end_turn() == TurnOutcome::Busy || core.has_arrivals();
-        std::iter::from_fn(|| core.poll_output()).for_each(|request| back_end.submit(request));
-        let plan = core.idle_plan();
+        group.end_turn();
+        std::iter::from_fn(|| group.poll_output()).for_each(|request| back_end.submit(request));
+        let leaving = Vec::from_iter(group.leaving().clone().filter_map(|core| group.depart(core)));
+        let (is_busy, plan) = (group.has_work(), group.idle_plan());
         let pause = match plan {
             _ if is_busy => Some(Duration::ZERO),
-            IdlePlan::Defer(time) | IdlePlan::Pause(time) => Some(time),
+            IdlePlan::Defer(time) => Some(time),
             IdlePlan::Poll(_) | IdlePlan::Sleep => None,
         };
         *is_deferring = !is_busy && matches!(plan, IdlePlan::Defer(_));
-        *due = pause.into_iter().chain(core.next_deadline()).min().map(|time| now + time);
-        core.begin_wait();
+        let uptime = group.begin_wait();
+        let deadline = group.next_deadline().map(|at| at.saturating_sub(uptime));
+        *due = pause.into_iter().chain(deadline).min().map(|time| now + time);
+        let count = leaving.len();
+        leaving.into_iter().for_each(|(core, to)| self.send(core, to));
+        count
+    }
+
+    /// Moves a core to a thread at once, so that checks always find it. The thread may be stalled.
+    fn send(&mut self, core: Box<Core>, thread: usize) {
+        let host = &self.state.host;
+        host.wake_thread(self.inboxes.send(host.placement(), core.number(), core, thread));
+        for (_, core) in self.inboxes.take(thread) {
+            self.threads[thread].group.add(core);
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! - **Queues.** No job is delivered twice, none is lost unless a pop had an unknown outcome, a
 //!   blocked client is woken, and no timeout ends early.
 //! - **Transactions.** `MULTI`, `WATCH`, scripts and multi-key commands keep totals constant.
+//! - **Counters.** Pipelined writes of one key, which a cluster batches, count once and in order.
 //! - **`WAIT`** reports no more replicas than hold the write.
 //! - **Tracking.** A cached value is invalidated once it is stale.
 //! - **Pub/sub.** Messages and keyspace notifications arrive in order, and without gaps on a
@@ -18,6 +19,9 @@ use ringlane_protocol::resp::RedisReply;
 use super::client::Request;
 
 const CACHED_KEYS: usize = 3;
+/// Commands that reply with a count. The list becomes a large collection.
+const COUNTERS: [&str; 3] =
+    ["INCR n", "RPUSH l an-element-that-makes-the-list-grow", "HINCRBY h f 1"];
 /// The errors that a fault in a cluster may cause.
 const CLUSTER_ERRORS: [&str; 3] = ["NOREPLICAS", "TRYAGAIN", "ERR outcome unknown"];
 const TRANSFER: &str = "redis.call('DECR',KEYS[1])\tfor\ti=1,tonumber(ARGV[1])\tdo\tend\treturn\tredis.call('INCR',KEYS[2])";
@@ -37,14 +41,15 @@ pub enum Role {
     Tracker,
     Publisher,
     Subscriber,
+    Counter,
 }
 
 impl Role {
-    pub const ALL: [Self; 15] = {
+    pub const ALL: [Self; 18] = {
         use Role::*;
         [
             Admin, Producer, Producer, Consumer, Consumer, Consumer, Mover, Banker, Banker,
-            Auditor, Writer, Tracker, Tracker, Publisher, Subscriber,
+            Auditor, Writer, Tracker, Tracker, Publisher, Subscriber, Counter, Counter, Counter,
         ]
     };
 }
@@ -70,6 +75,8 @@ pub enum Step {
     /// The numbers in the reply add up to this.
     Audit(i64),
     Wait(u64),
+    /// Every reply is a new value of this counter, above the one that was known before.
+    Count(usize, i64),
     Read(usize),
     Subscribe,
     Final,
@@ -83,6 +90,7 @@ pub enum Sabotage {
     DropJobs,
     IgnoreInvalidations,
     OverstateReplicas,
+    CountTwice,
 }
 
 /// How often each command has succeeded, and each fault or push has occurred.
@@ -100,8 +108,28 @@ impl Coverage {
 
     pub fn missing(&self) -> Vec<&str> {
         let expected = "BLPOP BLMPOP BZPOPMIN BLMOVE EXEC WATCH EVAL RENAME COPY SMOVE SUNIONSTORE BITOP \
-            MSETNX WAIT invalidate message stall";
+            MSETNX WAIT invalidate message stall move batch";
         expected.split(' ').filter(|what| !self.0.contains_key(*what)).collect()
+    }
+}
+
+/// What the clients know of one of the [`COUNTERS`].
+#[derive(Default)]
+struct Counter {
+    sent: i64,
+    replies: BTreeSet<i64>,
+}
+
+impl Counter {
+    fn check(&mut self, replies: &[RedisReply], mut previous: i64) -> Result<(), String> {
+        for count in replies.iter().flat_map(numbers) {
+            if count > self.sent || !self.replies.insert(count) {
+                return Err("a write counts twice, or a count repeats".into());
+            } else if count <= std::mem::replace(&mut previous, count) {
+                return Err("a counter goes back".into());
+            }
+        }
+        Ok(())
     }
 }
 
@@ -119,6 +147,7 @@ pub struct Workload {
     pushed: BTreeSet<u64>,
     consumed: BTreeSet<u64>,
     unknown_pops: usize,
+    counters: [Counter; COUNTERS.len()],
     /// The clients with a request in flight that the final read must follow.
     busy: BTreeSet<usize>,
     /// By client and key.
@@ -148,6 +177,7 @@ impl Workload {
             pushed: BTreeSet::new(),
             consumed: BTreeSet::new(),
             unknown_pops: 0,
+            counters: Default::default(),
             busy: BTreeSet::new(),
             cached: BTreeMap::new(),
             final_values: Vec::new(),
@@ -229,6 +259,7 @@ impl Workload {
             }
             (Phase::Load, Role::Banker) => (Step::Write, self.transfer(one, other)),
             (Phase::Load, Role::Auditor) => self.audit(),
+            (Phase::Load, Role::Counter) => self.count(one % COUNTERS.len()),
             (Phase::Load, Role::Writer) if other < 2 => (Step::Write, format!("INCR c{cached}")),
             (Phase::Load, Role::Writer) => {
                 (Step::Wait(serial), format!("SET w {serial};WAIT {} {timeout}", other - 1))
@@ -277,6 +308,14 @@ impl Workload {
         }
     }
 
+    fn count(&mut self, number: usize) -> (Step, String) {
+        let (counter, length) = (&mut self.counters[number], self.random.random_range(1..12));
+        counter.sent += length;
+        let repeats = if self.sabotage == Some(Sabotage::CountTwice) { 2 } else { 1 };
+        let known = counter.replies.last().copied().unwrap_or(0);
+        (Step::Count(number, known), vec![COUNTERS[number]; repeats * length as usize].join(";"))
+    }
+
     fn audit(&mut self) -> (Step, String) {
         let (total, text) = match self.random.random_range(0..7) {
             0 => (0, "MULTI;GET @a0;GET @a1;GET @a2;GET @a3;EXEC".into()),
@@ -300,6 +339,9 @@ impl Workload {
     ) -> Result<(), String> {
         self.busy.remove(&client);
         let last = request.replies.last().expect("a request has a command");
+        if let Step::Count(number, known) = request.step {
+            self.counters[number].check(&request.replies, known)?;
+        }
         if let Some(error) = request.replies.iter().find_map(unexpected_error) {
             self.unknown_pops += usize::from(matches!(request.step, Step::Pop(_)));
             let is_excused =

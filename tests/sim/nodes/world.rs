@@ -39,6 +39,8 @@ pub struct World {
     /// Each connection with its node, and for a link with the other node.
     connections: Vec<(ConnectionId, usize, Option<usize>)>,
     cut_off: Option<usize>,
+    /// Whether the nodes keep changing their number of threads.
+    moves_cores: bool,
     clients: Vec<Client>,
     workload: Workload,
     is_traced: bool,
@@ -64,6 +66,7 @@ impl World {
             delivery_count: 0,
             connections: Vec::new(),
             cut_off: None,
+            moves_cores: seed % 5 >= 2,
             clients: Role::ALL.map(Client::new).into(),
             is_traced: setting("RINGLANE_SIM_TRACE").is_some(),
         };
@@ -93,6 +96,10 @@ impl World {
         let until = self.net.now() + Duration::from_millis(100);
         self.wait_for("the last jobs arrive", |world| world.net.now() >= until)?;
         self.workload.check_jobs()?;
+        let cores = self.nodes.iter().flatten().flat_map(SimNode::cores);
+        if cores.filter_map(|it| it.engine().coordinator()).any(|it| it.counters().batched > 0) {
+            self.workload.coverage.count("batch");
+        }
         (0..self.clients.len()).for_each(|client| self.disconnect(client));
         self.wait_for("connections, locks and operations end", Self::is_idle)
     }
@@ -110,7 +117,7 @@ impl World {
         match kind {
             "stall" => {
                 let core = self.random.random_range(0..self.shape.cores);
-                self.node(at).cores[core].stalled_until = until;
+                self.node(at).threads[core].stalled_until = until;
             }
             "disconnect" => {
                 let client = self.random.random_range(0..self.clients.len());
@@ -207,14 +214,14 @@ impl World {
     }
 
     fn has_operations(&self) -> bool {
-        let mut cores = self.nodes.iter().flatten().flat_map(|node| &node.cores);
-        cores.any(|it| it.core.engine().coordinator().is_some_and(|it| it.operations() > 0))
+        let mut cores = self.nodes.iter().flatten().flat_map(SimNode::cores);
+        cores.any(|it| it.engine().coordinator().is_some_and(|it| it.operations() > 0))
     }
 
     fn is_idle(&self) -> bool {
         let is_idle = |node: &SimNode| {
             node.state.connections.load(Relaxed) == 0
-                && node.cores.iter().all(|it| !it.core.engine().has_locks())
+                && node.cores().all(|it| !it.engine().has_locks())
         };
         self.nodes.iter().flatten().all(is_idle) && !self.has_operations()
     }
@@ -241,7 +248,7 @@ impl World {
         let nodes = self.nodes.iter().flatten();
         let turns = nodes
             .clone()
-            .flat_map(|node| (0..node.cores.len()).filter_map(|core| node.turn_at(core)));
+            .flat_map(|node| (0..node.threads.len()).filter_map(|core| node.turn_at(core)));
         let clients = self.clients.iter().flat_map(|client| {
             let sends_at = client.request.is_none().then_some(client.next_at);
             client.socket.iter().filter_map(|socket| self.net.readable_at(socket)).chain(sends_at)
@@ -268,10 +275,13 @@ impl World {
             let Some(node) = self.nodes[at].as_mut().filter(|node| node.paused_until <= now) else {
                 continue;
             };
+            if self.moves_cores && self.random.random_bool(0.02) {
+                node.state.set_thread_count(self.random.random_range(1..=self.shape.cores));
+            }
             let first = self.random.random_range(0..self.shape.cores);
             for core in (first..self.shape.cores).chain(0..first) {
                 if node.turn_at(core).is_some_and(|at| at <= now) && self.random.random_bool(0.9) {
-                    node.turn(core, now);
+                    (0..node.turn(core, now)).for_each(|_| self.workload.coverage.count("move"));
                 }
             }
             if node.control.is_some() {
@@ -368,9 +378,10 @@ impl World {
 /// Whether a shard of `node` holds `value`, or a later number, under `key`. A standalone node does.
 fn holds(node: &mut SimNode, key: &str, value: u64) -> bool {
     node.control.is_none()
-        || node.cores.iter_mut().any(|it| {
-            let now = it.core.now();
-            let mut store = ShardStore::new(it.core.engine_mut().shard_mut());
+        || (0..node.threads.len()).any(|core| {
+            let core = node.core_mut(core);
+            let now = core.now();
+            let mut store = ShardStore::new(core.engine_mut().shard_mut());
             let record = store.read(key.as_bytes().into(), now);
             let held = record.and_then(|record| Some(record.visible(now)?.value.to_vec()));
             held.is_some_and(|held| {

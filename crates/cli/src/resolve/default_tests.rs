@@ -11,10 +11,11 @@ const ALL_SECTIONS: &str = "-p 11211 -s socket --tls-port 1 --tls-cert c --admin
                             --cluster-listen 127.0.0.2:7000";
 
 /// The values of the computed defaults with those sections, on the host of the tests.
-const COMPUTED: [(&str, &str); 13] = [
+const COMPUTED: [(&str, &str); 14] = [
     ("cores", "4"),
     ("cpus", "0-1,4-5"),
     ("pin", "auto"),
+    ("consolidate", "on"),
     ("memory", "1GiB"),
     ("memory-max", "16GiB"),
     ("max-connections", "10000"),

@@ -6,6 +6,7 @@ use ringlane_io::Token;
 /// The connections. A slot is reused, with another generation.
 #[derive(Default)]
 pub(crate) struct ConnectionTable {
+    core: u32,
     slots: Vec<Slot>,
     free: Vec<u32>,
     open: u32,
@@ -18,6 +19,10 @@ struct Slot {
 }
 
 impl ConnectionTable {
+    pub(crate) fn new(core: u32) -> Self {
+        Self { core, ..Self::default() }
+    }
+
     /// Adds the connection that `connect` makes for a token.
     pub(crate) fn open(&mut self, connect: impl FnOnce(Token) -> Connection) -> &mut Connection {
         let index = self.free.pop().unwrap_or_else(|| {
@@ -25,7 +30,7 @@ impl ConnectionTable {
             self.slots.len() as u32 - 1
         });
         let slot = &mut self.slots[index as usize];
-        slot.generation = slot.generation.wrapping_add(1);
+        slot.generation = Token::next_generation(slot.generation, self.core);
         self.open += 1;
         let token = Token { index, generation: slot.generation };
         slot.connection.insert(Box::new(connect(token)))

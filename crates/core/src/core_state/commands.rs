@@ -139,8 +139,8 @@ impl CoreState {
             CoreQuery::Stats => {
                 let sources = StatsSources {
                     stopwatch: self.request_timer.stopwatch(),
-                    turn_timer: self.turns.timer(),
-                    poll_policy: &self.poll_policy,
+                    event_loop: &self.event_loop.home(),
+                    thread: self.event_loop.thread(),
                     watchers: self.monitors.count(),
                     blocked_clients: self.blocked_pops.len() + self.replica_waits.len(),
                 };
@@ -165,8 +165,8 @@ impl CoreState {
             CoreQuery::ResetCounters => {
                 self.statistics.reset(cx);
                 self.request_timer.stopwatch().reset();
-                self.turns.timer().report = Default::default();
-                self.poll_policy.longest_turn = Duration::ZERO;
+                self.event_loop.home().turns.timer().report = Default::default();
+                self.event_loop.home().poll_policy.longest_turn = Duration::ZERO;
                 CoreReply::Done
             }
             CoreQuery::NextVersion => CoreReply::Version(next_version(cx.engine, now)),

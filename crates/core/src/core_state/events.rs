@@ -129,7 +129,7 @@ impl CoreState {
     fn record_arrival(&mut self, index: u32, bytes: usize) -> bool {
         let connection = self.clients.at(index);
         self.request_timer.time_arrival(connection, bytes);
-        self.poll_policy.record_arrival(connection, self.view.now());
+        self.event_loop.current().poll_policy.record_arrival(connection, self.view.now());
         self.clients.counters.bytes_read += bytes as u64;
         self.scheduler.count_input(bytes)
     }

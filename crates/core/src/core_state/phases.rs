@@ -1,5 +1,5 @@
-//! The steps of a core's event loop that involve several of its components, such as reading the
-//! clock, applying changed settings, advancing transactions and periodic maintenance.
+//! The steps of a core's event loop that involve several of its components, such as applying
+//! changed settings, advancing transactions and periodic maintenance.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,10 +27,8 @@ use ringlane_types::time::Instant;
 const EVICTIONS_PER_TURN: u32 = 512;
 
 impl CoreState {
-    /// Reads the clock and renews the budgets.
-    pub(crate) fn begin_turn(&mut self) {
-        let (now, micros) = self.view.node().clock.now_with_micros();
-        self.turns.begin_turn(self.view.node(), micros, now != self.view.now());
+    /// Takes the time of a new turn, and renews the budgets.
+    pub(crate) fn begin_turn(&mut self, now: Instant, micros: u32) {
         if let Some(step) = self.view.set_time(now, &mut self.engine) {
             self.rewind(step);
         }
@@ -114,7 +112,7 @@ impl CoreState {
     /// Reports this turn's changes to other cores and to blocked clients. True if work is left.
     #[inline]
     pub(crate) fn notify_changes(&mut self, outbound: Outbound<'_>) -> bool {
-        let Outbound { mesh, mut links } = outbound;
+        let Outbound { mesh, mut links, .. } = outbound;
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         tracking::notify_changes(cx.engine, cx.now, mesh, links.as_deref_mut());
         self.blocked_pops.notify_blocked_clients(cx, mesh, links)
@@ -145,16 +143,11 @@ impl CoreState {
             || (self.clients.memory().is_freed() && self.scheduler.has_waiters())
     }
 
-    /// The time until the next rate-limited connection may resume.
+    /// The time until a rate-limited connection may resume, or a blocked client's timer is due.
     #[inline]
-    pub(crate) fn throttled_for(&self) -> Option<Duration> {
-        self.rate_limiters.throttled_for(self.view.now())
-    }
-
-    /// The time until the next timer of a blocked client.
-    #[inline]
-    pub(crate) fn waits_due_in(&self) -> Option<Duration> {
-        self.blocked_pops.due_in(self.view.node())
+    pub(crate) fn due_in(&self) -> Option<Duration> {
+        let throttled = self.rate_limiters.throttled_for(self.view.now());
+        throttled.into_iter().chain(self.blocked_pops.due_in(self.view.node())).min()
     }
 
     /// Closes idle connections, and finds the blocking pops that have ended.

@@ -14,8 +14,12 @@ use ringlane_ring::RingParameters;
 use ringlane_testing::back_end::MemoryBackEnd;
 use ringlane_testing::network::MemoryNet;
 
-const SETTINGS: LinkSettings =
-    LinkSettings { queue_bytes_max: 4096, message_bytes_max: 1 << 20, bytes_max: 64 << 20 };
+const SETTINGS: LinkSettings = LinkSettings {
+    core: 0,
+    queue_bytes_max: 4096,
+    message_bytes_max: 1 << 20,
+    bytes_max: 64 << 20,
+};
 
 fn ids() -> [&'static str; 2] {
     if NodeKey::of("a") < NodeKey::of("b") { ["a", "b"] } else { ["b", "a"] }
@@ -80,7 +84,7 @@ impl Side {
     fn turn(&mut self) {
         let Self { back_end, links, frames, .. } = self;
         let mut io = IoQueue::new();
-        for completion in back_end.reap(&mut []) {
+        for completion in back_end.reap(|_, _, _| unreachable!("links receive into buffers")) {
             completion.deliver(|event| {
                 assert!(LinkTable::own(&event), "{event:?}");
                 links.handle(event, &mut io, |_, _, body| {
@@ -229,8 +233,12 @@ fn long_messages() -> [Vec<u8>; 2] {
 
 #[test]
 fn what_arrives_in_part_is_bounded_for_all_links_together() {
-    let settings =
-        LinkSettings { queue_bytes_max: 8 << 20, message_bytes_max: 8 << 20, bytes_max: 1 << 20 };
+    let settings = LinkSettings {
+        core: 0,
+        queue_bytes_max: 8 << 20,
+        message_bytes_max: 8 << 20,
+        bytes_max: 1 << 20,
+    };
     let (mut sides, peers) = linked(settings, 8 << 20);
     let messages = long_messages();
     for message in &messages {

@@ -5,9 +5,55 @@
 //! [`ringlane_pubsub::slot_of`] hashes a channel to its bit. A core sets its bits before it
 //! confirms a subscription, so any later publisher sees them.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use ringlane_pubsub::{BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT};
+
+/// The slots that every turn checks for the whole node.
+const COUNTED_SLOTS: [usize; 3] = [TRACKERS_SLOT, LISTENERS_SLOT, BEHIND_SLOT];
+
+/// The interests of all cores.
+#[derive(Debug)]
+pub(super) struct Interests {
+    cores: Box<[Interest]>,
+    /// How many cores have each of the [`COUNTED_SLOTS`].
+    counts: [AtomicU32; COUNTED_SLOTS.len()],
+}
+
+impl Interests {
+    pub(super) fn new(core_count: usize) -> Self {
+        let cores = (0..core_count).map(|_| Interest::default()).collect();
+        Self { cores, counts: Default::default() }
+    }
+
+    #[inline]
+    pub(super) fn of(&self, core: u32) -> &Interest {
+        &self.cores[core as usize]
+    }
+
+    /// Records whether `core` wants the messages of `slot`. Only that core calls this.
+    pub(super) fn set(&self, core: u32, slot: usize, is_wanted: bool) {
+        let has_changed = self.of(core).has(slot) != is_wanted;
+        self.of(core).set(slot, is_wanted);
+        if has_changed && let Some(place) = COUNTED_SLOTS.iter().position(|it| *it == slot) {
+            self.counts[place].fetch_add(if is_wanted { 1 } else { u32::MAX }, Ordering::Release);
+        }
+    }
+
+    /// Whether any core [wants changes](Interest::wants_changes).
+    #[inline]
+    pub(super) fn want_changes(&self, events: bool) -> bool {
+        let [trackers, listeners, _] = &self.counts;
+        trackers.load(Ordering::Acquire) > 0 || events && listeners.load(Ordering::Acquire) > 0
+    }
+
+    /// Whether any core cannot keep up with notifying its subscribers.
+    #[inline]
+    pub(super) fn is_any_behind(&self) -> bool {
+        let [.., behind] = &self.counts;
+        behind.load(Ordering::Acquire) > 0
+    }
+}
 
 /// The channel slots that one core is interested in.
 #[derive(Debug)]
@@ -20,8 +66,7 @@ impl Default for Interest {
 }
 
 impl Interest {
-    /// Records whether the core wants the messages of `slot`. Only the owning core calls this.
-    pub(super) fn set(&self, slot: usize, is_wanted: bool) {
+    fn set(&self, slot: usize, is_wanted: bool) {
         let (word, bit) = (&self.0[slot / 64], 1 << (slot % 64));
         if is_wanted {
             word.fetch_or(bit, Ordering::Release);
@@ -49,12 +94,6 @@ impl Interest {
         self.has(LISTENERS_SLOT)
     }
 
-    /// Whether the core cannot keep up with notifying its subscribers.
-    #[inline]
-    pub(super) fn is_behind(&self) -> bool {
-        self.has(BEHIND_SLOT)
-    }
-
     #[inline]
     fn has(&self, slot: usize) -> bool {
         self.0[slot / 64].load(Ordering::Acquire) >> (slot % 64) & 1 == 1
@@ -64,6 +103,18 @@ impl Interest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_node_wants_changes_while_any_core_does() {
+        let interests = Interests::new(2);
+        for (core, is_wanted, expected) in
+            [(0, true, true), (0, true, true), (1, true, true), (0, false, true), (1, false, false)]
+        {
+            interests.set(core, LISTENERS_SLOT, is_wanted);
+            assert_eq!(interests.want_changes(true), expected);
+            assert!(!interests.want_changes(false) && !interests.is_any_behind());
+        }
+    }
 
     #[test]
     fn a_pattern_wants_everything() {

@@ -13,8 +13,10 @@ use ringlane_types::request::Consistency;
 
 /// Bytes before each message: see [`Head`].
 pub(super) const HEAD_BYTES: usize = 16;
-/// Maximum buffers in transit between two cores; a further one waits at the sender.
+/// Maximum buffers in transit between two cores; a further one waits at the sender. A lane that may
+/// hold fewer bytes, as on a node with many cores, has fewer buffers.
 const BUFFERS: usize = 64;
+const BUFFERS_MIN: usize = 8;
 /// Empty buffers kept by a sender, and the capacity that each may retain.
 const SPARE_BUFFERS: usize = 16;
 const SPARE_BYTES: usize = 32 << 10;
@@ -156,14 +158,15 @@ pub(super) struct Receiver {
 }
 
 pub(super) fn lane(bytes_max: usize, host: &Host) -> (Sender, Receiver) {
-    let (buffers_in, buffers_out) = RingBuffer::new(BUFFERS);
+    let count = (bytes_max / BUFFER_BYTES).clamp(BUFFERS_MIN, BUFFERS);
+    let (buffers_in, buffers_out) = RingBuffer::new(count);
     // Buffers in transit, the current one, and those returned since the sender last checked.
-    let (returns_in, returns_out) = RingBuffer::new(2 * BUFFERS);
+    let (returns_in, returns_out) = RingBuffer::new(2 * count);
     let sender = Sender {
         host: host.clone(),
         buffers: buffers_in,
         returned: returns_out,
-        spare: Vec::with_capacity(SPARE_BUFFERS),
+        spare: Vec::new(),
         staged: Buffer::default(),
         handed_over: false,
         under_way: 0,

@@ -14,6 +14,8 @@ use crate::core_message::CoreMessage;
 
 /// Maximum messages in transit in one direction.
 const MESSAGES: usize = 64;
+/// The same for all lanes to one core together, so that memory grows slowly with the pairs of cores.
+const CORE_MESSAGES: usize = 2048;
 
 /// One executor's end of a lane.
 #[derive(Debug)]
@@ -28,8 +30,14 @@ pub struct MessageLane {
 impl MessageLane {
     /// Both ends of a new lane.
     pub fn pair() -> (Self, Self) {
-        let (there, there_in) = RingBuffer::new(MESSAGES);
-        let (back, back_in) = RingBuffer::new(MESSAGES);
+        Self::pair_among(1)
+    }
+
+    /// Both ends of a lane between two of `core_count` cores.
+    pub(super) fn pair_among(core_count: usize) -> (Self, Self) {
+        let capacity = (CORE_MESSAGES / core_count).min(MESSAGES);
+        let (there, there_in) = RingBuffer::new(capacity);
+        let (back, back_in) = RingBuffer::new(capacity);
         (Self::new(there, back_in), Self::new(back, there_in))
     }
 
@@ -75,7 +83,7 @@ impl MessageLane {
         if self.incoming.is_empty() {
             return None;
         }
-        self.has_made_space |= self.incoming.slots() == MESSAGES;
+        self.has_made_space |= self.incoming.slots() == self.incoming.buffer().capacity();
         self.incoming.pop().ok()
     }
 }

@@ -1,7 +1,7 @@
-//! Decides from recent activity whether an idle core busy-polls or sleeps.
+//! Decides from recent activity whether an idle thread busy-polls or sleeps.
 //!
-//! A sleeping core costs nothing but wakes up late. Polling halves the latency of a single
-//! connection, but only wastes CPU with fifty connections, so a core polls only while polling is
+//! A sleeping thread costs nothing but wakes up late. Polling halves the latency of a single
+//! connection, but only wastes CPU with fifty connections, so a thread polls only while polling is
 //! likely to pay off.
 
 use std::time::Duration;
@@ -15,7 +15,7 @@ const POLLING_CONNECTIONS_MAX: u32 = 4;
 /// Approximate wake-up time: polling would have noticed the end of a sleep that much earlier.
 const WAKE_LATENCY: Duration = Duration::from_micros(15);
 
-/// Recent activity of a core.
+/// Recent activity of a thread.
 #[derive(Default)]
 pub(crate) struct PollPolicy {
     activity: Activity,
@@ -38,28 +38,33 @@ impl PollPolicy {
         self.activity.is_low() && self.hit_rate.is_high()
     }
 
+    /// Whether a client has sent something in this millisecond or the previous one.
+    pub(crate) fn has_clients(&self, now: Instant) -> bool {
+        now.since(self.activity.since) <= Duration::from_millis(1)
+    }
+
     /// How many connections were active in the last whole millisecond.
     pub(crate) fn active_connections(&self, now: Instant) -> u32 {
         if now == self.activity.since { self.activity.last } else { 0 }
     }
 
-    /// Records how long the core polled, and whether something arrived.
+    /// Records how long the thread polled, and whether something arrived.
     pub(crate) fn record_polled(&mut self, time: Duration, met: bool) {
         self.polled += time;
         self.hit_rate.record(met);
     }
 
-    /// Records how long the core slept, where it would have polled for up to `limit` before.
+    /// Records how long the thread slept, where it would have polled for up to `limit` before.
     pub(crate) fn record_slept(&mut self, time: Duration, limit: Duration) {
         self.hit_rate.record(time < limit + WAKE_LATENCY);
     }
 
-    /// Records the end of a turn that began when the core had been busy for `begun`.
+    /// Records the end of a turn that began when the thread had been busy for `begun`.
     pub(crate) fn record_turn(&mut self, begun: Duration, host: &Host) {
         self.longest_turn = self.longest_turn.max(self.busy(host).saturating_sub(begun));
     }
 
-    /// CPU time that the calling thread, the core's, has used for work.
+    /// CPU time that the calling thread has used for work.
     pub(crate) fn busy(&self, host: &Host) -> Duration {
         host.thread_cpu_time().saturating_sub(self.polled)
     }

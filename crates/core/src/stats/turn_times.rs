@@ -1,16 +1,16 @@
-//! Times a core's event-loop iterations with its [`TurnTimer`], and reports unusually long
+//! Times a thread's event-loop iterations with its [`TurnTimer`], and reports unusually long
 //! iterations (stalls) to the node.
 
 use std::time::Duration;
 
 use crate::node::SharedNode;
-use ringlane_metrics::latency::{StallCause, TurnTimer};
+use ringlane_metrics::latency::{LoopReport, StallCause, TurnTimer};
 
-/// The times of a core's turns.
+/// The times of a thread's turns.
 #[derive(Default)]
 pub(crate) struct TurnTimes {
     timer: TurnTimer,
-    /// The core's CPU time at the first turn of this millisecond. Reading it is a system call, too
+    /// The thread's CPU time at the first turn of this millisecond. Reading it is a system call, too
     /// costly for every turn.
     cpu_time: Duration,
 }
@@ -20,6 +20,10 @@ impl TurnTimes {
     #[inline]
     pub(crate) fn timer(&mut self) -> &mut TurnTimer {
         &mut self.timer
+    }
+
+    pub(crate) fn report(&self) -> &LoopReport {
+        &self.timer.report
     }
 
     /// Ends the last turn and begins the next, which may be the first of its millisecond.

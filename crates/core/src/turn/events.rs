@@ -8,9 +8,10 @@ use crate::context::CoreContext;
 use crate::core_message::CoreMessage;
 use crate::links::LinkTable;
 use crate::monitors::monitor_connection;
+use crate::outbound::{Neighbours, Outbound};
 use crate::quota::QuotaShare;
 use ringlane_config::{ListenerKind, ListenerReach, TransportKind};
-use ringlane_io::IoEvent;
+use ringlane_io::{IoEvent, SendBuffer, SendOutcome, Token};
 use ringlane_protocol::Protocols;
 
 /// Sent to a connection beyond the limit before it is closed.
@@ -24,7 +25,7 @@ const TOO_MANY_FOR_HTTP: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nConnectio
 impl Core {
     /// Handles a completion. False if it matches no operation in flight, which is a defect.
     #[inline]
-    pub fn handle(&mut self, event: IoEvent<'_>) -> bool {
+    pub(crate) fn handle(&mut self, event: IoEvent<'_>, neighbours: &mut dyn Neighbours) -> bool {
         self.event_count += 1;
         if let Some(cluster) = &mut self.cluster
             && LinkTable::own(&event)
@@ -35,7 +36,8 @@ impl Core {
             });
             return true;
         }
-        let outbound = &mut outbound(&mut self.mesh, &mut self.cluster);
+        let paths = outbound(&mut self.mesh, &mut self.cluster);
+        let outbound = &mut Outbound { neighbours: Some(neighbours), ..paths };
         match event {
             IoEvent::Received { token, bytes, is_last } => {
                 return self.core.received(token, bytes, is_last, outbound);
@@ -51,6 +53,13 @@ impl Core {
             IoEvent::Timer => self.heartbeat(),
         }
         true
+    }
+
+    /// Handles the end of a client's send outside a turn. True if the core needs a turn.
+    #[inline]
+    pub(crate) fn sent_whole(&mut self, token: Token, output: SendBuffer) -> bool {
+        self.sending.sent(&mut self.core.context(), token, output, SendOutcome::Whole);
+        self.core.has_ready()
     }
 
     fn accepted(&mut self, socket: OwnedFd, reach: ListenerReach, kind: ListenerKind) {

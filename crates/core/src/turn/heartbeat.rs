@@ -10,14 +10,7 @@ use ringlane_io::IoRequest;
 use ringlane_metrics::latency::StallCause;
 
 impl Core {
-    /// Records the back end's count of completions that matched no operation.
-    pub fn set_stale_completions(&mut self, count: u64) {
-        self.core.statistics().set_stale_completions(count);
-    }
-
     pub(super) fn heartbeat(&mut self) {
-        self.heartbeat_armed = false;
-        self.core.turn_timer().find_timer();
         self.core.begin_rare_part();
         self.core.expire_clients();
         let (scheduler, now) = (self.core.scheduler(), self.now());
@@ -45,13 +38,17 @@ impl Core {
             }
         }
         if let Some(cluster) = &mut self.cluster {
-            cluster.links.take_queue_times(&mut self.core.turn_timer().report.link_queue);
+            let event_loop = self.core.event_loop();
+            cluster
+                .links
+                .take_queue_times(&mut event_loop.current().turns.timer().report.link_queue);
             self.core.statistics().record_links(&cluster.links);
             cluster.log_breaker_changes(self.core.engine_mut(), now);
             cluster.report_keys(self.core.engine(), self.core.view(), &mut self.mesh);
             self.core.review_cluster_clients(&mut self.mesh);
         }
-        self.mesh.take_queue_times(&mut self.core.turn_timer().report.mesh_queue);
+        let event_loop = self.core.event_loop();
+        self.mesh.take_queue_times(&mut event_loop.current().turns.timer().report.mesh_queue);
         self.core.end_part(StallCause::Maintenance);
     }
 

@@ -76,6 +76,17 @@ impl CoreJournal {
         }
         None
     }
+
+    #[inline(never)]
+    fn append(&mut self, cx: &mut CoreContext<'_>) {
+        let Self { shared, lane, occupied, .. } = self;
+        let databases =
+            if shared.is_failing() { cx.engine.occupied_databases() } else { Databases::ALL };
+        if std::mem::replace(occupied, databases) != databases {
+            shared.full_disk.set_occupied(cx.engine.config().core as usize, databases);
+        }
+        cx.engine.end_journal_turn(cx.now, |turn| shared.append(lane, turn));
+    }
 }
 
 impl Core {
@@ -89,7 +100,17 @@ impl Core {
     #[inline]
     pub(super) fn end_journal_turn(&mut self) {
         if self.journal.is_some() {
-            self.hand_over();
+            self.append_to_journal();
+            self.hold_or_release();
+        }
+    }
+
+    /// Hands the records so far to the log.
+    #[inline]
+    pub(crate) fn append_to_journal(&mut self) {
+        if let Some(journal) = &mut self.journal {
+            journal.append(&mut self.core.context());
+            self.core.end_part(StallCause::Log);
         }
     }
 
@@ -100,18 +121,10 @@ impl Core {
     }
 
     #[inline(never)]
-    fn hand_over(&mut self) {
+    fn hold_or_release(&mut self) {
         let Self { journal, core, cluster, sending, io, .. } = self;
-        let CoreJournal { shared, lane, paused_until, given_up, occupied, awaits_flush, .. } =
+        let CoreJournal { shared, paused_until, given_up, awaits_flush, .. } =
             journal.as_mut().expect("the node has a log");
-        let cx = core.context();
-        let databases =
-            if shared.is_failing() { cx.engine.occupied_databases() } else { Databases::ALL };
-        if std::mem::replace(occupied, databases) != databases {
-            shared.full_disk.set_occupied(cx.engine.config().core as usize, databases);
-        }
-        cx.engine.end_journal_turn(cx.now, |turn| shared.append(lane, turn));
-        core.end_part(StallCause::Log);
         let cx = &mut core.send_context();
         cluster.iter_mut().for_each(|it| it.links.pause(cx.core.now < *paused_until, io));
         if shared.config.fsync != Fsync::Always {

@@ -6,24 +6,30 @@
 
 use std::mem;
 
+mod convoy;
 mod dependent;
+mod inline_script;
 mod planning;
 mod replies;
 mod scripting;
 mod scripts;
 mod split_read;
 
+pub(crate) use convoy::Convoy;
+use scripting::ScriptCall;
 pub use scripting::ScriptHost;
 
 use super::{Phase, Transaction, Verdict};
 use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::pipeline::Claim;
-use ringlane_protocol::resp::{RespDecoder, RespForm, TransactionCommand, Watched};
+use ringlane_protocol::resp::{RespCommand, RespDecoder, RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, Decoder, Output, ReplyContext, ReplyForm};
 use ringlane_types::Budget;
 use ringlane_types::call::Arguments;
+use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
+use ringlane_types::program::{LockScope, ProgramNeeds};
 use ringlane_types::request::{Get, ItemRef, Operation, Request, Value};
 use ringlane_types::time::Instant;
 
@@ -487,4 +493,43 @@ fn take_word<'w>(words: &'w [u8], position: &mut usize) -> Option<&'w [u8]> {
     let word = rest.next();
     *position = words.len() - rest.0.len();
     word
+}
+
+fn script_transaction(context: &Context<'_>, outbox: &impl Outbox) -> Box<Transaction> {
+    let mut transaction = Box::new(Transaction::new(outbox.requester(0)));
+    transaction.capacity_max = reply_bytes_max(context);
+    transaction
+}
+
+fn needs_of(call: &ScriptCall<Arguments<'_>>, reach: LockScope) -> ProgramNeeds {
+    ProgramNeeds {
+        reach,
+        writes: call.command.spec().command.access == Access::Write,
+        own_bytes: call.arguments.0.len(),
+        ..ProgramNeeds::default()
+    }
+}
+
+/// Makes a connection wait for its script's transaction.
+fn await_script(
+    session: &mut Session,
+    (form, _, arguments): (RespForm, RespCommand, Arguments<'_>),
+    now: Instant,
+    stage: Stage,
+) {
+    session.upcoming = InputState::Transaction(Box::new(Execution {
+        purpose: Purpose::Script,
+        form,
+        commands: arguments.0.to_vec(),
+        count: 0,
+        watched: Vec::new(),
+        database: resp(&mut session.decoder).database(),
+        now,
+        has_conditions: false,
+        has_looked: false,
+        is_begun: false,
+        position: 0,
+        stage,
+        reserved: 0,
+    }));
 }

@@ -104,6 +104,11 @@ impl TurnTimer {
         self.due = Some(due);
     }
 
+    /// Records that no timer is set.
+    pub fn forget_timer(&mut self) {
+        self.due = None;
+    }
+
     /// Records the lag of the timer that this turn has handled.
     pub fn find_timer(&mut self) {
         self.report.lag.record(self.lag(), 1);

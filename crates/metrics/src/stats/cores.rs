@@ -30,6 +30,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         stat("requests", requests.into());
         stat("forwarded", core.forwarded_requests.into());
         stat("served", core.served_requests.into());
+        stat("thread", core.thread.into());
         stat("busy_us", core.busy.as_micros());
         stat("idle_us", core.idle.as_micros());
         stat("longest_turn_us", core.longest_turn.as_micros());

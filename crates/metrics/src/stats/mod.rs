@@ -166,7 +166,9 @@ pub struct CoreStats {
     pub forwarded_requests: u64,
     /// Requests served for other cores.
     pub served_requests: u64,
-    /// Time spent working.
+    /// The thread that runs the core. Thread `n` is the home of core `n`.
+    pub thread: u64,
+    /// Time that the core's home thread has spent working, for any core.
     pub busy: Duration,
     /// CPU time of the longest turn since the counters were reset; measured only while the log
     /// level is debug or trace.

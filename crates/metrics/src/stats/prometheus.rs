@@ -196,7 +196,8 @@ fn per_command(snapshot: &Snapshot<'_>, page: &mut Page) {
 fn per_core(snapshot: &Snapshot<'_>, page: &mut Page) {
     use Kind::{Counter, Gauge};
     type Stat = (&'static str, Kind, &'static str, fn(&CoreStats) -> u64);
-    const STATS: [Stat; 7] = [
+    const STATS: [Stat; 8] = [
+        ("thread", Gauge, "The thread that runs the core.", |core| core.thread),
         ("items", Gauge, "Live items in the core's shard.", |core| core.gauges.items),
         ("item_bytes", Gauge, "Bytes of the core's items.", |core| core.gauges.item_bytes),
         ("connections", Gauge, "Open connections of the core.", |core| core.curr_connections),
@@ -220,9 +221,9 @@ fn per_core(snapshot: &Snapshot<'_>, page: &mut Page) {
     for (name, kind, help, stat) in STATS {
         core_family(snapshot, page, (name, kind, help), stat);
     }
-    let busy = ("busy_seconds", Counter, "Time the core spent working.");
+    let busy = ("busy_seconds", Counter, "Time the core's thread spent working.");
     core_family(snapshot, page, busy, |core| Seconds(core.busy));
-    let idle = ("idle_seconds", Counter, "Time the core waited for work, polling included.");
+    let idle = ("idle_seconds", Counter, "Time the core's thread waited, polling included.");
     core_family(snapshot, page, idle, |core| Seconds(core.idle));
 }
 

@@ -98,6 +98,13 @@ impl Sends {
         Some(send)
     }
 
+    /// The send of `token`, if it has one.
+    pub(super) fn key_of(&self, token: Token) -> Option<Key> {
+        let is_its = |slot: &Slot| slot.send.as_ref().is_some_and(|send| send.token == token);
+        let index = self.slots.iter().position(is_its)?;
+        Some(Key { index: index as u32, generation: self.slots[index].generation })
+    }
+
     /// The remaining sends, from which the kernel may still read.
     pub(super) fn iter(&self) -> impl Iterator<Item = &InFlight> {
         self.slots.iter().filter_map(|slot| slot.send.as_ref())
@@ -123,6 +130,11 @@ impl Continuation {
         self.generation
     }
 
+    /// The generation of the latest operation.
+    pub(super) fn generation(self) -> u32 {
+        self.generation
+    }
+
     /// Records a completion, after which more of the same operation may follow. False if it does
     /// not belong to the operation in flight.
     pub(super) fn completes(&mut self, generation: u32, more: bool) -> bool {
@@ -135,9 +147,11 @@ impl Continuation {
 /// Interprets `result`, the kernel's result of a send from byte `offset` of `bytes` bytes.
 pub(super) fn send_outcome(result: i32, offset: usize, bytes: usize) -> SendOutcome {
     match result {
-        // Interrupted, or the socket buffer was full, before this send transferred a byte. The
+        // Interrupted, cancelled or without socket buffer before this send transferred a byte. The
         // bytes of earlier sends remain sent.
-        _ if result == -libc::EINTR || result == -libc::EAGAIN => SendOutcome::Rest(offset),
+        _ if matches!(-result, libc::EINTR | libc::EAGAIN | libc::ECANCELED) => {
+            SendOutcome::Rest(offset)
+        }
         ..0 => SendOutcome::Failed(-result),
         _ if offset + result as usize >= bytes => SendOutcome::Whole,
         // Retrying would loop forever.
@@ -197,7 +211,7 @@ mod tests {
             (-libc::EINTR, 60, Rest(60)),
             (-libc::EAGAIN, 60, Rest(60)),
             (-libc::EPIPE, 60, Failed(libc::EPIPE)),
-            (-libc::ECANCELED, 0, Failed(libc::ECANCELED)),
+            (-libc::ECANCELED, 60, Rest(60)),
             (0, 60, Failed(libc::EPIPE)),
         ] {
             assert_eq!(send_outcome(result, offset, 100), outcome, "{result} from {offset}");

@@ -173,8 +173,8 @@ pub(super) static ROWS: &[Setting] = &[
         .line_with("busy poll", |it| Some(format!("at most {} µs", it.busy_poll.as_micros()))),
     setting("gather", Cores, field!(gather, MICROS))
         .help(
-            "Longest delay to batch requests: less CPU for higher latency. Cross-core traffic \
-             suspends it, so it suits one core or `--shard-ports`",
+            "Longest delay to batch requests: less CPU for higher latency. Traffic between \
+             threads suspends it",
         )
         .default("0")
         .line_with("gather", |config| Some(format!("at most {} µs", config.gather.as_micros()))),

@@ -85,6 +85,12 @@ pub(super) static ROWS: &[Setting] = &[
         .help("Pin each core to its CPU. `auto` unpins a core while other programs use that CPU")
         .computed_default("`on` with `--cpus`, `off` under a CPU quota, otherwise `auto`")
         .line("pinning"),
+    setting("consolidate", Cores, field!(consolidate, ON_OR_OFF))
+        .help("Run the cores on as few threads as the load needs, which saves CPU and latency")
+        .computed_default(
+            "`off` if each core is pinned to a CPU of its own by `--pin on`, otherwise `on`",
+        )
+        .line("consolidation"),
 ];
 
 const ALLOWED_HOSTS: Storage =

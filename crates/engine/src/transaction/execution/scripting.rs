@@ -1,12 +1,13 @@
 //! Runs Lua scripts as [programs](ringlane_types::program): each command that a script calls
 //! becomes single-key requests.
 //!
-//! Idle interpreters are pooled per core, so that they stay in that core's CPU caches. A busy
-//! interpreter belongs to its program and travels with it, but runs only on its pool's core. The
+//! Idle interpreters are pooled per core. A busy interpreter belongs to its program and travels
+//! with it, but runs only on its pool's core, which does not leave its thread meanwhile. The
 //! sibling module `scripts` decides where a script runs.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use crate::Engine;
 use ringlane_protocol::Limits;
 use ringlane_protocol::resp::RespCommand;
 use ringlane_scripts::Scripts;
@@ -33,11 +34,15 @@ pub struct ScriptHost {
     pools: Box<[Pool]>,
 }
 
-/// The idle interpreters of a core, in cache lines of their own.
+/// The interpreters of a core, in cache lines of their own.
 #[derive(Default)]
 #[repr(align(128))]
-#[allow(clippy::vec_box, reason = "they are large, and taken out for every script")]
-struct Pool(Mutex<Vec<Box<Runner>>>);
+struct Pool {
+    #[allow(clippy::vec_box, reason = "they are large, and taken out for every script")]
+    idle: Mutex<Vec<Box<Runner>>>,
+    /// Every interpreter of the core, idle or not, holds a clone.
+    count: Arc<()>,
+}
 
 /// A scripting command, and the context of the client that issued it.
 #[derive(Clone, Debug)]
@@ -81,19 +86,40 @@ impl ScriptHost {
         runner
     }
 
+    #[allow(clippy::vec_box, reason = "see the field")]
+    fn idle(&self, core: u32) -> MutexGuard<'_, Vec<Box<Runner>>> {
+        self.pools[core as usize].idle.lock().expect("a panic ends the process")
+    }
+
     fn take(&self, core: u32) -> Box<Runner> {
-        let idle = self.pools[core as usize].0.lock().expect("a panic ends the process").pop();
-        idle.unwrap_or_else(|| Box::new(Runner::new(Arc::clone(&self.scripts))))
+        let (idle, count) = (self.idle(core).pop(), &self.pools[core as usize].count);
+        idle.unwrap_or_else(|| Box::new(Runner::new(Arc::clone(&self.scripts), Arc::clone(count))))
     }
 
     /// Returns an interpreter to the pool of `core`, if it is reusable and the pool is not full.
     pub(crate) fn end(&self, core: u32, mut runner: Box<Runner>) {
         if runner.end() {
-            let mut idle = self.pools[core as usize].0.lock().expect("a panic ends the process");
+            let mut idle = self.idle(core);
             if idle.len() < IDLE_MAX {
                 idle.push(runner);
             }
         }
+    }
+}
+
+impl Engine {
+    /// Whether a script has begun on this core and has not ended. It runs only on this thread.
+    pub fn has_running_script(&self) -> bool {
+        self.scripts.as_ref().is_some_and(|host| {
+            let core = self.router.core();
+            let idle = host.idle(core);
+            Arc::strong_count(&host.pools[core as usize].count) > 1 + idle.len()
+        })
+    }
+
+    /// Drops this core's idle interpreters, which run only on this thread.
+    pub fn drop_interpreters(&self) {
+        self.scripts.iter().for_each(|host| host.idle(self.router.core()).clear());
     }
 }
 

@@ -3,44 +3,30 @@
 //! A script may access all keys of the cores that own its declared keys, or all keys of the node if
 //! it declares none. The script therefore locks those cores entirely.
 //!
-//! Most scripts use one core's keys and finish within microseconds. If that core is the
-//! connection's own, the script starts immediately, without a transaction or a lock. Only a script
-//! that turns out to be long becomes a transaction and takes the lock, which no other transaction
-//! can have taken in the meantime.
+//! A script whose cores are free and on this thread needs no lock at first: see `inline_script`.
 //!
 //! In a cluster nothing is locked: a script is a step that the coordinator of its keys runs.
 
 use std::sync::Arc;
 
-use super::scripting::{
-    InlineScript, Runner, ScriptCall, ScriptHost, ScriptProgram, published_and_reply,
-};
-use super::{CAPACITY_BYTES_MIN, Execution, Purpose, Stage, resp};
+use super::inline_script::{InlineCall, Obstacle};
+use super::scripting::{ScriptCall, ScriptHost, ScriptProgram, published_and_reply};
+use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, resp, script_transaction};
 use crate::defer::write_reply;
-use crate::transaction::keyspace::{Access as KeyAccess, CoreKeys};
-use crate::transaction::{Participant, Planner};
-use crate::transaction::{Phase, Transaction};
-use crate::{BoundedOutput, Engine, InputState, Outbox, Session, quantum};
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_programs::Executor;
+use crate::transaction::{Phase, Planner, Transaction};
+use crate::{BoundedOutput, Engine, Outbox, Session, quantum};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{ChannelCommand, RespCommand, RespDecoder, RespForm};
 use ringlane_protocol::{Context, ReplyContext, ReplyForm, Step};
-use ringlane_shard::UndoLog;
-use ringlane_types::Budget;
-use ringlane_types::DatabaseMap;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::command::Access;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::program::{LockScope, ProgramNeeds};
 use ringlane_types::request::{Operation, Request, Response};
-use ringlane_types::time::Instant;
 
 pub(super) const SWITCHED_OFF: &str =
     "ERR scripts are switched off: start the server with --scripts on";
-/// Budget, in requests, of a script that starts inline. The rest runs in later turns.
-const AT_ONCE_REQUESTS: u32 = 512;
 
 impl Planner<'_> {
     /// Builds the call for a connection's scripting command, and records its keys.
@@ -70,7 +56,7 @@ impl Planner<'_> {
     }
 
     /// Returns the keys whose cores the script locks. A dummy key stands for a pinned database.
-    fn script_keys<'b>(
+    pub(super) fn script_keys<'b>(
         &self,
         call: &ScriptCall<Arguments<'b>>,
     ) -> impl Iterator<Item = &'b [u8]> + Clone + use<'b> {
@@ -178,38 +164,6 @@ impl Planner<'_> {
     }
 }
 
-impl Participant<'_> {
-    /// Runs a script without locks. Returns whether the script has finished, and the cost in
-    /// requests.
-    fn run_inline(
-        &mut self,
-        mut script: InlineScript<'_>,
-        executor: &mut Executor,
-        undo: &mut UndoLog,
-        client: ClientRef,
-        context: &Context<'_>,
-    ) -> (bool, u32) {
-        let capacity = super::reply_bytes_max(context);
-        let mut keys = CoreKeys {
-            context: self.router.program_context(context.now, capacity, capacity),
-            participant: self,
-            client,
-            databases: &DatabaseMap::default(),
-            access: KeyAccess::Inline(undo),
-            budget: &mut Budget::new(AT_ONCE_REQUESTS),
-        };
-        if executor.run(&mut script, &mut keys).is_ok() {
-            return (true, AT_ONCE_REQUESTS - keys.budget.left());
-        }
-        // A script that has ended with its budget needs no transaction to deliver its reply.
-        *keys.budget = Budget::UNLIMITED;
-        (
-            script.runner.is_done() && executor.run(&mut script, &mut keys).is_ok(),
-            2 * AT_ONCE_REQUESTS,
-        )
-    }
-}
-
 impl Engine {
     /// Starts a scripting command. All earlier requests of the connection must have their replies.
     pub(super) fn begin_script(
@@ -228,78 +182,20 @@ impl Engine {
             return self.reply_to_script(session, (form, &response), context, out, outbox);
         };
         let call = self.planner().script_call(session, asked, database);
-        if !self.may_begin_at_once(&call) {
+        let cores = self.inline_cores(&call, outbox);
+        match cores {
+            Err(Obstacle::Busy) => self.convoy.record_queued(context.now),
+            _ if call.command.runs_script() => self.convoy.record_end(),
+            _ => {}
+        }
+        if let Ok(cores) = cores {
+            let call = InlineCall { host: &host, form, call, cores };
+            self.run_inline(session, call, context, out, outbox);
+        } else {
             let stage = self.planner().send_script(&host, call, context, outbox);
             await_script(session, asked, context.now, stage);
-        } else {
-            let (needs, here) = (needs_of(&call, LockScope::Cores), self.router.core());
-            let logged = self.storage.shard.journal_position();
-            session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
-            let mut runner = host.begin(here, call);
-            self.storage.shard.hold_change(true);
-            let mut executor = std::mem::take(&mut self.inline_executor);
-            executor.reset(database);
-            let (mut undo, client) = (UndoLog::default(), outbox.requester(0));
-            let script = InlineScript { host: &host, runner: &mut runner };
-            let (has_finished, spent) = self
-                .participate(|it| it.run_inline(script, &mut executor, &mut undo, client, context));
-            session.spend(spent);
-            if has_finished {
-                self.transactions.locks.record_all_whole();
-                self.reply_to_script(session, (form, &executor.reply()), context, out, outbox);
-                self.storage.commit_or_roll_back_now(undo, runner.is_aborted(), context.now);
-                host.end(here, runner);
-                executor.reset(database);
-                self.inline_executor = executor;
-            } else {
-                let mut transaction = script_transaction(context, outbox);
-                let program = Box::new(ScriptProgram::of(Arc::clone(&host), here, runner));
-                self.planner().plan_program(
-                    &mut transaction,
-                    (program, needs),
-                    std::iter::empty(),
-                    database,
-                );
-                transaction.parts[0].undo = undo;
-                self.take_over(&mut transaction, executor, logged);
-                outbox.transact(here, transaction);
-                await_script(session, asked, context.now, Stage::Away);
-            }
-            self.storage.shard.hold_change(self.transactions.locks.is_closed() || self.has_locks());
         }
         self.scripts = Some(host);
-    }
-
-    fn may_begin_at_once(&self, call: &ScriptCall<Arguments<'_>>) -> bool {
-        if !call.command.runs_script() {
-            use RespCommand::*;
-            // Queue commands that need an interpreter (so few are in use) or may wait for the disk.
-            return !matches!(
-                call.command,
-                ScriptLoad | FunctionLoad | FunctionRestore | FunctionDelete | FunctionFlush
-            );
-        }
-        let is_here = match self.router.config().core_count {
-            1 => true,
-            count => count <= u64::BITS && call.cores == 1 << self.router.core(),
-        };
-        is_here
-            && self.storage.cluster.is_none()
-            && self.transactions.are_none()
-            && self.transactions.journal_admits()
-            && !self.storage.shard.snapshot_awaits_commit()
-    }
-
-    /// Puts the transaction of a script that started inline into the state it would have reached.
-    fn take_over(&mut self, transaction: &mut Transaction, executor: Executor, logged: usize) {
-        transaction.leave_program_alone();
-        transaction.start(CAPACITY_BYTES_MIN);
-        transaction.enter(Phase::Following);
-        assert!(self.transactions.locks.take_all(transaction.client), "nobody has had a turn");
-        *transaction.programs().running(0).1 = executor;
-        if self.storage.shard.journal_position() > logged {
-            self.participate(|it| it.open_in_journal(transaction));
-        }
     }
 
     /// Writes a script's reply, and publishes its messages.
@@ -351,43 +247,4 @@ impl Engine {
             messages = &messages[consumed..];
         }
     }
-}
-
-fn script_transaction(context: &Context<'_>, outbox: &impl Outbox) -> Box<Transaction> {
-    let mut transaction = Box::new(Transaction::new(outbox.requester(0)));
-    transaction.capacity_max = super::reply_bytes_max(context);
-    transaction
-}
-
-fn needs_of(call: &ScriptCall<Arguments<'_>>, reach: LockScope) -> ProgramNeeds {
-    ProgramNeeds {
-        reach,
-        writes: call.command.spec().command.access == Access::Write,
-        own_bytes: call.arguments.0.len(),
-        ..ProgramNeeds::default()
-    }
-}
-
-/// Makes a connection wait for its script's transaction.
-fn await_script(
-    session: &mut Session,
-    (form, _, arguments): (RespForm, RespCommand, Arguments<'_>),
-    now: Instant,
-    stage: Stage,
-) {
-    session.upcoming = InputState::Transaction(Box::new(Execution {
-        purpose: Purpose::Script,
-        form,
-        commands: arguments.0.to_vec(),
-        count: 0,
-        watched: Vec::new(),
-        database: resp(&mut session.decoder).database(),
-        now,
-        has_conditions: false,
-        has_looked: false,
-        is_begun: false,
-        position: 0,
-        stage,
-        reserved: 0,
-    }));
 }

@@ -73,6 +73,8 @@ pub(crate) struct Runner {
     /// The limit error of a command. It aborts the script even if the script catches it.
     limit_error: Vec<u8>,
     is_aborted: bool,
+    /// Counts this interpreter among those of its core.
+    _count: Arc<()>,
 }
 
 /// Splits a script's result into its PUBLISH commands, followed by the first denied command if any,
@@ -86,7 +88,7 @@ pub(crate) fn published_and_reply(data: EncodedResp<'_>) -> (&[u8], EncodedResp<
 }
 
 impl Runner {
-    pub(super) fn new(scripts: Arc<Scripts>) -> Self {
+    pub(super) fn new(scripts: Arc<Scripts>, count: Arc<()>) -> Self {
         Self {
             run: ScriptRun::new(scripts),
             decoder: RespDecoder::default(),
@@ -106,6 +108,7 @@ impl Runner {
             is_reply_unchecked: false,
             limit_error: Vec::new(),
             is_aborted: false,
+            _count: count,
         }
     }
 

@@ -1,0 +1,42 @@
+//! Lends the engines of a group's other cores to the core that is running.
+
+use super::member::Member;
+use crate::outbound::Neighbours;
+use ringlane_engine::Engine;
+use ringlane_io::CoreSet;
+use ringlane_shard::Shard;
+use ringlane_types::time::Instant;
+
+/// The members of a group, apart from one.
+pub(super) struct OtherMembers<'g> {
+    /// The members below the missing one, and those above it.
+    pub(super) below: &'g mut [Option<Member>],
+    pub(super) above: &'g mut [Option<Member>],
+    /// The cores that have begun this turn.
+    pub(super) running: &'g mut CoreSet,
+    pub(super) now: Instant,
+    pub(super) micros: u32,
+}
+
+impl Neighbours for OtherMembers<'_> {
+    fn shard(&self, core: u32) -> Option<&Shard> {
+        let member = match (core as usize).checked_sub(self.below.len() + 1) {
+            Some(place) => &self.above[place],
+            None => &self.below[core as usize],
+        };
+        Some(member.as_ref()?.core.engine().shard())
+    }
+
+    fn engine(&mut self, core: u32, writes: bool) -> Option<&mut Engine> {
+        let member = match (core as usize).checked_sub(self.below.len() + 1) {
+            Some(place) => &mut self.above[place],
+            None => &mut self.below[core as usize],
+        };
+        let neighbour = &mut member.as_mut()?.core;
+        // A read needs no turn of its core, unless the clock was set back since the last one.
+        if (writes || self.now < neighbour.now()) && self.running.insert(core as usize) {
+            neighbour.begin_turn(self.now, self.micros);
+        }
+        Some(neighbour.engine_mut())
+    }
+}

@@ -1,0 +1,254 @@
+//! Tests of turns and moves, on a node whose sockets are in memory.
+
+use std::cell::Cell;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::{Core, CoreGroup, NodeParts, SharedNode, mesh, setup};
+use ringlane_config::{Config, ListenerKind, ListenerReach};
+use ringlane_engine::ScriptHost;
+use ringlane_io::{Inboxes, IoEvent, Token};
+use ringlane_scripts::{ScriptSettings, Scripts};
+use ringlane_testing::back_end::MemoryBackEnd;
+use ringlane_testing::network::MemoryNet;
+use ringlane_types::hash::HashSecret;
+
+/// Advances with each reading, so that a long script pauses.
+fn ticking_clock() -> Duration {
+    thread_local!(static READINGS: Cell<u64> = const { Cell::new(0) });
+    Duration::from_micros(20 * READINGS.replace(READINGS.get() + 1))
+}
+
+/// A standalone node on a virtual clock.
+pub(crate) struct MemoryNode {
+    pub(crate) net: MemoryNet,
+    node: Arc<SharedNode>,
+    threads: Vec<(CoreGroup, MemoryBackEnd)>,
+    inboxes: Inboxes<Box<Core>>,
+}
+
+impl MemoryNode {
+    /// A node with each core on its own thread.
+    pub(crate) fn start(core_count: usize) -> Self {
+        let net = MemoryNet::new(1);
+        let memory_bytes = core_count as u64 * (16 << 20);
+        let config = Config { cpus: vec![0; core_count], memory_bytes, ..Config::default() };
+        let scripts = Arc::new(Scripts::new(ScriptSettings {
+            memory_bytes: config.scripts.memory_bytes as usize,
+            instructions_max: config.scripts.instructions_max,
+            time_limit: config.scripts.time_limit,
+            clock: ticking_clock,
+            seed: 1,
+        }));
+        let secret = HashSecret::of_seed(1);
+        let script_host = ScriptHost::new(scripts.clone(), config.limits(), secret, core_count);
+        let script_host = Arc::new(script_host);
+        let host = net.host_with(core_count, Duration::ZERO, Arc::default());
+        let parts = NodeParts { host, layers: None, scripts: Some(scripts), other_files: 0 };
+        let node = Arc::new(SharedNode::new(config, parts));
+        let thread = |(number, mesh)| {
+            let mut engine = setup::engine(&node, number, 7, Rc::new(HashSecret::of_seed(1)));
+            engine.allow_scripts(script_host.clone());
+            let mut group = CoreGroup::new(number, node.clone());
+            group.add(Box::new(Core::new(engine, node.clone(), mesh, Vec::new())));
+            (group, MemoryBackEnd::new(net.clone(), 4096))
+        };
+        let meshes = mesh::build(core_count, 1 << 16, &node.host).0;
+        let threads = meshes.into_iter().enumerate().map(thread).collect();
+        Self { net, node, threads, inboxes: Inboxes::new(core_count) }
+    }
+
+    /// A connection that `core` serves.
+    pub(crate) fn connect(&mut self, core: usize) -> OwnedFd {
+        let [client, socket] = self.net.connect();
+        let (reach, kind) = (ListenerReach::Core, ListenerKind::PLAIN);
+        let mut groups = self.threads.iter_mut().map(|(group, _)| group);
+        let group = groups.find(|group| group.core(core).is_some()).expect("it is not moving");
+        group.begin_turn();
+        group.accept(core, IoEvent::Accepted { socket, reach, kind });
+        group.end_turn();
+        self.run(2);
+        client
+    }
+
+    fn turn(&mut self, thread: usize) {
+        let (group, back_end) = &mut self.threads[thread];
+        self.inboxes.take(thread).into_iter().for_each(|(_, core)| group.add(core));
+        let fill = |token: Token, at: usize, bytes: &[u8]| {
+            let memory = group.core_mut(token.core()).engine_mut().shard_mut().memory_mut();
+            memory[at..][..bytes.len()].copy_from_slice(bytes);
+        };
+        let completions = back_end.reap(fill);
+        group.begin_turn();
+        for completion in completions {
+            completion.deliver(|event| assert!(group.handle(event)));
+        }
+        group.end_turn();
+        std::iter::from_fn(|| group.poll_output()).for_each(|it| back_end.submit(it));
+        for number in group.leaving().clone() {
+            if let Some((core, to)) = group.depart(number) {
+                self.inboxes.send(self.node.host.placement(), number, core, to);
+            }
+        }
+    }
+
+    /// Gives every thread this many turns.
+    fn run(&mut self, turns: usize) {
+        (0..turns * self.threads.len()).for_each(|turn| self.turn(turn % self.threads.len()));
+    }
+
+    fn set_threads(&mut self, count: usize) {
+        self.node.set_thread_count(count);
+        self.run(5);
+    }
+
+    fn member_counts(&self) -> Vec<usize> {
+        self.threads.iter().map(|(group, _)| group.member_count()).collect()
+    }
+
+    fn read(&self, client: &OwnedFd) -> String {
+        String::from_utf8(self.net.read(client).unwrap_or_default()).expect("text")
+    }
+
+    /// Sends `request`, runs all threads for a while, and returns what the client has received.
+    pub(crate) fn talk(&mut self, client: &OwnedFd, request: &str) -> String {
+        self.net.write(client, request.as_bytes());
+        self.run(20);
+        self.read(client)
+    }
+}
+
+#[test]
+fn one_turn_of_one_thread_serves_a_pipeline_on_the_keys_of_all_cores() {
+    let mut node = MemoryNode::start(8);
+    node.set_threads(1);
+    let client = node.connect(3);
+    let commands = |key| format!("SET a{key} 1\r\nRENAME a{key} b{key}\r\nINCR b{key}\r\n");
+    node.net.write(&client, String::from_iter((0..10).map(commands)).as_bytes());
+    node.turn(0);
+    assert!(!node.threads[0].0.has_work(), "the thread can sleep");
+    // The back end carries the send out at the start of the next turn, which has no other work.
+    node.turn(0);
+    assert_eq!(node.read(&client), "+OK\r\n+OK\r\n:2\r\n".repeat(10));
+    assert!(node.threads[0].0.ran().is_empty());
+}
+
+#[test]
+fn a_turn_visits_only_the_cores_of_its_requests() {
+    let mut node = MemoryNode::start(64);
+    node.set_threads(1);
+    let client = node.connect(5);
+    for key in 0..20 {
+        node.net.write(&client, format!("GET key{key}\r\n").as_bytes());
+        node.turn(0);
+        assert!((1..=2).contains(&node.threads[0].0.ran().count()));
+    }
+}
+
+#[test]
+fn a_core_moves_amid_a_long_receive_and_a_stalled_send() {
+    let mut node = MemoryNode::start(2);
+    let client = node.connect(1);
+    let value = String::from_iter((0..150_000).map(|number| format!("{number:06}")));
+    for (key, threads) in (0..4).zip([1, 2, 1, 2]) {
+        let request = format!("set key{key} 0 0 {}\r\n{value}\r\n", value.len());
+        assert_eq!(node.talk(&client, &request[..70_000]), "");
+        node.set_threads(threads);
+        assert_eq!(node.member_counts(), [3 - threads, threads - 1]);
+        node.net.write(&client, &request.as_bytes()[70_000..]);
+        node.run(300);
+        assert_eq!(node.read(&client), "STORED\r\n");
+    }
+    for (key, threads) in (0..4).zip([1, 2, 1, 2]) {
+        node.net.write(&client, format!("get key{key}\r\n").as_bytes());
+        node.run(20);
+        node.set_threads(threads);
+        assert_eq!(node.member_counts(), [3 - threads, threads - 1]);
+        let reply = String::from_iter((0..10).map(|_| node.talk(&client, "")));
+        assert!(reply == format!("VALUE key{key} 0 {}\r\n{value}\r\nEND\r\n", value.len()));
+    }
+}
+
+#[test]
+fn a_core_stays_on_its_thread_until_its_script_has_ended() {
+    let mut node = MemoryNode::start(2);
+    let (client, other) = (node.connect(0), node.connect(1));
+    // A script without keys runs on the last core.
+    assert_eq!(node.talk(&client, "EVAL \"while true do end\" 0\r\n"), "");
+    node.set_threads(1);
+    assert_eq!(node.member_counts(), [1, 1]);
+    assert_eq!(node.talk(&other, "SCRIPT KILL\r\n"), "+OK\r\n");
+    assert!(node.talk(&client, "").contains("killed"));
+    assert_eq!(node.member_counts(), [2, 0]);
+}
+
+#[test]
+fn a_blocked_client_times_out_after_its_core_has_moved() {
+    let mut node = MemoryNode::start(2);
+    let client = node.connect(1);
+    assert_eq!(node.talk(&client, "BLPOP queue 0.05\r\n"), "");
+    node.set_threads(1);
+    let wait = node.threads[0].0.next_deadline().expect("the thread knows the timeout");
+    assert!(wait.abs_diff(Duration::from_millis(50)) <= Duration::from_millis(1));
+    node.net.advance(wait);
+    assert_eq!(node.talk(&client, ""), "*-1\r\n");
+}
+
+#[test]
+fn cores_stop_where_they_are_and_then_go_home() {
+    let mut node = MemoryNode::start(3);
+    node.set_threads(1);
+    let client = node.connect(2);
+    node.node.stop();
+    (0..10).for_each(|_| node.turn(0));
+    assert_eq!(node.net.read(&client), None);
+    assert!(node.threads[0].0.core(0).is_some_and(Core::has_stopped));
+    for thread in [1, 2] {
+        let arrived = node.inboxes.take(thread);
+        assert!(
+            matches!(&arrived[..], [(number, core)] if *number == thread && core.has_stopped())
+        );
+    }
+}
+
+#[test]
+fn scripts_run_inline_again_after_a_long_one_has_queued_them() {
+    let mut node = MemoryNode::start(2);
+    node.set_threads(1);
+    let clients = Vec::from_iter((0..40).map(|client| node.connect(client % 2)));
+    let transfer = |key| {
+        format!(
+            "EVAL \"redis.call('decr', KEYS[1]) redis.call('incr', KEYS[2])\" 2 a{key} b{key}\r\n"
+        )
+    };
+    node.net.write(&clients[0], b"EVAL \"for i = 1, 1e5 do end\" 0\r\n");
+    let pipeline = String::from_iter((0..20).map(transfer));
+    let mut replies = 0;
+    for _ in 0..20 {
+        clients[1..].iter().for_each(|client| node.net.write(client, pipeline.as_bytes()));
+    }
+    let mut queued_turns = 0;
+    while replies < 39 * 400 + 1 {
+        node.turn(0);
+        let group = &node.threads[0].0;
+        let is_queued = group.cores().any(|core| group.core(core).unwrap().engine().has_locks());
+        queued_turns += usize::from(is_queued && replies > 39 * 40);
+        replies += clients.iter().map(|it| node.read(it).matches("$-1").count()).sum::<usize>();
+    }
+    assert_eq!(queued_turns, 0);
+}
+
+#[test]
+fn a_core_that_keeps_moving_still_gets_its_heartbeats() {
+    let mut node = MemoryNode::start(2);
+    let client = node.connect(1);
+    assert_eq!(node.talk(&client, "BLPOP queue 0\r\n"), "");
+    node.net.close(client);
+    for threads in [1, 2].repeat(100) {
+        node.set_threads(threads);
+        node.net.advance(Duration::from_millis(30));
+    }
+    assert_eq!(node.node.connections.load(std::sync::atomic::Ordering::Relaxed), 0);
+}

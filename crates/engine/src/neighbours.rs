@@ -1,0 +1,70 @@
+//! Executes a connection's requests directly on the shard of a *neighbour*, another core of the
+//! same thread, so that a lightly loaded node costs what one core costs.
+//!
+//! This is only a shortcut. A request takes the mesh whenever the neighbour's other state could
+//! matter: locks, loading, watchers, change notifications, a cluster, or a long reply.
+
+use arrayvec::ArrayVec;
+
+use crate::defer::{COPIED_BYTES_MAX, Copied, write_reply};
+use crate::{BATCH, Batch, BoundedOutput, Engine, LoadingState, Outbox, ParsedRequest};
+use ringlane_protocol::pipeline::Pipeline;
+use ringlane_types::request::{ReplyLimit, Response};
+use ringlane_types::time::Instant;
+
+impl Engine {
+    /// Whether this core may take the shortcut, as a client's core or as a neighbour.
+    #[inline]
+    pub(crate) fn allows_shortcut(&self) -> bool {
+        self.storage.cluster.is_none()
+            && self.storage.hooks.is_idle()
+            && self.admission.loading() == LoadingState::Full
+            && !self.storage.shard.is_followed()
+            && self.pubsub.trackers() == 0
+    }
+
+    /// Prefetches the buckets, and then the items, of the keys in `batch` that neighbours own.
+    #[inline(never)]
+    pub(crate) fn prefetch_neighbours(&self, batch: &Batch<'_>, outbox: &impl Outbox) {
+        let foreign = batch.iter().filter(|asked| asked.owner != self.router.core());
+        let keys =
+            foreign.filter_map(|it| Some((outbox.neighbour_shard(it.owner)?, it.request.hash)));
+        let keys: ArrayVec<_, BATCH> = keys.collect();
+        keys.iter().for_each(|(shard, hash)| shard.prefetch_bucket(*hash));
+        for run in keys.chunk_by(|one, other| std::ptr::eq(one.0, other.0)) {
+            run[0].0.prefetch_items(run.iter().map(|(_, hash)| *hash));
+        }
+    }
+
+    /// Executes a request for another core's key, if that core is a neighbour and can serve it at
+    /// once. Returns the work of its shard. The connection must have no request in flight.
+    #[inline]
+    pub(crate) fn execute_on_neighbour(
+        &mut self,
+        ParsedRequest { request, reply_context, owner }: &mut ParsedRequest<'_>,
+        pipeline: &mut Pipeline,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> Option<u32> {
+        let neighbour = outbox.neighbour(*owner, request.operation.may_change())?;
+        if neighbour.has_locks() || !neighbour.allows_shortcut() || !self.allows_shortcut() {
+            return None;
+        }
+        // A value cannot be sent from its item, which only its own core may pin.
+        let limit = request.operation.reply_limit();
+        let former = limit.map(|limit| std::mem::replace(limit, ReplyLimit(COPIED_BYTES_MAX)));
+        let shard = &mut neighbour.storage.shard;
+        let before = shard.work();
+        let response = shard.execute(request, now);
+        if let Response::ReplyTooLarge { .. } = response {
+            *request.operation.reply_limit().expect("only these are put off") = former?;
+            return None;
+        }
+        self.commands.call(&reply_context.form);
+        self.commands.end_with(&reply_context.form, &response);
+        write_reply(reply_context, &response, pipeline, now, &mut Copied(out));
+        neighbour.traffic.served += 1;
+        Some(neighbour.storage.shard.work().wrapping_sub(before))
+    }
+}

@@ -1,0 +1,283 @@
+//! Runs a script in its connection's turn, without a transaction or a lock.
+//!
+//! Most scripts finish within microseconds. A script starts at once if this thread runs all cores
+//! of its keys and none of them has a transaction. Only a script that turns out to be long becomes
+//! a transaction and takes the locks, which no other transaction can have taken in the meantime.
+
+use std::sync::Arc;
+
+use arrayvec::ArrayVec;
+
+use super::scripting::{InlineScript, Runner, ScriptCall, ScriptHost, ScriptProgram};
+use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, script_transaction};
+use crate::transaction::keyspace::{Access, CoreKeys, Halt};
+use crate::transaction::{Phase, Transaction, place_of};
+use crate::{BoundedOutput, Engine, Outbox, Session};
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_programs::{Executor, Keyspace, ProgramRequest};
+use ringlane_protocol::Context;
+use ringlane_protocol::resp::{RespCommand, RespForm, TransactionCommand};
+use ringlane_shard::UndoLog;
+use ringlane_types::call::Arguments;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Key;
+use ringlane_types::program::{LockScope, ProgramContext};
+use ringlane_types::time::Instant;
+use ringlane_types::{Budget, DatabaseMap};
+
+/// Budget, in requests, of a script that starts inline. The rest runs in later turns.
+const INLINE_REQUESTS: u32 = 512;
+/// Maximum cores of such a script.
+const CORES_MAX: usize = 8;
+
+/// The cores that an inline script may use, in ascending order, each with what it has changed.
+pub(super) type InlineCores = ArrayVec<(u32, UndoLog), CORES_MAX>;
+
+/// Why a scripting command cannot begin at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// One of its cores has a transaction, or waits for the disk.
+    Busy,
+    /// Waiting would not help.
+    Other,
+}
+
+/// A scripting command that begins at once.
+pub(super) struct InlineCall<'c> {
+    pub(super) host: &'c Arc<ScriptHost>,
+    pub(super) form: RespForm,
+    pub(super) call: ScriptCall<Arguments<'c>>,
+    pub(super) cores: InlineCores,
+}
+
+/// The keys of the cores of an inline script.
+struct InlineKeys<'k, O> {
+    engine: &'k mut Engine,
+    outbox: &'k mut O,
+    cores: &'k mut InlineCores,
+    client: ClientRef,
+    context: ProgramContext,
+    budget: Budget,
+}
+
+impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
+    type Stop = Halt;
+
+    fn context(&self) -> ProgramContext {
+        self.context
+    }
+
+    fn hash(&self, key: Key<'_>) -> KeyHash {
+        self.engine.router.hash(key)
+    }
+
+    fn admit_step(&mut self, _home: Option<u32>) -> Result<(), Halt> {
+        if self.budget.is_spent() { Err(Halt::Turn) } else { Ok(()) }
+    }
+
+    fn spend(&mut self, requests: u32) {
+        self.budget.spend(requests);
+    }
+
+    fn execute(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Halt> {
+        let mut place = 0;
+        if self.cores.len() > 1 {
+            // Any core refuses a key that it does not own.
+            let owner = self.engine.router.owner(&asked.request);
+            place = self.cores.iter().position(|(core, _)| *core == owner).unwrap_or(0);
+            self.cores[place].1.overdraft = self.cores.iter().find_map(|(_, undo)| undo.overdraft);
+        }
+        let (core, undo) = &mut self.cores[place];
+        let (client, context, budget) = (self.client, self.context, &mut self.budget);
+        self.engine.or_neighbour(*core, self.outbox).participate(|participant| {
+            let (databases, access) = (&DatabaseMap::default(), Access::Inline(undo));
+            CoreKeys { participant, client, context, databases, access, budget }
+                .execute(asked, response)
+        })
+    }
+}
+
+impl<O: Outbox> InlineKeys<'_, O> {
+    /// Runs a script. Returns whether it has finished, and the cost in requests.
+    fn run(&mut self, mut script: InlineScript<'_>, executor: &mut Executor) -> (bool, u32) {
+        if executor.run(&mut script, self).is_ok() {
+            return (true, INLINE_REQUESTS - self.budget.left());
+        }
+        // A script that has ended with its budget needs no transaction to deliver its reply.
+        self.budget = Budget::UNLIMITED;
+        (script.runner.is_done() && executor.run(&mut script, self).is_ok(), 2 * INLINE_REQUESTS)
+    }
+}
+
+impl Engine {
+    /// This engine if it is that of `core`, or else the neighbour that an inline script has chosen.
+    #[inline]
+    fn or_neighbour<'e>(&'e mut self, core: u32, outbox: &'e mut impl Outbox) -> &'e mut Self {
+        match core == self.router.core() {
+            true => self,
+            false => outbox.neighbour(core, true).expect("no core leaves within a turn"),
+        }
+    }
+
+    /// Whether a script could begin on this core now.
+    fn is_free_for_script(&self) -> bool {
+        self.transactions.are_none()
+            && self.transactions.journal_admits()
+            && !self.storage.shard.snapshot_awaits_commit()
+    }
+
+    /// The cores of a scripting command, if it can begin at once.
+    pub(super) fn inline_cores(
+        &mut self,
+        call: &ScriptCall<Arguments<'_>>,
+        outbox: &mut impl Outbox,
+    ) -> Result<InlineCores, Obstacle> {
+        use RespCommand::*;
+        let here = self.router.core();
+        match call.command {
+            // Commands that need an interpreter are queued, so that few are in use. So are those
+            // that may wait for the disk.
+            ScriptLoad | FunctionLoad | FunctionRestore | FunctionDelete | FunctionFlush => {
+                return Err(Obstacle::Other);
+            }
+            command if !command.runs_script() => {
+                return Ok(InlineCores::from_iter([(here, UndoLog::default())]));
+            }
+            _ if self.storage.cluster.is_some() => return Err(Obstacle::Other),
+            _ => {}
+        }
+        let cores = self.cores_of_script(call).ok_or(Obstacle::Other)?;
+        // The log keeps the changes of several cores together only for a transaction.
+        if cores.len() > 1 && self.storage.shard.has_journal() {
+            return Err(Obstacle::Other);
+        }
+        let mut is_free = true;
+        for &(core, _) in &cores {
+            is_free &= match core == here {
+                true => self.is_free_for_script(),
+                false => outbox
+                    .neighbour(core, true)
+                    .filter(|neighbour| neighbour.allows_shortcut() && self.allows_shortcut())
+                    .ok_or(Obstacle::Other)?
+                    .is_free_for_script(),
+            };
+        }
+        if is_free { Ok(cores) } else { Err(Obstacle::Busy) }
+    }
+
+    /// The cores that a script locks, unless they are too many.
+    fn cores_of_script(&mut self, call: &ScriptCall<Arguments<'_>>) -> Option<InlineCores> {
+        let (mut cores, core_count) = (InlineCores::new(), self.router.config().core_count);
+        let mut add = |core: u32| match cores.binary_search_by_key(&core, |(core, _)| *core) {
+            Ok(_) => Some(()),
+            Err(place) => cores.try_insert(place, (core, UndoLog::default())).ok(),
+        };
+        let mut keys = self.planner().script_keys(call).peekable();
+        if core_count == 1 || keys.peek().is_none() {
+            (0..core_count).try_for_each(&mut add)?;
+        } else {
+            keys.try_for_each(|bytes| add(self.core_of(Key { database: call.database, bytes })))?;
+        }
+        Some(cores)
+    }
+
+    /// Whether a command is a script that waits for a later turn, so that a convoy ends.
+    #[inline]
+    pub(crate) fn holds_script_back(
+        &mut self,
+        session: &mut Session,
+        command: TransactionCommand<'_>,
+        now: Instant,
+        outbox: &mut impl Outbox,
+    ) -> bool {
+        let TransactionCommand::Script(command, arguments) = command else { return false };
+        self.convoy.is_draining(now) && {
+            let database = super::resp(&mut session.decoder).database();
+            let call =
+                ScriptCall { command, arguments, database, version3: false, user: None, cores: 0 };
+            self.inline_cores(&call, outbox).err() == Some(Obstacle::Busy)
+        }
+    }
+
+    /// Begins a scripting command on its `cores`, and replies if it ends within its budget.
+    pub(super) fn run_inline(
+        &mut self,
+        session: &mut Session,
+        InlineCall { host, form, call, mut cores }: InlineCall<'_>,
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        // As in a transaction, the interpreter belongs to the last core.
+        let (home, _) = *cores.last().expect("a script has a core");
+        let logged = self.or_neighbour(home, outbox).storage.shard.journal_position();
+        session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
+        let mut runner = host.begin(home, call.clone());
+        for (core, _) in &cores {
+            self.or_neighbour(*core, outbox).storage.shard.hold_change(true);
+        }
+        let mut executor = std::mem::take(&mut self.inline_executor);
+        executor.reset(call.database);
+        let capacity = super::reply_bytes_max(context);
+        let (has_finished, spent) = InlineKeys {
+            context: self.router.program_context(context.now, capacity, capacity),
+            client: outbox.requester(0),
+            budget: Budget::new(INLINE_REQUESTS),
+            engine: self,
+            outbox,
+            cores: &mut cores,
+        }
+        .run(InlineScript { host, runner: &mut runner }, &mut executor);
+        session.spend(spent);
+        if has_finished {
+            self.reply_to_script(session, (form, &executor.reply()), context, out, outbox);
+            for (core, undo) in cores {
+                let engine = self.or_neighbour(core, outbox);
+                engine.transactions.locks.record_all_whole();
+                engine.storage.commit_or_roll_back_now(undo, runner.is_aborted(), context.now);
+                let is_held = engine.transactions.locks.is_closed() || engine.has_locks();
+                engine.storage.shard.hold_change(is_held);
+            }
+            host.end(home, runner);
+            executor.reset(call.database);
+            self.inline_executor = executor;
+            return;
+        }
+        let mut transaction = script_transaction(context, outbox);
+        let program = ScriptProgram::of(Arc::clone(host), home, runner);
+        self.take_over(&mut transaction, &call, (program, executor), cores, outbox);
+        let engine = self.or_neighbour(home, outbox);
+        if engine.storage.shard.journal_position() > logged {
+            engine.participate(|it| it.open_in_journal(&mut transaction));
+        }
+        outbox.transact(home, transaction);
+        await_script(session, (form, call.command, call.arguments), context.now, Stage::Away);
+    }
+
+    /// Puts the transaction of a script that started inline into the state it would have reached.
+    fn take_over(
+        &mut self,
+        transaction: &mut Transaction,
+        call: &ScriptCall<Arguments<'_>>,
+        (program, executor): (ScriptProgram, Executor),
+        cores: InlineCores,
+        outbox: &mut impl Outbox,
+    ) {
+        let (planner, database) = (self.planner(), call.database);
+        let keys = planner.script_keys(call).map(|bytes| Key { database, bytes });
+        let is_keyless = keys.clone().next().is_none() && call.command.runs_script();
+        let needs = needs_of(call, if is_keyless { LockScope::Node } else { LockScope::Cores });
+        planner.plan_program(transaction, (Box::new(program), needs), keys, database);
+        transaction.leave_program_alone();
+        transaction.start(CAPACITY_BYTES_MIN);
+        transaction.enter(Phase::Following);
+        *transaction.programs().running(0).1 = executor;
+        assert_eq!(transaction.parts.len(), cores.len(), "the script has the cores that it locks");
+        for (core, undo) in cores {
+            let locks = &mut self.or_neighbour(core, outbox).transactions.locks;
+            assert!(locks.take_all(transaction.client), "no other transaction has had a turn");
+            let place = place_of(&transaction.parts, core);
+            transaction.parts[place].undo = undo;
+        }
+    }
+}
