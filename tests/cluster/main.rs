@@ -4,6 +4,7 @@
 
 mod admin;
 mod atomicity;
+mod batches;
 mod blocking_commands;
 mod clocks;
 mod collections;
