@@ -232,6 +232,7 @@ fn scripts_run_inline_again_after_a_long_one_has_queued_them() {
     let mut queued_turns = 0;
     while replies < 39 * 400 + 1 {
         node.turn(0);
+        node.net.advance(Duration::from_micros(200));
         let group = &node.threads[0].0;
         let is_queued = group.cores().any(|core| group.core(core).unwrap().engine().has_locks());
         queued_turns += usize::from(is_queued && replies > 39 * 40);

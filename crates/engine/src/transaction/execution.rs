@@ -367,6 +367,9 @@ impl Engine {
                     match stop {
                         Some(stop) => break stop,
                         None => {
+                            if execution.form.command.runs_script() {
+                                self.convoy.record_finished();
+                            }
                             session.upcoming = InputState::Request;
                             resp(&mut session.decoder).record_replied(execution.form.command);
                             return None;

@@ -2,8 +2,9 @@
 //!
 //! A script that finds a transaction on its cores becomes a transaction itself. With many clients
 //! the queue then never empties, and every script costs several times what it costs inline. After a
-//! run of such scripts, a core therefore holds new scripts back until the queue has drained. If the
-//! queue stays, as with steady MULTI traffic, the core gives up and tries again much later.
+//! run of such scripts, a core therefore holds new scripts back while its queued ones finish, for
+//! which they would wait in the queue too. If the cores stay busy, as with steady MULTI traffic,
+//! the core gives up and tries again much later.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use ringlane_types::time::Instant;
 
 /// This many scripts in a row that find their cores busy are a convoy.
 const LENGTH_MIN: u32 = 32;
-/// The longest time for which scripts are held back.
-const DRAIN_TIME: Duration = Duration::from_millis(2);
+/// How long scripts are held back after the latest queued script has finished.
+const PATIENCE: Duration = Duration::from_millis(2);
 /// The wait after a failed attempt, so that less than 1 % of the time is lost.
 const RETRY_TIME: Duration = Duration::from_millis(400);
 
@@ -20,8 +21,10 @@ const RETRY_TIME: Duration = Duration::from_millis(400);
 #[derive(Debug, Default)]
 pub(crate) struct Convoy {
     length: u32,
-    /// When the latest attempt to drain the queue began, unless it has succeeded.
-    began: Option<Instant>,
+    /// When the latest attempt to drain the queue last made progress, unless it has succeeded.
+    progressed_at: Option<Instant>,
+    is_draining: bool,
+    has_progressed: bool,
 }
 
 impl Convoy {
@@ -33,18 +36,28 @@ impl Convoy {
     /// Records a script that has found one of its cores busy.
     pub(super) fn record_queued(&mut self, now: Instant) {
         self.length = self.length.saturating_add(1);
-        if self.length >= LENGTH_MIN && !self.began_within(RETRY_TIME, now) {
-            self.began = Some(now);
+        if self.length >= LENGTH_MIN && !self.has_progressed_within(RETRY_TIME, now) {
+            (self.progressed_at, self.is_draining) = (Some(now), true);
         }
     }
 
-    /// Whether a script that finds one of its cores busy should wait for a later turn.
-    pub(super) fn is_draining(&self, now: Instant) -> bool {
-        self.began_within(DRAIN_TIME, now)
+    /// Records that a queued script has finished.
+    pub(super) fn record_finished(&mut self) {
+        self.has_progressed = self.is_draining;
     }
 
-    fn began_within(&self, time: Duration, now: Instant) -> bool {
-        self.began.is_some_and(|began| (began..=began.after(time)).contains(&now))
+    /// Whether a script that finds one of its cores busy should wait for a later turn.
+    #[inline]
+    pub(super) fn holds_back(&mut self, now: Instant) -> bool {
+        if std::mem::take(&mut self.has_progressed) {
+            self.progressed_at = Some(now);
+        }
+        self.is_draining = self.is_draining && self.has_progressed_within(PATIENCE, now);
+        self.is_draining
+    }
+
+    fn has_progressed_within(&self, time: Duration, now: Instant) -> bool {
+        self.progressed_at.is_some_and(|at| (at..=at.after(time)).contains(&now))
     }
 }
 
@@ -53,17 +66,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_convoy_is_held_back_briefly_and_rarely_until_it_ends() {
+    fn scripts_are_held_back_while_the_queue_drains_and_otherwise_rarely() {
         let (mut convoy, at) = (Convoy::default(), Instant::from_millis);
         (1..LENGTH_MIN).for_each(|_| convoy.record_queued(at(0)));
-        assert!(!convoy.is_draining(at(0)));
-        let mut is_held = |millis: &u64| {
-            convoy.record_queued(at(*millis));
-            convoy.is_draining(at(*millis))
+        // Queued scripts finish until the fifth millisecond, and the cores stay busy.
+        let is_held = |&millis: &u64| {
+            if millis <= 5 {
+                convoy.record_finished();
+            }
+            convoy.holds_back(at(millis)) || {
+                convoy.record_queued(at(millis));
+                false
+            }
         };
-        assert_eq!(Vec::from_iter((0..800).filter(&mut is_held)), [0, 1, 2, 401, 402, 403]);
+        assert_eq!(Vec::from_iter((0..800).filter(is_held)), [1, 2, 3, 4, 5, 6, 7, 407, 408]);
         convoy.record_end();
         (0..LENGTH_MIN).for_each(|_| convoy.record_queued(at(800)));
-        assert!(convoy.is_draining(at(800)));
+        assert!(convoy.holds_back(at(800)));
     }
 }
