@@ -99,3 +99,17 @@ fn writes_that_free_memory_succeed_beside_refused_ones() {
     let replies = pipeline(&mut client, &[&set, &set, "HDEL hash 0-0", &set, "HDEL hash 0-1"]);
     assert_eq!([&replies[2], &replies[4]], [":1", ":1"], "{replies:?}");
 }
+
+#[test]
+fn each_pipelined_write_has_its_keyspace_event() {
+    let cluster = form(&["--notify-keyspace-events", "KA"]);
+    let mut subscriber = cluster.nodes[0].client();
+    subscriber.send(b"SUBSCRIBE __keyspace@0__:key\r\n");
+    assert_eq!((0..6).map(|_| subscriber.line()).last().unwrap(), ":1");
+    let commands = ["INCR key", "INCR key", "INCR key", "EXPIRE key 0", "INCR key"];
+    pipeline(&mut cluster.nodes[0].client(), &commands);
+    let events = commands.map(|_| (0..7).map(|_| subscriber.line()).last().unwrap());
+    // The node that executes a write names its command, and the other replicas its effect.
+    let is_removal = events.map(|event| event == "del" || event == "expired");
+    assert_eq!(is_removal, [false, false, false, true, false]);
+}

@@ -99,6 +99,7 @@ impl KeyChanges {
 pub(crate) fn track_changes(engine: &mut Engine, node: &SharedNode, mesh: &mut Mesh) -> bool {
     let events = node.reports_events();
     mesh.set_reports_events(events);
+    engine.coordinator_mut().into_iter().for_each(|it| it.set_reports_events(events));
     let is_wanted = engine.pubsub().trackers() > 0
         || mesh.want_changes(events)
         || engine.coordinator().is_some_and(Coordinator::has_trackers);

@@ -11,6 +11,8 @@
 //! unknown. If the batch is refused as a whole, as when one request meets a limit, each request
 //! runs alone. Writes wait for a slow leader only until its first check.
 //!
+//! A replica sees only a batch's last value, so a node that reports keyspace events forms none.
+//!
 //! Rejected alternative: a standing promise for the first replica, as in Multi-Paxos. It would save
 //! a round trip per batch, but a write's version would no longer show when the write began.
 
@@ -74,10 +76,16 @@ fn requester_of(task: &Task) -> ClientRef {
 }
 
 impl Coordinator {
+    /// Sets whether subscribers expect an event for each write, which rules out batches.
+    #[inline]
+    pub fn set_reports_events(&mut self, reports_events: bool) {
+        self.clients.batches().is_disabled = reports_events;
+    }
+
     /// Whether a client's request of `bytes` may join a batch.
     #[inline]
     pub(super) fn is_batchable(
-        &self,
+        &mut self,
         request: &Request<'_>,
         bytes: usize,
         consistency: Consistency,
@@ -85,6 +93,7 @@ impl Coordinator {
         request.operation.is_short_write()
             && bytes <= REQUEST_BYTES_MAX
             && consistency.is_configured()
+            && !self.clients.batches().is_disabled
             && self.settings.replication.replicas() > 1
             && self.topology.has_link_version(LINK_VERSION)
     }

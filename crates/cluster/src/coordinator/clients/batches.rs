@@ -32,6 +32,8 @@ struct KeyWrites {
 /// The batches of one core. Each entry stands for at least one operation, which bounds them.
 #[derive(Debug)]
 pub(in crate::coordinator) struct Batches {
+    /// Whether new requests run alone.
+    pub is_disabled: bool,
     keys: HashMap<u64, KeyWrites, ahash::RandomState>,
     /// The keys whose writes wait for no leader.
     due: Vec<u64>,
@@ -44,9 +46,9 @@ pub(in crate::coordinator) struct Batches {
 
 impl Batches {
     pub(super) fn new(hasher: ahash::RandomState) -> Self {
-        let (due, next_number, ended) = Default::default();
+        let (is_disabled, due, next_number, ended) = Default::default();
         let running = HashMap::with_hasher(hasher.clone());
-        Self { keys: HashMap::with_hasher(hasher), due, running, next_number, ended }
+        Self { is_disabled, keys: HashMap::with_hasher(hasher), due, running, next_number, ended }
     }
 
     /// Whether any key has a short write.
