@@ -26,6 +26,7 @@ use crate::turn::{Core, TurnOutcome};
 use member::Member;
 use moving::Moves;
 use neighbours::OtherMembers;
+use ringlane_engine::Convoy;
 use ringlane_io::{CoreSet, IoEvent, IoQueue, IoRequest, SendOutcome};
 use ringlane_types::time::Instant;
 use waiting::Timers;
@@ -70,6 +71,7 @@ pub struct CoreGroup {
     event_loop: Rc<RefCell<EventLoop>>,
     timers: Timers,
     moves: Moves,
+    convoy: Convoy,
     received_bytes: u64,
 }
 
@@ -91,6 +93,7 @@ impl CoreGroup {
             event_loop: Rc::default(),
             timers: Timers::default(),
             moves: Moves::default(),
+            convoy: Convoy::default(),
             received_bytes: 0,
         }
     }
@@ -171,7 +174,8 @@ impl CoreGroup {
         if self.running.insert(number) {
             member.core.begin_turn(now, micros);
         }
-        (&mut member.core, OtherMembers { below, above, running: &mut self.running, now, micros })
+        let (running, convoy) = (&mut self.running, &mut self.convoy);
+        (&mut member.core, OtherMembers { below, above, running, convoy, now, micros })
     }
 
     /// Passes an event to a core, which then needs an exchange.

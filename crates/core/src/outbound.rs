@@ -9,7 +9,7 @@ use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::flow::Class;
 use ringlane_cluster::link::{Peer, PeerBuffer};
 use ringlane_engine::cluster::PeerOutbox;
-use ringlane_engine::{Engine, Outbox, TimedCalls, Transaction};
+use ringlane_engine::{Convoy, Engine, Outbox, TimedCalls, Transaction};
 use ringlane_io::Token;
 use ringlane_metrics::latency::Stopwatch;
 use ringlane_protocol::pipeline::Claim;
@@ -23,6 +23,9 @@ pub(super) trait Neighbours {
     fn shard(&self, core: u32) -> Option<&Shard>;
 
     fn engine(&mut self, core: u32, writes: bool) -> Option<&mut Engine>;
+
+    /// The recent scripts of the thread.
+    fn convoy(&mut self) -> &mut Convoy;
 }
 
 /// The outgoing paths from this core to other cores and nodes.
@@ -117,6 +120,11 @@ impl Outbox for ConnectionOutbox<'_, '_> {
     #[inline]
     fn neighbour(&mut self, core: u32, writes: bool) -> Option<&mut Engine> {
         self.outbound.neighbours.as_mut()?.engine(core, writes)
+    }
+
+    #[inline]
+    fn convoy(&mut self) -> Option<&mut Convoy> {
+        Some(self.outbound.neighbours.as_mut()?.convoy())
     }
 
     #[inline]

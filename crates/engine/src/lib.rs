@@ -97,7 +97,7 @@ pub use timing::TimedCalls;
 pub use tracking::Invalidated;
 pub use traffic::Traffic;
 use transaction::execution::Execution;
-pub use transaction::execution::ScriptHost;
+pub use transaction::execution::{Convoy, ScriptHost};
 pub use transaction::{PartialReply, Transaction, WaitAttempt};
 use transaction::{TransactionRules, Transactions};
 
@@ -118,6 +118,12 @@ pub trait Outbox: PeerOutbox {
     /// say so: the core then takes part in this turn, to log and announce the changes.
     #[inline]
     fn neighbour(&mut self, _core: u32, _writes: bool) -> Option<&mut Engine> {
+        None
+    }
+
+    /// The recent scripts of all cores of this thread.
+    #[inline]
+    fn convoy(&mut self) -> Option<&mut Convoy> {
         None
     }
 
@@ -277,7 +283,6 @@ pub struct Engine {
     scripts: Option<Arc<ScriptHost>>,
     /// The executor of scripts that run without a transaction, kept for its buffers.
     inline_executor: Executor,
-    convoy: transaction::execution::Convoy,
     pubsub: PubSub,
     traffic: Traffic,
     commands: CommandStats,
@@ -300,7 +305,6 @@ impl Engine {
             transaction_rules: TransactionRules::default(),
             scripts: None,
             inline_executor: Executor::default(),
-            convoy: Default::default(),
             pubsub: PubSub::default(),
             traffic: Traffic::default(),
             commands: CommandStats::default(),

@@ -2,7 +2,7 @@
 
 use super::member::Member;
 use crate::outbound::Neighbours;
-use ringlane_engine::Engine;
+use ringlane_engine::{Convoy, Engine};
 use ringlane_io::CoreSet;
 use ringlane_shard::Shard;
 use ringlane_types::time::Instant;
@@ -14,6 +14,7 @@ pub(super) struct OtherMembers<'g> {
     pub(super) above: &'g mut [Option<Member>],
     /// The cores that have begun this turn.
     pub(super) running: &'g mut CoreSet,
+    pub(super) convoy: &'g mut Convoy,
     pub(super) now: Instant,
     pub(super) micros: u32,
 }
@@ -38,5 +39,9 @@ impl Neighbours for OtherMembers<'_> {
             neighbour.begin_turn(self.now, self.micros);
         }
         Some(neighbour.engine_mut())
+    }
+
+    fn convoy(&mut self) -> &mut Convoy {
+        self.convoy
     }
 }

@@ -217,7 +217,7 @@ fn cores_stop_where_they_are_and_then_go_home() {
 fn scripts_run_inline_again_after_a_long_one_has_queued_them() {
     let mut node = MemoryNode::start(2);
     node.set_threads(1);
-    let clients = Vec::from_iter((0..40).map(|client| node.connect(client % 2)));
+    let clients = Vec::from_iter((0..40).map(|client| node.connect(usize::from(client % 8 == 0))));
     let transfer = |key| {
         format!(
             "EVAL \"redis.call('decr', KEYS[1]) redis.call('incr', KEYS[2])\" 2 a{key} b{key}\r\n"

@@ -15,7 +15,7 @@ mod scripting;
 mod scripts;
 mod split_read;
 
-pub(crate) use convoy::Convoy;
+pub use convoy::Convoy;
 use scripting::ScriptCall;
 pub use scripting::ScriptHost;
 
@@ -368,7 +368,7 @@ impl Engine {
                         Some(stop) => break stop,
                         None => {
                             if execution.form.command.runs_script() {
-                                self.convoy.record_finished();
+                                outbox.convoy().into_iter().for_each(Convoy::record_finished);
                             }
                             session.upcoming = InputState::Request;
                             resp(&mut session.decoder).record_replied(execution.form.command);

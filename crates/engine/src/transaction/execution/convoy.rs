@@ -2,41 +2,53 @@
 //!
 //! A script that finds a transaction on its cores becomes a transaction itself. With many clients
 //! the queue then never empties, and every script costs several times what it costs inline. After a
-//! run of such scripts, a core therefore holds new scripts back while its queued ones finish, for
+//! run of such scripts, a thread therefore holds new scripts back while its queued ones finish, for
 //! which they would wait in the queue too. If the cores stay busy, as with steady MULTI traffic,
-//! the core gives up and tries again much later.
+//! the thread gives up and tries again ever more rarely.
 
 use std::time::Duration;
 
 use ringlane_types::time::Instant;
 
-/// This many scripts in a row that find their cores busy are a convoy.
+/// A convoy has this many more scripts that find their cores busy than scripts that do not.
 const LENGTH_MIN: u32 = 32;
 /// How long scripts are held back after the latest queued script has finished.
 const PATIENCE: Duration = Duration::from_millis(2);
-/// The wait after a failed attempt, so that less than 1 % of the time is lost.
-const RETRY_TIME: Duration = Duration::from_millis(400);
+/// The wait after a failed attempt. It doubles, so that steady traffic loses under 1 % of its time.
+const RETRY_MIN: Duration = Duration::from_millis(10);
+const RETRY_MAX: Duration = Duration::from_millis(640);
 
-/// The recent scripts of one core's connections.
+/// The recent scripts of one thread's connections.
 #[derive(Debug, Default)]
-pub(crate) struct Convoy {
+pub struct Convoy {
     length: u32,
     /// When the latest attempt to drain the queue last made progress, unless it has succeeded.
     progressed_at: Option<Instant>,
+    retry_after: Duration,
     is_draining: bool,
     has_progressed: bool,
 }
 
 impl Convoy {
-    /// Records a script that has begun inline, or whose cores are on another thread.
-    pub(super) fn record_end(&mut self) {
+    /// Records a script that can never begin inline, so that the queue would not drain.
+    pub(super) fn record_other(&mut self) {
         *self = Self::default();
+    }
+
+    /// Records a script that has begun inline. Other cores than its own may still be busy.
+    #[inline]
+    pub(super) fn record_inline(&mut self) {
+        self.length = self.length.saturating_sub(1);
+        if self.length == 0 && !self.is_draining {
+            *self = Self::default();
+        }
     }
 
     /// Records a script that has found one of its cores busy.
     pub(super) fn record_queued(&mut self, now: Instant) {
-        self.length = self.length.saturating_add(1);
-        if self.length >= LENGTH_MIN && !self.has_progressed_within(RETRY_TIME, now) {
+        self.length = LENGTH_MIN.min(self.length + 1);
+        if self.length == LENGTH_MIN && !self.has_progressed_within(self.retry_after, now) {
+            self.retry_after = (2 * self.retry_after).clamp(RETRY_MIN, RETRY_MAX);
             (self.progressed_at, self.is_draining) = (Some(now), true);
         }
     }
@@ -79,9 +91,14 @@ mod tests {
                 false
             }
         };
-        assert_eq!(Vec::from_iter((0..800).filter(is_held)), [1, 2, 3, 4, 5, 6, 7, 407, 408]);
-        convoy.record_end();
-        (0..LENGTH_MIN).for_each(|_| convoy.record_queued(at(800)));
-        assert!(convoy.holds_back(at(800)));
+        let held = Vec::from_iter((0..20_000).filter(is_held));
+        assert_eq!(held[..11], [1, 2, 3, 4, 5, 6, 7, 17, 18, 38, 39]);
+        assert!(held.len() < 100);
+        (0..LENGTH_MIN).for_each(|_| convoy.record_inline());
+        (0..LENGTH_MIN).for_each(|_| convoy.record_queued(at(20_000)));
+        convoy.record_inline();
+        assert!(convoy.holds_back(at(20_000)), "a success allows the next attempt at once");
+        convoy.record_other();
+        assert!(!convoy.holds_back(at(20_000)));
     }
 }

@@ -191,7 +191,7 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> bool {
         let TransactionCommand::Script(command, arguments) = command else { return false };
-        self.convoy.holds_back(now) && {
+        outbox.convoy().is_some_and(|convoy| convoy.holds_back(now)) && {
             let database = super::resp(&mut session.decoder).database();
             let call =
                 ScriptCall { command, arguments, database, version3: false, user: None, cores: 0 };

@@ -183,10 +183,12 @@ impl Engine {
         };
         let call = self.planner().script_call(session, asked, database);
         let cores = self.inline_cores(&call, outbox);
-        match cores {
-            Err(Obstacle::Busy) => self.convoy.record_queued(context.now),
-            _ if call.command.runs_script() => self.convoy.record_end(),
-            _ => {}
+        if let Some(convoy) = outbox.convoy().filter(|_| call.command.runs_script()) {
+            match cores {
+                Ok(_) => convoy.record_inline(),
+                Err(Obstacle::Busy) => convoy.record_queued(context.now),
+                Err(Obstacle::Other) => convoy.record_other(),
+            }
         }
         if let Ok(cores) = cores {
             let call = InlineCall { host: &host, form, call, cores };
