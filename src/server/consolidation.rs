@@ -55,7 +55,7 @@ impl Consolidation {
             true => balancer.record(thread, load, now, node.connections.load(Relaxed)),
         };
         if let Some(threads) = threads.filter(|threads| *threads != node.thread_count()) {
-            log::debug!(kind = "pin"; "moving the cores to {threads} of their threads: {load:?}");
+            log::debug!(kind = "pin"; "moving the cores to {threads} of their threads");
             node.set_thread_count(threads);
         }
         true
