@@ -64,7 +64,7 @@ impl<'b> Call<'b> {
 
     /// Whether this is a write that ends soon and has a short reply. It needs no reply limit, so
     /// later requests cannot overtake it.
-    #[inline]
+    #[inline(never)]
     pub fn is_short_write(&self) -> bool {
         self.function.is(SHORT)
             && !self.has_many_arguments()

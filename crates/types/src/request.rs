@@ -135,7 +135,7 @@ impl Operation<'_> {
     /// a copy of a replaced value.
     #[inline]
     pub fn returns_copy(&self) -> bool {
-        matches!(self, Operation::Call(call) if call.function != KeyCommand::GetDel && !call.is_short_write())
+        matches!(self, Operation::Call(call) if call.function != KeyCommand::GetDel && !call.function.is_brief() && !call.is_short_write())
     }
 
     /// See [`Call::is_short_write`].

@@ -47,7 +47,7 @@ pub(super) struct InlineCall<'c> {
     pub(super) host: &'c Arc<ScriptHost>,
     pub(super) form: RespForm,
     pub(super) call: ScriptCall<Arguments<'c>>,
-    pub(super) cores: InlineCores,
+    pub(super) cores: &'c mut InlineCores,
 }
 
 /// The keys of the cores of an inline script.
@@ -126,12 +126,14 @@ impl Engine {
             && !self.storage.shard.snapshot_awaits_commit()
     }
 
-    /// The cores of a scripting command, if it can begin at once.
+    /// Checks that a scripting command can begin at once, and lists its `cores`.
+    #[inline]
     pub(super) fn inline_cores(
         &mut self,
         call: &ScriptCall<Arguments<'_>>,
+        cores: &mut InlineCores,
         outbox: &mut impl Outbox,
-    ) -> Result<InlineCores, Obstacle> {
+    ) -> Result<(), Obstacle> {
         use RespCommand::*;
         let here = self.router.core();
         match call.command {
@@ -141,18 +143,19 @@ impl Engine {
                 return Err(Obstacle::Other);
             }
             command if !command.runs_script() => {
-                return Ok(InlineCores::from_iter([(here, UndoLog::default())]));
+                cores.push((here, UndoLog::default()));
+                return Ok(());
             }
             _ if self.storage.cluster.is_some() => return Err(Obstacle::Other),
-            _ => {}
+            _ if self.router.config().core_count == 1 => cores.push((here, UndoLog::default())),
+            _ => self.list_cores(call, cores).ok_or(Obstacle::Other)?,
         }
-        let cores = self.cores_of_script(call).ok_or(Obstacle::Other)?;
         // The log keeps the changes of several cores together only for a transaction.
         if cores.len() > 1 && self.storage.shard.has_journal() {
             return Err(Obstacle::Other);
         }
         let mut is_free = true;
-        for &(core, _) in &cores {
+        for &(core, _) in &*cores {
             is_free &= match core == here {
                 true => self.is_free_for_script(),
                 false => outbox
@@ -162,23 +165,26 @@ impl Engine {
                     .is_free_for_script(),
             };
         }
-        if is_free { Ok(cores) } else { Err(Obstacle::Busy) }
+        if is_free { Ok(()) } else { Err(Obstacle::Busy) }
     }
 
-    /// The cores that a script locks, unless they are too many.
-    fn cores_of_script(&mut self, call: &ScriptCall<Arguments<'_>>) -> Option<InlineCores> {
-        let (mut cores, core_count) = (InlineCores::new(), self.router.config().core_count);
+    /// Lists the cores that a script locks. `None` if they are too many.
+    fn list_cores(
+        &mut self,
+        call: &ScriptCall<Arguments<'_>>,
+        cores: &mut InlineCores,
+    ) -> Option<()> {
         let mut add = |core: u32| match cores.binary_search_by_key(&core, |(core, _)| *core) {
             Ok(_) => Some(()),
             Err(place) => cores.try_insert(place, (core, UndoLog::default())).ok(),
         };
         let mut keys = self.planner().script_keys(call).peekable();
-        if core_count == 1 || keys.peek().is_none() {
-            (0..core_count).try_for_each(&mut add)?;
-        } else {
-            keys.try_for_each(|bytes| add(self.core_of(Key { database: call.database, bytes })))?;
+        match keys.peek() {
+            None => (0..self.router.config().core_count).try_for_each(add),
+            Some(_) => {
+                keys.try_for_each(|bytes| add(self.core_of(Key { database: call.database, bytes })))
+            }
         }
-        Some(cores)
     }
 
     /// Whether a command is a script that waits for a later turn, so that a convoy ends.
@@ -195,7 +201,7 @@ impl Engine {
             let database = super::resp(&mut session.decoder).database();
             let call =
                 ScriptCall { command, arguments, database, version3: false, user: None, cores: 0 };
-            self.inline_cores(&call, outbox).err() == Some(Obstacle::Busy)
+            self.inline_cores(&call, &mut InlineCores::new(), outbox) == Err(Obstacle::Busy)
         }
     }
 
@@ -203,7 +209,7 @@ impl Engine {
     pub(super) fn run_inline(
         &mut self,
         session: &mut Session,
-        InlineCall { host, form, call, mut cores }: InlineCall<'_>,
+        InlineCall { host, form, call, cores }: InlineCall<'_>,
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
@@ -213,7 +219,7 @@ impl Engine {
         let logged = self.or_neighbour(home, outbox).storage.shard.journal_position();
         session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
         let mut runner = host.begin(home, call.clone());
-        for (core, _) in &cores {
+        for (core, _) in &*cores {
             self.or_neighbour(*core, outbox).storage.shard.hold_change(true);
         }
         let mut executor = std::mem::take(&mut self.inline_executor);
@@ -225,13 +231,13 @@ impl Engine {
             budget: Budget::new(INLINE_REQUESTS),
             engine: self,
             outbox,
-            cores: &mut cores,
+            cores,
         }
         .run(InlineScript { host, runner: &mut runner }, &mut executor);
         session.spend(spent);
         if has_finished {
             self.reply_to_script(session, (form, &executor.reply()), context, out, outbox);
-            for (core, undo) in cores {
+            while let Some((core, undo)) = cores.pop() {
                 let engine = self.or_neighbour(core, outbox);
                 engine.transactions.locks.record_all_whole();
                 engine.storage.commit_or_roll_back_now(undo, runner.is_aborted(), context.now);
@@ -245,7 +251,7 @@ impl Engine {
         }
         let mut transaction = script_transaction(context, outbox);
         let program = ScriptProgram::of(Arc::clone(host), home, runner);
-        self.take_over(&mut transaction, &call, (program, executor), cores, outbox);
+        self.take_over(&mut transaction, &call, (program, executor), cores.take(), outbox);
         let engine = self.or_neighbour(home, outbox);
         if engine.storage.shard.journal_position() > logged {
             engine.participate(|it| it.open_in_journal(&mut transaction));

@@ -86,6 +86,7 @@ impl ScriptHost {
         runner
     }
 
+    #[inline]
     #[allow(clippy::vec_box, reason = "see the field")]
     fn idle(&self, core: u32) -> MutexGuard<'_, Vec<Box<Runner>>> {
         self.pools[core as usize].idle.lock().expect("a panic ends the process")

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use super::inline_script::{InlineCall, Obstacle};
+use super::inline_script::{InlineCall, InlineCores, Obstacle};
 use super::scripting::{ScriptCall, ScriptHost, ScriptProgram, published_and_reply};
 use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, resp, script_transaction};
 use crate::defer::write_reply;
@@ -46,12 +46,15 @@ impl Planner<'_> {
         let user = session.user.as_ref().filter(|user| user.limited_rights().is_some()).cloned();
         let mut call =
             ScriptCall { command, arguments, version3: form.version3, database, user, cores: 0 };
-        let cores =
-            self.script_keys(&call).map(|bytes| self.router.core_of(Key { database, bytes }));
-        call.cores = match cores.fold(0, |cores, core| cores | 1 << (core % u64::BITS)) {
-            0 if command.runs_script() && self.coordinator.is_none() => u64::MAX,
-            cores => cores,
-        };
+        let may_use_node = command.runs_script() && self.coordinator.is_none();
+        if !may_use_node || self.router.config().core_count > 1 {
+            let cores =
+                self.script_keys(&call).map(|bytes| self.router.core_of(Key { database, bytes }));
+            call.cores = cores.fold(0, |cores, core| cores | 1 << (core % u64::BITS));
+        }
+        if call.cores == 0 && may_use_node {
+            call.cores = u64::MAX;
+        }
         call
     }
 
@@ -182,15 +185,16 @@ impl Engine {
             return self.reply_to_script(session, (form, &response), context, out, outbox);
         };
         let call = self.planner().script_call(session, asked, database);
-        let cores = self.inline_cores(&call, outbox);
+        let cores = &mut InlineCores::new();
+        let may_begin = self.inline_cores(&call, cores, outbox);
         if let Some(convoy) = outbox.convoy().filter(|_| call.command.runs_script()) {
-            match cores {
-                Ok(_) => convoy.record_inline(),
+            match may_begin {
+                Ok(()) => convoy.record_inline(),
                 Err(Obstacle::Busy) => convoy.record_queued(context.now),
                 Err(Obstacle::Other) => convoy.record_other(),
             }
         }
-        if let Ok(cores) = cores {
+        if may_begin.is_ok() {
             let call = InlineCall { host: &host, form, call, cores };
             self.run_inline(session, call, context, out, outbox);
         } else {
