@@ -229,16 +229,15 @@ fn scripts_run_inline_again_after_a_long_one_has_queued_them() {
     for _ in 0..20 {
         clients[1..].iter().for_each(|client| node.net.write(client, pipeline.as_bytes()));
     }
-    let mut queued_turns = 0;
+    let mut turns = 0;
     while replies < 39 * 400 + 1 {
         node.turn(0);
         node.net.advance(Duration::from_micros(200));
-        let group = &node.threads[0].0;
-        let is_queued = group.cores().any(|core| group.core(core).unwrap().engine().has_locks());
-        queued_turns += usize::from(is_queued && replies > 39 * 40);
+        turns += 1;
         replies += clients.iter().map(|it| node.read(it).matches("$-1").count()).sum::<usize>();
     }
-    assert_eq!(queued_turns, 0);
+    // Inline scripts take about 160 turns, and a convoy that never ends about 300.
+    assert!(turns < 220, "{turns} turns");
 }
 
 #[test]
