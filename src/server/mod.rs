@@ -284,9 +284,7 @@ fn start_cores(
     let inboxes = Arc::new(Inboxes::new(core_count));
     let kept = node.scripts.iter().try_for_each(|it| scripts::keep(it, &node.config));
     kept.map_err(ServerError::Snapshot)?;
-    let scripts = node.scripts.clone().map(|scripts| {
-        Arc::new(ScriptHost::new(scripts, node.config.limits(), hash_secret.clone(), core_count))
-    });
+    let scripts = ringlane_core::setup::script_host(&node.state, &meshes[0], hash_secret.clone());
     let (prefault_sender, _) = prefault::start().map_err(ServerError::Prefault)?;
     let (started, starts) = mpsc::channel();
     let mut handles = Vec::new();

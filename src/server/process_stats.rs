@@ -14,7 +14,8 @@ pub(super) fn read(uptime: Duration) -> ProcessStats {
         user,
         system,
         resident: resident(),
-        set_aside_bytes: 0,
+        system_bytes: ringlane_sys::host::physical_bytes(),
+        ..ProcessStats::default()
     }
 }
 

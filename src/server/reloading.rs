@@ -45,6 +45,7 @@ impl Reloading {
         }
         let mut settings = None;
         if let Some(mut file) = file {
+            node.settings_file.get_or_init(|| file.name());
             let (node, (wanted, requests)) = (node.clone(), mpsc::sync_channel(1));
             let read = move || requests.iter().for_each(|()| node.reload_settings(&mut *file));
             std::thread::Builder::new().name("settings".into()).spawn(read)?;
@@ -97,15 +98,14 @@ impl Node {
 
     /// Compares passwords with their slow hashes, one at a time, forever.
     fn verify_passwords(&self) {
-        while let Some(logins) = self.logins() {
+        loop {
+            let logins = self.logins();
             let logins =
                 self.verification_wanted.wait_while(logins, |it| it.next_verification().is_none());
             let next = logins.expect("a panic ends the process").next_verification().cloned();
             let next = next.expect("it was waited for");
             let matching = next.hashes.iter().find(|hash| verifies(hash, &next.password));
-            self.logins()
-                .expect("it had users above")
-                .end_verification(matching.map(|hash| &**hash));
+            self.logins().end_verification(matching.map(|hash| &**hash));
             self.announce_user_news();
         }
     }
@@ -145,7 +145,7 @@ impl Node {
                 listed.clone_from(&users);
                 let count = users.count();
                 // Cores wait for this lock, so the old users are freed outside it.
-                let old = self.logins().map(|mut logins| logins.replace(users));
+                let old = self.logins().replace(users);
                 drop(old);
                 self.announce_user_news();
                 log::info!(kind = "reload"; "reloaded {path}: {count} users");

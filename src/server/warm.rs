@@ -217,7 +217,7 @@ fn terms(config: &Config) -> MemoryTerms {
         memory_bytes,
         region_bytes: PersistentMemory::sizes(memory_bytes, capacity_bytes, tombstones)
             .map(|it| it as u64),
-        item_bytes_max: config.item_bytes_max,
+        item_bytes_max: config.value_bytes_max(),
         databases: config.databases.into(),
     }
 }

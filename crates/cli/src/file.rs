@@ -128,6 +128,7 @@ mod tests {
             redis-port = 6379
             http-port = 8080
             redis-cluster = true
+            sentinel-names = ["cache", "jobs"]
             shard-ports = 12000
             unix-socket = "/tmp/ringlane.sock"
             unix-mode = "770"

@@ -33,6 +33,10 @@ impl ConfigFile {
 }
 
 impl SettingsFile for ConfigFile {
+    fn name(&self) -> String {
+        std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone()).display().to_string()
+    }
+
     fn read_again(
         &mut self,
         accept: &dyn Fn(FileChanges) -> Result<(), String>,

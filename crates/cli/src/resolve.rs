@@ -12,8 +12,8 @@ use ringlane_config::tls::TlsConfig;
 use ringlane_config::{
     AuthFile, CONNECTION_MEMORY_BYTES, CORE_CONNECTION_MEMORY_BYTES, CORE_MEMORY_BYTES_MIN,
     ClusterConfig, Config, JournalConfig, LogLevel, MEMORY_BYTES, MEMORY_GROWTH, MemoryPlace, PORT,
-    Pinning, Queues, SnapshotConfig, SnapshotSchedule, UnixSocket, WarmConfig, describe,
-    descriptors,
+    Pinning, Queues, RedisLimits, SCRIPT_MEMORY_BYTES_MAX, SnapshotConfig, SnapshotSchedule,
+    UnixSocket, WarmConfig, describe, descriptors,
 };
 use ringlane_shard::Eviction;
 use ringlane_sys::host::HostFacts;
@@ -74,7 +74,14 @@ fn complete(
     config.queues.mesh_ring_bytes = Queues::for_cores(config.core_count()).mesh_ring_bytes;
     if !settings.has("connection-memory") {
         let for_cores = CORE_CONNECTION_MEMORY_BYTES * config.core_count() as u64;
-        config.connection_memory_bytes = CONNECTION_MEMORY_BYTES.max(for_cores);
+        config.connection_memory_bytes =
+            CONNECTION_MEMORY_BYTES.max(for_cores).max(config.memory_bytes / 4);
+    }
+    let (has_item_size, has_buffer) = (settings.has("max-item-size"), settings.has("query-buffer"));
+    config.redis_limits = RedisLimits::for_memory(&config, has_item_size, has_buffer);
+    if !settings.has("script-memory") {
+        let bytes = (config.memory_bytes / 4).min(SCRIPT_MEMORY_BYTES_MAX);
+        config.scripts.memory_bytes = config.scripts.memory_bytes.max(bytes);
     }
     config.memory_bytes_max = memory_max(&config, host)?;
     if inputs.disable_evictions {

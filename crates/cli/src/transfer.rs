@@ -190,7 +190,7 @@ impl Transfer<'_> {
                 Ok(item) if item.deadline.is_past(now) || item.strings.is_empty() => {
                     self.count(Fate::Gone)
                 }
-                Ok(item) if !(1..=KEY_BYTES_MAX).contains(&item.key.bytes.len()) => {
+                Ok(item) if item.key.bytes.len() > KEY_BYTES_MAX => {
                     self.count(Fate::LeftOut("the key is empty or too long".into()));
                 }
                 Ok(mut item) => {

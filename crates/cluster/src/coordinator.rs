@@ -78,7 +78,7 @@ use read_cache::ReadCache;
 use replica_selector::ReplicaSelector;
 use ringlane_ring::{Point, REPLICAS_MAX};
 use ringlane_types::call::Arguments;
-use ringlane_types::channel::ChannelKind;
+use ringlane_types::channel::Publication;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::key::{Database, Key};
@@ -105,6 +105,7 @@ mod flushing;
 mod forwarding;
 mod handoff;
 mod intents;
+mod listers;
 mod local_replica;
 mod long_calls;
 mod minority;
@@ -114,6 +115,7 @@ mod operation;
 mod operations;
 mod phase;
 mod progress;
+mod queries;
 mod range_transfer;
 mod read_cache;
 mod reading;
@@ -143,6 +145,8 @@ mod writing;
 
 pub use ack_count::AckCount;
 pub use client_ref::ClientRef;
+pub use listers::Listers;
+pub use queries::{PeerTicket, ReachableMember};
 pub use read_cache::LEASE_MAX;
 pub use settings::{CoordinatorCounters, CoordinatorSettings, LeaseSettings};
 
@@ -201,8 +205,15 @@ pub trait Effects {
         self.reply(requester, &codec::decode_response(response).expect("whole"));
     }
 
-    /// Delivers a message that was published on another node to this node's subscribers.
-    fn publish(&mut self, _kind: ChannelKind, _channel: &[u8], _message: &[u8]) {}
+    /// Delivers a message that was published on another node to this node's subscribers. With a
+    /// ticket, that node waits for their number.
+    fn publish(&mut self, _publication: Publication, _ticket: Option<PeerTicket>) {}
+
+    /// Handles another node's query, which waits for a [`NodeMessage::QueryReply`].
+    fn serve_query(&mut self, _ticket: PeerTicket, _body: &[u8]) {}
+
+    /// Ends a query of this core, with the reply or without one.
+    fn end_query(&mut self, _requester: ClientRef, _reply: Option<&[u8]>) {}
 
     /// Invalidates the client-side caches of `key`, or of all keys if it is `None`.
     fn invalidate(&mut self, _key: Option<Key<'_>>) {}
@@ -241,6 +252,7 @@ pub struct Coordinator {
     replica_selector: ReplicaSelector,
     read_cache: ReadCache,
     barriers: Barriers,
+    queries: queries::Queries,
 
     // The records of this core.
     replica: LocalReplica,
@@ -278,6 +290,7 @@ impl Coordinator {
             replica_selector: ReplicaSelector::new(me, hasher()),
             read_cache: ReadCache::new(&settings),
             barriers: Barriers::default(),
+            queries: queries::Queries::default(),
             replica: LocalReplica::new(settings.hash_secret.clone()),
             intents: Intents::new(me, &settings),
             handoff: HintedHandoff::new(settings.hints),
@@ -430,6 +443,11 @@ impl Coordinator {
         ) {
             self.counters.busy += 1;
             Response::Busy
+        } else if let Some(version @ ..crate::handshake::VERSION) =
+            self.view().map(|it| it.roster().link_version())
+            && version < request.link_version()
+        {
+            Response::Data(EncodedResp(ringlane_types::transaction::MIXED_VERSIONS_REPLY))
         } else {
             match Transaction::of(request, self.settings.pinned) {
                 Err(error) => Response::Data(EncodedResp(error)),
@@ -518,6 +536,7 @@ impl Coordinator {
     /// Runs the timers that are due. Call it after the deadline; extra calls are harmless.
     pub fn tick<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         self.barriers.tick(&mut shared!(self), turn.now, turn.effects);
+        self.expire_queries(turn.now, turn.effects);
         self.run_hedges(turn);
         self.run_checks(turn);
         self.look_at_backlogs(turn);

@@ -202,7 +202,7 @@ impl RangeTransfer {
     }
 
     /// One point of every range in which neither list of replicas changes.
-    fn points(&self) -> impl Iterator<Item = Point> {
+    pub(crate) fn points(&self) -> impl Iterator<Item = Point> {
         [&self.before, &self.after]
             .into_iter()
             .flat_map(|view| (0..view.ring().point_count()).map(|point| view.ring().point(point).0))

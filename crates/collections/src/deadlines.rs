@@ -23,7 +23,7 @@ use crate::progress::SLICE_ELEMENTS;
 use crate::ranges::Bound;
 
 /// The latest deadline, in milliseconds since 1970.
-const DEADLINE_MAX: i64 = (1 << (8 * DEADLINE_BYTES)) - 1;
+pub(crate) const DEADLINE_MAX: i64 = (1 << (8 * DEADLINE_BYTES)) - 1;
 /// The reply codes for a missing field and for a field without a deadline.
 const MISSING: i64 = -2;
 const PERSISTENT: i64 = -1;
@@ -165,7 +165,11 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         )
     }
 
-    fn change_deadline(&mut self, field: &[u8], new: Option<u64>) -> Result<i64, Refusal> {
+    pub(crate) fn change_deadline(
+        &mut self,
+        field: &[u8],
+        new: Option<u64>,
+    ) -> Result<i64, Refusal> {
         let kept = value(self.live_field(field).expect("it was found")).to_vec();
         self.put_field(field, &kept, new).map(|_| 1)
     }

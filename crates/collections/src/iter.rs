@@ -104,7 +104,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         if first.is_some() {
             self.reply.integer((range.start + self.progress.position) as i64);
             self.reply.integer(count as i64);
-        } else if self.reply.0.len() > dump::DUMPED_BYTES_MAX || !self.reply_fits() {
+        } else if !self.reply_fits() {
             return Err(limit_errors::LONG_COLLECTION_DUMP);
         } else {
             let strings = std::mem::take(self.reply.0);

@@ -24,7 +24,8 @@ pub(crate) enum Layout {
 
 /// Marks a string with a two-byte length, up to 64 KiB.
 const LONG: u8 = 0xfe;
-/// Marks a longer string. Three length bytes follow, then a flag byte that may be [`TIMED`].
+/// Marks a longer string. Three length bytes follow, then a byte with [`TIMED`] and the length's
+/// highest bits.
 const LONGEST: u8 = 0xff;
 /// The string is the value of a field, and begins with its deadline.
 const TIMED: u8 = 1;
@@ -117,7 +118,16 @@ pub(crate) fn string(bytes: &[u8]) -> (usize, usize) {
 #[cold]
 fn long_string(bytes: &[u8]) -> (usize, usize) {
     let long = |digits: &[u8]| digits.iter().rev().fold(0, |sum, byte| sum << 8 | *byte as usize);
-    if bytes[0] == LONG { (3, 3 + long(&bytes[1..3])) } else { (5, 5 + long(&bytes[1..4])) }
+    match bytes[0] {
+        LONG => (3, 3 + long(&bytes[1..3])),
+        _ => (5, 5 + (long(&bytes[1..4]) | usize::from(bytes[4] >> 1) << 24)),
+    }
+}
+
+/// Adds the prefix of a string in the longest form.
+fn push_longest(to: &mut Vec<u8>, length: usize, flag: u8) {
+    let [a, b, c, highest] = (length as u32).to_le_bytes();
+    to.extend_from_slice(&[LONGEST, a, b, c, highest << 1 | flag]);
 }
 
 /// The string with which `bytes` begin.
@@ -155,7 +165,7 @@ pub(crate) fn member(element: &[u8]) -> &[u8] {
 /// Whether the value with which `bytes` begin has a deadline.
 #[inline]
 pub(crate) fn is_timed(bytes: &[u8]) -> bool {
-    bytes[0] == LONGEST && bytes[4] == TIMED
+    bytes[0] == LONGEST && bytes[4] & TIMED != 0
 }
 
 pub(crate) fn read_deadline(&[a, b, c, d, e, f]: &[u8; DEADLINE_BYTES]) -> u64 {
@@ -166,8 +176,7 @@ pub(crate) fn read_deadline(&[a, b, c, d, e, f]: &[u8; DEADLINE_BYTES]) -> u64 {
 #[inline]
 pub(crate) fn push_value(to: &mut Vec<u8>, value: &[u8], deadline: Option<u64>) {
     let Some(deadline) = deadline else { return push_string(to, value) };
-    let [a, b, c, _] = ((DEADLINE_BYTES + value.len()) as u32).to_le_bytes();
-    to.extend_from_slice(&[LONGEST, a, b, c, TIMED]);
+    push_longest(to, DEADLINE_BYTES + value.len(), TIMED);
     to.extend_from_slice(&deadline.to_le_bytes()[..DEADLINE_BYTES]);
     to.extend_from_slice(value);
 }
@@ -220,10 +229,7 @@ pub(crate) fn push_string(to: &mut Vec<u8>, string: &[u8]) {
             to.push(LONG);
             to.extend_from_slice(&(length as u16).to_le_bytes());
         }
-        length => {
-            to.push(LONGEST);
-            to.extend_from_slice(&(length as u32).to_le_bytes());
-        }
+        length => push_longest(to, length, 0),
     }
     to.extend_from_slice(string);
 }

@@ -20,6 +20,7 @@ mod blocks;
 mod command_context;
 mod copying;
 mod deadlines;
+mod field_options;
 mod fixed_width;
 mod geo;
 mod hashes;
@@ -64,6 +65,7 @@ pub use progress::{Pace, SliceProgress};
 pub use relocation::LocatedBlock;
 pub use scores::{read as read_score, written as written_score};
 use sequence::Sequence;
+pub use streams::name_missing_group;
 pub use thresholds::Thresholds;
 
 /// A collection, either packed or stored in blocks.
@@ -299,6 +301,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             XDel => self.delete_entries(),
             XLen => self.count_entries(),
             XRange | XRevRange => self.entry_range(function == XRevRange),
+            XSetId => self.set_last_id(),
             XLastId => self.reply_last_id(),
             _ if function.is_about_groups() => self.execute_on_groups(function),
             _ => self.execute_on_hash(function),
@@ -325,6 +328,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             HExpire | HPExpire | HExpireAt | HPExpireAt => self.expire_fields(function),
             HTtl | HPTtl | HExpireTime | HPExpireTime => self.field_deadlines(function),
             HPersist => self.persist_fields(),
+            HSetEx => self.set_fields_with_options(),
+            HGetEx | HGetDel => self.get_and_change_fields(function),
             HSweep => self.sweep(),
             HLoad => self.load_fields(),
             // A valid `HAt` has already been unwrapped by `timed_call`.

@@ -13,6 +13,14 @@ pub trait Memory {
     fn free(&mut self, block: BlockId);
     /// All bytes of a block.
     fn bytes(&self, block: BlockId) -> &[u8];
+    /// The first bytes of a block, at least 16 KiB or all. Cheaper than `bytes` for a long block.
+    fn beginning(&self, block: BlockId) -> &[u8] {
+        self.bytes(block)
+    }
+    /// The number of a block's bytes.
+    fn capacity(&self, block: BlockId) -> usize {
+        self.bytes(block).len()
+    }
     /// All bytes of a block, for writing.
     fn bytes_mut(&mut self, block: BlockId) -> &mut [u8];
     /// Prefetches bytes that are about to be searched. Each element's offset depends on the

@@ -46,6 +46,8 @@ pub struct SliceProgress {
     /// Geo members found but not yet written to the reply: the sort key and the rank of each.
     pub(crate) matches: BTreeSet<(u64, usize)>,
     pub(crate) removal: Option<Removal>,
+    /// Whether a command that examines its arguments first has begun to make its changes.
+    pub(crate) is_changing: bool,
     /// Overrides the keyspace notification for the change.
     pub reported: EventOverride,
     /// The remainder of the reply, if the reply is sent in parts.

@@ -57,7 +57,11 @@ pub fn read(text: &[u8]) -> Option<f64> {
     }
     let is_number = text.first().is_some_and(|first| !first.is_ascii_whitespace());
     let score: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
-    (is_number && !score.is_nan()).then_some(score)
+    // As with strtod, a number that overflows or underflows is out of range.
+    let digits = text.split(|byte| byte.eq_ignore_ascii_case(&b'e')).next().unwrap_or_default();
+    let is_rounded_away =
+        (score.is_infinite() || score == 0.0) && digits.iter().any(|it| (b'1'..=b'9').contains(it));
+    (is_number && !score.is_nan() && !is_rounded_away).then_some(score)
 }
 
 #[cfg(test)]

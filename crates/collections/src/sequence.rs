@@ -200,6 +200,24 @@ impl Sequence {
         &self.elements(place, memory)[at..]
     }
 
+    /// Like `at_index`, but may return only the beginning of a long element.
+    pub(crate) fn beginning_at<'m>(&'m self, index: usize, memory: &'m impl Memory) -> &'m [u8] {
+        if !self.is_packed() && self.bytes() > self.count() * BLOCK_BYTES {
+            let block = self.blocks.get(self.blocks.at_index(index).0);
+            if block.count == 1 {
+                return memory.beginning(block.id);
+            }
+        }
+        self.at_index(index, memory)
+    }
+
+    /// Replaces the first element with one of the same length. Returns false for another length.
+    pub(crate) fn overwrite_first(&mut self, element: &[u8], memory: &mut impl Memory) -> bool {
+        let bytes = self.layout.element_bytes(self.at_index(0, memory));
+        let found = Found { cursor: self.seek(0, memory), bytes };
+        bytes == element.len() && self.replace(&found, element, 0, memory).is_ok()
+    }
+
     /// The number of elements in the blocks before the cursor's block.
     pub(crate) fn count_before(&self, cursor: Cursor) -> usize {
         if self.is_packed() { 0 } else { self.blocks.index_of(cursor.place) }
@@ -516,7 +534,7 @@ impl Sequence {
 
     fn has_capacity(&self, place: Place, bytes: usize, memory: &impl Memory) -> bool {
         let block = self.blocks.get(place);
-        block.bytes as usize + bytes <= memory.bytes(block.id).len()
+        block.bytes as usize + bytes <= memory.capacity(block.id)
     }
 
     fn splice_packed(&mut self, range: Range<usize>, new: &[u8]) {

@@ -85,6 +85,25 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(self.progress.tally as i64)
     }
 
+    /// Runs `examine`, which changes nothing, and if it returns true, runs `change` on the same
+    /// arguments with an empty reply. Each may pause.
+    pub(crate) fn in_two_passes(
+        &mut self,
+        examine: impl FnOnce(&mut Self) -> Result<bool, Refusal>,
+        change: impl FnOnce(&mut Self) -> Outcome,
+    ) -> Outcome {
+        if !self.progress.is_changing {
+            let arguments = self.arguments;
+            if !examine(self)? {
+                return Ok(());
+            }
+            *self.progress = SliceProgress { is_changing: true, ..SliceProgress::default() };
+            self.arguments = arguments;
+            self.reply.0.clear();
+        }
+        change(self)
+    }
+
     /// Calls `visit` for each of [`SliceProgress::indexes`].
     pub(crate) fn for_found(&mut self, mut visit: impl FnMut(&mut Self, usize)) -> Outcome {
         self.enter_loop();

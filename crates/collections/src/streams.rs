@@ -2,10 +2,9 @@
 //! increasing ids.
 //!
 //! A stream is stored like a list. Each element is a 16-byte id followed by the entry's fields and
-//! values, encoded as [`Arguments`]. The first element is not an entry but the *floor*, which holds
-//! the last id if that entry has been removed. Ids therefore keep increasing, and the stream still
-//! exists, when no entries are left. The [`rows`] of the consumer groups are stored between the
-//! floor and the entries.
+//! values, encoded as [`Arguments`]. The first element is not an entry but the [`floor`], so that
+//! the stream still exists when no entries are left. The [`rows`] of the consumer groups are stored
+//! between the floor and the entries.
 //!
 //! Elements from a file or a payload may hold arbitrary bytes. Such elements cause wrong replies,
 //! but no other harm.
@@ -13,23 +12,26 @@
 use std::ops::Range;
 
 use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX};
-use crate::layout::{push_listed, text};
+use crate::layout::{push_listed, string};
 use crate::memory::Memory;
 use crate::progress::Removal;
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::data::DataWriter;
+use ringlane_types::key_event::KeyEvent;
+use ringlane_types::program::EventOverride;
 use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
+use rows::ROW_ELEMENTS;
 
 mod delivery;
+mod floor;
 mod groups;
 mod reports;
 mod rows;
 
+pub use groups::name_missing_group;
+
 /// The most entries that an approximate trim removes by default, as in Redis.
 const TRIMMED_MAX: usize = 10_000;
-/// Maximum ids per XDEL, which does not run in slices.
-const DELETED_MAX: usize = 256;
-
 const NOT_GREATER: Refusal =
     "ERR The ID specified in XADD is equal or smaller than the target stream top item";
 const EXHAUSTED: Refusal =
@@ -52,9 +54,11 @@ struct Trim {
     only_if_there: bool,
 }
 
-/// Splits an element into its id and its strings.
+/// Splits an element, or its beginning, into its id and its strings.
 fn entry(element: &[u8]) -> (StreamId, Arguments<'_>) {
-    let (id, words) = text(element).split_first_chunk().unwrap_or((&[0; 16], b""));
+    let (start, end) = string(element);
+    let content = &element[start..end.min(element.len())];
+    let (id, words) = content.split_first_chunk().unwrap_or((&[0; 16], b""));
     (StreamId(u128::from_be_bytes(*id)), Arguments(words))
 }
 
@@ -119,7 +123,7 @@ fn first_not(
 
 impl<M: Memory> CommandContext<'_, '_, M> {
     fn id_at(&self, index: usize) -> StreamId {
-        entry(self.collection.elements.at_index(index, self.memory)).0
+        entry(self.collection.elements.beginning_at(index, self.memory)).0
     }
 
     /// The indexes of all entries.
@@ -151,40 +155,21 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.context.check_removed(blocks).and(self.expect(blocks))
     }
 
-    /// The greatest id that the stream has had.
-    fn last_id(&self) -> StreamId {
-        match self.collection.count() {
-            0 => StreamId(0),
-            count => self.id_at(0).max(self.id_at(count - 1)),
-        }
-    }
-
-    /// Inserts an element with an id and these words.
-    fn insert_entry(&mut self, index: usize, id: StreamId, words: &[u8]) -> Outcome {
+    /// Encodes an element with an id and these words in the scratch buffer.
+    fn prepare_entry(&mut self, id: StreamId, words: &[u8]) -> Outcome {
         let content = [&id.0.to_be_bytes()[..], words].concat();
         self.check(&content)?;
         self.element.clear();
         push_listed(&mut self.element, &content);
+        Ok(())
+    }
+
+    /// Inserts an element with an id and these words.
+    fn insert_entry(&mut self, index: usize, id: StreamId, words: &[u8]) -> Outcome {
+        self.prepare_entry(id, words)?;
         let list = &mut self.collection.elements;
         let cursor = if index == list.count() { list.end() } else { list.seek(index, self.memory) };
         list.insert(cursor, &self.element, self.memory)?;
-        Ok(())
-    }
-
-    /// Before entries are removed: if the last one is among them, its id becomes the floor.
-    fn raise_floor(&mut self, range: &Range<usize>) -> Outcome {
-        if !range.is_empty() && range.end == self.collection.count() {
-            self.insert_entry(0, self.last_id(), b"")?;
-            self.collection.elements.remove_range(1, 1, self.memory);
-        }
-        Ok(())
-    }
-
-    /// Removes entries at once.
-    fn remove_entries(&mut self, range: Range<usize>) -> Outcome {
-        self.raise_floor(&range)?;
-        self.collection.elements.remove_range(range.start, range.len(), self.memory);
-        self.has_changed |= !range.is_empty();
         Ok(())
     }
 
@@ -261,7 +246,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         // No slices: a replica could not defer the entry, for which memory may run out.
         self.context.check_count(self.blocks_of(excess))?;
         if is_new {
-            self.insert_entry(0, StreamId(0), b"")?;
+            self.add_floor()?;
         }
         self.insert_entry(self.collection.count(), id, words.0).inspect_err(|_| {
             if is_new {
@@ -269,7 +254,11 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             }
         })?;
         self.has_changed = true;
-        self.remove_entries(first..first + excess)?;
+        if excess > 0 {
+            self.record_removal(&(first..first + excess), StreamId(0))?;
+            self.collection.elements.remove_range(first, excess, self.memory);
+            self.progress.reported = EventOverride::As(KeyEvent::XAddAndTrim);
+        }
         self.reply.bytes(id.to_string().as_bytes());
         Ok(())
     }
@@ -283,26 +272,33 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let (first, excess) = (self.entries().start, self.excess(&trim, None));
         let trimmed = first..first + excess;
         self.expect_removal(excess)?;
-        self.raise_floor(&trimmed)?;
+        self.record_removal(&trimmed, StreamId(0))?;
         self.reply.integer(excess as i64);
         self.remove(Removal::Span(trimmed))
     }
 
     /// XDEL.
     pub(crate) fn delete_entries(&mut self) -> Outcome {
-        let ids = self.arguments.take(DELETED_MAX + 1).map(|word| parse_id(word, 0));
-        let ids = ids.collect::<Result<Vec<_>, _>>()?;
-        if ids.len() > DELETED_MAX {
-            return Err("ERR 'xdel' takes at most 256 ids");
-        }
-        let before = self.collection.count();
-        for id in ids {
-            if let Some(index) = self.find_entry(id) {
-                self.remove_entries(index..index + 1)?;
-            }
-        }
-        self.reply.integer((before - self.collection.count()) as i64);
+        self.check_ids()?;
+        let deleted = self.for_arguments(|run| {
+            let id = parse_id(run.argument()?, 0)?;
+            run.spend(ROW_ELEMENTS, 0);
+            let Some(index) = run.find_entry(id) else { return Ok(false) };
+            run.record_removal(&(index..index + 1), id)?;
+            run.remove_rows(index..index + 1);
+            Ok(true)
+        })?;
+        self.reply.integer(deleted);
         Ok(())
+    }
+
+    /// Validates the remaining arguments as ids, before any of them takes effect.
+    fn check_ids(&self) -> Outcome {
+        if self.is_resumed() {
+            return Ok(());
+        }
+        { self.arguments }.try_for_each(|word| parse_id(word, 0).map(drop))?;
+        self.expect(ROW_ELEMENTS * self.arguments.count())
     }
 
     /// XLEN.

@@ -29,6 +29,7 @@ mod memory;
 pub mod node_address;
 pub mod notifications;
 mod pinning;
+mod redis_limits;
 #[doc(hidden)]
 pub mod reload;
 mod scripts;
@@ -49,6 +50,7 @@ pub use listener::{ListenerKind, ListenerReach, TransportKind};
 pub use logging::{LogFormat, LogLevel};
 use notifications::Notifications;
 pub use pinning::Pinning;
+pub use redis_limits::RedisLimits;
 use ringlane_protocol::Limits;
 use ringlane_shard::{Eviction, LfuConfig, ShardConfig, Thresholds};
 use ringlane_types::key::{Database, Databases};
@@ -83,6 +85,8 @@ pub const CONNECTIONS_MAX: u32 = 10_000;
 pub const TRACKING_MEMORY_BYTES: u64 = 64 * MIB;
 /// Default memory for connection buffers in bytes.
 pub const CONNECTION_MEMORY_BYTES: u64 = 64 * MIB;
+/// The highest limit for the memory of a script. With more, Lua's counters could overflow.
+pub const SCRIPT_MEMORY_BYTES_MAX: u64 = 256 * MIB;
 /// Minimum connection memory per core in bytes: one reply at the default item size limit.
 pub const CORE_CONNECTION_MEMORY_BYTES_MIN: u64 = MIB;
 /// Minimum default connection memory per core: space for several values of the default maximum
@@ -146,6 +150,10 @@ pub struct Config {
     /// value and about 50 bytes, as memcached counts. Storing a larger item fails with a too-large
     /// error.
     pub item_bytes_max: u32,
+    /// Higher size limits for the Redis protocol.
+    pub redis_limits: RedisLimits,
+    /// The service names under which the node replies to Redis Sentinel's queries.
+    pub sentinel_names: Vec<String>,
     /// Which item is evicted when memory is full.
     pub eviction: Eviction,
     /// How `lfu` counts uses.
@@ -317,7 +325,7 @@ impl Default for Queues {
             words_max: limits.words_max as u32,
             body_bytes_streamed: limits.body_bytes_streamed,
             subscription_bytes_max: 28 << 20,
-            patterns_max: 1024,
+            patterns_max: 65_536,
             subscriber_bytes_max: 8 << 20,
         }
     }
@@ -357,6 +365,8 @@ impl Default for Config {
             items_max: None,
             lock_memory: false,
             item_bytes_max: Limits::default().item_bytes_max,
+            redis_limits: RedisLimits::default(),
+            sentinel_names: vec!["mymaster".into()],
             eviction: Eviction::default(),
             lfu: LfuConfig::default(),
             thresholds: Thresholds::default(),
@@ -438,7 +448,7 @@ impl Config {
     pub fn shard(&self) -> ShardConfig {
         ShardConfig {
             memory_bytes: self.memory_bytes / self.core_count() as u64,
-            item_bytes_max: self.item_bytes_max,
+            item_bytes_max: self.value_bytes_max(),
             eviction: self.eviction,
         }
     }
@@ -461,13 +471,17 @@ impl Config {
             quorums,
             hosts: self.hosts_at(&self.listen),
             atomic_write_bytes_max: strict
-                .map_or(0, |it| it.transaction_bytes_max(self.item_bytes_max)),
+                .map_or(0, |it| it.transaction_bytes_max(self.value_bytes_max())),
+            isolates_multi_key: self.cluster.is_none(),
             item_bytes_max: self.item_bytes_max,
+            redis_value_bytes_max: self.redis_limits.value_bytes_max,
+            redis_command_bytes_max: self.redis_limits.command_bytes_max as usize,
             line_bytes_max: self.queues.line_bytes_max as usize,
             multiget_line_bytes_max: self.queues.multiget_line_bytes_max as usize,
             words_max: self.queues.words_max as usize,
             body_bytes_streamed: self.queues.body_bytes_streamed,
-            transaction_bytes_max: self.core_connection_memory() / 4,
+            transaction_bytes_max: (self.core_connection_memory() / 4)
+                .max(self.redis_limits.transaction_bytes_max as usize),
             databases: self.databases,
             pinned: self.pinned_databases,
         }

@@ -4,6 +4,11 @@ use crate::live::Assignment;
 
 /// A configuration file. Its form is the command line's business.
 pub trait SettingsFile: Send {
+    /// The path of the file, for INFO.
+    fn name(&self) -> String {
+        String::new()
+    }
+
     /// Reads it again and offers `accept` what has changed since that last agreed.
     ///
     /// # Errors

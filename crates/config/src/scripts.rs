@@ -35,7 +35,7 @@ impl Default for ScriptConfig {
 impl ScriptConfig {
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         // With more, tables and strings could reach the sizes at which Lua's counters overflow.
-        require((MIB..=256 * MIB).contains(&self.memory_bytes), || {
+        require((MIB..=crate::SCRIPT_MEMORY_BYTES_MAX).contains(&self.memory_bytes), || {
             format!(
                 "--script-memory of {} is out of range: use 1MiB to 256MiB",
                 Size(self.memory_bytes)

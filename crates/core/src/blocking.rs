@@ -48,6 +48,8 @@ const SHORT: ReplyLimit = ReplyLimit(UNCOUNTED_BYTES as u32);
 /// missed a write.
 const RENEWALS_PER_ROUND: u32 = 5;
 
+/// How long after its timeout a client may wait for the memory to take an element.
+const CAPACITY_GRACE: Duration = Duration::from_secs(5);
 const NO_MEMORY: &[u8] = b"-OOM clients wait for too many keys: raise --connection-memory\r\n";
 const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 const WRONG_TYPE: &[u8] = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
@@ -206,7 +208,7 @@ impl BlockedPops {
             self.attend_to_due(cx, mesh);
         }
         while let Some((&id, &bytes)) = self.for_capacity.first_key_value()
-            && cx.clients.memory().admits_collected(bytes as usize)
+            && cx.clients.memory().admits(self.waiters.at(id).to.token.index, bytes as usize)
         {
             self.allow(cx.clients, id, ReplyLimit(bytes));
             self.attempt(cx, id, 0, mesh);
@@ -237,6 +239,8 @@ impl BlockedPops {
             client.renewals += 1;
             if client.asked.is_some() {
                 // The attempt in flight must finish first.
+            } else if self.for_capacity.contains_key(&id) && client.awaits_element(cx) {
+                // The timeout does not apply to an element that is there.
             } else if client.is_over(cx.now) || client.has_left(cx.clients) {
                 self.end_wait(cx, id, None, mesh);
             } else if client.renewals.is_multiple_of(RENEWALS_PER_ROUND) {
@@ -403,6 +407,12 @@ impl BlockedClient {
     fn has_left(&self, clients: &mut Clients) -> bool {
         let ended = if self.is_listed { Life::HalfClosed } else { Life::Aborted };
         clients.named(self.to.token).is_none_or(|connection| connection.life >= ended)
+    }
+
+    /// Whether a client that has found a long element still waits for the memory to take it.
+    fn awaits_element(&self, cx: &mut CoreContext<'_>) -> bool {
+        let is_wanted = self.is_unblocked.is_none() && !self.has_left(cx.clients);
+        is_wanted && !self.is_over(cx.now.before(CAPACITY_GRACE))
     }
 
     fn is_over(&self, now: Instant) -> bool {

@@ -1,5 +1,6 @@
 //! The client connections of one core, with their memory accounting and reusable output buffers.
 
+use crate::connection::Input;
 use std::mem;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -46,12 +47,14 @@ pub(crate) struct Clients {
 impl Clients {
     pub(crate) fn new(core: u32, config: &Config) -> Self {
         let share = config.connection_memory_bytes / config.core_count() as u64;
+        let memory = ConnectionMemory::new(share as usize, config.queues.output_bytes_max as usize);
+        memory.set_pipeline_bytes_max(config.limits().query_bytes_max());
         Self {
             core,
             table: ConnectionTable::new(core),
             ready: ReadyLists::default(),
             eof_probes: EofProbeQueue::default(),
-            memory: ConnectionMemory::new(share as usize, config.queues.output_bytes_max as usize),
+            memory,
             spare_outputs: Vec::new(),
             counters: ConnectionCounters::default(),
         }
@@ -67,7 +70,12 @@ impl Clients {
     ) -> &mut Connection {
         let (host, layers, memory) =
             (node.host.clone(), node.layers.as_deref(), self.memory.clone());
-        self.table.open(|token| Connection::new(socket, kind, host, layers, token, memory, now))
+        let kind = ListenerKind { guarded: kind.guarded || node.requires_login(), ..kind };
+        let connection = self
+            .table
+            .open(|token| Connection::new(socket, kind, host, layers, token, memory, now));
+        connection.session.is_per_node = node.config.shows_redis_cluster(kind);
+        connection
     }
 
     /// Closes a finished connection, and releases what it holds.
@@ -87,6 +95,15 @@ impl Clients {
         node.cores[self.core as usize].connections.fetch_sub(1, Ordering::Relaxed);
         node.dismiss(connection.listener);
         connection.close();
+    }
+
+    /// Makes every connection whose input is held back try again.
+    pub(crate) fn wake_held_back(&mut self) {
+        for index in 0..self.table.slots() {
+            if self.table.get(index).is_some_and(|it| it.input == Input::HeldBack) {
+                self.wake(index);
+            }
+        }
     }
 
     /// The slots, for reading.

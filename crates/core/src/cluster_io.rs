@@ -6,6 +6,7 @@
 //! coordinator (its replication logic) receives the updates and the frames, and collects outgoing
 //! messages in [`LinkTable::buffer_for`].
 
+use crate::script_sharing::ScriptSharing;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +52,7 @@ pub(crate) struct CoreCluster {
     node: Arc<SharedNode>,
     /// The links.
     pub links: LinkTable,
+    pub scripts: ScriptSharing,
     commands: VecDeque<CoreCommand>,
     /// When hot keys and lost tombstones are next reported to the cluster manager.
     report_at: Instant,
@@ -80,6 +82,7 @@ impl CoreCluster {
             core,
             node: node.clone(),
             links,
+            scripts: ScriptSharing::default(),
             commands,
             report_at: never,
             horizon: never,

@@ -326,9 +326,10 @@ impl Connection {
             return Holding::default();
         }
         let queued = if self.input == Input::HeldBack { self.pending.len() } else { 0 };
+        let goes_on = self.pending.len() > LONG_PIPELINE_BYTES || self.has_long_line();
         Holding {
             bytes: self.bytes_held() - self.session.buffered_bytes() - queued,
-            next: if self.has_long_line() { self.next_receive_bytes() } else { 0 },
+            next: if goes_on { self.next_receive_bytes() } else { 0 },
             queued,
             reserved: self.session.bytes_reserved(),
             upload: self.session.buffered_value_bytes(),
@@ -405,6 +406,8 @@ impl Connection {
 pub(super) const DEFERRALS_MAX: u8 = 8;
 /// Replies of this many bytes are sent without waiting.
 const DEFERRED_BYTES_MAX: usize = 32 << 10;
+/// A connection with more queued input keeps its exemption from the memory limit.
+const LONG_PIPELINE_BYTES: usize = 1 << 20;
 /// The unit, in bytes, in which collected replies are counted.
 const COLLECTED_UNIT: usize = 64 << 10;
 

@@ -173,6 +173,8 @@ pub enum CoreQuery {
     FlushUpTo(Databases, Instant, Version),
     /// Pause client requests until this time.
     Pause(Instant),
+    /// Pause the requests that may write until this time.
+    PauseWrites(Instant),
     /// Apply the node's current settings.
     FollowSettings,
     /// Move a page between slab classes.
@@ -247,6 +249,8 @@ pub struct KeysQuery {
     pub limit: u32,
     /// About how many bytes of keys to return.
     pub bytes_max: usize,
+    /// Return only the number of all keys of the database on the core.
+    pub counts_all: bool,
 }
 
 impl KeysQuery {
@@ -262,6 +266,7 @@ impl KeysQuery {
             keys_max: usize::MAX,
             limit: 0,
             bytes_max: 0,
+            counts_all: false,
         }
     }
 }
@@ -275,13 +280,15 @@ pub enum KeySlots {
     One(u16),
     /// The slots for which clients are routed to this node.
     Own(Arc<SlotMap>),
+    /// All slots, but only the keys that this node lists for its cluster.
+    Listed(Arc<ringlane_cluster::coordinator::Listers>),
 }
 
 impl KeySlots {
     /// Whether `key` hashes to one of these slots.
     pub fn include(&self, key: &[u8]) -> bool {
         match self {
-            Self::All => true,
+            Self::All | Self::Listed(_) => true,
             Self::One(slot) => slot_of(key) == *slot,
             Self::Own(map) => map.is_own(slot_of(key)),
         }
@@ -337,10 +344,10 @@ pub enum CoreReply {
     Found(bool),
     /// Whether a page moves.
     Reassigned(ReassignOutcome),
-    /// The core's subscriber count for each name.
-    Subscribers(Vec<usize>),
     /// A batch of the core's keys, channels or connections.
     Slice(Slice),
+    /// The core cannot list its share of the cluster's keys now.
+    Unlisted,
     /// A batch of item lines.
     Items {
         /// The lines.

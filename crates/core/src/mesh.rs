@@ -40,7 +40,7 @@ mod interest;
 mod lane;
 mod message_lane;
 
-use interest::Interests;
+pub(crate) use interest::Interests;
 use lane::{HEAD_BYTES, Head, Receiver, Sender, lane};
 pub use message_lane::MessageLane;
 
@@ -58,7 +58,7 @@ pub struct Mesh {
     incoming: CoreSet,
     /// The cores for which messages may be collected.
     outgoing: CoreSet,
-    interests: Arc<Interests>,
+    pub(crate) interests: Arc<Interests>,
     /// Whether keyspace notifications are enabled in this turn.
     reports_events: bool,
     sleepers: Vec<RawFd>,

@@ -3,6 +3,7 @@
 //! Nothing here is on the request path. Each counter has one writer, the core it belongs to, except
 //! those touched once per connection.
 
+use ringlane_types::users::Users;
 use std::fmt;
 use std::hash::Hash;
 use std::net::{IpAddr, SocketAddr};
@@ -59,6 +60,10 @@ pub struct SharedNode {
     pub journal: Option<Arc<SharedJournal>>,
     /// The node's scripts and functions, if enabled.
     pub scripts: Option<Arc<Scripts>>,
+    /// The statistics that scripts can read.
+    pub(crate) script_stats: crate::published_stats::PublishedStats,
+    /// The count of atomic writes on several cores.
+    pub(crate) spanning_writes: ringlane_engine::SpanningWrites,
     /// Statistics of each core.
     pub cores: Box<[CoreLoad]>,
     /// The number of threads that are to run the cores.
@@ -74,7 +79,12 @@ pub struct SharedNode {
     knobs: Mutex<MemcachedKnobs>,
     log_limiter: Mutex<LogLimiter>,
     /// The users that may log in; `None` if no login is required.
-    logins: Option<Mutex<Logins>>,
+    logins: Mutex<Logins>,
+    /// Whether clients must log in, and whether there is any user besides an open `default`.
+    requires_login: AtomicBool,
+    has_users: AtomicBool,
+    /// The path of the settings file, for INFO.
+    pub settings_file: OnceLock<String>,
     /// Wakes the thread that verifies passwords.
     pub verification_wanted: Condvar,
     /// Counts changes of users and verified passwords.
@@ -147,7 +157,10 @@ impl SharedNode {
         let clock = Clock::start(host.clone());
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
-            logins: users.map(|users| Mutex::new(Logins::new(users))),
+            requires_login: AtomicBool::new(users.is_some()),
+            has_users: AtomicBool::new(users.is_some()),
+            logins: Mutex::new(Logins::new(users.unwrap_or_else(Users::open))),
+            settings_file: OnceLock::new(),
             verification_wanted: Condvar::new(),
             snapshots: config.snapshots.as_ref().map(|_| SharedSnapshots::new()),
             scripts,
@@ -174,6 +187,8 @@ impl SharedNode {
             redis_connections: AtomicU32::new(0),
             quotas: Quotas::default(),
             watchers: Watchers::default(),
+            script_stats: Default::default(),
+            spanning_writes: Default::default(),
             knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),
             log_limiter: Mutex::new(LogLimiter::new()),
             members: Mutex::new(None),
@@ -292,9 +307,27 @@ impl SharedNode {
         self.log_limiter.lock().expect("a panic ends the process")
     }
 
-    /// The users that may log in; `None` if no login is required.
-    pub fn logins(&self) -> Option<MutexGuard<'_, Logins>> {
-        self.logins.as_ref().map(|logins| logins.lock().expect("a panic ends the process"))
+    /// The users that may log in.
+    pub fn logins(&self) -> MutexGuard<'_, Logins> {
+        self.logins.lock().expect("a panic ends the process")
+    }
+
+    /// Whether new clients must log in.
+    pub fn requires_login(&self) -> bool {
+        self.requires_login.load(Ordering::SeqCst)
+    }
+
+    /// Whether the node has had any user besides a `default` user without a password.
+    pub(crate) fn has_users(&self) -> bool {
+        self.has_users.load(Ordering::Relaxed)
+    }
+
+    /// Records that a client has changed the users.
+    pub(crate) fn record_users_changed(&self, is_default_open: bool) {
+        self.has_users.store(true, Ordering::SeqCst);
+        self.requires_login
+            .store(self.config.auth_file.is_some() || !is_default_open, Ordering::SeqCst);
+        self.announce_user_news();
     }
 
     /// Notifies all cores that users have changed, or a password has been verified.
@@ -345,7 +378,7 @@ impl SharedNode {
     pub fn record_refused_login(&self, name: &[u8], source: Option<IpAddr>, why: LoginRefusal) {
         // Only the name of an existing user is recorded: a client may have sent its password as the
         // name.
-        let is_known = self.logins().is_some_and(|it| it.users().named(name).is_some());
+        let is_known = self.logins().users().named(name).is_some();
         let user = if is_known { name.into() } else { Box::default() };
         self.audit().record(
             AuditEvent { reason: "auth", command: "AUTH", user },

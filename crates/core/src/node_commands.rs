@@ -1,6 +1,8 @@
 //! Executes commands about the whole node, such as INFO and `stats`: queries every core, combines
 //! the results and replies to the client.
 
+use ringlane_cluster::link::Peer;
+use ringlane_metrics::stats::ProcessStats;
 use std::collections::VecDeque;
 use std::fmt::Display;
 
@@ -31,7 +33,6 @@ use ringlane_protocol::{
 use ringlane_shard::ReassignOutcome;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
-use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
 use walks::{Delivery, WalkInProgress};
 
@@ -45,11 +46,15 @@ pub(crate) mod keys;
 #[cfg(test)]
 mod later;
 pub(crate) mod listings;
+pub(crate) mod peer_queries;
 pub(crate) mod plan;
 mod redis_cluster;
 mod reloads;
 mod resp_queries;
+mod route;
 mod saves;
+pub(crate) mod script_facts;
+mod sentinel;
 pub(crate) mod users;
 mod walks;
 
@@ -69,6 +74,13 @@ pub(crate) struct NodeCommands {
     long_slices: usize,
     /// Pending commands that wait for their client to read.
     awaiting_reader: Vec<u32>,
+    /// Walks that start again at the next heartbeat.
+    awaiting_route: Vec<u32>,
+    /// Queries of walks to other nodes, until the end of the turn.
+    unsent: Vec<(u32, Peer, CoreQuery)>,
+    pub(crate) sentinel: sentinel::Sentinel,
+    /// WAITAOF commands that wait for the write-ahead log, one per connection.
+    syncs: Vec<(ReplyTo, command_plan::AwaitedSync)>,
     /// Commands that wait for a reload of the TLS files, one per connection.
     reloads: Vec<(ReplyTo, Reload)>,
     /// Commands that wait for a snapshot, one per connection.
@@ -108,10 +120,6 @@ pub(crate) enum Gather {
     Report(fn(&Snapshot<'_>, &mut DataWriter<'_>)),
     /// The result of a big-keys scan that was requested at this time.
     BigKeys(KeysTopic, Instant),
-    /// DBSIZE.
-    ItemCount(Database),
-    /// PUBSUB NUMSUB for these names.
-    Subscribers(Vec<u8>),
     Prefixes,
     /// CLIENT TRACKING with REDIRECT.
     Redirect(Redirect),
@@ -138,7 +146,6 @@ impl Gather {
                 | Gather::Info(..)
                 | Gather::Histograms(_)
                 | Gather::Report(_)
-                | Gather::ItemCount(_)
                 | Gather::Crawl { .. }
         )
     }
@@ -150,7 +157,6 @@ struct Collected {
     stats: Vec<(u32, CoreStats)>,
     prefixes: PrefixCounters,
     big_keys: BigKeysReport,
-    subscribers: Vec<usize>,
     is_found: bool,
     reassigned: Option<ReassignOutcome>,
 }
@@ -171,7 +177,8 @@ impl NodeCommands {
             Job::Reload(reload) => self.await_reload(cx.clients, to, reload),
             Job::Save(ticket) => self.await_save(cx.clients, to, ticket),
             Job::Shared(text) => self.deliver_shared(cx, to, text),
-            Job::Walk(walk, core) => self.begin_walk(cx, to, walk, core, mesh),
+            Job::Walk(walk, scope) => self.begin_walk(cx, to, (walk, scope), mesh),
+            Job::Sync(sync) => self.await_sync(cx.clients, to, sync),
             Job::ListItems(query, left) => {
                 cx.clients.at(to.token.index).out.bytes(query.dump.opening());
                 self.begin_listing(cx.clients, to, Listed::Items { query, left, bytes: 0 }, mesh);
@@ -230,11 +237,8 @@ impl NodeCommands {
                     collected.reassigned = Some(outcome);
                 }
             }
-            CoreReply::Subscribers(counts) => {
-                collected.subscribers.resize(counts.len(), 0);
-                collected.subscribers.iter_mut().zip(counts).for_each(|(all, more)| *all += more);
-            }
-            CoreReply::Slice(slice) => return self.on_slice(cx, number, slice, mesh),
+            CoreReply::Slice(slice) => return self.on_slice(cx, number, Some(slice), mesh),
+            CoreReply::Unlisted => return self.on_slice(cx, number, None, mesh),
             CoreReply::Items { lines, count, next } => {
                 return self.on_items(cx, number, &lines, count, next, mesh);
             }
@@ -273,8 +277,7 @@ impl NodeCommands {
 
 fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand) {
     let PendingCommand { to, kind, collected, .. } = command;
-    let Collected { mut stats, prefixes, big_keys, subscribers, is_found, reassigned, .. } =
-        collected;
+    let Collected { mut stats, prefixes, big_keys, is_found, reassigned, .. } = collected;
     stats.sort_by_key(|(core, _)| *core);
     let cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
     let reply = match kind {
@@ -311,14 +314,6 @@ fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand) {
             return cx.reply_data(to, &reply);
         }
         Gather::BigKeys(topic, _) => return reply_big_keys(cx, to, topic, &big_keys, &prefixes),
-        Gather::ItemCount(database) => {
-            let items: u64 = cores.iter().map(|core| core.database_items[database.index()]).sum();
-            return cx.reply_data(to, &encoded(|data| data.integer(items as i64)));
-        }
-        Gather::Subscribers(names) => {
-            let reply = channel_queries::reply_subscribers(&names, &subscribers);
-            return cx.reply_data(to, &reply);
-        }
         Gather::List(_) | Gather::Walk(_) | Gather::Delivery(_) => {
             unreachable!("these commands end with their last slice")
         }
@@ -377,7 +372,10 @@ fn with_snapshot(
     look(&Snapshot {
         cluster: node.members().as_deref(),
         now,
-        process: &node.host.process_stats(),
+        process: &ProcessStats {
+            settings_file: node.settings_file.get().cloned(),
+            ..node.host.process_stats()
+        },
         config: &node.settings(),
         knobs: &knobs,
         slow_log: &node.slow_log(),

@@ -104,6 +104,7 @@ impl NodeView {
         engine.shard_mut().set_eviction(new.eviction, new.lfu);
         engine.shard_mut().set_items_max(new.core_items_max(core));
         engine.shard_mut().set_thresholds(new.thresholds);
+        engine.shard_mut().set_memcached_limit(new.item_bytes_max);
         engine.set_default_ttl(new.default_ttl);
         engine.set_oom(new.starved_bytes.is_some());
         if let Some(scripts) = &self.node.scripts {

@@ -3,6 +3,11 @@
 //! The engine tracks the subscriptions and each subscriber's backlog. This module moves the
 //! messages, and disconnects subscribers that read too slowly.
 
+use crate::links::LinkTable;
+use crate::node_commands::peer_queries::reply_to_peer;
+use ringlane_cluster::coordinator::PeerTicket;
+use ringlane_io::Token;
+use slab::Slab;
 use std::collections::VecDeque;
 
 use log::Level;
@@ -35,12 +40,27 @@ const PUBLICATIONS_MAX: usize = 64 << 10;
 const PUBLICATION_BYTES_MAX: usize = 32 << 20;
 
 /// Publications from other cores that are still to be queued for subscribers here, each with the
-/// requester that gets the subscriber count. A publication from another node has no requester.
+/// requester that gets the subscriber count, if any.
 #[derive(Default)]
 pub(crate) struct Publications {
     waiting: VecDeque<(Requester, Publication)>,
     bytes: usize,
+    /// The subscriber counts that other nodes wait for.
+    counts: Slab<RemoteCount>,
+    /// The complete counts, until they are sent.
+    counted: Vec<RemoteCount>,
 }
+
+/// The subscribers of all cores to a message from another node.
+struct RemoteCount {
+    ticket: PeerTicket,
+    /// The cores that have not reported yet.
+    waiting: usize,
+    receivers: u32,
+}
+
+/// Stands for the connection of a publisher on another node.
+const REMOTE: Token = Token { index: u32::MAX, generation: 0 };
 
 type Requester = Option<(u32, ReplyTo)>;
 
@@ -74,8 +94,8 @@ impl Publications {
         changes: &mut KeyChanges,
         mesh: &mut Mesh,
     ) -> bool {
-        for publication in cx.engine.take_publications() {
-            self.spread(cx.engine, publication, mesh);
+        for (publication, ticket) in cx.engine.take_publications() {
+            self.spread(cx.engine, publication, ticket, mesh);
         }
         if cx.engine.pubsub().is_idle() && self.is_empty() && changes.is_empty() {
             return false;
@@ -84,16 +104,50 @@ impl Publications {
     }
 
     /// Hands a message from another node to all cores that may have subscribers.
-    #[cold]
-    fn spread(&mut self, engine: &mut Engine, publication: Publication, mesh: &mut Mesh) {
-        let slot = slot_of(publication.channel());
-        let here = engine.config().core;
+    fn spread(
+        &mut self,
+        engine: &mut Engine,
+        publication: Publication,
+        ticket: Option<PeerTicket>,
+        mesh: &mut Mesh,
+    ) {
+        let (slot, here) = (slot_of(publication.channel()), engine.config().core);
+        let ticket = ticket.filter(|_| self.counts.len() < PUBLICATIONS_MAX);
+        let count = ticket
+            .map(|ticket| self.counts.insert(RemoteCount { ticket, waiting: 1, receivers: 0 }));
+        let to = count.map(|key| ReplyTo { token: REMOTE, sequence: key as u32 });
         for core in (0..engine.config().core_count).filter(|core| *core != here) {
             if mesh.may_subscribe(core, slot) {
-                mesh.publish_to(core, None, publication.clone());
+                count.into_iter().for_each(|key| self.counts[key].waiting += 1);
+                mesh.publish_to(core, to, publication.clone());
             }
         }
-        self.receive(engine, None, publication);
+        self.receive(engine, to.map(|to| (here, to)), publication);
+    }
+
+    /// Adds a core's subscriber count to the reply of a `PUBLISH`.
+    pub(crate) fn count_receivers(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        to: ReplyTo,
+        receivers: u32,
+    ) {
+        if to.token != REMOTE {
+            let count = encoded(|data| data.integer(receivers.into()));
+            return cx.complete(to, &Response::Data(EncodedResp(&count)));
+        }
+        let count = &mut self.counts[to.sequence as usize];
+        (count.receivers, count.waiting) = (count.receivers + receivers, count.waiting - 1);
+        if count.waiting == 0 {
+            self.counted.push(self.counts.remove(to.sequence as usize));
+        }
+    }
+
+    /// Sends the complete subscriber counts to the nodes that wait for them.
+    pub(crate) fn send_counts(&mut self, links: &mut LinkTable) {
+        for RemoteCount { ticket, receivers, .. } in self.counted.drain(..) {
+            reply_to_peer(links, ticket, &receivers.to_le_bytes());
+        }
     }
 
     /// Queues a publication for the subscribers here, or drops it if too many are queued.
@@ -125,8 +179,12 @@ impl Publications {
             let (channel, message) = (publication.channel(), publication.message());
             let receivers = cx.engine.pubsub_mut().publish(kind, channel, message);
             queued += 1 + receivers + MESSAGES_PER_REQUEST * cx.engine.pubsub().pattern_requests();
-            if let Some((from, to)) = requester {
-                mesh.report_receivers(from, to, receivers);
+            match requester {
+                Some((from, to)) if from == cx.engine.config().core => {
+                    self.count_receivers(cx, to, receivers);
+                }
+                Some((from, to)) => mesh.report_receivers(from, to, receivers),
+                None => {}
             }
         }
         changes.notify_keys(cx, QUEUED_PER_TURN.saturating_sub(queued), mesh);
@@ -191,12 +249,6 @@ pub(crate) fn deliver_rest(engine: &mut Engine, clients: &mut Clients, index: u3
     if clients.table().get(index).is_some_and(|connection| connection.session.has_messages) {
         deliver(engine, clients, index);
     }
-}
-
-/// Completes a `PUBLISH` with another core's subscriber count.
-pub(crate) fn count_receivers(cx: &mut CoreContext<'_>, to: ReplyTo, receivers: u32) {
-    let count = encoded(|data| data.integer(receivers.into()));
-    cx.complete(to, &Response::Data(EncodedResp(&count)));
 }
 
 #[cfg(test)]

@@ -13,7 +13,11 @@ use ringlane_engine::{Engine, EngineConfig, HotKeySampler, PrefixCounters};
 use ringlane_pubsub::PubSub;
 use ringlane_types::hash::HashSecret;
 
+use crate::mesh::Mesh;
 use crate::node::SharedNode;
+use crate::node_commands::script_facts::ScriptFacts;
+use ringlane_engine::ScriptHost;
+use std::sync::Arc;
 
 /// Extra space in a frame for an item's framing and for small messages beside it.
 const AROUND_BYTES: u64 = 64 << 10;
@@ -52,6 +56,10 @@ pub fn engine(
     if !config.permissions.flush {
         engine.forbid_flushes();
     }
+    if !config.permissions.dump {
+        engine.forbid_listings();
+    }
+    engine.share_spanning_writes(node.spanning_writes.clone());
     engine.response_hooks_mut().hides_cas = !config.permissions.cas;
     engine.response_hooks_mut().prefixes = config.prefix_delimiter.map(|delimiter| {
         let mut prefixes = PrefixCounters::new(delimiter);
@@ -62,9 +70,9 @@ pub fn engine(
         *engine.asked_keys_mut() = HotKeySampler::new(cluster.hot_keys.window, &hash_secret);
         engine.split_transactions(cluster.split_transactions);
         let settings = CoordinatorSettings {
-            transaction_bytes_max: cluster.transaction_bytes_max(config.item_bytes_max),
-            reply_bytes_max: cluster.effect_bytes_max(config.item_bytes_max),
-            effect_bytes_max: cluster.effect_bytes_max(config.item_bytes_max),
+            transaction_bytes_max: cluster.transaction_bytes_max(config.value_bytes_max()),
+            reply_bytes_max: cluster.effect_bytes_max(config.value_bytes_max()),
+            effect_bytes_max: cluster.effect_bytes_max(config.value_bytes_max()),
             ..cluster.coordinator(core, config.core_count(), hash_secret)
         };
         let me = NodeKey::of(&cluster.node_id);
@@ -115,7 +123,22 @@ pub fn party(node: &SharedNode, advertised: SocketAddr, hash_seed: u64) -> Party
 
 /// Longest message that this node accepts: the largest item with framing, or the longest command.
 pub(crate) fn frame_bytes_max(config: &Config, cluster: &ClusterConfig) -> u32 {
-    let items = cluster.link_queue_bytes_max + u64::from(config.item_bytes_max);
+    let items = cluster.link_queue_bytes_max + u64::from(config.value_bytes_max());
     let bytes = items.max(config.limits().query_bytes_max() as u64) + AROUND_BYTES;
     bytes.min(BODY_BYTES_MAX as u64) as u32
+}
+
+/// What the cores of a node share to run scripts, if it runs any. `mesh` is that of any core.
+pub fn script_host(
+    node: &Arc<SharedNode>,
+    mesh: &Mesh,
+    hash_secret: HashSecret,
+) -> Option<Arc<ScriptHost>> {
+    let (scripts, config) = (node.scripts.clone()?, &node.config);
+    if config.cluster.is_some() {
+        scripts.begin_sharing();
+    }
+    let facts = ScriptFacts { node: node.clone(), interests: mesh.interests.clone() };
+    let host = ScriptHost::new(scripts, config.limits(), hash_secret, config.core_count());
+    Some(Arc::new(host.with_node(Box::new(facts))))
 }

@@ -1,6 +1,8 @@
 //! A core's statistics for INFO and `stats` that are not plain counters of its engine or clients:
 //! recent history, peaks and latency samples.
 
+use ringlane_metrics::stats::info::SubscribedNames;
+use ringlane_types::channel::ChannelKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +31,9 @@ pub(crate) struct Statistics {
     history: OutcomeHistory,
     /// Most bytes of items and index that a heartbeat has seen.
     peak_bytes: u64,
+    /// The last sample of the counters of [`CoreStats::per_second`], and the rates up to it.
+    sampled: (Instant, [u64; 3]),
+    per_second: [u64; 3],
     sampler: Sampler,
     big_keys: BigKeysScan,
     /// This core's listeners, for `stats conns`.
@@ -52,6 +57,8 @@ impl Statistics {
         Self {
             history: OutcomeHistory::new(now.as_secs()),
             peak_bytes: 0,
+            sampled: Default::default(),
+            per_second: [0; 3],
             sampler: Sampler::default(),
             big_keys: BigKeysScan::default(),
             listeners,
@@ -132,6 +139,8 @@ impl Statistics {
             gauges: shard.gauges(),
             types: shard.usage_by_type(),
             recent: self.history.recent(cx.now.as_secs(), &commands),
+            per_second: self.per_second,
+            subscribed: ChannelKind::ALL.map(|kind| subscribed_names(cx.engine, kind)),
             commands,
             peak_bytes: self.peak_bytes,
             database_items: by_known_numbers(cx.engine, shard.database_items()),
@@ -158,7 +167,16 @@ impl Statistics {
     }
 
     /// Records the counters from which time windows are computed. Call it several times a second.
-    pub(crate) fn record_outcomes(&mut self, engine: &mut Engine, now: Instant) {
+    pub(crate) fn record_outcomes(&mut self, cx: &mut CoreContext<'_>) {
+        let (engine, now, bytes) = (&mut *cx.engine, cx.now, &cx.clients.counters);
+        let millis = now.distance(self.sampled.0).as_millis() as u64;
+        if millis >= 1000 {
+            let commands = command_stats(engine).outcomes().commands;
+            let totals = [commands, bytes.bytes_read, bytes.bytes_written];
+            let (_, before) = std::mem::replace(&mut self.sampled, (now, totals));
+            self.per_second =
+                [0, 1, 2].map(|at| totals[at].saturating_sub(before[at]) * 1000 / millis);
+        }
         self.history.record(now.as_secs(), command_stats(engine));
         if let Some(prefixes) = &mut engine.response_hooks_mut().prefixes {
             prefixes.advance(now.as_secs());
@@ -209,4 +227,16 @@ fn command_stats(engine: &mut Engine) -> &CommandStats {
         *engine.shard().counters();
     engine.commands_mut().collection_reads = Reads { keys: hits + misses, misses };
     engine.commands()
+}
+
+fn subscribed_names(engine: &Engine, kind: ChannelKind) -> SubscribedNames {
+    /// Further names count once per core that has subscribers.
+    const HASHES_MAX: usize = 4096;
+    let (mut hashes, mut next) = (Vec::new(), Some(0));
+    let (count, hasher) =
+        (engine.pubsub().name_count(kind), engine.config().hash_secret.table_hasher());
+    while let Some(from) = next.filter(|_| hashes.len() < count.min(HASHES_MAX)) {
+        next = engine.pubsub().some_names(kind, from, |name, _| hashes.push(hasher.hash_one(name)));
+    }
+    SubscribedNames { count, hashes }
 }

@@ -17,7 +17,7 @@ use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use crate::node_commands::acl::audit_denials;
 use crate::outbound::{Neighbours, Outbound};
-use crate::pubsub::{Publications, count_receivers, record_interests};
+use crate::pubsub::{Publications, record_interests};
 use crate::sending::Sending;
 use crate::tracking::redirects::take_redirected;
 use crate::tracking::{KeyChanges, notify_flush, track_other_nodes};
@@ -239,6 +239,11 @@ impl Core {
         let mut more = false;
         if let Some(cluster) = &mut self.cluster {
             more |= self.core.announce();
+            more |= self.core.exchange_queries(
+                &mut cluster.scripts,
+                &mut cluster.links,
+                &mut self.mesh,
+            );
             let cx = self.core.context();
             track_other_nodes(cx.engine, cx.now, &mut self.mesh, &mut cluster.links);
             self.core.end_part(StallCause::Cluster);
@@ -248,6 +253,7 @@ impl Core {
         more |= self.core.notify_changes(outbound(&mut self.mesh, &mut self.cluster));
         let cx = &mut self.core.context();
         more |= self.publications.deliver_messages(cx, &mut self.key_changes, &mut self.mesh);
+        self.cluster.iter_mut().for_each(|it| self.publications.send_counts(&mut it.links));
         self.core.end_part(StallCause::Notifications);
         more |= self.send_all();
         self.record_outcome(self.event_count > 0, more);
@@ -333,7 +339,7 @@ impl Core {
         self.end_journal_turn();
         // Before the sends, which take a while: other cores can process it meanwhile.
         let mut more = self.publish();
-        if self.node().config.auth_file.is_some() {
+        if self.node().has_users() {
             let max = self.core.view().settings().strangers_max();
             let cx = &mut self.core.context();
             self.unauthenticated.check_active(cx.clients, cx.now, max);
@@ -433,7 +439,9 @@ impl Core {
                 }
             }
             CoreMessage::Receivers(counts) => {
-                counts.into_iter().for_each(|(to, count)| count_receivers(cx, to, count));
+                for (to, count) in counts {
+                    self.publications.count_receivers(cx, to, count);
+                }
             }
             CoreMessage::Changes(keys) => self.key_changes.take_changed_keys(cx.engine, keys),
             CoreMessage::Redirected { from, to, push } => {

@@ -22,6 +22,7 @@ use ringlane_types::users::Denial;
 
 mod acl;
 
+pub(crate) use acl::check_admin;
 pub use acl::{Denials, Denied};
 
 const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
@@ -70,6 +71,8 @@ pub(crate) struct Admission {
     checks_rights: bool,
     /// One bit for each core that a busy script holds.
     busy_cores: u64,
+    /// The end of CLIENT PAUSE WRITE.
+    writes_paused_until: Option<Instant>,
     denials: Denials,
 }
 
@@ -82,6 +85,7 @@ impl Admission {
     /// Whether any command can be refused.
     pub(crate) fn is_active(&self) -> bool {
         self.checks_rights
+            || self.writes_paused_until.is_some()
             || self.is_oom
             || self.busy_cores != 0
             || self.loading != LoadingState::Full
@@ -190,6 +194,32 @@ impl Engine {
     pub fn set_oom(&mut self, is_oom: bool) {
         self.admission.is_oom = is_oom;
         self.record_adjustments();
+    }
+
+    /// Holds back the commands that may write until a time, or with `None` no longer.
+    pub fn pause_writes(&mut self, until: Option<Instant>) {
+        self.admission.writes_paused_until =
+            until.map(|it| it.max(self.admission.writes_paused_until.unwrap_or(it)));
+        self.record_adjustments();
+    }
+
+    /// Ends a pause of writes that is over. If so, the caller must feed the held connections again.
+    pub fn end_write_pause(&mut self, now: Instant) -> bool {
+        let is_over = self.admission.writes_paused_until.is_some_and(|until| until <= now);
+        if is_over {
+            self.pause_writes(None);
+        }
+        is_over
+    }
+
+    /// While writes are paused, returns whether the next command has to wait. The commands of other
+    /// protocols than Redis' all wait.
+    pub(crate) fn is_paused_write(&self, session: &Session, input: &[u8]) -> Option<bool> {
+        self.admission.writes_paused_until?;
+        Some(match session.redis_decoder() {
+            Some(decoder) => decoder.is_paused_as_write(input),
+            None => !input.starts_with(b"*") || RespDecoder::default().is_paused_as_write(input),
+        })
     }
 
     /// Checks the permissions of users from now on.

@@ -171,16 +171,14 @@ impl BlockedClients {
         let mut readers = std::mem::take(&mut list.readers);
         // A dead node's consumers each become the head of their queue and are then removed.
         readers.retain(|reader| list.places.contains_key(&(ValueType::Stream as u8, *reader)));
-        match stock {
-            Some((ValueType::Stream, _)) => {
-                list.reading.extend(readers.iter().map(|reader| (*reader, false)));
-                readers.into_iter().for_each(call);
-            }
-            Some((value_type, _)) if list.turn.is_none() => {
-                let first = list.waiters(value_type).next();
-                list.turn = first.inspect(|it| call(*it)).map(|_| (now.after(TURN), first));
-            }
-            _ => {}
+        // A consumer whose stream is gone gets an error, while XREAD keeps waiting.
+        let is_stream = matches!(stock, Some((ValueType::Stream, _)));
+        readers.retain(|reader| is_stream || list.lines.contains(*reader));
+        list.reading.extend(readers.iter().map(|reader| (*reader, false)));
+        readers.into_iter().for_each(&mut call);
+        if let Some((value_type, _)) = stock.filter(|_| !is_stream && list.turn.is_none()) {
+            let first = list.waiters(value_type).next();
+            list.turn = first.inspect(|it| call(*it)).map(|_| (now.after(TURN), first));
         }
         let is_awaited = !list.places.is_empty();
         let renewal = self.foreign_bytes_max.map(|_| now.after(RENEW_EVERY));

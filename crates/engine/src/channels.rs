@@ -46,6 +46,10 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> Option<Stop<'static>> {
         if let ChannelCommand::Publish { channel, message, .. } = command {
+            // Subscribers must find what the connection has written before the message.
+            if session.pipeline.has_writes() {
+                return Some(Stop::HeldBack);
+            }
             let mut waits = false;
             self.storage.coordinate(now, outbox, |coordinator, turn| {
                 waits = coordinator.would_drop(channel, message.len(), turn.effects);
@@ -100,11 +104,7 @@ impl Engine {
         }
         match command {
             ChannelCommand::Publish { kind, channel, message } => {
-                let publication = (kind, channel, message);
-                self.storage.coordinate(now, outbox, |coordinator, turn| {
-                    coordinator.publish(publication, turn);
-                });
-                self.publish(session, form, publication, out, outbox);
+                self.publish(session, form, (kind, channel, message), now, out, outbox);
                 // As in Redis 7.2 and later, a publisher that is also subscribed gets the message
                 // after the reply.
                 self.deliver(session, out);
@@ -113,6 +113,7 @@ impl Engine {
             ChannelCommand::Subscribe(kind, name) => {
                 let connection = outbox.requester(0).connection;
                 let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(connection));
+                self.pubsub.set_per_node(id, session.is_per_node);
                 match self.pubsub.subscribe(id, kind, name) {
                     Ok(()) => self.confirm(session, form, kind, Some(name), out),
                     Err(refused) => {
@@ -213,6 +214,7 @@ impl Engine {
         session: &mut Session,
         form: RespForm,
         (kind, channel, message): (ChannelKind, &[u8], &[u8]),
+        now: Instant,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) {
@@ -225,25 +227,34 @@ impl Engine {
         let others: Vec<u32> = (0..self.router.config().core_count)
             .filter(|core| *core != self.router.core() && outbox.may_subscribe(*core, slot))
             .collect();
-        if others.is_empty() {
-            if form.has_reply() {
-                session.reply(out, |out| encode_receivers(here, out));
-            }
-            return;
+        let counts_nodes = form.has_reply() && !session.is_per_node;
+        let nodes =
+            self.coordinator().filter(|_| counts_nodes).map_or(0, |it| it.counting_nodes(now));
+        let part = |number| ReplyForm::Resp(form.part_of(number, 1 + others.len() + nodes));
+        if !others.is_empty() || nodes > 0 {
+            let mut receivers = Vec::new();
+            DataWriter(&mut receivers).integer(here.into());
+            session.pipeline.push_part(part(0), &Response::Data(EncodedResp(&receivers)), out);
+        } else if form.has_reply() {
+            session.reply(out, |out| encode_receivers(here, out));
         }
-        let part = |number| ReplyForm::Resp(form.part_of(number, others.len() + 1));
-        let mut receivers = Vec::new();
-        DataWriter(&mut receivers).integer(here.into());
-        session.pipeline.push_part(part(0), &Response::Data(EncodedResp(&receivers)), out);
-        let publication = Publication::new(kind, channel, message);
-        // The message's bytes are shared until the last core has responded.
+        // The message's bytes are held until the last core has responded.
         let allowed = Allowed { bytes: message.len() as u32, reserved: 0, alone: false };
-        for (&core, number) in others.iter().zip(1..) {
+        let mut sequences = (1..=others.len() + nodes).map(|number| {
             let reply_context = ReplyContext { form: part(number), key: &[], tail: &[] };
-            let sequence =
-                session.pipeline.reserve_allowed(&reply_context, allowed, Order::default());
-            outbox.publish(core, sequence, &publication);
+            session.pipeline.reserve_allowed(&reply_context, allowed, Order::default())
+        });
+        if !others.is_empty() {
+            let publication = Publication::new(kind, channel, message);
+            for (&core, sequence) in others.iter().zip(&mut sequences) {
+                outbox.publish(core, sequence, &publication);
+            }
         }
+        let client = outbox.requester(0);
+        let requesters = sequences.map(|sequence| ClientRef { sequence, ..client });
+        self.storage.coordinate(now, outbox, |coordinator, turn| {
+            coordinator.publish((kind, channel, message), requesters, now, turn.effects);
+        });
     }
 
     /// Writes a push between two replies to a RESP3 client. Returns false if the output is full or
@@ -379,7 +390,7 @@ impl Engine {
 
 fn refuse(refused: Refused, out: &mut dyn Output) {
     out.bytes(match refused {
-        Refused::NameTooLong => b"-ERR a channel or pattern has 512 bytes at most\r\n".as_slice(),
+        Refused::NameTooLong => b"-ERR a channel or pattern has at most 65536 bytes\r\n".as_slice(),
         Refused::TableFull => b"-ERR too many subscriptions: their memory is used up\r\n",
         Refused::TooManyPatterns => b"-ERR too many different patterns are subscribed to\r\n",
         Refused::TooComplex => b"-ERR the pattern has more than 64 bytes between its stars\r\n",

@@ -6,6 +6,8 @@
 //! These responses are buffered, so that the owner of the connections can distribute them while the
 //! engine is not borrowed.
 
+use ringlane_cluster::coordinator::PeerTicket;
+use ringlane_types::data::{DataWriter, EncodedResp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -25,7 +27,7 @@ use ringlane_cluster::version::Version;
 use ringlane_ring::Point;
 use ringlane_shard::{Shard, ShardChange};
 use ringlane_types::call::Arguments;
-use ringlane_types::channel::{ChannelKind, Publication};
+use ringlane_types::channel::Publication;
 use ringlane_types::codec;
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::program::{Program, ProgramCall};
@@ -40,6 +42,17 @@ const REPLY_BYTES_KEPT: usize = 256 << 10;
 pub(super) const FOR_TRANSACTION: u32 = u32::MAX;
 /// Replaces the core number in responses to an ack count.
 const FOR_ACK_COUNT: u32 = u32::MAX - 1;
+/// Replaces the core number for a query of [`Engine::query_peer`].
+const FOR_QUERY: u32 = u32::MAX - 2;
+
+/// A step of a query between this core and a core of another node.
+#[derive(Debug)]
+pub enum QueryEvent {
+    /// Another node waits for the reply to this query.
+    Received(PeerTicket, Vec<u8>),
+    /// The query with this owner and number has ended, with a reply or without one.
+    Ended(u32, u32, Option<Vec<u8>>),
+}
 
 /// Identifies the WAIT command that needs an ack count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,7 +141,8 @@ struct Replies {
     list: Vec<(ClientRef, usize)>,
     settled: Option<u64>,
     /// Messages published by clients of other nodes.
-    publications: Vec<Publication>,
+    publications: Vec<(Publication, Option<PeerTicket>)>,
+    queries: Vec<QueryEvent>,
     invalidated: Invalidated,
     wait_notes: Vec<WaitNote>,
     ack_counts: Vec<(AckCountRequester, AckCount)>,
@@ -187,8 +201,28 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
         self.replies.list.push((requester, response.len()));
     }
 
-    fn publish(&mut self, kind: ChannelKind, channel: &[u8], message: &[u8]) {
-        self.replies.publications.push(Publication::new(kind, channel, message));
+    fn publish(&mut self, publication: Publication, ticket: Option<PeerTicket>) {
+        self.replies.publications.push((publication, ticket));
+    }
+
+    fn serve_query(&mut self, ticket: PeerTicket, body: &[u8]) {
+        self.replies.queries.push(QueryEvent::Received(ticket, body.to_vec()));
+    }
+
+    fn end_query(&mut self, requester: ClientRef, reply: Option<&[u8]>) {
+        if requester.core == FOR_QUERY {
+            let (owner, number) = (requester.generation, requester.connection);
+            return self.replies.queries.push(QueryEvent::Ended(
+                owner,
+                number,
+                reply.map(Vec::from),
+            ));
+        }
+        // The other queries count the subscribers of a PUBLISH.
+        let count = reply.and_then(<[u8]>::first_chunk).map_or(0, |it| u32::from_le_bytes(*it));
+        let mut data = Vec::new();
+        DataWriter(&mut data).integer(count.into());
+        self.reply(requester, &Response::Data(EncodedResp(&data)));
     }
 
     fn invalidate(&mut self, key: Option<Key<'_>>) {
@@ -440,9 +474,29 @@ impl Engine {
 
     /// Takes the messages that clients of other nodes have published, for the subscribers of all cores.
     #[inline]
-    pub fn take_publications(&mut self) -> Vec<Publication> {
+    pub fn take_publications(&mut self) -> Vec<(Publication, Option<PeerTicket>)> {
         let cluster_part = self.storage.cluster.as_mut();
         cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.publications))
+    }
+
+    /// Sends a query to a core of another node. `owner` and `number` return in its
+    /// [`QueryEvent::Ended`].
+    pub fn query_peer(
+        &mut self,
+        (owner, number): (u32, u32),
+        (to, body): (Peer, &[u8]),
+        now: Instant,
+        links: &mut impl PeerOutbox,
+    ) {
+        let requester =
+            ClientRef { core: FOR_QUERY, connection: number, generation: owner, sequence: 0 };
+        self.coordinate(now, links, |it, turn| it.query((requester, to), body, now, turn.effects));
+    }
+
+    /// Takes the queries of other nodes, and the replies to the queries of this core.
+    pub fn take_query_events(&mut self) -> Vec<QueryEvent> {
+        let cluster_part = self.storage.cluster.as_mut();
+        cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.queries))
     }
 
     /// Takes other nodes' notifications about blocked clients.

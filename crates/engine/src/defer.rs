@@ -69,7 +69,7 @@ impl Engine {
         pipeline.reserve_allowed(
             reply_context,
             allowed,
-            if is_loose { order } else { Order::default() },
+            if is_loose { order } else { order.fixed() },
         )
     }
 

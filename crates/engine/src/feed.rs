@@ -11,6 +11,7 @@ use crate::{
 };
 use ringlane_protocol::command_stats::CommandId;
 use ringlane_protocol::pipeline::{Order, Pipeline};
+use ringlane_protocol::resp::TransactionCommand;
 use ringlane_protocol::{AdminCommand, Context, ImmediateReply, ReplyContext, Step, probable_key};
 use ringlane_ring::Point;
 use ringlane_shard::Shard;
@@ -53,10 +54,20 @@ impl Engine {
                 return Progress { consumed: at, stop };
             }
             let quantum = session.quantum.left() as usize;
-            let capacity = self.pipeline_capacity(&session.pipeline, outbox).min(quantum);
+            let mut capacity = self.pipeline_capacity(&session.pipeline, outbox).min(quantum);
             if capacity == 0 || out.is_full() || outbox.is_full() {
-                let stop = if quantum == 0 { Stop::QuantumUsed } else { Stop::HeldBack };
-                return Progress { consumed: at, stop };
+                if !session.is_amid_split() {
+                    let stop = if quantum == 0 { Stop::QuantumUsed } else { Stop::HeldBack };
+                    return Progress { consumed: at, stop };
+                }
+                capacity = 1;
+            }
+            if self.has_adjustments {
+                match self.is_paused_write(session, &input[at..]) {
+                    Some(true) => return Progress { consumed: at, stop: Stop::HeldBack },
+                    Some(false) => capacity = 1,
+                    None => {}
+                }
             }
             let begun = at;
             let mut batch = Batch::new();
@@ -136,6 +147,11 @@ impl Engine {
                 Some(Step::Transaction { consumed, command, reply_context }) => {
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
+                    }
+                    if let TransactionCommand::MultiKey(command, arguments, count) = command
+                        && self.splits_multi_key(session, (command, arguments, count), outbox)
+                    {
+                        continue;
                     }
                     if self.holds_script_back(session, command, context.now, outbox) {
                         return session.stop_before(at, Stop::QuantumUsed);

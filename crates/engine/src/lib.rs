@@ -77,7 +77,7 @@ pub use admission::{Denials, Denied, LoadingState};
 pub use big_keys::{BIG_KEYS_PER_TYPE, BigKey, BigKeysReport, BigKeysScan};
 pub use blocked_clients::{BlockedClients, PLACE_BYTES, RENEW_EVERY, Stock};
 pub use channels::MESSAGES_PER_REQUEST;
-pub use cluster::AckCountRequester;
+pub use cluster::{AckCountRequester, QueryEvent};
 pub use config::EngineConfig;
 pub use defer::Awaited;
 pub use hot_key_sampler::HotKeySampler;
@@ -97,8 +97,8 @@ pub use timing::TimedCalls;
 pub use tracking::Invalidated;
 pub use traffic::Traffic;
 use transaction::execution::Execution;
-pub use transaction::execution::{Convoy, ScriptHost};
-pub use transaction::{PartialReply, Transaction, WaitAttempt};
+pub use transaction::execution::{Convoy, NodeFacts, ScriptHost};
+pub use transaction::{PartialReply, SpanningWrites, Transaction, WaitAttempt};
 use transaction::{TransactionRules, Transactions};
 
 /// Accepts requests for other cores.
@@ -205,6 +205,8 @@ pub struct Session {
     subscriber: Option<SubscriberId>,
     /// Whether queued messages remain to be written; see [`Engine::deliver`].
     pub has_messages: bool,
+    /// The client uses Redis' cluster mode, in which commands without keys cover one node.
+    pub is_per_node: bool,
     /// The oldest request is in flight as a transaction. The caller clears this on its return.
     pub is_continuation_away: bool,
     /// Requests that the connection may still issue before others get their turn. The caller resets
@@ -240,6 +242,12 @@ impl Session {
         if let Decoder::Resp(decoder) = &self.decoder { Some(decoder) } else { None }
     }
 
+    /// Whether an atomic command on several keys has begun to execute key by key.
+    #[cold]
+    fn is_amid_split(&self) -> bool {
+        self.redis_decoder().is_some_and(RespDecoder::is_amid_split)
+    }
+
     /// Writes a reply that needs no shard, after all pending replies.
     pub fn reply(&mut self, out: &mut impl Output, write: impl FnOnce(&mut dyn Output)) {
         let pipeline = &mut self.pipeline;
@@ -264,6 +272,7 @@ impl Default for Session {
             upcoming: InputState::default(),
             subscriber: None,
             has_messages: false,
+            is_per_node: false,
             is_continuation_away: false,
             quantum: Budget::UNLIMITED,
         }

@@ -188,16 +188,11 @@ impl Engine {
             }
             false => Target::Buffer(Vec::new()),
         };
+        let is_loose = has_options || self.storage.may_be_overtaken();
+        let order = if is_loose { Order::of(request) } else { Order::of(request).fixed() };
         session.upcoming = InputState::Value(Box::new(StreamingBody {
             request: encoded(request),
-            sequence: match has_options || self.storage.may_be_overtaken() {
-                true => session.pipeline.reserve_allowed(
-                    reply_context,
-                    Allowed::default(),
-                    Order::of(request),
-                ),
-                false => session.pipeline.reserve(reply_context),
-            },
+            sequence: session.pipeline.reserve_allowed(reply_context, Allowed::default(), order),
             consistency: reply_context.form.consistency(session.pipeline.consistency),
             ttl_since: matches!(reply_context.form, ReplyForm::Resp(_)).then_some(now),
             target,

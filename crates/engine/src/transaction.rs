@@ -72,6 +72,7 @@ mod persistence;
 mod plan;
 mod program;
 mod rollback;
+mod scatter;
 mod step;
 mod warm_restart;
 
@@ -82,6 +83,7 @@ use flush::OnAllKeys;
 use locks::Locks;
 use messages::Messages;
 use plan::{PartPlan, Plan};
+pub use scatter::SpanningWrites;
 
 /// Maximum requests of a part that executes in one slice, without locks if it is the only part.
 const SLICE: usize = 512;
@@ -154,6 +156,8 @@ struct Part {
     /// execute.
     watched: Vec<WatchedState>,
     requests: Messages,
+    /// Whether any request may change its key.
+    writes: bool,
     /// Whether any request may traverse a large collection.
     may_take_long: bool,
     /// The offset in `requests` up to which keys are locked.
@@ -217,6 +221,7 @@ pub(crate) struct Transactions {
     recorded_flushes: BTreeMap<Database, Instant>,
     /// In a cluster, the time up to which records were current when the running snapshot began.
     saved_until: Option<Instant>,
+    spanning_writes: SpanningWrites,
     /// The journal state, if the node has a write-ahead log.
     journaling: Option<Box<journaling::Journaling>>,
 }
@@ -227,6 +232,7 @@ pub(crate) struct TransactionRules {
     /// A cluster executes a transaction on several hash tags tag by tag, instead of rejecting it.
     splits_by_tag: bool,
     forbids_flushes: bool,
+    forbids_listings: bool,
 }
 
 /// The client's side of a transaction: turns commands into requests and programs for each core.
@@ -246,6 +252,7 @@ struct Participant<'p> {
     storage: &'p mut Storage,
     router: &'p mut Router,
     traffic: &'p mut Traffic,
+    pubsub: &'p PubSub,
     /// A transaction has swapped databases.
     has_swapped: bool,
 }
@@ -259,6 +266,7 @@ impl Transactions {
             executing: VecDeque::new(),
             recorded_flushes: BTreeMap::new(),
             saved_until: None,
+            spanning_writes: SpanningWrites::default(),
             journaling: None,
         }
     }
@@ -329,6 +337,7 @@ impl Transaction {
         let hash = self.plan.as_ref().map(|plan| plan.databases.stored_hash(request.hash));
         let part = self.part(core);
         part.requests.push_request(&Request { hash: hash.unwrap_or(request.hash), ..*request });
+        part.writes |= request.operation.may_change();
         part.may_take_long |=
             matches!(&request.operation, Operation::Call(call) if call.goes_through_elements());
         let end = part.requests.count();
@@ -480,9 +489,9 @@ impl Engine {
     /// Runs `work` with this core's participant state.
     #[inline]
     fn participate<T>(&mut self, work: impl FnOnce(&mut Participant<'_>) -> T) -> T {
-        let Self { transactions, storage, router, traffic, .. } = self;
+        let Self { transactions, storage, router, traffic, pubsub, .. } = self;
         let mut participant =
-            Participant { transactions, storage, router, traffic, has_swapped: false };
+            Participant { transactions, storage, router, traffic, pubsub, has_swapped: false };
         let result = work(&mut participant);
         if participant.has_swapped {
             // Every core does this for its own clients, before any of them can read again.
@@ -501,6 +510,16 @@ impl Engine {
     /// Refuses flushes inside transactions, for a node that forbids flushes.
     pub fn forbid_flushes(&mut self) {
         self.transaction_rules.forbids_flushes = true;
+    }
+
+    /// Refuses KEYS and similar commands inside transactions, for a node that forbids them.
+    pub fn forbid_listings(&mut self) {
+        self.transaction_rules.forbids_listings = true;
+    }
+
+    /// Shares the node's count of writes that span cores. All cores of a node need the same one.
+    pub fn share_spanning_writes(&mut self, count: SpanningWrites) {
+        self.transactions.spanning_writes = count;
     }
 
     /// Whether a stored key holds only a part of a program's result.
@@ -627,6 +646,9 @@ impl Participant<'_> {
         if transaction.phase == Phase::Estimating {
             transaction.estimate(self.router.item_bytes_max(), budget)?;
             let core = transaction.next_lock_core();
+            if transaction.phase != Phase::Locking && transaction.is_spanning_write() {
+                self.transactions.spanning_writes.record();
+            }
             if core != self.router.core() {
                 return Ok(core);
             }

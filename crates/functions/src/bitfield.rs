@@ -16,8 +16,8 @@ use ringlane_types::data::DataWriter;
 const TYPE: Refusal = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported \
                        but i64 is.";
 
-/// Maximum operations per command; this many take half a millisecond.
-const STEPS_MAX: usize = 2048;
+/// Maximum operations per command; a million arguments have no more.
+const STEPS_MAX: usize = 1 << 19;
 
 /// A number within a value.
 #[derive(Clone, Copy, Debug)]
@@ -175,7 +175,7 @@ pub(super) fn bit_field(
     while let Some(Step { field, action, .. }) = steps.next()? {
         count += 1;
         if count > STEPS_MAX {
-            return Err("ERR more than 2048 operations at once");
+            return Err("ERR more than 524288 operations at once");
         }
         if !matches!(action, Action::Get) {
             let bytes = field.bytes();

@@ -33,6 +33,7 @@ mod subsequence;
 pub use bits::{combine_bits, fault_of_bounds};
 pub use decimal::sum as sum_of_decimals;
 pub use hyperloglog::HyperLogLog;
+pub use strings::Comparison;
 pub use strings::range_reply_bytes;
 pub use subsequence::{COMMON_STEPS_MAX, COMMON_TOO_LONG, common_steps, common_subsequence};
 
@@ -150,6 +151,7 @@ pub fn run(
         }
         KeyCommand::IncrEx => incr_ex::incr_ex(&mut arguments, item, context, value, &mut reply),
         KeyCommand::DelIfEq => strings::del_if_eq(&mut arguments, item, &mut reply),
+        KeyCommand::DelEx => strings::del_ex(&mut arguments, item, &mut reply),
         KeyCommand::Expire => expiry::expire(&mut arguments, item, context, &mut reply),
         KeyCommand::Persist => expiry::persist(item, &mut reply),
         KeyCommand::GetBit => bits::get_bit(&mut arguments, item, context, &mut reply),
@@ -188,7 +190,8 @@ pub fn run(
 #[inline]
 fn passes(function: KeyCommand) -> usize {
     match function {
-        KeyCommand::BitCount | KeyCommand::BitPos | KeyCommand::Digest | KeyCommand::DelIfEq => 1,
+        KeyCommand::BitCount | KeyCommand::BitPos | KeyCommand::Digest => 1,
+        KeyCommand::DelIfEq | KeyCommand::DelEx => 1,
         KeyCommand::PfCount => hyperloglog::COUNTING_PASSES,
         _ => 0,
     }

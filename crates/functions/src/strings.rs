@@ -7,8 +7,7 @@ use super::{
 };
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
-use ringlane_types::dump::{self, DUMPED_BYTES_MAX, Dumped};
-use ringlane_types::limit_errors;
+use ringlane_types::dump::{self, Dumped};
 use ringlane_types::request::Value;
 use ringlane_types::time::Deadline;
 use ringlane_types::{PackedForm, ValueType};
@@ -32,9 +31,8 @@ pub(super) fn set(
             allowed &= item.is_none();
         } else if is(b"XX") {
             allowed &= item.is_some();
-        } else if is(b"IFEQ") {
-            let wanted = arguments.next().ok_or(SYNTAX)?;
-            allowed &= item.is_some_and(|item| equals(&item.value, wanted));
+        } else if let Some(comparison) = Comparison::named(option) {
+            allowed &= comparison.holds(item, arguments.next().ok_or(SYNTAX)?)?;
         } else if is(b"GET") {
             returns_old = true;
         } else if is(b"KEEPTTL") {
@@ -69,6 +67,58 @@ fn equals(value: &Value<'_>, wanted: &[u8]) -> bool {
             rest = more;
             part == start
         })
+}
+
+/// `[IFEQ|IFNE VALUE | IFDEQ|IFDNE DIGEST]`: removes an item that meets the condition.
+pub(super) fn del_ex(
+    arguments: &mut Arguments<'_>,
+    item: Option<&Item<'_>>,
+    reply: &mut DataWriter<'_>,
+) -> Outcome {
+    let holds = match (arguments.next(), arguments.next(), arguments.next()) {
+        (None, ..) => true,
+        (Some(name), Some(operand), None) => Comparison::named(name)
+            .ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?
+            .holds(item, operand)?,
+        _ => return Err("ERR wrong number of arguments for 'delex' command"),
+    };
+    let removes = holds && item.is_some();
+    reply.integer(removes.into());
+    Ok(if removes { Change::Remove } else { Change::Nothing })
+}
+
+/// A condition of SET or DELEX on the current value.
+#[derive(Clone, Copy)]
+pub struct Comparison {
+    is_by_digest: bool,
+    wants_equal: bool,
+}
+
+impl Comparison {
+    /// The comparison that an option names.
+    pub fn named(option: &[u8]) -> Option<Self> {
+        let names = [&b"IFEQ"[..], b"IFNE", b"IFDEQ", b"IFDNE"];
+        let at = names.iter().position(|name| option.eq_ignore_ascii_case(name))?;
+        Some(Self { is_by_digest: at >= 2, wants_equal: at % 2 == 0 })
+    }
+
+    /// Whether the condition holds. A missing key differs from every value.
+    fn holds(self, item: Option<&Item<'_>>, operand: &[u8]) -> Result<bool, &'static str> {
+        if self.is_by_digest && operand.len() != 16 {
+            return Err("ERR must be exactly 16 hexadecimal characters");
+        }
+        let is_equal = item.is_some_and(|item| match self.is_by_digest {
+            true => operand.eq_ignore_ascii_case(digest_of(&item.value).as_bytes()),
+            false => equals(&item.value, operand),
+        });
+        Ok(is_equal == self.wants_equal)
+    }
+}
+
+fn digest_of(value: &Value<'_>) -> String {
+    let mut hash = Xxh3Default::new();
+    value.parts().for_each(|part| hash.update(part));
+    format!("{:016x}", hash.digest())
 }
 
 /// `VALUE`: removes an item that has this value.
@@ -239,9 +289,6 @@ pub(super) fn length(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Out
 pub(super) fn dump(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outcome {
     match item {
         None => reply.null(),
-        Some(item) if item.value.len() > DUMPED_BYTES_MAX => {
-            return Err(limit_errors::LONG_STRING_DUMP);
-        }
         Some(item) => dump::write(item.value.parts(), Dumped::String(item.flags), reply),
     }
     Ok(Change::Nothing)
@@ -301,11 +348,7 @@ pub(super) fn object(
 pub(super) fn digest(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outcome {
     match item {
         None => reply.null(),
-        Some(item) => {
-            let mut hash = Xxh3Default::new();
-            item.value.parts().for_each(|part| hash.update(part));
-            reply.bytes(format!("{:016x}", hash.digest()).as_bytes());
-        }
+        Some(item) => reply.bytes(digest_of(&item.value).as_bytes()),
     }
     Ok(Change::Nothing)
 }

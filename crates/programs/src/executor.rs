@@ -13,6 +13,7 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, KEY_BYTES_MAX, Key};
 use ringlane_types::limit_errors::INVALID_KEY;
 use ringlane_types::program::{Ask, EventOverride, Program, ProgramContext, ProgramStep};
+use ringlane_types::program::{CoreView, Visit};
 use ringlane_types::request::{Request, Response};
 
 /// Buffer capacity that is retained between requests.
@@ -50,6 +51,18 @@ pub trait Keyspace {
         request: &ProgramRequest<'_>,
         response: &mut Vec<u8>,
     ) -> Result<(), Self::Stop>;
+
+    /// Calls `look` with a core, and charges the cost that it returns.
+    ///
+    /// # Errors
+    /// The core cannot be seen yet, and the visit is offered again.
+    fn visit(
+        &mut self,
+        _visit: Visit,
+        _look: &mut dyn FnMut(&mut dyn CoreView) -> u32,
+    ) -> Result<(), Self::Stop> {
+        unreachable!("only the programs of a standalone node visit cores")
+    }
 }
 
 /// A single-key request of a program.
@@ -83,6 +96,8 @@ pub struct Executor {
     /// The event of the encoded `request` and whether it completes a change, until its response.
     pending: Option<(EventOverride, bool)>,
     request: Vec<u8>,
+    /// A visit that the keyspace has stopped.
+    visit: Option<Visit>,
     /// The latest encoded response, and finally the program's reply.
     response: Vec<u8>,
 }
@@ -115,18 +130,23 @@ impl Executor {
             self.pass_response(program);
         }
         loop {
+            if let Some(visit) = self.visit {
+                keyspace.visit(visit, &mut |core| program.visit(core))?;
+                self.visit = None;
+            }
             keyspace.admit_step(program.home())?;
             let context = keyspace.context();
             self.response.clear();
             match program.next(&context) {
                 ProgramStep::Worked(requests) => keyspace.spend(requests.max(1)),
+                ProgramStep::Visit(visit) => self.visit = Some(visit),
                 ProgramStep::NeedsCapacity(bytes) => return Ok(Finish::NeedsCapacity(bytes)),
                 ProgramStep::Done(reply) => {
                     codec::append_response(&reply, &mut self.response);
                     let is_aborted = program.is_aborted(&self.reply());
                     return Ok(if is_aborted { Finish::Aborted } else { Finish::Replied });
                 }
-                ProgramStep::Ask(Ask { key, .. }) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => {
+                ProgramStep::Ask(Ask { key, .. }) if key.len() > KEY_BYTES_MAX => {
                     keyspace.spend(1);
                     program.replied(&Response::Data(EncodedResp(INVALID_KEY)));
                 }
@@ -194,7 +214,7 @@ impl Executor {
 
     /// Prepares the executor for another program, and keeps small buffers.
     pub fn reset(&mut self, database: Database) {
-        (self.database, self.pending) = (database, None);
+        (self.database, self.pending, self.visit) = (database, None, None);
         self.release_long_buffers();
     }
 

@@ -1,13 +1,10 @@
 //! XREADGROUP: reads entries from several streams for one consumer of a group.
 
-use crate::requester::{MALFORMED, Reply, Requester, Step, Stop, Work};
+use crate::deliveries::{JoinedList, deliver};
+use crate::requester::{Requester, Step, Stop, Work};
 use ringlane_types::call::KeyCommand;
-use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
-use ringlane_types::program::{EventOverride, ProgramCall, StreamReading};
-use ringlane_types::request::ReplyLimit;
-
-/// Reply size at which the remaining streams are left for the next command.
-const REPLY_BYTES: usize = 128 << 10;
+use ringlane_types::data::{DataWriter, EncodedResp};
+use ringlane_types::program::{ProgramCall, StreamReading};
 
 /// The state of an XREADGROUP command.
 #[derive(Debug, Default)]
@@ -24,6 +21,8 @@ pub(crate) struct GroupRead {
     /// The number of streams in the reply, and their keys with their entries.
     found: usize,
     reply: Vec<u8>,
+    /// The entries so far of the stream that is being read.
+    entries: JoinedList,
 }
 
 impl GroupRead {
@@ -47,26 +46,29 @@ impl GroupRead {
     }
 
     fn ask(&self, requester: &mut Requester, stream: usize, count: usize) -> Step<Vec<u8>> {
-        let ((key, id), millis) = (&self.streams[stream], requester.context.now.as_millis());
-        // Once entries are delivered, the command cannot restart with more capacity.
-        let reply_limit = if self.found == 0 { requester.reply_limit() } else { ReplyLimit::FULL };
-        let reply = requester.call_within(
-            key,
-            (KeyCommand::XReadGroup, reply_limit),
-            EventOverride::AsUsual,
-            |words| {
-                words
-                    .number(millis as usize)
-                    .push(&self.group)
-                    .push(&self.consumer)
-                    .number(count)
-                    .push(id);
-                if self.skips_acks {
-                    words.push("NOACK");
-                }
-            },
-        );
-        reply.and_then(Reply::data)
+        let (key, id) = &self.streams[stream];
+        deliver(requester, (key, KeyCommand::XReadGroup), |words| {
+            words.push(&self.group).push(&self.consumer).number(count).push(id);
+            if self.skips_acks {
+                words.push("NOACK");
+            }
+        })
+    }
+
+    /// Whether the reply is so long that the remaining entries are left for the next command.
+    fn is_full(&self, requester: &Requester) -> bool {
+        self.reply.len() + self.entries.bytes.len() >= requester.context.reply_bytes_max / 2
+    }
+
+    /// Adds the stream that has been read to the reply.
+    fn end_stream(&mut self) {
+        let ((key, id), entries) = (&self.streams[self.read], std::mem::take(&mut self.entries));
+        self.read += 1;
+        if entries.count > 0 || id != b">" {
+            self.found += 1;
+            DataWriter(&mut self.reply).bytes(key);
+            entries.write(&mut DataWriter(&mut self.reply));
+        }
     }
 }
 
@@ -77,7 +79,7 @@ impl Work for GroupRead {
             self.checked += 1;
             return Ok(());
         }
-        if self.read == self.streams.len() || self.reply.len() >= REPLY_BYTES {
+        if self.read == self.streams.len() || self.entries.count == 0 && self.is_full(requester) {
             return Err(Stop::reply(|reply| {
                 if self.found == 0 {
                     reply.null()
@@ -87,20 +89,25 @@ impl Work for GroupRead {
                 reply.0.extend_from_slice(&self.reply);
             }));
         }
-        let entries = match self.ask(requester, self.read, self.count) {
-            // Entries that earlier streams have delivered must reach the client.
-            Err(Stop::Failed(_)) if self.found > 0 => {
+        let delivery = match self.ask(requester, self.read, self.count - self.entries.count) {
+            // Entries that have been delivered must reach the client.
+            Err(Stop::Failed(_)) if requester.has_changed => {
+                if self.entries.count > 0 {
+                    self.end_stream();
+                }
                 self.read = self.streams.len();
                 return Ok(());
             }
             other => other?,
         };
-        let (key, id) = &self.streams[self.read];
-        self.read += 1;
-        if EncodedResp(&entries).next().ok_or(MALFORMED)? != DataItem::List(0) || id != b">" {
-            (self.found, requester.has_changed) = (self.found + 1, true);
-            DataWriter(&mut self.reply).bytes(key);
-            self.reply.extend_from_slice(&entries);
+        let joined = self.entries.join(&mut EncodedResp(&delivery))?;
+        let id = &mut self.streams[self.read].1;
+        requester.has_changed |= self.entries.count > 0;
+        if let Some(last) = joined.last_id.filter(|_| id != b">") {
+            last.clone_into(id);
+        }
+        if !joined.is_full || self.entries.count >= self.count || self.is_full(requester) {
+            self.end_stream();
         }
         Ok(())
     }

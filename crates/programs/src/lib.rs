@@ -15,8 +15,10 @@ use ringlane_types::call::KeyCommand;
 use ringlane_types::key::Database;
 use ringlane_types::program::{Program, ProgramCall, ProgramKind, ProgramNeeds};
 
+mod claims;
 mod commands;
 mod copying;
+mod deliveries;
 mod executor;
 mod geo_store;
 mod group_read;
@@ -70,8 +72,8 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
     let has_patterns = call.patterns().next().is_some();
     let reply_times = match call.kind {
         LMove | RPopLPush | BLPop | BRPop | BZPopMin | BZPopMax => 1,
-        XRead | XAwait | XReadGroup => 4,
-        SInterCard | ZInterCard | PfCount | Move | MSetNx => 0,
+        XRead | XAwait | XReadGroup | XClaim | XAutoClaim => 4,
+        SInterCard | ZInterCard | PfCount | Move | MSetNx | MSetEx => 0,
         _ if call.target().is_some() => 0,
         Sort | SortRo if { call.arguments }.any(|word| options::is(word, "GET")) => usize::MAX,
         _ => REPLIED_TIMES,
@@ -112,7 +114,9 @@ fn begin(call: ProgramCall<'_>) -> Step<Box<dyn Work>> {
         BZPopMax => Box::new(moving::FirstPop::single(KeyCommand::ZPopMax, call)),
         BitOp => Box::new(strings::BitOp::new(call)?),
         Lcs => Box::new(strings::Lcs::new(call)?),
-        MSetNx => Box::new(strings::MSetNx::new(call)),
+        MSetNx | MSetEx => Box::new(strings::MultiSet::new(call)?),
+        XClaim => Box::new(claims::Claim::new(call)?),
+        XAutoClaim => Box::new(claims::AutoClaim::new(call)?),
         XReadGroup => Box::new(group_read::GroupRead::new(call)?),
         ZRangeStore => Box::new(ranges::RangeStore::new(call)?),
         Sort | SortRo => Box::new(sort::Sort::new(call)?),

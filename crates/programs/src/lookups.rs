@@ -73,7 +73,7 @@ impl Lookups {
         let cell = match pattern {
             Pattern::Itself => Cell::Known(Some(element.to_vec())),
             Pattern::Key { before, behind, field }
-                if (1..=KEY_BYTES_MAX).contains(&(before.len() + element.len() + behind.len())) =>
+                if before.len() + element.len() + behind.len() <= KEY_BYTES_MAX =>
             {
                 let key = [before, element, behind].concat();
                 let core = core_of(&key, requester.context.hash_seed, requester.context.core_count);

@@ -14,16 +14,27 @@ use ringlane_types::program::{
 use ringlane_types::request::{Operation, ReplyLimit, Response};
 use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
 
-/// Maximum entries per stream for a blocking read without COUNT.
+/// The count to which a blocking read falls back if its reply is too long.
 const AWAITED_MAX: u64 = 1000;
 
+const ONLY_IN_GROUP: &str = "ERR The > ID can be specified only when calling XREADGROUP using the \
+    GROUP <group> <consumer> option.";
 const TOO_LONG: &str = limit_errors::LONG_STREAM_REPLY;
+
+/// Where the read of a stream begins.
+#[derive(Clone, Copy, Debug)]
+enum Start {
+    After(StreamId),
+    /// `$`.
+    AfterLast,
+    /// `+`.
+    AtLast,
+}
 
 /// The state of an XREAD command.
 #[derive(Debug, Default)]
 pub(crate) struct StreamRead {
-    /// Each key with the id after which it is read; `None` for `$`, its last id.
-    streams: Vec<(Vec<u8>, Option<StreamId>)>,
+    streams: Vec<(Vec<u8>, Start)>,
     count: u64,
     waits: bool,
     /// The index of the next stream, and the arguments of the request for it.
@@ -46,15 +57,26 @@ impl StreamRead {
     }
 
     fn read(&mut self, arguments: Arguments<'_>) -> Result<(), &'static str> {
-        let StreamReading { count, streams, key_count, group: None, skips_acks: false, .. } =
-            StreamReading::of(arguments)?
-        else {
-            return Err("ERR GROUP and NOACK are options of XREADGROUP");
-        };
-        self.count = count.unwrap_or(if self.waits { AWAITED_MAX } else { i64::MAX as u64 });
+        let StreamReading { count, streams, key_count, group, skips_acks, .. } =
+            StreamReading::of(arguments)?;
+        if group.is_some() {
+            return Err(
+                "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.",
+            );
+        } else if skips_acks {
+            return Err(
+                "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.",
+            );
+        }
+        self.count = count.unwrap_or(i64::MAX as u64);
         for (key, id) in streams.zip(streams.skip(key_count)) {
-            let id = (id != b"$").then(|| StreamId::parse(id, 0).ok_or(INVALID_STREAM_ID));
-            self.streams.push((key.to_vec(), id.transpose()?));
+            let start = match id {
+                b"$" => Start::AfterLast,
+                b"+" => Start::AtLast,
+                b">" => return Err(ONLY_IN_GROUP),
+                id => Start::After(StreamId::parse(id, 0).ok_or(INVALID_STREAM_ID)?),
+            };
+            self.streams.push((key.to_vec(), start));
         }
         Ok(())
     }
@@ -80,10 +102,11 @@ impl StreamRead {
                 .into_iter()
                 .for_each(&mut push);
             self.streams.iter().for_each(|(key, _)| push(key));
-            self.streams
-                .iter()
-                .flat_map(|(_, id)| id)
-                .for_each(|id| push(id.to_string().as_bytes()));
+            for (_, start) in &self.streams {
+                if let Start::After(id) = start {
+                    push(id.to_string().as_bytes());
+                }
+            }
             reply.bytes(&next);
         } else {
             reply.null();
@@ -108,16 +131,21 @@ impl Program for StreamRead {
             self.finish();
             return ProgramStep::Done(Response::Data(EncodedResp(&self.reply)));
         }
-        let (key, behind) = &self.streams[self.due];
+        let (key, start) = &self.streams[self.due];
         self.request.clear();
-        let function = match behind.and_then(StreamId::next) {
-            Some(first) => {
-                for word in [&first.to_string(), "+", "COUNT", &self.count.to_string()] {
-                    Arguments::push(&mut self.request, word.as_bytes());
-                }
+        let mut push = |words: [&str; 4]| {
+            words.iter().for_each(|word| Arguments::push(&mut self.request, word.as_bytes()));
+        };
+        let function = match *start {
+            Start::After(id) if id < StreamId::MAX => {
+                push([&format!("({id}"), "+", "COUNT", &self.count.to_string()]);
                 KeyCommand::XRange
             }
-            None => KeyCommand::XLastId,
+            Start::AtLast => {
+                push(["+", "-", "COUNT", "1"]);
+                KeyCommand::XRevRange
+            }
+            _ => KeyCommand::XLastId,
         };
         let call =
             Call { function, arguments: Arguments(&self.request), reply_limit: ReplyLimit::FULL };
@@ -139,10 +167,18 @@ impl Program for StreamRead {
             self.count = (self.count / 8).clamp(1, AWAITED_MAX);
             return;
         }
-        let (key, behind) = &mut self.streams[self.due];
+        let (key, start) = &mut self.streams[self.due];
+        if let (Start::AtLast, Some(DataItem::List(0))) = (*start, { data }.next()) {
+            *start = Start::AfterLast;
+            return;
+        }
         self.due += 1;
         match { data }.next() {
-            Some(DataItem::Bytes(last)) => *behind = behind.or(StreamId::parse(last, 0)),
+            Some(DataItem::Bytes(last)) => {
+                if let Start::AfterLast = start {
+                    *start = Start::After(StreamId::parse(last, 0).unwrap_or_default());
+                }
+            }
             Some(DataItem::List(0)) => {}
             Some(DataItem::List(_)) => {
                 self.found += 1;

@@ -2,14 +2,14 @@
 
 use std::mem;
 
-use crate::options::{SYNTAX, is, number, word};
+use crate::options::{NOT_AN_INTEGER, SYNTAX, is, number, word};
 use crate::requester::{Reply, Requester, Step, Stop, Work};
 use ringlane_functions::{
     COMMON_STEPS_MAX, COMMON_TOO_LONG, combine_bits, common_steps, common_subsequence,
 };
-use ringlane_types::call::{BitOperation, CommonForm};
+use ringlane_types::call::{Arguments, BitOperation, CommonForm, KeyCommand, integer};
 use ringlane_types::hash::core_of;
-use ringlane_types::program::{EventOverride, ProgramCall};
+use ringlane_types::program::{EventOverride, ProgramCall, ProgramKind};
 use ringlane_types::request::ReplyLimit;
 
 /// Steps of a comparison that count as one request.
@@ -126,38 +126,102 @@ impl Work for Lcs {
     }
 }
 
-/// MSETNX inside a transaction or script.
+/// MSETNX and MSETEX.
 #[derive(Debug)]
-pub(crate) struct MSetNx {
+pub(crate) struct MultiSet {
     pairs: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Whether all keys must exist, or none.
+    keys_exist: Option<bool>,
+    keeps_deadline: bool,
+    /// The expiry time in milliseconds, and whether it counts from now.
+    time: Option<(i64, bool)>,
     is_sorted: bool,
-    /// The number of keys that were found missing, and that have been stored.
+    /// The number of keys that have met the condition, and that have been stored.
     checked: usize,
     stored: usize,
 }
 
-impl MSetNx {
-    pub(crate) fn new(call: ProgramCall<'_>) -> Self {
-        let values = call.arguments.skip(1).step_by(2);
-        let pairs = call.sources().zip(values).map(|(key, value)| (key.to_vec(), value.to_vec()));
-        Self { pairs: pairs.collect(), is_sorted: false, checked: 0, stored: 0 }
+const INVALID_TIME: Stop = Stop::refused("ERR invalid expire time in 'msetex' command");
+
+impl MultiSet {
+    pub(crate) fn new(call: ProgramCall<'_>) -> Step<Self> {
+        let (mut arguments, is_counted) = (call.arguments, call.kind == ProgramKind::MSetEx);
+        let count = match is_counted {
+            true => {
+                arguments.next().and_then(integer).filter(|it| (1..=i32::MAX.into()).contains(it))
+            }
+            false => Some(arguments.count() as i64 / 2),
+        };
+        let count = count.ok_or(Stop::refused("ERR invalid numkeys value or out of range"))?;
+        let pair = |_| Some((arguments.next()?.to_vec(), arguments.next()?.to_vec()));
+        let mut this = Self {
+            pairs: (0..count).map(pair).collect::<Option<_>>().ok_or(SYNTAX)?,
+            keys_exist: (!is_counted).then_some(false),
+            keeps_deadline: false,
+            time: None,
+            is_sorted: false,
+            checked: 0,
+            stored: 0,
+        };
+        this.read_options(arguments)?;
+        Ok(this)
+    }
+
+    /// Parses `[NX|XX] [EX|PX|EXAT|PXAT TIME|KEEPTTL]`.
+    fn read_options(&mut self, mut options: Arguments<'_>) -> Step {
+        let mut time = None;
+        while let Some(option) = options.next() {
+            let unit = ["EX", "PX", "EXAT", "PXAT"].into_iter().find(|unit| is(option, unit));
+            if is(option, "NX") && self.keys_exist != Some(true) {
+                self.keys_exist = Some(false);
+            } else if is(option, "XX") && self.keys_exist != Some(false) {
+                self.keys_exist = Some(true);
+            } else if is(option, "KEEPTTL") && time.is_none() {
+                self.keeps_deadline = true;
+            } else if !self.keeps_deadline && time.is_none_or(|(it, _)| Some(it) == unit) {
+                time = Some(unit.zip(options.next()).ok_or(SYNTAX)?);
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+        if let Some((unit, time)) = time {
+            let millis = integer(time)
+                .ok_or(NOT_AN_INTEGER)?
+                .checked_mul(if unit.starts_with('E') { 1000 } else { 1 });
+            self.time = Some((millis.filter(|it| *it > 0).ok_or(INVALID_TIME)?, unit.len() == 2));
+        }
+        Ok(())
     }
 }
 
-impl Work for MSetNx {
+impl Work for MultiSet {
     fn step(&mut self, requester: &mut Requester) -> Step {
         if !mem::replace(&mut self.is_sorted, true) {
+            if let Some((millis, true)) = self.time {
+                let at = millis.checked_add_unsigned(requester.context.now.as_millis());
+                self.time = Some((at.ok_or(INVALID_TIME)?, false));
+            }
             // Each core is then visited once. The sort is stable, so a key's last value wins.
             let (seed, cores) = (requester.context.hash_seed, requester.context.core_count);
             self.pairs.sort_by_cached_key(|(key, _)| core_of(key, seed, cores));
-        } else if let Some((key, _)) = self.pairs.get(self.checked) {
-            if requester.exists(key)? {
+        } else if let Some((exists, (key, _))) = self.keys_exist.zip(self.pairs.get(self.checked)) {
+            if requester.exists(key)? != exists {
                 return Err(Stop::count(0));
             }
             self.checked += 1;
         } else {
             let (key, value) = self.pairs.get_mut(self.stored).ok_or_else(|| Stop::count(1))?;
-            requester.set(key, || mem::take(value))?;
+            requester.has_changed = true;
+            match self.time {
+                Some((at, _)) => {
+                    let at = at.to_string();
+                    requester.call(key, KeyCommand::Set, &[value, b"PXAT", at.as_bytes()])?;
+                }
+                None if self.keeps_deadline => {
+                    requester.call(key, KeyCommand::Set, &[value, b"KEEPTTL"])?;
+                }
+                None => requester.set(key, || mem::take(value))?,
+            }
             self.stored += 1;
         }
         Ok(())

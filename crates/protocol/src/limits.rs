@@ -11,11 +11,15 @@ pub struct Limits {
     /// In the Redis protocol only the value counts. A larger store is rejected as too large and its
     /// data is skipped.
     pub item_bytes_max: u32,
+    /// Replaces a lower `item_bytes_max` in the Redis protocol.
+    pub redis_value_bytes_max: u32,
+    /// Replaces a lower `multiget_line_bytes_max` in the Redis protocol.
+    pub redis_command_bytes_max: usize,
     /// A line that has no end after this many bytes closes the connection (memcached: 2048),
     /// except `get` and `gets`, which `multiget_line_bytes_max` bounds.
     pub line_bytes_max: usize,
     /// Longest accepted `get` or `gets` line, in bytes; a longer one closes the connection. Also
-    /// limits a Redis command, unless [`Limits::command_bytes_max`] is larger.
+    /// limits a Redis command, unless [`Limits::query_bytes_max`] raises it.
     pub multiget_line_bytes_max: usize,
     /// Maximum words in a Redis command array, [`Limits::WORDS_LEAST`] to [`Limits::WORDS_MOST`];
     /// more close the connection.
@@ -28,6 +32,9 @@ pub struct Limits {
     /// `MSET`, `DEL` and `UNLINK` on one hash tag are transactions up to this length. Zero outside
     /// a strict cluster.
     pub atomic_write_bytes_max: usize,
+    /// Whether `MGET`, `MSET`, `DEL` and similar commands are atomic for any keys: on a standalone
+    /// node.
+    pub isolates_multi_key: bool,
     /// Number of databases that can be selected, 1 to
     /// [`Database::COUNT_MAX`].
     pub databases: u8,
@@ -43,12 +50,15 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             item_bytes_max: 1 << 20,
+            redis_value_bytes_max: 0,
+            redis_command_bytes_max: 0,
             line_bytes_max: 2048,
             multiget_line_bytes_max: 8 << 20,
             words_max: Self::WORDS_MOST,
             body_bytes_streamed: 16 << 10,
             transaction_bytes_max: 8 << 20,
             atomic_write_bytes_max: 0,
+            isolates_multi_key: false,
             databases: Database::COUNT_MAX as u8,
             pinned: Databases::NONE,
             hosts: AllowedHosts::default(),
@@ -65,7 +75,8 @@ impl Limits {
 
     /// Maximum bytes of a Redis command that is buffered whole.
     pub fn query_bytes_max(&self) -> usize {
-        self.multiget_line_bytes_max.max(self.command_bytes_max())
+        (self.multiget_line_bytes_max.max(self.redis_command_bytes_max))
+            .max(self.value_bytes_max() + (64 << 10))
     }
 
     /// Database `number`, if there is one.
@@ -74,15 +85,16 @@ impl Limits {
         Database::new(number)
     }
 
-    /// Maximum bytes of one command queued in a transaction. Enough for the longest item.
-    pub fn command_bytes_max(&self) -> usize {
-        self.item_bytes_max as usize + (64 << 10)
+    /// The longest value in the Redis protocol.
+    #[inline]
+    pub fn value_bytes_max(&self) -> usize {
+        self.item_bytes_max.max(self.redis_value_bytes_max) as usize
     }
 
-    /// Whether a value of this length is within [`Limits::item_bytes_max`], as Redis counts.
+    /// Whether the Redis protocol accepts a value of this length.
     #[inline]
     pub fn value_fits(&self, value_bytes: usize) -> bool {
-        value_bytes <= self.item_bytes_max as usize
+        value_bytes <= self.item_bytes_max as usize || value_bytes <= self.value_bytes_max()
     }
 
     /// Whether an item of these lengths is within [`Limits::item_bytes_max`], as memcached counts.

@@ -19,8 +19,27 @@ pub enum RespQuery<'b> {
     /// CLIENT LIST and CLIENT KILL, with valid arguments of
     /// [`ClientFilter::read`](crate::resp::ClientFilter::read).
     Clients(ClientAction, Arguments<'b>),
-    /// CLIENT PAUSE: suspends all clients for this many milliseconds. CLIENT UNPAUSE is 0.
-    Pause(u32),
+    /// CLIENT PAUSE and UNPAUSE.
+    Pause {
+        /// The length of the pause; 0 ends a pause.
+        millis: u32,
+        /// Whether commands that only read continue.
+        is_for_writes: bool,
+    },
+    /// WAITAOF.
+    AwaitLog {
+        /// Whether the client waits for this node's log.
+        is_local: bool,
+        /// The timeout; 0 for none.
+        millis: u64,
+    },
+    /// SHUTDOWN.
+    Shutdown {
+        /// Whether the client has given SAVE or NOSAVE.
+        saves: Option<bool>,
+    },
+    /// SENTINEL.
+    Sentinel(SentinelQuery<'b>),
     /// CLIENT TRACKING with REDIRECT, whose target connection must exist.
     Redirect(crate::resp::Tracking<'b>),
     /// CLIENT UNBLOCK: unblocks a blocked client.
@@ -83,6 +102,21 @@ pub enum RespQuery<'b> {
     Acl(AclQuery<'b>),
 }
 
+/// A subcommand of SENTINEL, with its service name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SentinelQuery<'b> {
+    /// GET-MASTER-ADDR-BY-NAME.
+    Address(&'b [u8]),
+    /// MASTERS.
+    Masters,
+    /// MASTER.
+    Master(&'b [u8]),
+    /// REPLICAS or SLAVES.
+    Replicas(&'b [u8]),
+    /// SENTINELS.
+    Sentinels(&'b [u8]),
+}
+
 impl RespQuery<'_> {
     /// Whether the query has no effect other than its reply.
     pub fn only_reads(&self) -> bool {
@@ -96,7 +130,8 @@ impl RespQuery<'_> {
                     | Self::Monitor(_)
                     | Self::Stalls(StallQuery::Reset(_))
                     | Self::SetConfig(_)
-                    | Self::Pause(_)
+                    | Self::Pause { .. }
+                    | Self::Shutdown { .. }
                     | Self::Redirect(_)
                     | Self::Unblock { .. }
                     | Self::Acl(_)
@@ -156,6 +191,8 @@ pub enum StallQuery<'b> {
 /// A subcommand of ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AclQuery<'b> {
+    /// GENPASS, with this many bits.
+    Password(usize),
     /// The user of the connection.
     WhoAmI,
     /// The names of all users.

@@ -302,12 +302,21 @@ impl Pipeline {
     /// Whether a request with this `order` must be deferred because it conflicts with one here.
     #[inline]
     pub fn conflicts(&self, order: Order) -> bool {
-        !self.loose.is_empty() && self.conflicts_before(self.slots.len(), order)
+        (!self.loose.is_empty() || self.has_writes()) && self.conflicts_before(self.len(), order)
     }
 
+    /// Whether a write of the connection has yet to complete.
+    #[inline]
+    pub fn has_writes(&self) -> bool {
+        self.loose.has_writes()
+    }
+
+    #[inline]
     fn conflicts_before(&self, position: usize, order: Order) -> bool {
-        self.loose.may_conflict(order)
-            && self.slots.iter().take(position).any(|slot| slot.order.conflicts(order))
+        let earlier = || self.slots.range(..position).rev();
+        let is_sent = |slot: &Slot| matches!(slot.state, State::Waiting { .. });
+        self.loose.may_conflict(order) && earlier().any(|slot| slot.order.conflicts(order))
+            || order.announces() && order.awaits_writes(earlier().map(|it| (it.order, is_sent(it))))
     }
 
     /// Adds a request that completes later. Returns the sequence number for [`Pipeline::complete`].
@@ -451,7 +460,9 @@ impl Pipeline {
         slot.allowed = allowed;
         self.sums.went(allowed);
         if !loose {
-            self.loose.remove(std::mem::take(&mut slot.order));
+            self.loose.remove(slot.order);
+            slot.order = slot.order.fixed();
+            self.loose.add(slot.order);
         }
         (self.first.wrapping_add(position as u32), *deferred)
     }

@@ -42,7 +42,7 @@ pub use table::Refused;
 use table::{Names, Table};
 
 /// Longest name of a channel, and longest pattern, in bytes.
-pub const NAME_BYTES_MAX: usize = 512;
+pub const NAME_BYTES_MAX: usize = 64 << 10;
 /// The overhead of a message in a queue, in bytes.
 const ENTRY_BYTES: usize = size_of::<Rc<[u8]>>();
 /// The capacity, in messages, that an empty queue keeps.
@@ -149,6 +149,8 @@ struct Subscriber {
     is_tracking: bool,
     /// Whether any subscription may match keyspace notifications.
     hears_of_keys: bool,
+    /// Whether the subscriber expects keyspace notifications only for the slots of this node.
+    is_per_node: bool,
     /// A client whose changes are not reported to this subscriber (NOLOOP); 0 for none.
     silent_for: u64,
     /// The id of the connection that receives the invalidations instead; 0 for none.
@@ -158,6 +160,15 @@ struct Subscriber {
     is_due: bool,
     /// Whether the subscriber has left or was disconnected, and so gets no more messages.
     is_gone: bool,
+}
+
+/// The subscribers that a message is meant for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// Every subscriber.
+    All,
+    /// The subscribers that are not [per node](PubSub::set_per_node).
+    ExceptPerNode,
 }
 
 /// The bytes that are freed when a message leaves a queue.
@@ -199,6 +210,7 @@ impl PubSub {
             tracked: Names::default(),
             is_tracking: false,
             hears_of_keys: false,
+            is_per_node: false,
             silent_for: 0,
             redirect: 0,
             waiting: VecDeque::new(),
@@ -290,20 +302,37 @@ impl PubSub {
     /// Queues a message for all subscribers of its channel and of patterns that match it. Returns their
     /// number.
     pub fn publish(&mut self, kind: ChannelKind, channel: &[u8], message: &[u8]) -> u32 {
+        self.publish_to(Audience::All, kind, channel, message)
+    }
+
+    /// Marks a subscriber as a client of Redis' cluster mode, which subscribes at every node.
+    pub fn set_per_node(&mut self, id: SubscriberId, is_per_node: bool) {
+        self.subscribers[id.slot() as usize].is_per_node = is_per_node;
+    }
+
+    /// Like [`PubSub::publish`], for some of the subscribers.
+    pub fn publish_to(
+        &mut self,
+        audience: Audience,
+        kind: ChannelKind,
+        channel: &[u8],
+        message: &[u8],
+    ) -> u32 {
         assert_ne!(kind, ChannelKind::Pattern, "nobody publishes to a pattern");
         if channel.len() > NAME_BYTES_MAX {
             return 0;
         }
         let mut receivers = 0;
         if let Some(found) = self.table.find(kind, channel) {
-            receivers += self.queue_for_all(found, &frame::message(kind, channel, message));
+            receivers +=
+                self.queue_for_all(audience, found, &frame::message(kind, channel, message));
         }
         if kind == ChannelKind::Channel {
             for at in 0..self.table.patterns().len() {
                 let (id, pattern) = &self.table.patterns()[at];
                 if pattern.matches(channel) {
                     let frame = frame::matched(self.table.name(*id), channel, message);
-                    receivers += self.queue_for_all(*id, &frame);
+                    receivers += self.queue_for_all(audience, *id, &frame);
                 }
             }
         }
@@ -325,7 +354,12 @@ impl PubSub {
     }
 
     /// Queues a message for the subscribers of a channel or pattern. Returns their number.
-    fn queue_for_all(&mut self, channel: u32, frame: &Rc<[u8]>) -> u32 {
+    fn queue_for_all(&mut self, audience: Audience, channel: u32, frame: &Rc<[u8]>) -> u32 {
+        if audience == Audience::ExceptPerNode {
+            let mut subscribers = self.table.subscribers(channel).to_vec();
+            subscribers.retain(|id| !self.subscribers[*id as usize].is_per_node);
+            return self.queue(&subscribers, frame);
+        }
         let subscribers = mem::take(self.table.subscribers_mut(channel));
         let receivers = self.queue(&subscribers, frame);
         *self.table.subscribers_mut(channel) = subscribers;
@@ -480,6 +514,20 @@ impl PubSub {
         visit: impl FnMut(&[u8], usize),
     ) -> Option<usize> {
         self.table.some_names(kind, from, visit)
+    }
+
+    /// The number of subscribers that [`PubSub::publish`] would reach.
+    pub fn receiver_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
+        let patterns = self.table.patterns().iter().filter(|_| kind == ChannelKind::Channel);
+        let matching = patterns.filter(|(_, pattern)| pattern.matches(channel));
+        let count =
+            |(id, _): &(_, _)| self.subscriber_count(ChannelKind::Pattern, self.table.name(*id));
+        self.subscriber_count(kind, channel) + matching.map(count).sum::<usize>()
+    }
+
+    /// The number of names of a kind that have subscribers.
+    pub fn name_count(&self, kind: ChannelKind) -> usize {
+        self.table.count(kind)
     }
 
     /// The number of subscribers to a name.

@@ -24,6 +24,7 @@ mod numbers;
 mod registry;
 mod replies;
 mod run;
+mod sharing;
 #[cfg(test)]
 mod tests;
 

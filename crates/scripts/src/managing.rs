@@ -102,7 +102,12 @@ impl Scripts {
                 self.kill(command == FunctionKill)?;
                 reply.word("OK");
             }
-            FunctionDelete if self.revise(|it| it.delete_library(first)) => reply.word("OK"),
+            FunctionDelete
+                if self.revise(|it| it.delete_library(first))
+                    || self.sharing.adopt(first, None) =>
+            {
+                reply.word("OK")
+            }
             FunctionDelete => return Err("ERR Library not found".into()),
             FunctionDump => reply.bytes(&self.dump()),
             FunctionList => self.list(arguments, reply)?,

@@ -3,6 +3,8 @@
 //!
 //! A short script that its core has already cached reads only one shared counter.
 
+use crate::sharing::Sharing;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -55,6 +57,9 @@ pub struct Scripts {
     edition: AtomicU64,
     /// Which changes of the libraries are on the disk.
     pub keeping: LibraryKeeping,
+    pub(crate) sharing: Sharing,
+    /// The approximate memory of all interpreters.
+    pub(crate) interpreter_bytes: AtomicUsize,
     numbers: AtomicU64,
     long: Mutex<Vec<Arc<LongScript>>>,
     busy_after_millis: AtomicU64,
@@ -72,6 +77,8 @@ impl Scripts {
             registry: Mutex::default(),
             edition: AtomicU64::new(0),
             keeping: LibraryKeeping::default(),
+            sharing: Sharing::default(),
+            interpreter_bytes: AtomicUsize::new(0),
             numbers: AtomicU64::new(0),
             long: Mutex::default(),
             busy_after_millis: AtomicU64::new(u64::MAX),
@@ -103,7 +110,10 @@ impl Scripts {
 
     /// Returns the numbers of scripts, libraries and functions.
     pub fn counts(&self) -> ScriptCounts {
-        self.registry().counts()
+        ScriptCounts {
+            interpreter_bytes: self.interpreter_bytes.load(Relaxed),
+            ..self.registry().counts()
+        }
     }
 
     pub(crate) fn registry(&self) -> MutexGuard<'_, Registry> {

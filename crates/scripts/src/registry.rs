@@ -27,6 +27,8 @@ pub struct ScriptCounts {
     pub functions: usize,
     /// Bytes of source of scripts and libraries.
     pub bytes: usize,
+    /// The approximate memory of the Lua interpreters.
+    pub interpreter_bytes: usize,
 }
 
 /// A library and its functions.
@@ -79,13 +81,14 @@ impl Registry {
         self.caches.iter().find_map(|cache| cache.scripts.get(digest))
     }
 
-    pub(crate) fn add_script(&mut self, code: &Code, is_loaded: bool) {
+    /// Caches a script. Returns false if the script is known.
+    pub(crate) fn add_script(&mut self, code: &Code, is_loaded: bool) -> bool {
         let digest: Digest = code.name().try_into().expect("scripts are named by digests");
         if is_loaded {
             self.caches[0].remove(&digest);
         }
         if self.script(&digest).is_some() {
-            return;
+            return false;
         }
         let cache = &mut self.caches[usize::from(is_loaded)];
         cache.bytes += code.text.len();
@@ -96,6 +99,19 @@ impl Registry {
         {
             cache.remove(&{ cache.order[0] });
         }
+        true
+    }
+
+    pub(crate) fn remove_script(&mut self, digest: &[u8]) {
+        if let Ok(digest) = digest.try_into() {
+            self.caches.iter_mut().for_each(|cache| cache.remove(digest));
+        }
+    }
+
+    /// The scripts of SCRIPT LOAD and the libraries, each with whether it is a library.
+    pub(crate) fn loaded(&self) -> impl Iterator<Item = (bool, &Code)> {
+        let scripts = self.caches[1].scripts.values().map(|code| (false, code));
+        scripts.chain(self.libraries.values().map(|library| (true, &library.code)))
     }
 
     pub(crate) fn flush_scripts(&mut self) {
@@ -158,6 +174,7 @@ impl Registry {
             libraries: self.libraries.len(),
             functions: self.functions.len(),
             bytes: library_bytes.chain(self.caches.iter().map(|cache| cache.bytes)).sum(),
+            interpreter_bytes: 0,
         }
     }
 }

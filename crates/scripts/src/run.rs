@@ -25,7 +25,7 @@ mod foreign;
 const NO_FUNCTION: &str = "ERR Function not found";
 const NOT_KEPT: &str = "MISCONF the libraries have changed, but could not be written to --snapshot-dir: see the node's log";
 /// Longest script or library in bytes: its digest is computed in one go.
-const TEXT_BYTES_MAX: usize = 256 << 10;
+const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Maximum libraries that one command loads.
 const LIBRARIES_MAX: usize = 1024;
 /// How long a library may take to register its functions.
@@ -81,8 +81,11 @@ enum Stage {
         words: Vec<u8>,
     },
     Running,
-    /// The reply waits until this revision of the libraries is on disk.
-    Keeping(u64),
+    /// The reply waits until a change is on the disk and on the other nodes, by these revisions.
+    Keeping {
+        disk: Option<u64>,
+        cluster: u64,
+    },
 }
 
 /// An interpreter, and the command that it works on.
@@ -96,6 +99,8 @@ pub struct ScriptRun {
     /// Scripts by digest and functions by name, as of this edition of the node's registry.
     known: [HashMap<Box<[u8]>, Callee>; 2],
     known_bytes: usize,
+    /// The interpreter's share of the node's `interpreter_bytes`.
+    reported_bytes: usize,
     latest_digest: code::LatestDigest,
     /// Cached libraries of other nodes, newest first.
     foreign: Vec<Library>,
@@ -130,6 +135,7 @@ impl ScriptRun {
             fiber: None,
             known: Default::default(),
             known_bytes: 0,
+            reported_bytes: 0,
             latest_digest: code::LatestDigest::default(),
             foreign: Vec::new(),
             edition: 0,
@@ -169,6 +175,10 @@ impl ScriptRun {
                 .node
                 .manage(command, arguments, &mut DataWriter(&mut self.buffer))
                 .map(|()| self.keep_libraries()),
+            ScriptFlush => self
+                .node
+                .manage(command, arguments, &mut DataWriter(&mut self.buffer))
+                .map(|()| self.await_change(None)),
             _ => self.node.manage(command, arguments, &mut DataWriter(&mut self.buffer)),
         };
         outcome.unwrap_or_else(|error| self.fail(&error));
@@ -224,7 +234,7 @@ impl ScriptRun {
 
     /// Runs until the script needs its owner or is done.
     pub fn resume(&mut self) -> ScriptStep {
-        while !matches!(self.stage, Stage::Replied | Stage::Keeping(_))
+        while !matches!(self.stage, Stage::Replied | Stage::Keeping { .. })
             && let Some(fiber) = self.fiber.as_mut()
         {
             // A paused script may have taken the buffer out of its cell, so buffers are swapped.
@@ -244,10 +254,12 @@ impl ScriptRun {
                 Event::Done => self.follow().unwrap_or_else(|error| self.fail(&error)),
             }
         }
-        if let Stage::Keeping(revision) = self.stage {
+        if let Stage::Keeping { disk, cluster } = self.stage {
             self.watch();
-            match (self.node.keeping.outcome(revision), self.verdict.take()) {
+            match (disk.map_or(Some(true), |it| self.node.keeping.outcome(it)), self.verdict.take())
+            {
                 (None, None) => return ScriptStep::Pause,
+                (_, None) if !self.node.sharing.is_shared(cluster) => return ScriptStep::Pause,
                 (Some(true), _) => self.stage = Stage::Replied,
                 _ => self.fail(NOT_KEPT),
             }
@@ -255,7 +267,16 @@ impl ScriptRun {
         if let Some(long) = self.long.take() {
             self.node.record_ended(&long);
         }
+        let bytes = self.fiber.as_ref().map_or(0, |fiber| fiber.meter().bytes());
+        if bytes.abs_diff(self.reported_bytes) > bytes / 2 {
+            self.report_memory(bytes);
+        }
         ScriptStep::Done
+    }
+
+    fn report_memory(&mut self, bytes: usize) {
+        let change = bytes.wrapping_sub(mem::replace(&mut self.reported_bytes, bytes));
+        self.node.interpreter_bytes.fetch_add(change, Relaxed);
     }
 
     /// Interrupts a script that was killed or has timed out. Call it during slow commands too.
@@ -423,8 +444,11 @@ impl ScriptRun {
             return Err(format!("OOM a node has at most {LIBRARIES_MAX} libraries"));
         }
         let library = |text| Code::library(self.node.next_number(), checked(text)?).map(Arc::new);
-        let codes = texts.map(library).collect::<Result<_, _>>()?;
-        self.register_next(codes, Vec::new(), policy)
+        let codes: Vec<_> = texts.map(library).collect::<Result<_, _>>()?;
+        let is_repeated = policy == Policy::Append
+            && !self.is_patient
+            && codes.iter().all(|code| self.node.sharing.adopt(code.name(), Some(&code.text)));
+        self.register_next(codes, Vec::new(), if is_repeated { Policy::Replace } else { policy })
     }
 
     fn register_next(
@@ -451,10 +475,21 @@ impl ScriptRun {
         Ok(())
     }
 
-    /// Delays the reply to a library change if the change must reach the disk first.
+    /// Delays the reply to a library change until the change is on the disk, if it must be.
     fn keep_libraries(&mut self) {
-        if let Some(revision) = self.node.keeping.record_change() {
-            (self.stage, self.has_written) = (Stage::Keeping(revision), true);
+        let disk = self.node.keeping.record_change();
+        self.await_change(disk);
+    }
+
+    /// Delays the reply to a client's change until the other nodes have the change, and the disk
+    /// has the revision `disk`.
+    fn await_change(&mut self, disk: Option<u64>) {
+        if self.is_patient {
+            return;
+        }
+        let cluster = self.node.sharing.record_change();
+        if disk.is_some() || cluster > 0 {
+            (self.stage, self.has_written) = (Stage::Keeping { disk, cluster }, true);
         }
     }
 
@@ -485,13 +520,16 @@ impl ScriptRun {
             return Err(verdict.into());
         }
         match stage {
-            Stage::Replied | Stage::Running | Stage::Keeping(_) => Ok(()),
+            Stage::Replied | Stage::Running | Stage::Keeping { .. } => Ok(()),
             _ if EncodedResp(&self.buffer).is_error() => Ok(()),
             Stage::Compiling(code, words) => {
-                self.node.registry().add_script(&code, words.is_none());
+                let is_new = self.node.registry().add_script(&code, words.is_none());
                 let Some((keys, words)) = words else {
                     self.buffer.clear();
                     DataWriter(&mut self.buffer).bytes(code.name());
+                    if is_new {
+                        self.await_change(None);
+                    }
                     return Ok(());
                 };
                 self.buffer = words;
@@ -526,10 +564,19 @@ impl Scripts {
     /// # Errors
     /// The error that FUNCTION RESTORE would return.
     pub fn restore(self: &Arc<Self>, dump: &[u8]) -> Result<(), String> {
+        self.execute_now(RespCommand::FunctionRestore, &[dump])
+    }
+
+    /// Executes a command that loads libraries, without pausing.
+    pub(crate) fn execute_now(
+        self: &Arc<Self>,
+        command: RespCommand,
+        words: &[&[u8]],
+    ) -> Result<(), String> {
         let (mut run, mut arguments) = (ScriptRun::new(Arc::clone(self)), Vec::new());
         run.is_patient = true;
-        Arguments::push(&mut arguments, dump);
-        run.begin(RespCommand::FunctionRestore, Arguments(&arguments), false);
+        words.iter().for_each(|word| Arguments::push(&mut arguments, word));
+        run.begin(command, Arguments(&arguments), false);
         while run.resume() != ScriptStep::Done {}
         match run.buffer.strip_prefix(b"-") {
             Some(error) => Err(String::from_utf8_lossy(error.trim_ascii_end()).into_owned()),
@@ -541,11 +588,12 @@ impl Scripts {
 fn checked(text: &[u8]) -> Result<&[u8], &'static str> {
     Some(text)
         .filter(|text| text.len() <= TEXT_BYTES_MAX)
-        .ok_or("ERR a script or library has at most 256 KiB")
+        .ok_or("ERR a script or library has at most 1 MiB")
 }
 
 impl Drop for ScriptRun {
     fn drop(&mut self) {
+        self.report_memory(0);
         self.long.iter().for_each(|long| self.node.record_ended(long));
     }
 }

@@ -141,11 +141,7 @@ impl Shard {
         let put = Put {
             database: request.database(),
             flags: 0,
-            deadline: if gone {
-                Deadline::NEVER
-            } else {
-                self.versions.rounded_deadline(deadline, version)
-            },
+            deadline: if gone { Deadline::NEVER } else { deadline },
             marks: if arithmetic.binary_key { BINARY_KEY } else { 0 },
             version,
             content: Content::Bytes(digits),

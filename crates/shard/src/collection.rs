@@ -38,6 +38,7 @@ pub(crate) mod checkpoint;
 mod chunks;
 mod copying;
 pub(crate) mod field_expiry;
+mod gathered;
 mod hits;
 mod moving;
 pub(crate) mod ready_keys;
@@ -151,7 +152,7 @@ impl Collections {
             return;
         }
         while let Some(block) = collection.take_block() {
-            items.slab_mut().free(ItemRef(block.0));
+            items.slab_mut().free_block(block);
         }
     }
 }
@@ -195,6 +196,9 @@ impl Shard {
             long.before = head.map(|head| head.version);
         }
         let has_changed = self.run_slice(call, head, &mut collection, &mut long, now);
+        if call.function.is_about_groups() {
+            ringlane_collections::name_missing_group(call, request.key, &mut self.scratch.reply);
+        }
         let mut has_elements = collection.count() > 0;
         let is_kept = self.return_collection(request, found, collection, has_changed, now);
         self.expiry.timed_call.clear();
@@ -290,6 +294,7 @@ impl Shard {
         let mut chunks = chunks!(self, head.map_or(ItemRef(0), |head| head.item), now);
         let has_changed =
             run(call, collection, &mut chunks, &context, &mut reply, &mut long.progress);
+        chunks.finish();
         self.items.set_working(false);
         if let Some(head) = &head {
             self.items.unguard(head);
@@ -450,13 +455,12 @@ impl Shard {
     ) -> Deadline {
         let deadline = match (old, self.default_ttl) {
             (Some(old), _) => self.items.deadline_of(old),
-            (None, Some(ttl)) => self
-                .versions
-                .rounded_deadline(Deadline::at(now.after(ttl)), self.versions.next_version()),
+            (None, Some(ttl)) => Deadline::at(now.after(ttl)),
             (None, None) => Deadline::NEVER,
         };
         let accessed = self.allocator.access_time_new(item, request.hash, now, &mut self.items);
-        let code = if shape.has(HAS_TTL) { self.items.deadline_code(deadline, now) } else { 0 };
+        let code =
+            if shape.has(HAS_TTL) { self.items.deadline_code(item, deadline, now) } else { 0 };
         let (version, epoch) = (self.versions.take_cas(), self.items.flush().epoch);
         let memory = self.items.memory_mut();
         let (key_len, marks) = (shape.key_len(), item::BINARY_KEY | item::FETCHED);

@@ -25,7 +25,11 @@ impl Shard {
         let flags = old.flags(memory);
         let old_bytes = old.value_bytes(memory);
         let value_bytes = old_bytes + content.len();
-        if !self.items.fits(request.key.len(), value_bytes as u64) {
+        // Only Redis' APPEND both creates a missing key and keeps the old value if it is refused.
+        let is_redis = store.vivify.is_some() && !store.refusal_removes;
+        if !self.items.fits(request.key.len(), value_bytes as u64)
+            || !is_redis && value_bytes > self.items.memcached_bytes_max as usize
+        {
             self.items.drop_content(content, &mut self.observers);
             return Ok(Response::NotStored);
         }

@@ -1,15 +1,15 @@
 //! Encodes an item's expiry time (its *deadline*) in four bytes.
 //!
-//! Up to 24.8 days ahead the code is exact: milliseconds modulo 2^31. Beyond that it is whole
-//! seconds modulo 2^31 with the top bit set, rounded down, which reaches 68 years ahead; later
-//! deadlines are clamped to that. A code is decoded relative to a *base* that no stored deadline
-//! precedes: the TTL wheel's own time, which never passes an item that the wheel still holds. The
-//! wrap-around is therefore safe however far the wheel lags.
+//! Up to 24.8 days ahead the code is exact: milliseconds modulo 2^31. Beyond that it is *coarse*:
+//! whole seconds modulo 2^31 with the top bit set, rounded down and clamped to 68 years ahead. The
+//! slab keeps what a coarse code omits (`slab::deadlines`). A code is decoded relative to a *base*
+//! that no stored deadline precedes: the TTL wheel's own time, which never passes an item that the
+//! wheel still holds. The wrap-around is therefore safe however far the wheel lags.
 //!
 //! Rejected alternatives: eight bytes for every item; and milliseconds since process start, which
 //! would rule out distant absolute deadlines.
 
-use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::time::Deadline;
 
 /// The code of [`Deadline::NEVER`].
 pub(super) const NEVER: u32 = u32::MAX;
@@ -17,22 +17,10 @@ pub(super) const NEVER: u32 = u32::MAX;
 const SECONDS: u32 = 1 << 31;
 const MASK: u32 = SECONDS - 1;
 
-/// Replicas store deadlines further ahead than this in whole seconds: 20 days, so that a nearer one
-/// stays exact even if the base of a replica lags by days.
-const EXACT_MILLIS: u64 = 20 * 86_400_000;
-/// Replicas clamp deadlines to this far ahead: 67 years.
-const AHEAD_MILLIS_MAX: u64 = 67 * 365 * 86_400_000;
-
-/// `deadline` rounded so that every shard with a replica of what was written at `written` stores
-/// the same: the result of [`encode`] depends on each shard's base.
-#[inline]
-pub(super) fn rounded(deadline: Deadline, written: Instant) -> Deadline {
-    let ahead = deadline.as_millis().saturating_sub(written.as_millis());
-    if ahead <= EXACT_MILLIS || deadline.is_never() {
-        return deadline;
-    }
-    let millis = written.as_millis() + ahead.min(AHEAD_MILLIS_MAX);
-    Deadline::from_millis(millis / 1000 * 1000)
+/// Whether `code` may stand for an earlier time than its deadline.
+#[inline(always)]
+pub(super) fn is_coarse(code: u32) -> bool {
+    (SECONDS..NEVER).contains(&code)
 }
 
 /// The code of `deadline`, which is at or after `base_millis`. Earlier ones are treated as the

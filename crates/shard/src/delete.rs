@@ -104,7 +104,6 @@ impl Shard {
             head.version
         };
         let stale = if delete.invalidate { STALE } else { 0 };
-        let deadline = self.versions.rounded_deadline(deadline, version);
         let marks = head.marks & BINARY_KEY | stale;
         let database = request.database();
         let put = Put { database, flags, deadline, marks, version, content: Content::Bytes(b"") };

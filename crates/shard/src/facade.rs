@@ -589,6 +589,7 @@ impl Shard {
     /// Records whether any client is blocked waiting for elements of a key.
     pub fn await_elements(&mut self, hash: KeyHash, is_awaited: bool) {
         self.collections.await_elements(hash, is_awaited);
+        self.items.removed_streams.get_or_insert_default();
     }
 
     /// Records that no client is blocked on any key.
@@ -600,7 +601,7 @@ impl Shard {
     /// register the key again to keep waiting.
     #[inline]
     pub fn take_filled(&mut self) -> Option<KeyBuf> {
-        self.collections.take_filled()
+        self.collections.take_filled(&mut self.items)
     }
 
     /// Makes long collection commands that have a reply limit return unexecuted, marked with
@@ -619,6 +620,31 @@ impl Shard {
     /// Sets the size limits for packed collections. They apply when a collection next grows.
     pub fn set_thresholds(&mut self, thresholds: Thresholds) {
         self.collections.set_thresholds(thresholds);
+    }
+
+    /// Whether this many new strings, of `bytes` in all, certainly find memory.
+    pub fn can_store(&self, count: usize, bytes: usize) -> bool {
+        let slab = self.items.slab();
+        // Each string may need a page of another class, and the index one more.
+        let pages = count.min(slab.classes.len()) + 2 * bytes / slab.page_bytes() + 2;
+        self.allocator.evicts_any_key() || slab.pages_free() as usize > pages
+    }
+
+    /// Whether any chunk in use is larger than `bytes`. If not, no string is.
+    pub fn has_chunks_above(&self, bytes: u32) -> bool {
+        let classes = self.items.slab().classes.iter().rev();
+        classes.take_while(|class| class.chunk_bytes > bytes).any(|class| class.used > 0)
+    }
+
+    /// Whether a key has a value of more than `bytes`, which may have expired.
+    pub fn is_longer(&self, key: &[u8], hash: KeyHash, bytes: u32) -> bool {
+        let found = self.items.find_any(key, hash);
+        found.is_some_and(|(_, head)| head.value_bytes(self.items.memory()) > bytes as usize)
+    }
+
+    /// Sets a lower item size limit for appends in memcached's protocols.
+    pub fn set_memcached_limit(&mut self, item_bytes_max: u32) {
+        self.items.memcached_bytes_max = item_bytes_max;
     }
 
     /// Makes the next request, a collection command, resume `call`.

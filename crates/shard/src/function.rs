@@ -199,7 +199,6 @@ impl Shard {
             }
             (Change::Expire(deadline), Some((_, head))) => {
                 let version = self.versions.take_cas();
-                let deadline = self.versions.rounded_deadline(deadline, version);
                 let head = self.allocator.set_deadline(
                     request.hash,
                     &head,
@@ -248,7 +247,6 @@ impl Shard {
             }
             (Change::Replace { flags, deadline }, found) => {
                 let version = self.versions.take_cas();
-                let deadline = self.versions.rounded_deadline(deadline, version);
                 let content = Content::Bytes(new);
                 let database = request.database();
                 let put = Put { database, flags, deadline, marks: 0, version, content };
@@ -294,7 +292,11 @@ impl Shard {
 fn may_create(function: KeyCommand) -> bool {
     !matches!(
         function,
-        KeyCommand::Expire | KeyCommand::Persist | KeyCommand::GetDel | KeyCommand::DelIfEq
+        KeyCommand::Expire
+            | KeyCommand::Persist
+            | KeyCommand::GetDel
+            | KeyCommand::DelIfEq
+            | KeyCommand::DelEx
     )
 }
 
@@ -303,8 +305,10 @@ fn may_create(function: KeyCommand) -> bool {
 fn takes_any_type(call: &Call<'_>) -> bool {
     match call.function {
         KeyCommand::Expire | KeyCommand::Persist | KeyCommand::Object => true,
+        KeyCommand::DelEx => call.arguments.0.is_empty(),
         KeyCommand::Set => !{ call.arguments }.skip(1).any(|option| {
-            option.eq_ignore_ascii_case(b"GET") || option.eq_ignore_ascii_case(b"IFEQ")
+            option.eq_ignore_ascii_case(b"GET")
+                || ringlane_functions::Comparison::named(option).is_some()
         }),
         _ => false,
     }

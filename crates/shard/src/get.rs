@@ -259,11 +259,7 @@ impl Shard {
         let put = Put {
             database: request.database(),
             flags: 0,
-            deadline: if gone {
-                Deadline::NEVER
-            } else {
-                self.versions.rounded_deadline(vivify.deadline, version)
-            },
+            deadline: if gone { Deadline::NEVER } else { vivify.deadline },
             marks: WON
                 | if vivify.binary_key { item::BINARY_KEY } else { 0 }
                 | if no_use { 0 } else { FETCHED },

@@ -23,7 +23,7 @@
 //! Rejected alternatives: a fixed header (40 bytes for every item) and variable-length integers (a
 //! branch per byte on the hit path).
 //!
-//! Strings in the first database with keys of up to 250 bytes have no EXTENDED block; all other
+//! Strings in the first database with keys of 1 to 250 bytes have no EXTENDED block; all other
 //! items do. No lookup compares databases: a key's tag differs between databases (see [`KeyHash`]),
 //! so an item whose tag and key match is the right item. The type is a [`ValueType`]; the spare
 //! byte is reserved for a change mark. Items of any type other than string also carry the
@@ -77,8 +77,7 @@ pub(super) const BINARY_KEY: u8 = Marks::BINARY_KEY_BIT;
 /// The marks of an item whose EXTENDED block may name another type than string.
 const TYPED: u8 = EXTENDED | BINARY_KEY;
 
-/// Key length of an item whose real length is in its EXTENDED block. No request has this length, so
-/// a short-key lookup never matches.
+/// Key length of an item whose real length is in its EXTENDED block: a long key, or the empty key.
 const KEY_LONG: u8 = 0;
 /// Key length of a free chunk.
 const KEY_FREE: u8 = 253;
@@ -132,9 +131,9 @@ pub(super) fn write_u32(memory: &mut [u8], at: usize, value: u32) {
 }
 
 /// Compares two keys of equal length. Common lengths use two possibly overlapping words, which
-/// avoids calling `memcmp`.
+/// avoids calling `memcmp`. `is_empty` decides for the length 0, which also marks long keys.
 #[inline(always)]
-fn are_same(one: &[u8], other: &[u8]) -> bool {
+fn are_same(one: &[u8], other: &[u8], is_empty: impl FnOnce() -> bool) -> bool {
     #[inline(always)]
     fn have_same_ends<const BYTES: usize>(one: &[u8], other: &[u8]) -> bool {
         one.first_chunk::<BYTES>() == other.first_chunk()
@@ -143,6 +142,7 @@ fn are_same(one: &[u8], other: &[u8]) -> bool {
     match other.len() {
         8..=16 => have_same_ends::<8>(one, other),
         17..=32 => have_same_ends::<16>(one, other),
+        0 => is_empty(),
         _ => one == other,
     }
 }
@@ -244,7 +244,8 @@ impl Head {
     #[inline(always)]
     pub(super) fn has_short_key(&self, memory: &[u8], key: &[u8]) -> bool {
         let at = self.key_offset();
-        self.key_len as usize == key.len() && are_same(&memory[at..at + key.len()], key)
+        self.key_len as usize == key.len()
+            && are_same(&memory[at..at + key.len()], key, || self.key_bytes(memory) == 0)
     }
 
     /// Length of the key.
@@ -474,7 +475,8 @@ impl Shape {
 /// [`EXTENDED`] if an item under such a key has that block.
 #[inline]
 pub(super) const fn extended_mark(database: Database, key_bytes: usize) -> u8 {
-    let is_extended = database.number() != 0 || key_bytes > MEMCACHED_KEY_BYTES_MAX;
+    let is_extended =
+        database.number() != 0 || key_bytes.wrapping_sub(1) >= MEMCACHED_KEY_BYTES_MAX;
     if is_extended { EXTENDED } else { 0 }
 }
 

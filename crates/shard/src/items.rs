@@ -20,6 +20,7 @@ use accounting::{ClassCounters, UsageByType, class_number};
 use ringlane_collections::Collection;
 use ringlane_types::ValueType;
 use ringlane_types::hash::{HashSecret, KeyHash};
+use ringlane_types::key::KeyBuf;
 use ringlane_types::key::{Key, MEMCACHED_KEY_BYTES_MAX};
 use ringlane_types::request::{Chained, Hit, ItemRef, Marks, Value};
 use ringlane_types::time::{Deadline, Instant};
@@ -31,6 +32,7 @@ mod index_size;
 mod invariants;
 pub(crate) mod inventory;
 pub(crate) mod linking;
+pub(crate) mod long_blocks;
 mod persistence;
 mod pinning;
 mod recovery;
@@ -49,6 +51,8 @@ pub(crate) struct Items {
     flush: Flush,
     hash_secret: Box<HashSecret>,
     item_bytes_max: u32,
+    /// The limit for stores in memcached's protocols, if it is lower.
+    pub(crate) memcached_bytes_max: u32,
     /// The eviction policy's bits of an item's access time.
     frequency_mask: u32,
     class_counters: Vec<ClassCounters>,
@@ -57,6 +61,8 @@ pub(crate) struct Items {
     chains: ::slab::Slab<Chain>,
     /// Removed collections, each with the chunk of its item, whose blocks are not all free yet.
     removed: Vec<(ItemRef, Box<Collection>)>,
+    /// The keys of the streams that have lost their item, while clients are blocked on any key.
+    pub(crate) removed_streams: Option<Vec<KeyBuf>>,
     /// Commands that are still to be applied to the elements of some chains.
     backlogs: Backlogs,
     pins: Pins,
@@ -85,11 +91,13 @@ impl Items {
             wheel: TtlWheel::new(),
             flush: Flush::new(),
             item_bytes_max: (config.item_bytes_max as u64).min(config.memory_bytes / 2) as u32,
+            memcached_bytes_max: u32::MAX,
             frequency_mask: 0,
             class_counters: vec![ClassCounters::default(); slab.classes.len()],
             collection_usage: UsageByType::default(),
             chains: ::slab::Slab::new(),
             removed: Vec::new(),
+            removed_streams: None,
             backlogs: Backlogs::default(),
             pins: Pins::new(hash_secret.table_hasher()),
             guard: ItemRef(0),
@@ -113,11 +121,7 @@ impl Items {
 
     #[inline(always)]
     pub(crate) fn deadline_of(&self, head: &Head) -> Deadline {
-        if head.has(HAS_TTL) {
-            self.wheel.deadline(head.deadline_code(self.slab.memory()))
-        } else {
-            Deadline::NEVER
-        }
+        if head.has(HAS_TTL) { self.wheel.deadline_of(head, &self.slab) } else { Deadline::NEVER }
     }
 
     /// Whether a value is within the size limit, and its key within a chunk. Decoders may be stricter.

@@ -100,7 +100,7 @@ impl Shard {
         let put = Put {
             database: hash.database(),
             flags: item.flags,
-            deadline: self.versions.rounded_deadline(item.deadline, version),
+            deadline: item.deadline,
             marks: item.marks & RECORD_MARKS,
             version,
             content: Content::Bytes(&value),

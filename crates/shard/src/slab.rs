@@ -15,6 +15,7 @@ use super::region::Region;
 use super::restart_metadata::RestartMetadata;
 use ringlane_types::request::ItemRef;
 
+mod deadlines;
 mod limit;
 mod resuming;
 
@@ -89,6 +90,8 @@ pub(super) struct Slab {
     /// The class of each page that the limit has ever allowed.
     page_class: Vec<u8>,
     pages: Vec<Page>,
+    /// The exact distant deadlines, by page.
+    deadlines: Vec<deadlines::PageDeadlines>,
     /// Freed pages within the limit, most recently used last.
     free_pages: Vec<u32>,
     /// Freed pages beyond the limit that the kernel has not got back yet.
@@ -141,6 +144,7 @@ impl Slab {
             page_shift: page_bytes.trailing_zeros(),
             page_class: vec![CLASS_FREE; page_count],
             pages: vec![UNUSED_PAGE; page_count],
+            deadlines: Vec::new(),
             free_pages: Vec::with_capacity(page_count),
             surplus: Vec::new(),
             spare: 0,
@@ -429,6 +433,7 @@ impl Slab {
     fn give_back(&mut self, number: u32) {
         self.page_class[number as usize] = CLASS_FREE;
         self.pages[number as usize] = UNUSED_PAGE;
+        self.deadlines.get_mut(number as usize).map(std::mem::take);
         self.pages_in_use -= 1;
         self.record_owner(number);
         self.spare = self.spare_max.min(self.spare + 1);

@@ -33,8 +33,9 @@ impl Shard {
             Body::Staged(staged) => self.store_staged(request, store, staged, now),
             Body::Refused(bytes) => {
                 let key_bytes = request.key.len();
+                let bytes_max = self.items.item_bytes_max().min(self.items.memcached_bytes_max);
                 let fits = self.items.fits(key_bytes, bytes)
-                    && item_fits(key_bytes, store.flags, bytes, self.items.item_bytes_max());
+                    && item_fits(key_bytes, store.flags, bytes, bytes_max);
                 self.refuse(request, store, fits, now)
             }
         }
@@ -121,7 +122,6 @@ impl Shard {
             }
             Decision::Put { deadline, marks } => {
                 let version = self.versions.cas_or_next(store.cas);
-                let deadline = self.versions.rounded_deadline(deadline, version);
                 let marks = marks | if store.binary_key { BINARY_KEY } else { 0 };
                 let database = request.database();
                 let flags = store.flags;

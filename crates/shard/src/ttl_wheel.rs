@@ -21,6 +21,7 @@ use std::iter::successors;
 
 use super::deadline;
 use super::item;
+use super::slab::Slab;
 use ringlane_types::Budget;
 use ringlane_types::key::Database;
 use ringlane_types::request::ItemRef;
@@ -79,6 +80,14 @@ impl TtlWheel {
     #[inline]
     pub(super) fn deadline(&self, code: u32) -> Deadline {
         deadline::decode(code, self.base_millis())
+    }
+
+    /// The exact deadline of an item that has a TTL block.
+    #[inline(always)]
+    pub(super) fn deadline_of(&self, head: &item::Head, slab: &Slab) -> Deadline {
+        let code = head.deadline_code(slab.memory());
+        let coded = self.deadline(code);
+        if deadline::is_coarse(code) { slab.distant_deadline(head.item, coded) } else { coded }
     }
 
     /// The code for `deadline`. An idle wheel is first advanced to `now`.

@@ -31,12 +31,17 @@ pub struct HostFacts {
     pub kernel: String,
 }
 
+/// The physical memory of the host.
+pub fn physical_bytes() -> u64 {
+    let ram = rustix::system::sysinfo();
+    (ram.totalram as u64).saturating_mul(ram.mem_unit.max(1) as u64)
+}
+
 impl HostFacts {
     /// Reads the facts from the kernel. Unreadable values count as unlimited, except that there is
     /// always a first CPU.
     pub fn gather() -> Self {
-        let ram = rustix::system::sysinfo();
-        let ram_bytes = (ram.totalram as u64).saturating_mul(ram.mem_unit.max(1) as u64);
+        let ram_bytes = physical_bytes();
         let groups = Groups::of_this_process();
         let limit = groups.memory_limit_bytes().filter(|&limit| limit < ram_bytes);
         Self {

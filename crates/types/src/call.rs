@@ -56,6 +56,7 @@ impl<'b> Call<'b> {
             | KeyCommand::PfCount
             | KeyCommand::GetRange
             | KeyCommand::DelIfEq
+            | KeyCommand::DelEx
             | KeyCommand::Set => true,
             KeyCommand::PfAdd => self.has_many_arguments(),
             _ => self.goes_through_elements(),
@@ -192,9 +193,24 @@ impl KeyCommand {
         matches!(self as u16, 238..=250)
     }
 
-    /// Whether this is HEXPIRE or one of its variants.
+    /// Whether this is HEXPIRE, or another command that can give hash fields a deadline.
     pub const fn sets_deadlines_of_fields(self) -> bool {
         matches!(self, Self::HExpire | Self::HPExpire | Self::HExpireAt | Self::HPExpireAt)
+            || matches!(self, Self::HSetEx | Self::HGetEx)
+    }
+
+    /// Whether the command announces work: other clients wait for what it adds, and then read
+    /// what was written before.
+    #[inline]
+    pub const fn announces(self) -> bool {
+        use KeyCommand::*;
+        matches!(self, LPush | RPush | LPushX | RPushX | LInsert | SAdd | ZAdd | XAdd)
+    }
+
+    /// The lowest link version whose nodes execute this command.
+    pub const fn link_version(self) -> u16 {
+        use KeyCommand::*;
+        if matches!(self, DelEx | HSetEx | HGetEx | HGetDel | XSetId) { 18 } else { 17 }
     }
 
     /// Whether the reply to a write may contain the whole old value. The requester must be able to
@@ -254,6 +270,8 @@ functions! {
     Dump = 23, Read, WALKS;
     /// Returns the next part of a long reply.
     ContinueReply = 24, Read;
+    /// Removes a key, or only a string that meets a condition.
+    DelEx = 25, Write, FREES;
     /// Returns the maximum length of a collection element, whatever the key holds.
     ElementBytesMax = 30, Read;
     /// Counts the replicas that hold the latest write, in a cluster.
@@ -342,6 +360,12 @@ functions! {
     HLoad = 90, Write;
     /// Executes another hash command as of a given time.
     HAt = 91, Write;
+    /// Stores fields of a hash under conditions, with a deadline.
+    HSetEx = 92, Write, SHORT;
+    /// Returns fields of a hash and changes their deadlines.
+    HGetEx = 93, Write, MANY | FREES;
+    /// Returns and removes fields of a hash.
+    HGetDel = 94, Write, MANY | FREES;
     /// Adds members to a set.
     SAdd = 96, Write, SHORT;
     /// Removes members of a set.
@@ -476,6 +500,8 @@ functions! {
     XInfoGroups = 249, Read, MANY;
     /// Describes the consumers of a group.
     XInfoConsumers = 250, Read, MANY;
+    /// Sets the last id and the counters of a stream.
+    XSetId = 251, Write;
 }
 
 /// How the bits of several values are combined.

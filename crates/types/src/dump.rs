@@ -15,8 +15,6 @@ use crate::ValueType;
 use crate::data::DataWriter;
 use xxhash_rust::xxh3::Xxh3Default;
 
-/// Longest value that is dumped, in bytes: its hash is computed at once, which holds up a core.
-pub const DUMPED_BYTES_MAX: usize = 4 << 20;
 /// Length of the trailer that DUMP appends to a value.
 pub const TAIL_BYTES: usize = ":rl1:00000007:0123456789abcdef".len();
 
@@ -61,7 +59,7 @@ pub fn is_string(payload: &[u8]) -> bool {
 
 /// Returns the value in `payload`; `None` if `payload` is not a valid dump.
 pub fn read(payload: &[u8]) -> Option<(&[u8], Dumped)> {
-    let at = payload.len().checked_sub(TAIL_BYTES).filter(|bytes| *bytes <= DUMPED_BYTES_MAX)?;
+    let at = payload.len().checked_sub(TAIL_BYTES)?;
     let (value, found) = payload.split_at(at);
     let number = u32::from_str_radix(std::str::from_utf8(found.get(5..13)?).ok()?, 16).ok()?;
     let kind = match is_string(payload) {

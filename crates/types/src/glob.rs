@@ -9,8 +9,10 @@ use memchr::memmem::Finder;
 
 /// Longest pattern that clients may give, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 1024;
-/// Maximum pattern positions between the first `*` and the last, unless they are all literal.
+/// Maximum pattern positions between two neighbouring stars, unless they are all literal.
 pub const PLACES_MAX: usize = 64;
+/// Maximum sections between the stars of a pattern that has more positions than that in all.
+const SECTIONS_MAX: usize = 32;
 
 /// Whether the pattern exceeds Redis' nesting limit, and so matches nothing: more than 1,000 stars
 /// are followed by a non-star. Only the first 8 KiB are checked.
@@ -50,6 +52,8 @@ enum Between {
     /// A literal substring.
     Text(Box<Finder<'static>>),
     Places(Box<Places>),
+    /// Sections without stars, each of which is searched for after the previous one.
+    Sections(Box<[Between]>),
 }
 
 /// Up to 64 positions of a pattern, each of which matches one byte, as bit masks.
@@ -64,7 +68,7 @@ struct Places {
 }
 
 impl Pattern {
-    /// Compiles a pattern. Returns `None` if it has more than [`PLACES_MAX`] positions between its
+    /// Compiles a pattern. Returns `None` if it has more than [`PLACES_MAX`] positions between two
     /// stars, unless they are all literal.
     pub fn new(pattern: &[u8]) -> Option<Self> {
         let stars: Vec<usize> = parts(pattern)
@@ -76,7 +80,7 @@ impl Pattern {
         let tail = &pattern[last + 1..];
         let between = &pattern[last.min(first + 1)..last];
         let rest = Rest {
-            between: Between::new(between)?,
+            between: Between::new(between).or_else(|| Between::in_sections(between))?,
             tail: tail.into(),
             tail_places: parts(tail).count(),
         };
@@ -91,7 +95,7 @@ impl Pattern {
         };
         let Some(middle_bytes) = behind_head.len().checked_sub(*tail_places) else { return false };
         let (middle, end) = behind_head.split_at(middle_bytes);
-        behind(tail, end).is_some() && between.is_in(middle)
+        behind(tail, end).is_some() && between.end_in(middle).is_some()
     }
 }
 
@@ -100,8 +104,11 @@ impl Between {
         if parts(pattern).all(|(at, _)| pattern[at] == b'*') {
             return Some(Self::Nothing);
         }
-        if !pattern.iter().any(|byte| b"*?[\\".contains(byte)) {
-            return Some(Self::Text(Box::new(Finder::new(pattern).into_owned())));
+        let literal = |(at, length): (usize, usize)| {
+            (!b"*?[".contains(&pattern[at])).then(|| pattern[at + length - 1])
+        };
+        if let Some(text) = parts(pattern).map(literal).collect::<Option<Vec<u8>>>() {
+            return Some(Self::Text(Box::new(Finder::new(&text).into_owned())));
         }
         let mut places = Places { matching: [0; 256], behind_star: 1, last: 0 };
         let mut place = 1u64;
@@ -121,12 +128,26 @@ impl Between {
         Some(Self::Places(Box::new(places)))
     }
 
-    /// Whether this part matches anywhere in `text`.
-    fn is_in(&self, text: &[u8]) -> bool {
+    fn in_sections(pattern: &[u8]) -> Option<Self> {
+        let stars = parts(pattern).map(|(at, _)| at).filter(|at| pattern[*at] == b'*');
+        let (mut sections, mut from) = (Vec::new(), 0);
+        for end in stars.chain([pattern.len()]) {
+            sections
+                .push(Self::new(&pattern[from..end]).filter(|_| sections.len() < SECTIONS_MAX)?);
+            from = end + 1;
+        }
+        Some(Self::Sections(sections.into()))
+    }
+
+    /// Where the first match of this part in `text` ends.
+    fn end_in(&self, text: &[u8]) -> Option<usize> {
         match self {
-            Self::Nothing => true,
-            Self::Text(finder) => finder.find(text).is_some(),
-            Self::Places(places) => places.are_in(text),
+            Self::Nothing => Some(0),
+            Self::Text(finder) => Some(finder.find(text)? + finder.needle().len()),
+            Self::Places(places) => places.end_in(text),
+            Self::Sections(sections) => {
+                sections.iter().try_fold(0, |at, section| Some(at + section.end_in(&text[at..])?))
+            }
         }
     }
 }
@@ -151,17 +172,17 @@ impl Places {
     }
 
     /// Searches `text` with a bit-parallel NFA (shift-and).
-    fn are_in(&self, text: &[u8]) -> bool {
+    fn end_in(&self, text: &[u8]) -> Option<usize> {
         // The positions that may match the next byte.
         let mut next = 1u64;
-        for &byte in text {
+        for (&byte, end) in text.iter().zip(1..) {
             let matched = next & self.matching[usize::from(byte)];
             if matched & self.last != 0 {
-                return true;
+                return Some(end);
             }
             next = next & self.behind_star | matched << 1;
         }
-        false
+        None
     }
 }
 
@@ -284,8 +305,12 @@ mod tests {
     #[test]
     fn what_lies_between_stars_is_short_or_fixed() {
         let places = |count| [&b"*a*"[..], &b"?".repeat(count), b"*"].concat();
-        assert!(Pattern::new(&places(PLACES_MAX - 1)).is_some());
-        assert!(Pattern::new(&places(PLACES_MAX)).is_none());
+        assert!(Pattern::new(&places(PLACES_MAX)).is_some());
+        assert!(Pattern::new(&places(PLACES_MAX + 1)).is_none());
+        let (first, second) = ("a".repeat(70), "b".repeat(70));
+        let pattern = Pattern::new(format!("*{first}\\[*{second}*").as_bytes()).unwrap();
+        assert!(pattern.matches(format!("x{first}[y{second}z").as_bytes()));
+        assert!(!pattern.matches(format!("x{second}y{first}[z").as_bytes()));
         for long in [b"a".repeat(1000), b"?".repeat(1000)] {
             let within = [b"*", &long[..], b"*"].concat();
             assert_eq!(Pattern::new(&within).is_some(), long[0] == b'a');

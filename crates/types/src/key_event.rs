@@ -158,6 +158,12 @@ events! {
     XGroupCreateConsumer = "xgroup-createconsumer", 't';
     /// A consumer was removed.
     XGroupDelConsumer = "xgroup-delconsumer", 't';
+    /// The last id of a stream was set.
+    XSetId = "xsetid", 't';
+    /// An entry was added to a stream, which was then trimmed.
+    XAddAndTrim = "xadd", 't';
+    /// Hash fields were set with an expiry time.
+    HSetAndExpire = "hset", 'h';
 }
 
 impl KeyEvent {
@@ -176,7 +182,8 @@ impl KeyEvent {
                 KeyCommand::Expire | KeyCommand::Persist => Self::Expire,
                 KeyCommand::LPush | KeyCommand::LPushX => Self::LPush,
                 KeyCommand::RPush | KeyCommand::RPushX => Self::RPush,
-                KeyCommand::HSet | KeyCommand::HMSet | KeyCommand::HSetNx => Self::HSet,
+                KeyCommand::HSet | KeyCommand::HMSet => Self::HSet,
+                KeyCommand::HSetNx | KeyCommand::HSetEx => Self::HSet,
                 KeyCommand::ZIncrBy => Self::ZIncr,
                 KeyCommand::ZAdd if increments(call.arguments) => Self::ZIncr,
                 KeyCommand::LPop => Self::LPop,
@@ -184,6 +191,7 @@ impl KeyEvent {
                 KeyCommand::XAdd => Self::XAdd,
                 KeyCommand::XTrim => Self::XTrim,
                 KeyCommand::XDel => Self::XDel,
+                KeyCommand::XSetId => Self::XSetId,
                 KeyCommand::XGroupCreate => Self::XGroupCreate,
                 KeyCommand::XGroupSetId => Self::XGroupSetId,
                 KeyCommand::XGroupDestroy => Self::XGroupDestroy,
@@ -194,8 +202,8 @@ impl KeyEvent {
                 KeyCommand::LInsert => Self::LInsert,
                 KeyCommand::LRem => Self::LRem,
                 KeyCommand::LTrim => Self::LTrim,
-                KeyCommand::HDel => Self::HDel,
-                KeyCommand::HExpire | KeyCommand::HExpireAt => Self::HExpire,
+                KeyCommand::HDel | KeyCommand::HGetDel => Self::HDel,
+                KeyCommand::HExpire | KeyCommand::HExpireAt | KeyCommand::HGetEx => Self::HExpire,
                 KeyCommand::HPExpire | KeyCommand::HPExpireAt => Self::HExpire,
                 KeyCommand::HPersist => Self::HPersist,
                 KeyCommand::HSweep => Self::HExpired,
@@ -266,7 +274,12 @@ impl KeyChange {
     pub fn events(self) -> impl Iterator<Item = KeyEvent> {
         let expires = self.sets_deadline.then_some(KeyEvent::Expire);
         let then = expires.or(self.is_emptied.then_some(KeyEvent::Deleted));
-        self.is_new.then_some(KeyEvent::New).into_iter().chain([self.event]).chain(then)
+        let (event, then) = match self.event {
+            KeyEvent::XAddAndTrim => (KeyEvent::XAdd, Some(KeyEvent::XTrim)),
+            KeyEvent::HSetAndExpire => (KeyEvent::HSet, Some(KeyEvent::HExpire)),
+            event => (event, then),
+        };
+        self.is_new.then_some(KeyEvent::New).into_iter().chain([event]).chain(then)
     }
 
     /// Encodes the change in two bytes, which are never both 0.

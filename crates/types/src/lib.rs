@@ -29,6 +29,7 @@ mod packed_form;
 pub mod program;
 mod reply_limit;
 pub mod request;
+pub mod scan_cursor;
 pub mod stream_id;
 pub mod time;
 pub mod transaction;

@@ -10,20 +10,18 @@ use crate::call::KeyCommand;
 use crate::request::{Operation, Response, StoreMode};
 
 pub const LONG_VALUE: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
-pub const KEY_LENGTH: &str = "ERR a key has 1 to 65535 bytes";
+pub const KEY_LENGTH: &str = "ERR a key has at most 65535 bytes";
 pub const LONG_REPLY: &str =
     "ERR the answer is longer than --max-item-size: ask for a part, or use a SCAN command";
 pub const LONG_RESULT: &str =
     "ERR the answer is longer than --max-item-size: store it, or ask for a part";
 pub const LONG_STREAM_REPLY: &str = "ERR the answer is too long: ask for fewer entries with COUNT";
-pub const LONG_STREAM_INFO: &str =
-    "ERR too much for XINFO STREAM FULL: give a lower COUNT, or use XINFO GROUPS and XPENDING";
-pub const LONG_GROUP_NAME: &str = "ERR the name of a group or consumer has at most 256 bytes";
-pub const LONG_COLLECTION_DUMP: &str =
-    "ERR a dump has at most --max-item-size, and 4 MiB: use a SCAN command";
-pub const LONG_STRING_DUMP: &str = "ERR values of more than 4 MiB cannot be dumped";
+pub const LONG_GROUP_NAME: &str = "ERR the name of a group or consumer has at most 4096 bytes";
+pub const LONG_COLLECTION_DUMP: &str = "ERR a dump has at most --max-item-size: use a SCAN command";
 pub const MANY_ELEMENTS: &str =
     "ERR too many elements for one command: work on a part, or raise --max-item-size";
+pub const NOT_IN_CLUSTER: &str = "ERR in a cluster a script cannot call commands about all keys or \
+    all subscribers: send the command from the client; nothing was performed";
 pub const COMPLEX_PATTERN: &str = "ERR the pattern is too complex";
 
 const MESSAGES: &[&str] = &[
@@ -32,19 +30,19 @@ const MESSAGES: &[&str] = &[
     LONG_REPLY,
     LONG_RESULT,
     LONG_STREAM_REPLY,
-    LONG_STREAM_INFO,
     LONG_GROUP_NAME,
     LONG_COLLECTION_DUMP,
-    LONG_STRING_DUMP,
     MANY_ELEMENTS,
+    NOT_IN_CLUSTER,
     COMPLEX_PATTERN,
 ];
 
 pub const LONG_DUMP_ELEMENT: &[u8] =
     b"-ERR the dump has an element that is too long for this node\r\n";
-pub const LONG_COPY: &[u8] = b"-ERR collections of more than 8 MiB are copied and renamed only outside MULTI and scripts\r\n";
-pub const INVALID_KEY: &[u8] = b"-ERR a key has 1 to 65535 bytes\r\n";
-pub const UNDECLARED_KEY: &[u8] = b"-ERR the key was not named beforehand, so it is not locked\r\n";
+pub const LONG_COPY: &[u8] =
+    b"-ERR the collection exceeds --max-item-size: copy or rename it outside MULTI and scripts\r\n";
+pub const INVALID_KEY: &[u8] = b"-ERR a key has at most 65535 bytes\r\n";
+pub const UNDECLARED_KEY: &[u8] = b"-ERR in a cluster a script needs keys with one {tag}: declare one, or use --pinned-databases\r\n";
 
 const REPLIES: &[&[u8]] = &[LONG_DUMP_ELEMENT, LONG_COPY, UNDECLARED_KEY];
 
@@ -57,8 +55,7 @@ pub fn is_limit_error(reply: &[u8]) -> bool {
 #[cold]
 fn is_listed(reply: &[u8]) -> bool {
     let Ok(message) = str::from_utf8(reply[1..].trim_ascii_end()) else { return false };
-    let has_many_arguments = message.starts_with("ERR more than ")
-        || message.starts_with("ERR '") && message.contains("' takes at most ");
+    let has_many_arguments = message.starts_with("ERR more than ");
     message.starts_with("OOM ")
         || has_many_arguments
         || MESSAGES.contains(&message)

@@ -19,9 +19,11 @@ use crate::time::Instant;
 
 mod call;
 mod stream_reading;
+mod visit;
 
 pub use call::{LockScope, ProgramCall, ProgramKind, is_staging, key_count};
 pub use stream_reading::StreamReading;
+pub use visit::{CoreView, Visit};
 
 /// A running multi-key command.
 pub trait Program: Debug + Send {
@@ -30,6 +32,11 @@ pub trait Program: Debug + Send {
 
     /// Receives the response to the program's last request.
     fn replied(&mut self, response: &Response<'_>);
+
+    /// Receives the core that [`ProgramStep::Visit`] has asked for. Returns the cost in requests.
+    fn visit(&mut self, _core: &mut dyn CoreView) -> u32 {
+        unreachable!("the program visits no core")
+    }
 
     /// Whether its requests are commands that a client wrote, whose reads count as hits and misses.
     fn counts_reads(&self) -> bool {
@@ -92,6 +99,8 @@ pub struct ProgramNeeds {
 pub enum ProgramStep<'p> {
     /// The program needs the response to this request.
     Ask(Ask<'p>),
+    /// The program needs a call of [`Program::visit`].
+    Visit(Visit),
     /// The program has done work worth this many requests, and can continue.
     Worked(u32),
     /// The program needs this much capacity. It has changed nothing and starts again; other

@@ -13,6 +13,7 @@ use crate::data::EncodedResp;
 use crate::hash::KeyHash;
 use crate::key::{Database, Key};
 use crate::time::{Deadline, Instant};
+use crate::transaction::TransactionStep;
 
 pub use crate::consistency::Consistency;
 pub use crate::marks::Marks;
@@ -21,7 +22,7 @@ pub use crate::reply_limit::{NEEDS_SLICES, ReplyLimit};
 /// One operation on one key.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'b> {
-    /// The key, 1 to [`KEY_BYTES_MAX`](crate::key::KEY_BYTES_MAX) bytes, any byte values.
+    /// The key, up to [`KEY_BYTES_MAX`](crate::key::KEY_BYTES_MAX) bytes, any byte values.
     pub key: &'b [u8],
     /// The key's hash under the process's secret, which also names its database.
     pub hash: KeyHash,
@@ -34,6 +35,19 @@ impl<'b> Request<'b> {
     #[inline]
     pub fn database(&self) -> Database {
         self.hash.database()
+    }
+
+    /// The lowest link version whose nodes accept the request.
+    pub fn link_version(&self) -> u16 {
+        match self.operation {
+            _ if self.key.is_empty() => 18,
+            Operation::Call(Call { function: KeyCommand::Transaction, arguments, .. }) => {
+                let steps = TransactionStep::read_all(arguments.0).flatten();
+                steps.map(|step| step.request.link_version()).max().unwrap_or(17)
+            }
+            Operation::Call(call) => call.function.link_version(),
+            _ => 17,
+        }
     }
 
     /// The key with its database.

@@ -19,10 +19,10 @@ use crate::wire::{Reader, Writer};
 
 mod expected;
 
-pub use expected::{ReplySizeEstimate, SHORT_REPLY_BYTES};
+pub use expected::{ESTIMATE_BYTES_MAX, ReplySizeEstimate, SHORT_REPLY_BYTES};
 
 /// Maximum steps of a transaction, and keys that they name: some work visits all in one turn.
-pub const STEPS_MAX: usize = 512;
+pub const STEPS_MAX: usize = KEYS_MAX;
 /// Maximum keys of a transaction, including those that its programs discover.
 pub const KEYS_MAX: usize = 16 << 10;
 
@@ -33,12 +33,16 @@ pub const TOO_LARGE: &[u8] =
 
 /// The error for a transaction with more than [`STEPS_MAX`] steps or keys, or too many bytes.
 pub const TOO_LONG: &[u8] =
-    b"-ERR in a cluster a transaction has at most 512 keys and commands of \
+    b"-ERR in a cluster a transaction has at most 16384 keys and commands of \
     one {tag}, and about --max-item-size: nothing was performed\r\n";
 
 /// The error for a multi-key command that old and new nodes would execute differently.
 pub const MIXED_VERSIONS: &str =
     "TRYAGAIN this command is available again when all nodes have been upgraded";
+
+/// [`MIXED_VERSIONS`] as a reply.
+pub const MIXED_VERSIONS_REPLY: &[u8] =
+    b"-TRYAGAIN this command is available again when all nodes have been upgraded\r\n";
 
 /// The state of a watched key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,6 +11,9 @@ use std::sync::Arc;
 
 /// The user of a client that names none, as in Redis.
 pub const DEFAULT_USER: &[u8] = b"default";
+/// Stands for the default user in an AUTH that names no user, on a connection that has not had to
+/// log in.
+pub const IMPLIED_USER: &[u8] = b"";
 
 /// Maximum name and password lengths in bytes: the sizes that every protocol accepts from an
 /// unauthenticated client.
@@ -112,6 +115,8 @@ pub struct Users {
 struct Account {
     user: Arc<User>,
     is_enabled: bool,
+    /// `nopass`: any password is accepted.
+    is_open: bool,
     /// A user may have several passwords, so that clients can change theirs one by one.
     fast_hashes: Vec<blake3::Hash>,
     /// The slow hashes of passwords that no client has presented yet, in the PHC string format.
@@ -121,7 +126,7 @@ struct Account {
 impl Account {
     fn new(name: &[u8], rights: Arc<Rights>, is_enabled: bool) -> Self {
         let user = User::new(name, rights);
-        Self { user, is_enabled, fast_hashes: Vec::new(), slow_hashes: Vec::new() }
+        Self { user, is_enabled, is_open: false, fast_hashes: Vec::new(), slow_hashes: Vec::new() }
     }
 
     /// Applies a rule of `ACL SETUSER` to the account, or to its future `rights`.
@@ -142,7 +147,10 @@ impl Account {
             [b'>', ..] if self.fast_hashes.len() >= PASSWORDS_MAX => {
                 return Err("too many passwords");
             }
-            [b'>', _, ..] => self.fast_hashes.push(password()),
+            [b'>', _, ..] => {
+                self.fast_hashes.push(password());
+                self.is_open = false;
+            }
             [b'<', ..] if !self.slow_hashes.is_empty() => {
                 return Err(
                     "a hash of the file may be of the same password: resetpass removes all",
@@ -152,7 +160,10 @@ impl Account {
                 return Err("no such password has been used: resetpass removes all");
             }
             [b'<', ..] => self.fast_hashes.retain(|known| *known != password()),
-            b"resetpass" => (self.fast_hashes, self.slow_hashes) = (Vec::new(), Vec::new()),
+            word @ (b"resetpass" | b"nopass") => {
+                (self.fast_hashes, self.slow_hashes) = (Vec::new(), Vec::new());
+                self.is_open = word == b"nopass";
+            }
             b"reset" => {
                 *rights = Rights::NONE;
                 *self = Self::new(&self.user.name, Arc::new(Rights::NONE), false);
@@ -241,6 +252,19 @@ impl Users {
         (1..=PASSWORD_BYTES_MAX).contains(&password.len()).then_some(users)
     }
 
+    /// Only the default user, with all permissions and no password.
+    pub fn open() -> Self {
+        let account = Account::new(DEFAULT_USER, Arc::new(Rights::all()), true);
+        let mut users = Self::default();
+        users.accounts.insert(DEFAULT_USER.into(), Account { is_open: true, ..account });
+        users
+    }
+
+    /// The default user, if it is enabled and needs no password.
+    pub fn open_default(&self) -> Option<&Arc<User>> {
+        self.accounts.get(DEFAULT_USER).filter(|it| it.is_enabled && it.is_open).map(|it| &it.user)
+    }
+
     fn add_password(&mut self, login: Credentials<'_>, rights: &Arc<Rights>) {
         let new = || Account::new(login.user, Arc::clone(rights), true);
         self.accounts.entry(login.user.into()).or_insert_with(new).fast_hashes.push(login.hash());
@@ -325,7 +349,7 @@ impl Users {
     /// Returns the user if the attempt matches one of its fast hashes.
     fn find(&self, attempt: &Attempt) -> Option<&Arc<User>> {
         let account = self.enabled(&attempt.user)?;
-        account.fast_hashes.contains(&attempt.hash).then_some(&account.user)
+        (account.is_open || account.fast_hashes.contains(&attempt.hash)).then_some(&account.user)
     }
 
     /// The slow hashes with which an unknown password is compared.

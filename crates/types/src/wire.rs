@@ -32,7 +32,7 @@ pub enum CodecError {
     Trailing,
     /// A tag, option bit or field value that this build does not know.
     Unknown,
-    /// A key that is empty or longer than [`KEY_BYTES_MAX`].
+    /// A key that is longer than [`KEY_BYTES_MAX`].
     Key,
 }
 
@@ -126,7 +126,7 @@ impl<'b> Reader<'b> {
             LONG_KEY => (Database::new(self.u8()?), self.u16()?.into()),
             byte => (Some(Database::FIRST), self.key_length(byte)?),
         };
-        let database = database.filter(|_| length > 0).ok_or(CodecError::Key)?;
+        let database = database.ok_or(CodecError::Key)?;
         Ok(Key { database, bytes: self.take(length)? })
     }
 
@@ -220,7 +220,7 @@ pub trait Writer {
     /// [`MEMCACHED_KEY_BYTES_MAX`], otherwise `255 u8 | database u8 | length u16 | key`.
     #[inline]
     fn put_key(&mut self, key: Key<'_>) {
-        debug_assert!((1..=KEY_BYTES_MAX).contains(&key.len()));
+        debug_assert!(key.len() <= KEY_BYTES_MAX);
         if key.database == Database::FIRST && key.len() <= MEMCACHED_KEY_BYTES_MAX {
             self.put_u8(key.len() as u8);
         } else {

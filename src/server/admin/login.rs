@@ -54,10 +54,10 @@ impl Admin {
         request: &HttpRequest<'_>,
         visitor: &Visitor<'_>,
     ) -> Result<Option<Arc<User>>, HttpResponse> {
-        if self.node.config.auth_file.is_none() {
+        if !self.node.requires_login() {
             return Ok(None);
         }
-        let certified = |name: &String| self.node.logins()?.users().named(name.as_bytes()).cloned();
+        let certified = |name: &String| self.node.logins().users().named(name.as_bytes()).cloned();
         let help = "log in as a user of this node, by Basic or by Bearer USER:PASSWORD";
         let user = match request.login() {
             Some(login) => {
@@ -105,7 +105,7 @@ impl Admin {
     async fn log_in(&self, login: &[u8], source: IpAddr) -> Result<Arc<User>, LoginRefusal> {
         let credentials = Credentials::of_login(login);
         let node = &self.node;
-        let logins = || node.logins().expect("the node has users");
+        let logins = || node.logins();
         let mut outcome = logins().check(&credentials, Some(source), node.clock.now());
         if outcome.is_none() {
             node.verification_wanted.notify_one();

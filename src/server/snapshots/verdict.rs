@@ -100,7 +100,7 @@ impl Omission {
 pub(super) fn limits(config: &Config) -> DataLimits {
     DataLimits {
         memory_bytes: config.memory_bytes,
-        item_bytes: config.item_bytes_max.into(),
+        item_bytes: config.value_bytes_max().into(),
         databases: config.databases.into(),
     }
 }

@@ -9,7 +9,6 @@ use crate::message::NodeMessage;
 use crate::store::ReplicaStore;
 use crate::version::Version;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
-use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::Key;
 use ringlane_types::request::{Consistency, Operation as Command, Request};
 use ringlane_types::time::Instant;
@@ -53,30 +52,6 @@ impl Coordinator {
             self.topology.is_present(node, facts.boot)
                 && matches!(effects.request_buffer(to, channel.len() + bytes), PeerBuffer::Full)
         })
-    }
-
-    /// Sends a message once to each other node, for that node's subscribers. The channel name
-    /// selects the receiving core, so the messages of a channel stay in order, except that shorter
-    /// messages overtake a message long enough to be sent in pieces
-    /// ([`LONG_BYTES`](crate::flow::LONG_BYTES)). A node whose link queue is full misses the
-    /// message.
-    pub fn publish<S: ReplicaStore, O: Effects>(
-        &mut self,
-        (kind, channel, message): (ChannelKind, &[u8], &[u8]),
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        for (node, facts) in self.topology.linked() {
-            let to = Peer { node, core: facts.core_of(channel) };
-            match turn.effects.request_buffer(to, channel.len() + message.len()) {
-                PeerBuffer::Open(out) => {
-                    let is_shard = kind == ChannelKind::Shard;
-                    NodeMessage::Publish { is_shard, channel, message }.write(out);
-                    self.counters.messages_published += 1;
-                }
-                PeerBuffer::Full => self.counters.messages_dropped += 1,
-                PeerBuffer::Unlinked => {}
-            }
-        }
     }
 
     /// Makes this core's later versions newer than `version`, which another core of this node

@@ -199,6 +199,8 @@ impl Coordinator {
         self.clock = former.clock;
         self.barriers = former.barriers;
         self.timers.bring_forward(Timer::Barriers, turn.now);
+        self.queries = former.queries;
+        self.timers.bring_forward(Timer::Queries, turn.now);
         self.counters = former.counters;
         self.operations = former.operations;
         assert!(self.view().is_none(), "a new boot is a member of nothing yet");

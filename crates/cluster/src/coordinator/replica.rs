@@ -1,6 +1,7 @@
 //! Replica side of replication: handles other nodes' reads and writes of this core's records, and
 //! dispatches all other messages from those nodes to the coordinator's submodules.
 
+use super::PeerTicket;
 use super::catch_up::CatchUpTarget;
 use super::congested::is_long_here;
 use super::handoff::is_outdated_hint;
@@ -18,6 +19,7 @@ use crate::record::Record;
 use crate::store::{Merged, ReplicaStore};
 use crate::version::Version;
 use ringlane_types::channel::ChannelKind;
+use ringlane_types::channel::Publication;
 use ringlane_types::key::Key;
 use ringlane_types::request::Consistency;
 
@@ -88,6 +90,7 @@ impl Coordinator {
         if let NodeMessage::Pull { cursor: 0, .. } = message {
             self.replica.send_promise_floor(from, &self.topology, turn.effects);
         }
+        let of = |ticket| PeerTicket { peer: from, ticket };
         let shared = &mut shared!(self);
         match *message {
             // The sender will retry.
@@ -114,8 +117,14 @@ impl Coordinator {
                 self.barriers.on_reply(from, ticket, newest, shared, turn.now);
             }
             NodeMessage::Publish { is_shard, channel, message } => {
-                let kind = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
-                turn.effects.publish(kind, channel, message);
+                turn.effects.publish(publication(is_shard, channel, message), None);
+            }
+            NodeMessage::CountedPublish { ticket, is_shard, channel, message } => {
+                turn.effects.publish(publication(is_shard, channel, message), Some(of(ticket)));
+            }
+            NodeMessage::Query { ticket, body } => turn.effects.serve_query(of(ticket), body),
+            NodeMessage::QueryReply { ticket, body } => {
+                self.on_query_reply(of(ticket), body, turn.effects);
             }
             NodeMessage::Wait(ref note) => {
                 let mut note = note.clone();
@@ -530,4 +539,9 @@ fn refuse<S: ReplicaStore, O: Effects>(
         }
         _ => {}
     }
+}
+
+fn publication(is_shard: bool, channel: &[u8], message: &[u8]) -> Publication {
+    let kind = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
+    Publication::new(kind, channel, message)
 }

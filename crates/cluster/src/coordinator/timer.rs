@@ -9,6 +9,8 @@ pub(super) enum Timer {
     Hedges,
     /// A flush's barrier is to be sent, or ends.
     Barriers,
+    /// A query to another node may be late.
+    Queries,
     /// A part of a range is to be requested.
     Pulls,
     /// A former holder that is waited for will have been dead for too long.

@@ -144,7 +144,7 @@ impl Transaction {
             let named = call.into_iter().flat_map(|it| it.keys_in(step.database()));
             for key in named.filter(|key| *key != step.full_key()).chain([step.full_key()]) {
                 mentions += 1;
-                if !(1..=KEY_BYTES_MAX).contains(&key.bytes.len()) {
+                if key.bytes.len() > KEY_BYTES_MAX {
                     return Err(INVALID_KEY);
                 } else if mentions > STEPS_MAX {
                     return Err(TOO_LONG);

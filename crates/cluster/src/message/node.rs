@@ -172,6 +172,32 @@ pub enum NodeMessage<'b> {
         /// The message.
         message: &'b [u8],
     },
+    /// Like [`NodeMessage::Publish`], but the receiver sends a [`NodeMessage::QueryReply`] with the
+    /// number of its subscribers as a `u32`. Since link version 18.
+    CountedPublish {
+        /// Identifies the sender's query.
+        ticket: u64,
+        /// Whether the channel is a shard channel.
+        is_shard: bool,
+        /// The channel's name.
+        channel: &'b [u8],
+        /// The message.
+        message: &'b [u8],
+    },
+    /// A query for a command that covers all nodes, such as SCAN. Since link version 18.
+    Query {
+        /// Identifies the sender's query.
+        ticket: u64,
+        /// The query, as the cores encode it.
+        body: &'b [u8],
+    },
+    /// Reply to [`NodeMessage::Query`] and [`NodeMessage::CountedPublish`].
+    QueryReply {
+        /// The ticket of the query.
+        ticket: u64,
+        /// The reply, as the cores encode it.
+        body: &'b [u8],
+    },
 }
 
 impl<'b> NodeMessage<'b> {
@@ -297,6 +323,18 @@ impl<'b> NodeMessage<'b> {
                 out.put_u8(NODE_TAGS + 24);
                 note.write(out);
             }
+            NodeMessage::CountedPublish { ticket, is_shard, channel, message } => {
+                out.put_u8(NODE_TAGS + 170);
+                out.put_u64(*ticket);
+                out.put_u8(*is_shard as u8);
+                out.put_long(channel);
+                out.put(message);
+            }
+            NodeMessage::Query { ticket, body } | NodeMessage::QueryReply { ticket, body } => {
+                out.put_u8(NODE_TAGS + if matches!(self, Self::Query { .. }) { 171 } else { 172 });
+                out.put_u64(*ticket);
+                out.put(body);
+            }
             NodeMessage::Track => out.put_u8(NODE_TAGS + 12),
             NodeMessage::Changed { key } => {
                 out.put_u8(NODE_TAGS + 13);
@@ -386,6 +424,13 @@ impl<'b> NodeMessage<'b> {
                 NodeMessage::Clock { time, system }
             }
             164 => NodeMessage::Usage(NodeUsage::read(&mut reader)?),
+            170 => {
+                let (ticket, is_shard, channel) =
+                    (reader.u64()?, reader.u8()? == 1, reader.long()?);
+                NodeMessage::CountedPublish { ticket, is_shard, channel, message: reader.rest() }
+            }
+            171 => NodeMessage::Query { ticket: reader.u64()?, body: reader.rest() },
+            172 => NodeMessage::QueryReply { ticket: reader.u64()?, body: reader.rest() },
             152 => NodeMessage::Leave(LeaveMessage::read(&mut reader)?),
             154 => NodeMessage::SystemClock(Instant::from_millis(reader.u64()?)),
             153 => NodeMessage::PromiseFloor(Version(reader.u64()?)),

@@ -155,7 +155,7 @@ impl Sequence {
         for (left, right) in pairs.into_iter().flatten() {
             let (into, from) = (*self.blocks.get(left), *self.blocks.get(right));
             let (start, end) = (into.bytes as usize, (into.bytes + from.bytes) as usize);
-            if end <= BLOCK_BYTES * 3 / 4 && end <= memory.bytes(into.id).len() {
+            if end <= BLOCK_BYTES * 3 / 4 && end <= memory.capacity(into.id) {
                 let moved = memory.bytes(from.id)[..from.bytes as usize].to_vec();
                 memory.bytes_mut(into.id)[start..end].copy_from_slice(&moved);
                 self.free_block(right, memory);
@@ -166,7 +166,7 @@ impl Sequence {
                 return;
             }
         }
-        if memory.bytes(self.blocks.get(place).id).len() > 2 * BLOCK_BYTES
+        if memory.capacity(self.blocks.get(place).id) > 2 * BLOCK_BYTES
             && let Some(id) = memory.allocate(BLOCK_BYTES)
         {
             self.exchange(place, id, memory);

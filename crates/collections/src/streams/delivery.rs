@@ -5,8 +5,8 @@
 //! can take that reply. If memory then runs out, nothing changes: after a partial failure, the
 //! whole stream would have to be logged and replicated.
 
-use super::groups::{consumer_row, group_row};
-use super::rows::Kind;
+use super::groups::{Position, consumer_row, group_row};
+use super::rows::{Kind, number_of};
 use super::{parse_bound, parse_id, reply_entry};
 use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
 use crate::memory::Memory;
@@ -14,11 +14,21 @@ use ringlane_types::call::integer;
 use ringlane_types::program::EventOverride;
 use ringlane_types::stream_id::StreamId;
 
-/// Maximum entries and reply bytes of one delivery, which does not run in slices.
+/// Maximum entries and reply bytes of one delivery, which does not run in slices. A client's command
+/// is a program of as many deliveries as it needs. Logs and replicas depend on these limits.
 const HANDED_MAX: usize = 64;
 const HANDED_BYTES: usize = 48 << 10;
 /// Maximum entries that one claim examines.
 const CONSIDERED_MAX: usize = 128;
+
+const MEANINGLESS_LAST_ID: Refusal = "ERR The $ ID is meaningless in the context of XREADGROUP: you want \
+    to read the history of this consumer by specifying a proper ID, or use the > ID to get new \
+    messages. The $ ID would just return an empty result set.";
+const MEANINGLESS_LAST_ENTRY: Refusal = "ERR The + ID is meaningless in the context of XREADGROUP: you \
+    want to read the history of this consumer by specifying a proper ID, or use the > ID to get new \
+    messages. The + ID would just return an empty result set.";
+/// The precision of a consumer's idle time, on one node and in a cluster. Each update is a write.
+const SEEN_MILLIS: (i64, i64) = (50, 1000);
 
 /// A delivery of entries to a consumer.
 #[derive(Default)]
@@ -29,16 +39,19 @@ struct Handover<'b> {
     /// The delivery time to record.
     delivered: i64,
     only_ids: bool,
+    /// Whether the consumer gets entries that were not pending for it.
+    is_active: bool,
     /// The entries with their new delivery counts; `None` if no delivery is to be recorded.
     entries: Vec<(StreamId, Option<i64>)>,
     /// Pending entries that have been deleted from the stream.
     vanished: Vec<StreamId>,
-    last_delivered: Option<StreamId>,
+    /// The group's new position.
+    position: Option<Position>,
 }
 
 impl<'b, M: Memory> CommandContext<'_, 'b, M> {
-    /// Parses `GROUP CONSUMER`. Also returns the group's last delivered id.
-    fn begin_handover(&mut self, millis: i64) -> Result<(Handover<'b>, StreamId), Refusal> {
+    /// Parses `GROUP CONSUMER`. Also returns the group's position.
+    fn begin_handover(&mut self, millis: i64) -> Result<(Handover<'b>, Position), Refusal> {
         let ((group, last), consumer) = (self.group()?, self.name()?);
         Ok((Handover { group, consumer, millis, delivered: millis, ..Handover::default() }, last))
     }
@@ -58,15 +71,17 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         if !self.may_remove_replied() {
             return Ok(());
         }
-        let (is_new, gets_entries) =
-            (!self.has_consumer(group, consumer), !handover.entries.is_empty());
+        let times = self.values(Kind::Consumer.of(group).named(consumer));
+        let times = times.map(|mut it| (number_of(it.next()), number_of(it.next())));
+        let (is_new, (seen, active)) = (times.is_none(), times.unwrap_or((0, -1)));
         let (mut rows, mut losers, delivered) = (Vec::new(), Vec::new(), delivered.to_string());
-        // A known consumer that gets no entries is not updated: the change would wake all blocked
-        // clients for nothing.
-        if is_new || gets_entries {
-            rows.push(consumer_row((group, consumer), millis, gets_entries));
+        let precision = if self.context.is_bounded { SEEN_MILLIS.1 } else { SEEN_MILLIS.0 };
+        if handover.is_active {
+            rows.push(consumer_row((group, consumer), millis, millis));
+        } else if is_new || millis.saturating_sub(seen) >= precision {
+            rows.push(consumer_row((group, consumer), millis, active));
         }
-        rows.extend(handover.last_delivered.map(|id| group_row(group, id)));
+        rows.extend(handover.position.map(|position| group_row(group, position)));
         let owned = Kind::Owned.of(group);
         for &(id, deliveries) in &handover.entries {
             let Some(deliveries) = deliveries.map(|count| count.to_string()) else { continue };
@@ -89,9 +104,14 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
 
     /// XREADGROUP on one stream: `GROUP CONSUMER COUNT >|ID [NOACK]`. Count 0 just checks GROUP.
     pub(super) fn deliver(&mut self, millis: i64) -> Outcome {
-        let (mut handover, last) = self.begin_handover(millis)?;
+        let (mut handover, Position { last, mut read }) = self.begin_handover(millis)?;
         let (most, word) = (self.integer()?.max(0) as usize, self.argument()?);
-        let behind = (word != b">").then(|| parse_id(word, 0)).transpose()?;
+        let behind = match word {
+            b">" => None,
+            b"$" => return Err(MEANINGLESS_LAST_ID),
+            b"+" => return Err(MEANINGLESS_LAST_ENTRY),
+            id => Some(parse_id(id, 0)?),
+        };
         if most == 0 {
             self.reply.list(0);
             return Ok(());
@@ -107,7 +127,12 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
                     break;
                 }
             }
-            handover.last_delivered = handover.entries.last().map(|(id, _)| *id);
+            if let Some(&(last, _)) = handover.entries.last() {
+                let history = self.history();
+                handover.entries.iter().for_each(|(id, _)| read = history.read_after(read, *id));
+                handover.position = Some(Position { last, read });
+                handover.is_active = deliveries.is_some();
+            }
         }
         self.reply_before(|reply| reply.list(handover.entries.len()));
         self.hand_over(&handover)
@@ -158,12 +183,13 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         } else {
             self.reply_entry(index);
         }
+        handover.is_active = true;
         handover.entries.push((id, Some(deliveries.saturating_add((!handover.only_ids).into()))));
     }
 
     /// XCLAIM.
     pub(super) fn claim(&mut self, millis: i64) -> Outcome {
-        let (mut handover, last) = self.begin_handover(millis)?;
+        let (mut handover, position) = self.begin_handover(millis)?;
         let idle_min =
             integer(self.argument()?).ok_or("ERR Invalid min-idle-time argument for XCLAIM")?;
         let ids = self.arguments.map_while(|word| StreamId::parse(word, 0));
@@ -173,18 +199,37 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         }
         ids.iter().for_each(|_| _ = self.arguments.next());
         let (mut is_forced, mut deliveries) = (false, None);
-        while let Some(option) = self.option() {
-            match &option[..] {
+        while let Some(option) = self.arguments.next() {
+            let has_value = !self.arguments.0.is_empty();
+            match &option.to_ascii_uppercase()[..] {
                 b"FORCE" => is_forced = true,
                 b"JUSTID" => handover.only_ids = true,
-                b"IDLE" => handover.delivered = millis.saturating_sub(self.integer()?),
-                b"TIME" => handover.delivered = self.integer()?,
-                b"RETRYCOUNT" => deliveries = Some(self.integer()?).filter(|count| *count >= 0),
-                b"LASTID" => {
-                    handover.last_delivered =
-                        Some(parse_id(self.argument()?, 0)?).filter(|id| *id > last);
+                b"IDLE" if has_value => {
+                    let idle =
+                        self.integer().or(Err("ERR Invalid IDLE option argument for XCLAIM"));
+                    handover.delivered = millis.saturating_sub(idle?);
                 }
-                _ => return Err("ERR Unrecognized XCLAIM option"),
+                b"TIME" if has_value => {
+                    let time =
+                        self.integer().or(Err("ERR Invalid TIME option argument for XCLAIM"));
+                    handover.delivered = time?;
+                }
+                b"RETRYCOUNT" if has_value => {
+                    let count = self.integer();
+                    let count =
+                        count.or(Err("ERR Invalid RETRYCOUNT option argument for XCLAIM"))?;
+                    deliveries = Some(count).filter(|count| *count >= 0);
+                }
+                b"LASTID" if has_value => {
+                    let last = parse_id(self.argument()?, 0)?;
+                    handover.position =
+                        (last > position.last).then_some(Position { last, ..position });
+                }
+                _ => {
+                    let option = option[..option.len().min(128)].escape_ascii();
+                    self.reply.error(&format!("ERR Unrecognized XCLAIM option '{option}'"));
+                    return Ok(());
+                }
             }
         }
         if !(0..=millis).contains(&handover.delivered) {

@@ -2,32 +2,66 @@
 
 use super::parse_id;
 use super::rows::{Kind, NAME_BYTES_MAX, NewRow, ROW_ELEMENTS, id_of};
-use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
+use crate::command_context::{CommandContext, Outcome, Refusal};
 use crate::memory::Memory;
 use crate::progress::{PAUSED, Removal};
-use ringlane_types::call::KeyCommand;
+use ringlane_types::call::{Call, KeyCommand, integer};
 use ringlane_types::limit_errors;
 use ringlane_types::program::EventOverride;
 use ringlane_types::stream_id::StreamId;
 
 const NO_GROUP: Refusal = "NOGROUP No such key or consumer group";
+const WRONG_CREATE: Refusal =
+    "ERR unknown subcommand or wrong number of arguments for 'CREATE'. Try XGROUP HELP.";
+const WRONG_SET_ID: Refusal =
+    "ERR unknown subcommand or wrong number of arguments for 'SETID'. Try XGROUP HELP.";
 const NO_KEY: Refusal = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to \
     use the MKSTREAM option to create an empty stream automatically.";
 
-/// The row of a group that has delivered up to this id.
-pub(super) fn group_row(group: &[u8], last: StreamId) -> NewRow<'_> {
-    Kind::Group.of(group).with(&[&last.0.to_be_bytes()])
+/// How far a group has read.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Position {
+    pub(super) last: StreamId,
+    /// The number of entries that the group has read, if it is known.
+    pub(super) read: Option<i64>,
 }
 
-/// The row of a consumer that is being created or receives entries.
+/// The row of a group at this position.
+pub(super) fn group_row(group: &[u8], Position { last, read }: Position) -> NewRow<'_> {
+    Kind::Group.of(group).with(&[&last.0.to_be_bytes(), read.unwrap_or(-1).to_string().as_bytes()])
+}
+
+/// Replaces the NOGROUP error in `reply`, if there is one, with Redis' text, which names the `key`
+/// and the group.
+pub fn name_missing_group(call: &Call<'_>, key: &[u8], reply: &mut Vec<u8>) {
+    use KeyCommand::*;
+    if !reply.starts_with(b"-NOGROUP") {
+        return;
+    }
+    let group = { call.arguments }.nth(1).unwrap_or_default();
+    let end: &[u8] = match call.function {
+        XReadGroup => b"' in XREADGROUP with GROUP option",
+        _ => b"'",
+    };
+    let parts = match call.function {
+        XReadGroup | XClaim | XAutoClaim | XPending => {
+            [b"-NOGROUP No such key '", key, b"' or consumer group '", group, end]
+        }
+        _ => [b"-NOGROUP No such consumer group '", group, b"' for key name '", key, end],
+    };
+    *reply = parts.concat();
+    reply.iter_mut().filter(|byte| matches!(byte, b'\r' | b'\n')).for_each(|byte| *byte = b' ');
+    reply.extend_from_slice(b"\r\n");
+}
+
+/// The row of a consumer that was `seen` at one time, and last got entries at another, or -1.
 pub(super) fn consumer_row<'k>(
     (group, consumer): (&'k [u8], &'k [u8]),
-    millis: i64,
-    gets_entries: bool,
+    seen: i64,
+    active: i64,
 ) -> NewRow<'k> {
-    let time = millis.to_string();
-    let active = if gets_entries { time.as_bytes() } else { b"-1" };
-    Kind::Consumer.of(group).named(consumer).with(&[time.as_bytes(), active])
+    let times = [seen, active].map(|time| time.to_string());
+    Kind::Consumer.of(group).named(consumer).with(&times.each_ref().map(String::as_bytes))
 }
 
 impl<'b, M: Memory> CommandContext<'_, 'b, M> {
@@ -35,7 +69,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
     pub(crate) fn execute_on_groups(&mut self, function: KeyCommand) -> Outcome {
         use KeyCommand::*;
         let millis = self.integer()?;
-        if self.is_empty() && (XGroupSetId..=XGroupDelConsumer).contains(&function) {
+        if self.is_empty() && (XGroupDestroy..=XGroupDelConsumer).contains(&function) {
             return Err(NO_KEY);
         }
         match function {
@@ -46,7 +80,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
                 let (group, consumer) = (self.group()?.0, self.name()?);
                 let is_new = !self.has_consumer(group, consumer);
                 if is_new {
-                    self.put_rows(&[consumer_row((group, consumer), millis, false)])?;
+                    self.put_rows(&[consumer_row((group, consumer), millis, -1)])?;
                 }
                 self.reply.integer(is_new.into());
                 Ok(())
@@ -70,52 +104,64 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         name.ok_or(limit_errors::LONG_GROUP_NAME)
     }
 
-    /// Parses the name of an existing group. Also returns the group's last delivered id.
-    pub(super) fn group(&mut self) -> Result<(&'b [u8], StreamId), Refusal> {
+    /// Parses the name of an existing group. Also returns the group's position.
+    pub(super) fn group(&mut self) -> Result<(&'b [u8], Position), Refusal> {
         let group = self.name()?;
-        Ok((group, self.last_delivered(group).ok_or(NO_GROUP)?))
+        Ok((group, self.position(group).ok_or(NO_GROUP)?))
     }
 
-    pub(super) fn last_delivered(&self, group: &[u8]) -> Option<StreamId> {
-        Some(id_of(self.values(Kind::Group.of(group))?.next()))
+    pub(super) fn position(&self, group: &[u8]) -> Option<Position> {
+        let mut values = self.values(Kind::Group.of(group))?;
+        let last = id_of(values.next());
+        // An older row has no count. Every entry before the unread ones then counts as read.
+        let read = values.next().and_then(integer).unwrap_or_else(|| {
+            let unread = self.collection.count() - self.first_entry_not(|id| id <= last);
+            self.history().added - unread as i64
+        });
+        Some(Position { last, read: Some(read).filter(|read| *read >= 0) })
     }
 
     pub(super) fn has_consumer(&self, group: &[u8], consumer: &[u8]) -> bool {
         self.values(Kind::Consumer.of(group).named(consumer)).is_some()
     }
 
-    /// `ID|$ [MKSTREAM] [ENTRIESREAD NUMBER]`. Returns the id, and whether a stream is to be made.
-    fn read_start(&mut self) -> Result<(StreamId, bool), Refusal> {
-        let (word, mut makes_stream) = (self.argument()?, false);
+    /// Parses `[MKSTREAM] [ENTRIESREAD NUMBER]`. Returns the number, and whether a stream is to be
+    /// made.
+    fn read_group_options(&mut self, creates: bool) -> Result<(Option<i64>, bool), Refusal> {
+        let (mut read, mut makes_stream) = (None, false);
         while let Some(option) = self.option() {
             match &option[..] {
-                b"MKSTREAM" => makes_stream = true,
-                // Redis estimates the lag from this option; Ringlane counts the entries.
-                b"ENTRIESREAD" => _ = self.integer()?,
-                _ => return Err(SYNTAX),
+                b"MKSTREAM" if creates => makes_stream = true,
+                b"ENTRIESREAD" if !self.arguments.0.is_empty() => match self.integer()? {
+                    ..-1 => return Err("ERR value for ENTRIESREAD must be positive or -1"),
+                    count => read = Some(count).filter(|count| *count >= 0),
+                },
+                _ if creates => return Err(WRONG_CREATE),
+                _ => return Err(WRONG_SET_ID),
             }
         }
-        let id = match word {
-            b"$" => self.last_id(),
-            b"-" => StreamId(0),
-            id => parse_id(id, 0)?,
-        };
-        Ok((id, makes_stream))
+        Ok((read, makes_stream))
     }
 
     fn create_group(&mut self) -> Outcome {
-        let (group, (id, makes_stream), is_new) =
-            (self.name()?, self.read_start()?, self.is_empty());
+        let (group, word, is_new) = (self.name()?, self.argument()?, self.is_empty());
+        let (read, makes_stream) = self.read_group_options(true)?;
         if is_new && !makes_stream {
             return Err(NO_KEY);
         }
-        if self.last_delivered(group).is_some() {
+        let last = match word {
+            b"$" => self.last_id(),
+            // Release 0.1 accepted this id, and its logs and nodes still send it.
+            b"-" => StreamId(0),
+            id => parse_id(id, 0)?,
+        };
+        if self.position(group).is_some() {
             return Err("BUSYGROUP Consumer Group name already exists");
         }
         if is_new {
-            self.insert_entry(0, StreamId(0), b"")?;
+            self.add_floor()?;
         }
-        self.put_rows(&[group_row(group, id)]).inspect_err(|_| {
+        self.put_rows(&[group_row(group, Position { last, read })]).inspect_err(|_| {
             self.collection.elements.remove_range(0, is_new.into(), self.memory);
         })?;
         self.reply.word("OK");
@@ -123,9 +169,16 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
     }
 
     fn rewind_group(&mut self) -> Outcome {
-        let (group, _) = self.group()?;
-        let (id, false) = self.read_start()? else { return Err(SYNTAX) };
-        self.put_rows(&[group_row(group, id)])?;
+        let (group, word) = (self.name()?, self.argument()?);
+        let (read, _) = self.read_group_options(false)?;
+        self.position(group).ok_or(if self.is_empty() { NO_KEY } else { NO_GROUP })?;
+        let last = match word {
+            b"$" => self.last_id(),
+            b"-" => StreamId(0),
+            b"+" => StreamId::MAX,
+            id => parse_id(id, 0)?,
+        };
+        self.put_rows(&[group_row(group, Position { last, read })])?;
         self.reply.word("OK");
         Ok(())
     }
@@ -161,10 +214,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
 
     fn acknowledge(&mut self) -> Outcome {
         let group = self.name()?;
-        if !self.is_resumed() {
-            { self.arguments }.try_for_each(|word| parse_id(word, 0).map(drop))?;
-            self.expect(ROW_ELEMENTS * self.arguments.count())?;
-        }
+        self.check_ids()?;
         let count = self.for_arguments(|run| {
             let id = parse_id(run.argument()?, 0)?;
             run.spend(ROW_ELEMENTS, 0);

@@ -1,27 +1,20 @@
 //! XPENDING and XINFO: report on a stream and its consumer groups.
 //!
-//! The replies omit the Redis fields that describe Redis' radix tree or count all entries ever
-//! added.
+//! The fields that describe Redis' radix tree count the stream's blocks instead.
 
 use std::ops::Range;
 
+use super::groups::Position;
 use super::rows::{Kind, number_of};
 use super::{parse_bound, reply_entry};
-use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX};
+use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, SYNTAX};
 use crate::memory::Memory;
 use ringlane_types::call::integer;
-use ringlane_types::limit_errors;
 use ringlane_types::stream_id::StreamId;
 
-/// Maximum entries, groups, consumers and pending entries in XINFO STREAM FULL, which cannot pause.
-const SHOWN_MAX: usize = 256;
-const TOO_MUCH: Refusal = limit_errors::LONG_STREAM_INFO;
-
-/// Returns the first `most` indexes of `range`, and charges them to the budget `left`.
-fn some(range: Range<usize>, most: usize, left: &mut usize) -> Result<Range<usize>, Refusal> {
-    let count = range.len().min(most);
-    *left = left.checked_sub(count).ok_or(TOO_MUCH)?;
-    Ok(range.start..range.start + count)
+/// Returns the first `most` indexes of `range`.
+fn some(range: Range<usize>, most: usize) -> Range<usize> {
+    range.start..range.start + range.len().min(most)
 }
 
 impl<M: Memory> CommandContext<'_, '_, M> {
@@ -110,14 +103,15 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// Writes the fields `last-delivered-id`, `entries-read` and `lag`.
     fn write_position(&mut self, group: &[u8]) {
-        let last = self.last_delivered(group).unwrap_or_default();
+        let Position { last, read } = self.position(group).unwrap_or_default();
         self.write_text("last-delivered-id", last.to_string());
-        self.reply.bytes(b"entries-read");
-        self.reply.null();
-        self.write_number(
-            "lag",
-            (self.collection.count() - self.first_entry_not(|id| id <= last)) as i64,
-        );
+        for (field, number) in [("entries-read", read), ("lag", self.history().lag(read, last))] {
+            self.reply.bytes(field.as_bytes());
+            match number {
+                Some(number) => self.reply.integer(number),
+                None => self.reply.null(),
+            }
+        }
     }
 
     /// XINFO GROUPS.
@@ -167,7 +161,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
                 run.progress.tally += 1;
                 run.rows_of_group(run.row_at(row).0.group).end
             })?;
-            self.begin_description(6);
+            self.begin_description(3);
             self.write_number("groups", count as i64);
             for (field, index) in
                 [("first-entry", self.entries().next()), ("last-entry", self.entries().next_back())]
@@ -191,20 +185,25 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.describe_fully(if most == 0 { usize::MAX } else { most })
     }
 
-    /// Starts a map of `fields` fields, and writes the first three.
-    fn begin_description(&mut self, fields: usize) {
-        let first = self.entries().next().map_or(StreamId(0), |index| self.id_at(index));
-        self.reply.map(fields);
-        self.write_number("length", self.entries().len() as i64);
-        self.write_text("last-generated-id", self.last_id().to_string());
-        self.write_text("recorded-first-entry-id", first.to_string());
+    /// Starts a map with the common fields, and `further` ones that the caller writes.
+    fn begin_description(&mut self, further: usize) {
+        let history = self.history();
+        let blocks = self.collection.block_count().max(usize::from(history.length > 0)) as i64;
+        self.reply.map(7 + further);
+        self.write_number("length", history.length);
+        self.write_number("radix-tree-keys", blocks);
+        self.write_number("radix-tree-nodes", blocks + 1);
+        self.write_text("last-generated-id", history.last.to_string());
+        self.write_text("max-deleted-entry-id", history.max_deleted.to_string());
+        self.write_number("entries-added", history.added);
+        self.write_text("recorded-first-entry-id", history.first.to_string());
     }
 
     /// XINFO STREAM FULL, with at most this many entries in each list.
     fn describe_fully(&mut self, most: usize) -> Outcome {
-        let (left, mut groups, mut row) = (&mut { SHOWN_MAX }, Vec::new(), 1);
-        self.begin_description(5);
-        let entries = some(self.entries(), most, left)?;
+        let (mut groups, mut row) = (Vec::new(), 1);
+        self.begin_description(2);
+        let entries = some(self.entries(), most);
         self.write_list("entries", entries.len());
         for index in entries {
             if self.reply_fits() {
@@ -212,8 +211,6 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             }
         }
         while row < self.entries().start {
-            // A group costs as many searches as four other items.
-            some(0..4, 4, left)?;
             let group = self.row_at(row).0.group.to_vec();
             row = self.rows_of_group(&group).end.max(row + 1);
             groups.push(group);
@@ -223,8 +220,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             self.reply.map(7);
             self.write_text("name", group);
             self.write_position(group);
-            self.write_pending(group, None, (most, left))?;
-            let consumers = some(self.rows_of_kind(Kind::Consumer, group), usize::MAX, left)?;
+            self.write_pending(group, None, most);
+            let consumers = self.rows_of_kind(Kind::Consumer, group);
             self.write_list("consumers", consumers.len());
             for row in consumers {
                 let (consumer, seen, active) = self.consumer_at(row);
@@ -232,25 +229,20 @@ impl<M: Memory> CommandContext<'_, '_, M> {
                 self.write_text("name", &consumer);
                 self.write_number("seen-time", seen);
                 self.write_number("active-time", active);
-                self.write_pending(group, Some(&consumer), (most, left))?;
+                self.write_pending(group, Some(&consumer), most);
             }
         }
         Ok(())
     }
 
     /// Writes `pel-count` and the first `pending` entries of a group or one of its consumers.
-    fn write_pending(
-        &mut self,
-        group: &[u8],
-        consumer: Option<&[u8]>,
-        (most, left): (usize, &mut usize),
-    ) -> Outcome {
+    fn write_pending(&mut self, group: &[u8], consumer: Option<&[u8]>, most: usize) {
         let all = consumer.map_or_else(
             || self.rows_of_kind(Kind::Pending, group),
             |it| self.owned_rows(group, it),
         );
         self.write_number("pel-count", all.len() as i64);
-        let rows = some(all, most, left)?;
+        let rows = some(all, most);
         self.write_list("pending", rows.len());
         for row in rows {
             let id = self.row_at(row).0.id;
@@ -264,6 +256,5 @@ impl<M: Memory> CommandContext<'_, '_, M> {
                 .into_iter()
                 .for_each(|it| self.reply.integer(it));
         }
-        Ok(())
     }
 }

@@ -7,8 +7,8 @@
 //!
 //! | kind | name | id | values |
 //! | --- | --- | --- | --- |
-//! | [`Consumer`](Kind::Consumer) | consumer | | time of creation or last delivery; time of last delivery, or -1 |
-//! | [`Group`](Kind::Group) | | | last delivered id |
+//! | [`Consumer`](Kind::Consumer) | consumer | | time of last attempt; time of last delivery, or -1 |
+//! | [`Group`](Kind::Group) | | | last delivered id; entries read, or -1 (not in snapshot format 2) |
 //! | [`Owned`](Kind::Owned) | consumer | entry | |
 //! | [`Pending`](Kind::Pending) | | entry | consumer, time of last delivery, delivery count |
 
@@ -26,7 +26,7 @@ use ringlane_types::stream_id::StreamId;
 pub(super) const ROW_ELEMENTS: usize = 4;
 
 /// Maximum group or consumer name: each pending entry stores both twice. Forged rows may exceed it.
-pub(super) const NAME_BYTES_MAX: usize = 256;
+pub(super) const NAME_BYTES_MAX: usize = 4096;
 
 /// What a row is about.
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +97,7 @@ pub(super) fn number_of(word: Option<&[u8]>) -> i64 {
 impl<M: Memory> CommandContext<'_, '_, M> {
     /// The key and values of an element, unless it is an entry.
     fn row(&self, index: usize) -> Option<(RowKey<'_>, Arguments<'_>)> {
-        let (id, mut words) = entry(self.collection.elements.at_index(index, self.memory));
+        let (id, mut words) = entry(self.collection.elements.beginning_at(index, self.memory));
         (id == StreamId(0)).then_some(())?;
         let (group, kind, name) = (words.next()?, *words.next()?.first()?, words.next()?);
         (group.len().max(name.len()) <= NAME_BYTES_MAX).then_some(())?;

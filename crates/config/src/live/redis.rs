@@ -15,11 +15,27 @@ use crate::thresholds::OLD_NAMES;
 use crate::values::printable;
 use crate::{Config, ConfigError, require};
 
-/// Parameters of Redis that have no setting here, with the values that describe this server.
-const CONSTANTS: [(&str, &str); 3] =
-    [("replica-read-only", "no"), ("slave-read-only", "no"), (COMPRESS_DEPTH, "0")];
-/// `CONFIG SET` accepts and ignores it, since lists have only one encoding here.
-const COMPRESS_DEPTH: &str = "list-compress-depth";
+/// Parameters of Redis that tune mechanisms which this server lacks, with the values that describe
+/// this server. `CONFIG SET` accepts and ignores a number or a switch.
+const IGNORED: [(&str, &str); 14] = [
+    ("list-compress-depth", "0"),
+    ("stream-node-max-entries", "100"),
+    ("stream-node-max-bytes", "4096"),
+    ("latency-monitor-threshold", "1"),
+    ("tcp-keepalive", "7200"),
+    ("hz", "4"),
+    ("dynamic-hz", "no"),
+    ("activerehashing", "yes"),
+    ("activedefrag", "yes"),
+    ("lazyfree-lazy-eviction", "yes"),
+    ("lazyfree-lazy-expire", "yes"),
+    ("lazyfree-lazy-server-del", "yes"),
+    ("lazyfree-lazy-user-del", "yes"),
+    ("lazyfree-lazy-user-flush", "yes"),
+];
+/// The assignment of a parameter that cannot change, as `name value`. It is valid if the parameter
+/// has that value.
+const UNCHANGED: &str = "redis: unchanged";
 /// No name or value is longer; more of one is not looked at.
 const WORD_BYTES_MAX: usize = 256;
 /// The assignment that changes nothing.
@@ -39,8 +55,25 @@ pub fn parameters(config: &Config) -> Vec<(&'static str, String)> {
             all.extend(old.map(|&(old, _)| (old, value)));
         }
     }
-    all.extend(CONSTANTS.map(|(name, value)| (name, value.into())));
+    all.extend(IGNORED.map(|(name, value)| (name, value.into())));
+    all.extend(descriptions(config));
     all
+}
+
+/// Parameters of Redis that have no setting of the same meaning.
+fn descriptions(config: &Config) -> [(&'static str, String); 7] {
+    let directory = config.snapshots.as_ref().map(|it| it.directory.display().to_string());
+    let addresses: Vec<_> = config.listen.iter().map(ToString::to_string).collect();
+    [
+        ("replica-read-only", "no".into()),
+        ("slave-read-only", "no".into()),
+        ("stop-writes-on-bgsave-error", "no".into()),
+        ("dir", directory.unwrap_or_default()),
+        // Snapshots are numbered, so no one file has the data.
+        ("dbfilename", String::new()),
+        ("bind", addresses.join(" ")),
+        ("cluster-enabled", "no".into()),
+    ]
 }
 
 /// Reads `name value ...`.
@@ -56,7 +89,8 @@ pub fn read(mut arguments: Arguments<'_>) -> Result<Vec<Assignment>, String> {
             _ => Err("argument is too long".into()),
         };
         match assignment.map_err(|why| refusal(name, &why))? {
-            (own, _) if wanted.iter().any(|(earlier, _)| earlier == own) => {
+            (NOTHING, _) => {}
+            (own, _) if own != UNCHANGED && wanted.iter().any(|(earlier, _)| earlier == own) => {
                 return Err(refusal(name, "duplicate parameter"));
             }
             (own, value) => wanted.push((own.into(), value)),
@@ -76,9 +110,15 @@ fn text(word: &[u8]) -> String {
 }
 
 fn translate(name: &str, value: &str) -> Translation {
-    if name == COMPRESS_DEPTH {
-        return Ok((NOTHING, integer_between(value, 0, INT_MAX)?));
+    match IGNORED.iter().find(|(ignored, _)| *ignored == name) {
+        Some((_, "yes" | "no")) if ["yes", "no"].contains(&&*value.to_lowercase()) => {
+            return Ok((NOTHING, value.into()));
+        }
+        Some((_, "yes" | "no")) => return Err("argument must be 'yes' or 'no'".into()),
+        Some(_) => return Ok((NOTHING, integer_between(value, 0, INT_MAX)?)),
+        None => {}
     }
+    let unchanged = || Ok((UNCHANGED, format!("{name} {value}")));
     let name = OLD_NAMES.iter().find(|(old, _)| *old == name).map_or(name, |(_, new)| new);
     let known_to_redis = Setting::all().find_map(|setting| {
         let parameter = setting.redis?;
@@ -89,8 +129,8 @@ fn translate(name: &str, value: &str) -> Translation {
         is_meant.then_some((setting.name, parameter.set))
     });
     match known_to_redis {
-        None => Ok((LiveSetting::named(name).ok_or(IMMUTABLE)?.name, value.into())),
-        Some((_, Set::Immutable)) => Err(IMMUTABLE.into()),
+        None => LiveSetting::named(name).map_or_else(unchanged, |it| Ok((it.name, value.into()))),
+        Some((_, Set::Immutable)) => unchanged(),
         Some((own, Set::Integer(least, most))) => Ok((own, integer_between(value, least, most)?)),
         Some((own, Set::Value(convert))) => Ok((own, convert(value)?)),
         Some((_, Set::Assignment(translate))) => translate(value),
@@ -117,7 +157,7 @@ pub(super) fn apply(
         }
         (SCHEDULE, _) => require(value == schedule(config), || IMMUTABLE.into())?,
         (LONGEST_VALUE, bytes) => {
-            require(bytes == Ok(config.item_bytes_max.into()), || IMMUTABLE.into())?;
+            require(bytes == Ok(config.value_bytes_max().into()), || IMMUTABLE.into())?;
         }
         // Replicas are placed by it.
         (ZONE, _) if config.cluster.is_some() => {
@@ -125,6 +165,11 @@ pub(super) fn apply(
         }
         (ZONE, _) => config.told_zone = value.into(),
         (NOTHING, _) => {}
+        (UNCHANGED, _) => {
+            let is_same =
+                |(name, now): &(_, _)| value.eq_ignore_ascii_case(&format!("{name} {now}"));
+            require(parameters(config).iter().any(is_same), || IMMUTABLE.into())?;
+        }
         _ => return Ok(false),
     }
     Ok(true)

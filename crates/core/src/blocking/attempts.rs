@@ -140,5 +140,5 @@ impl BlockedPops {
 /// The largest reply limit that an attempt can get.
 fn attempt_capacity_max(node: &SharedNode) -> usize {
     let config = &node.config;
-    config.wait_bytes_max().max(2 * config.item_bytes_max as usize)
+    config.wait_bytes_max().max(2 * config.value_bytes_max() as usize)
 }

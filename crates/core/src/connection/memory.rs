@@ -74,6 +74,8 @@ pub(crate) struct ConnectionMemory {
     share: usize,
     /// Configured limit of unsent reply bytes per connection.
     output_bytes_max: usize,
+    /// The input that one connection may queue beyond the share while it reads no replies.
+    pipeline_bytes_max: Cell<usize>,
     held: Cell<usize>,
     reserved: Cell<usize>,
     /// Bytes of admitted uploads, including the parts not yet received.
@@ -154,6 +156,7 @@ impl ConnectionMemory {
         Rc::new(Self {
             share,
             output_bytes_max,
+            pipeline_bytes_max: Cell::new(0),
             held: Cell::new(0),
             reserved: Cell::new(0),
             uploads: Cell::new(0),
@@ -197,6 +200,14 @@ impl ConnectionMemory {
     #[inline]
     pub(crate) fn output_bytes_max(&self) -> usize {
         self.output_bytes_max >> self.pressure_level.get()
+    }
+
+    pub(crate) fn pipeline_bytes_max(&self) -> usize {
+        self.pipeline_bytes_max.get()
+    }
+
+    pub(crate) fn set_pipeline_bytes_max(&self, bytes: usize) {
+        self.pipeline_bytes_max.set(bytes);
     }
 
     /// Maximum input bytes buffered for a blocked connection.

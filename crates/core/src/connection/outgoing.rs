@@ -16,8 +16,8 @@ use ringlane_types::request::{ItemRef, Value};
 pub(crate) struct Outgoing {
     /// The bytes, in order.
     pub output: SendBuffer,
-    /// A send is in flight.
-    is_sending: bool,
+    /// [`SENDING`], and above it how many times the output limit is doubled.
+    state: u8,
     /// Number of completed sends; wraps.
     sends: u8,
     /// Length of the pinned values being sent. Counted in [`PINNED_UNIT`]s, rounded up, because
@@ -31,6 +31,8 @@ pub(crate) struct Outgoing {
 /// Values of at least this many bytes are sent directly from their item. Below, copying is cheaper
 /// than pinning the item.
 const PINNED_BYTES_MIN: usize = 8 << 10;
+/// A send is in flight.
+const SENDING: u8 = 1;
 /// Bytes by which the pinned values of a send are counted.
 const PINNED_UNIT: usize = 4 << 10;
 
@@ -39,7 +41,7 @@ impl Outgoing {
     pub(crate) fn new(memory: Rc<ConnectionMemory>) -> Self {
         Self {
             output: SendBuffer::default(),
-            is_sending: false,
+            state: 0,
             sends: 0,
             sending_pinned: 0,
             sending_bytes: 0,
@@ -65,7 +67,18 @@ impl Outgoing {
     /// Whether a send is in flight.
     #[inline]
     pub(crate) fn is_sending(&self) -> bool {
-        self.is_sending
+        self.state & SENDING != 0
+    }
+
+    /// Raises the limit of unsent replies to about half of `input_bytes`, until the send ends.
+    pub(crate) fn make_up_for(&mut self, input_bytes: usize) {
+        let times = input_bytes / 2 / self.memory.output_bytes_max().max(1);
+        self.state = self.state & SENDING | (times.max(1).ilog2() as u8) << 1;
+    }
+
+    /// The memory account of the connection's core.
+    pub(crate) fn memory(&self) -> &ConnectionMemory {
+        &self.memory
     }
 
     /// Records that a part of the output taken for sending is done.
@@ -80,7 +93,8 @@ impl Outgoing {
 
     /// Takes everything, to be sent. Only one send is in flight at a time: see [`Outgoing::sent`].
     pub(crate) fn take_to_send(&mut self) -> SendBuffer {
-        assert!(!mem::replace(&mut self.is_sending, true), "one send at a time");
+        assert!(!self.is_sending(), "one send at a time");
+        self.state |= SENDING;
         self.sending_bytes = self.output.buffer.len() as u32;
         let units = self.output.pinned.bytes().div_ceil(PINNED_UNIT);
         self.sending_pinned = u16::try_from(units).unwrap_or(u16::MAX);
@@ -89,7 +103,9 @@ impl Outgoing {
 
     /// Records that the output taken for sending is done.
     pub(crate) fn sent(&mut self) {
-        assert!(mem::take(&mut self.is_sending), "a send ends once");
+        assert!(self.is_sending(), "a send ends once");
+        // The client reads again, so the usual limit applies.
+        self.state = 0;
         self.sends = self.sends.wrapping_add(1);
         self.sending_bytes = 0;
         self.sending_pinned = 0;
@@ -143,7 +159,7 @@ impl Outgoing {
 impl BoundedOutput for Outgoing {
     #[inline]
     fn is_full(&self) -> bool {
-        let limit = self.memory.output_bytes_max();
+        let limit = self.memory.output_bytes_max() << (self.state >> 1);
         let next = self.output.len();
         let sending = self.sending_bytes as usize + usize::from(self.sending_pinned) * PINNED_UNIT;
         next >= limit || next + sending >= 2 * limit

@@ -3,9 +3,11 @@
 
 use std::ops::RangeInclusive;
 
+use super::Input;
 use super::{Connection, Life, List, Receive};
 use ringlane_engine::Engine;
 use ringlane_io::{IoQueue, IoRequest};
+use ringlane_protocol::Decoder;
 
 /// Number of receives after a long value during which another one is expected.
 const BULK_TURNS: u8 = 16;
@@ -49,6 +51,27 @@ impl Connection {
         io.push_back(IoRequest::ReceiveOnce(self.fd(), self.token, PACED_BYTES));
     }
 
+    /// Whether more input is received although the client does not read its replies. Many Redis
+    /// clients send a whole pipeline first, so both sides would otherwise wait forever. Requests
+    /// and replies are buffered in about equal parts, because either may be the shorter.
+    #[cold]
+    fn admits_long_pipeline(&mut self) -> bool {
+        let is_redis = matches!(self.session.decoder, Decoder::Resp(_));
+        if !is_redis || self.input != Input::HeldBack || !self.out.is_sending() {
+            return false;
+        }
+        let (memory, bytes) = (self.out.memory(), self.pending.len());
+        // A refusal makes the connection count as stalled, so that it is closed.
+        let admits = bytes < memory.pipeline_bytes_max()
+            && memory.admits(self.token.index, RECEIVE_BUFFER_BYTES)
+            || memory.admits_collected(RECEIVE_BUFFER_BYTES);
+        if admits {
+            self.out.make_up_for(bytes);
+            self.pace();
+        }
+        admits
+    }
+
     /// Starts the next receive: the rest of a long value into its item, or anything
     /// into provided buffers, or none while too much input waits.
     pub(crate) fn arm(&mut self, io: &mut IoQueue, engine: &mut Engine, pending_bytes_max: usize) {
@@ -59,7 +82,8 @@ impl Connection {
         let is_new_unauthenticated = self.is_new_unauthenticated();
         // A queued connection already has enough input to resume with.
         let stalled = self.is_stalled()
-            && (self.pending.len() > pending_bytes_max || is_new_unauthenticated)
+            && (self.pending.len() > pending_bytes_max && !self.admits_long_pipeline()
+                || is_new_unauthenticated)
             || self.lists.has_place_in_queue()
             || self.lists.contains(List::AwaitingStep)
             || self.lists.contains(List::Throttled);

@@ -174,6 +174,14 @@ impl CoreState {
             CoreQuery::FlushUpTo(databases, at, version) => flush_up_to(cx, databases, at, version),
             CoreQuery::Pause(until) => {
                 self.scheduler.set_pause(until);
+                if until <= now {
+                    cx.engine.pause_writes(None);
+                    cx.clients.wake_held_back();
+                }
+                CoreReply::Done
+            }
+            CoreQuery::PauseWrites(until) => {
+                cx.engine.pause_writes(Some(until));
                 CoreReply::Done
             }
             CoreQuery::ReassignPage(from, to) => {
@@ -181,7 +189,7 @@ impl CoreState {
             }
             CoreQuery::Subscribers(kind, names) => {
                 let pubsub = cx.engine.pubsub();
-                CoreReply::Subscribers(channel_queries::count_subscribers(pubsub, kind, &names))
+                CoreReply::Slice(channel_queries::count_subscribers(pubsub, kind, &names))
             }
             CoreQuery::Channels(query) => {
                 CoreReply::Slice(channel_queries::list(cx.engine.pubsub(), &query))
@@ -191,8 +199,19 @@ impl CoreState {
                 CoreReply::Found(find_recipient(cx.clients, &wanted).is_some())
             }
             CoreQuery::Unblock(id, is_error) => CoreReply::Found(self.unblock_client(id, is_error)),
-            CoreQuery::Keys(query) => CoreReply::Slice(list_keys(cx.engine, now, &query)),
+            CoreQuery::Keys(query) => {
+                list_keys(cx.engine, now, &query).map_or(CoreReply::Unlisted, CoreReply::Slice)
+            }
             CoreQuery::Items(query) => list_items(cx.engine, now, query),
+        }
+    }
+
+    /// Publishes this core's statistics, if scripts have asked for them lately.
+    pub(crate) fn publish_stats_for_scripts(&mut self) {
+        if self.view.node().script_stats.are_wanted(self.view.now())
+            && let CoreReply::Stats(stats) = self.reply_to_query(CoreQuery::Stats)
+        {
+            self.view.node().script_stats.publish(self.engine.config().core, *stats);
         }
     }
 

@@ -1,6 +1,9 @@
 //! The steps of a core's event loop that involve several of its components, such as applying
 //! changed settings, advancing transactions and periodic maintenance.
 
+use crate::node_commands::peer_queries::{self, reply_to_peer};
+use crate::script_sharing::ScriptSharing;
+use ringlane_engine::QueryEvent;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -102,6 +105,34 @@ impl CoreState {
         self.node_commands.end_barriers(cx, mesh);
     }
 
+    /// Serves the queries of other nodes, handles their replies, and sends this core's queries.
+    /// True if there were any.
+    pub(crate) fn exchange_queries(
+        &mut self,
+        scripts: &mut ScriptSharing,
+        links: &mut LinkTable,
+        mesh: &mut Mesh,
+    ) -> bool {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        let events = cx.engine.take_query_events();
+        let has_events = !events.is_empty();
+        for event in events {
+            match event {
+                QueryEvent::Received(ticket, body) => {
+                    reply_to_peer(links, ticket, &peer_queries::execute(cx, &body));
+                }
+                QueryEvent::Ended(peer_queries::OF_WALK, number, reply) => {
+                    let slice = reply.and_then(|body| peer_queries::read_slice(&body));
+                    self.node_commands.on_slice(cx, number, slice, mesh);
+                }
+                QueryEvent::Ended(_, number, reply) => {
+                    scripts.on_reply(cx.node, cx.now, number, reply)
+                }
+            }
+        }
+        has_events | scripts.share(cx, links) | self.node_commands.send_queries(cx, links)
+    }
+
     /// Pushes maintenance notifications to some more clients. True if others are left.
     #[inline]
     pub(crate) fn announce(&mut self) -> bool {
@@ -164,9 +195,13 @@ impl CoreState {
     pub(crate) fn collect_outcomes(&mut self) {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         count_admin_refusals(cx.clients, cx.node);
-        self.statistics.record_outcomes(cx.engine, cx.now);
+        self.statistics.record_outcomes(cx);
         self.node_commands.reply_to_reloads(cx);
         self.node_commands.reply_to_saves(cx);
+        self.node_commands.reply_to_syncs(cx);
+        if cx.engine.end_write_pause(cx.now) {
+            cx.clients.wake_held_back();
+        }
     }
 
     /// Checks the clients that wait for other nodes, at each heartbeat.
@@ -174,6 +209,8 @@ impl CoreState {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         self.replica_waits.review(cx, mesh);
         self.maintenance.look_for_news(cx);
+        self.node_commands.retry_walks(cx, mesh);
+        self.node_commands.sentinel.announce_switch(cx);
         release_publishers(cx);
     }
 }

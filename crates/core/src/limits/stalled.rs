@@ -177,6 +177,7 @@ fn progress(connection: &Connection) -> Option<Progress> {
     }
     let moved = connection.bytes_moved();
     let is_sending = connection.out.is_sending();
-    let moved = moved.map(|moved| if is_sending { moved.acked } else { moved.received });
+    // A client may still be sending a long pipeline, before it reads.
+    let moved = moved.map(|it| it.received.wrapping_add(if is_sending { it.acked } else { 0 }));
     Some(Progress { sends: connection.out.sends(), moved: moved.unwrap_or(0) })
 }

@@ -14,7 +14,7 @@ const COUNTED_SLOTS: [usize; 3] = [TRACKERS_SLOT, LISTENERS_SLOT, BEHIND_SLOT];
 
 /// The interests of all cores.
 #[derive(Debug)]
-pub(super) struct Interests {
+pub(crate) struct Interests {
     cores: Box<[Interest]>,
     /// How many cores have each of the [`COUNTED_SLOTS`].
     counts: [AtomicU32; COUNTED_SLOTS.len()],
@@ -27,7 +27,7 @@ impl Interests {
     }
 
     #[inline]
-    pub(super) fn of(&self, core: u32) -> &Interest {
+    pub(crate) fn of(&self, core: u32) -> &Interest {
         &self.cores[core as usize]
     }
 
@@ -57,7 +57,7 @@ impl Interests {
 
 /// The channel slots that one core is interested in.
 #[derive(Debug)]
-pub(super) struct Interest([AtomicU64; INTEREST_SLOTS.div_ceil(64)]);
+pub(crate) struct Interest([AtomicU64; INTEREST_SLOTS.div_ceil(64)]);
 
 impl Default for Interest {
     fn default() -> Self {
@@ -77,7 +77,7 @@ impl Interest {
 
     /// Whether the core may have subscribers to a channel of `slot`, or to a pattern.
     #[inline]
-    pub(super) fn wants(&self, slot: usize) -> bool {
+    pub(crate) fn wants(&self, slot: usize) -> bool {
         self.has(slot) || self.has(PATTERNS_SLOT)
     }
 

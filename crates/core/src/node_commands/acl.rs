@@ -20,7 +20,6 @@ use ringlane_types::users::DEFAULT_USER;
 
 /// Longest list of users in bytes; a longer one is refused.
 const LIST_BYTES_MAX: usize = 64 << 10;
-const NO_USERS: &str = "ERR this node has no users: start it with --auth-file";
 
 /// Plans a subcommand of ACL.
 pub(super) fn plan_acl(cx: &mut CoreContext<'_>, query: AclQuery<'_>, index: u32) -> CommandPlan {
@@ -39,22 +38,30 @@ fn reply_to_acl(
     reply: &mut DataWriter<'_>,
 ) -> Result<(), String> {
     audit_denials(cx);
-    let logins = || cx.node.logins().ok_or(NO_USERS);
     match query {
         AclQuery::WhoAmI => {
             let user = cx.clients.at(index).session.user();
             reply.bytes(user.map_or(DEFAULT_USER, |user| &user.name));
         }
-        AclQuery::Names => list(logins()?.users().names(), reply)?,
-        AclQuery::Rules => list(logins()?.users().descriptions(), reply)?,
+        AclQuery::Names => list(cx.node.logins().users().names(), reply)?,
+        AclQuery::Rules => list(cx.node.logins().users().descriptions(), reply)?,
         AclQuery::Set(name, rules) => {
-            logins()?.change(|users| users.set(name, rules, is_command))?;
-            record_user_changed(cx.node, name);
+            set_user(cx.node, name, rules)?;
             reply.word("OK");
+        }
+        AclQuery::Delete(names)
+            if cx.node.config.auth_file.is_none() && { names }.any(|it| it == DEFAULT_USER) =>
+        {
+            return Err("ERR The 'default' user cannot be removed".into());
+        }
+        AclQuery::Password(bits) => {
+            let word = |_| format!("{:016x}", cx.node.host.random());
+            let digits: String = (0..bits.div_ceil(64)).map(word).collect();
+            reply.bytes(&digits.as_bytes()[..bits.div_ceil(4)]);
         }
         AclQuery::Delete(names) => {
             let removed: Vec<&[u8]> =
-                logins()?.change(|users| names.filter(|name| users.remove(name)).collect());
+                cx.node.logins().change(|users| names.filter(|name| users.remove(name)).collect());
             removed.iter().for_each(|name| record_user_changed(cx.node, name));
             reply.integer(removed.len() as i64);
         }
@@ -67,13 +74,48 @@ fn reply_to_acl(
     Ok(())
 }
 
+fn set_user<'r>(
+    node: &SharedNode,
+    name: &[u8],
+    rules: impl Iterator<Item = &'r [u8]> + Clone,
+) -> Result<(), String> {
+    if name == DEFAULT_USER && node.config.auth_file.is_none() {
+        // Clients that have not logged in have no permissions to restrict.
+        let mut trial = node.logins().users().clone();
+        trial.set(name, rules.clone(), is_command)?;
+        if trial.open_default().is_some_and(|user| user.limited_rights().is_some()) {
+            return Err("ERR the default user needs a password before it can be restricted".into());
+        }
+        if trial.open_default().is_none() && node.config.cluster.is_some() {
+            return Err("ERR other nodes would stay open: start all with --requirepass".into());
+        }
+    }
+    node.logins().change(|users| users.set(name, rules, is_command))?;
+    record_user_changed(node, name);
+    Ok(())
+}
+
+/// `CONFIG SET requirepass`. The error is a reason without a code.
+pub(super) fn set_default_password(node: &SharedNode, password: &[u8]) -> Result<(), String> {
+    let new = [b">", password].concat();
+    let rules: [&[u8]; 2] = match password {
+        b"" if node.config.auth_file.is_some() => {
+            return Err("a node that was started with users keeps requiring a login".into());
+        }
+        b"" => [b"resetpass", b"nopass"],
+        _ => [b"resetpass", &new],
+    };
+    set_user(node, DEFAULT_USER, rules.into_iter()).map_err(|why| why.replacen("ERR ", "", 1))
+}
+
 fn record_user_changed(node: &SharedNode, name: &[u8]) {
     let shown = name.escape_ascii();
     let line = format_args!(
-        "a client changed user {shown}; the change lasts until --auth-file is reloaded"
+        "a client changed user {shown}; the change lasts until a restart or a reload of --auth-file"
     );
     node.log_fields(Level::Warn, (LogKind::Users, name), &[("user", &shown)], line);
-    node.announce_user_news();
+    let is_default_open = node.logins().users().open_default().is_some();
+    node.record_users_changed(is_default_open);
 }
 
 fn list(

@@ -1,6 +1,8 @@
-//! The PUBSUB command: lists the channels that have subscribers on this node, and counts the
+//! The PUBSUB command: lists the channels that have subscribers, and counts the
 //! subscribers.
 
+use super::route::Route;
+use ringlane_types::scan_cursor::KeyCursor;
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
@@ -37,6 +39,10 @@ impl ChannelsWalk {
 }
 
 impl Walk for ChannelsWalk {
+    fn begin(&mut self, _: &Route) {
+        (self.query.from, self.known) = Default::default();
+    }
+
     fn query(&self, _: usize) -> CoreQuery {
         CoreQuery::Channels(self.query.clone())
     }
@@ -57,11 +63,11 @@ impl Walk for ChannelsWalk {
         slice.bytes = new;
     }
 
-    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame {
+    fn reply(&self, collected: &Collected, next: Option<KeyCursor>) -> Frame {
         let mut head = Vec::new();
         let mut reply = DataWriter(&mut head);
         if next.is_some() {
-            reply.error("ERR too many channels for one answer: use a pattern");
+            reply.error("ERR the channels exceed --connection-memory: use a pattern");
         } else if self.is_counted {
             reply.integer(collected.count as i64);
         } else {
@@ -103,19 +109,49 @@ pub(crate) fn list(pubsub: &PubSub, query: &ChannelsQuery) -> Slice {
     Slice { bytes, count, next: next.map(|next| next as u64) }
 }
 
-/// The number of one core's subscribers to each of these names.
-pub(crate) fn count_subscribers(pubsub: &PubSub, kind: ChannelKind, names: &[u8]) -> Vec<usize> {
-    Arguments(names).map(|name| pubsub.subscriber_count(kind, name)).collect()
+/// The number of one core's subscribers to each of these names, as a `u64` each.
+pub(crate) fn count_subscribers(pubsub: &PubSub, kind: ChannelKind, names: &[u8]) -> Slice {
+    let count = |name| (pubsub.subscriber_count(kind, name) as u64).to_le_bytes();
+    Slice { bytes: Arguments(names).flat_map(count).collect(), count: 0, next: None }
 }
 
-/// Builds the reply to PUBSUB NUMSUB and SHARDNUMSUB.
-pub(super) fn reply_subscribers(names: &[u8], counts: &[usize]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let mut reply = DataWriter(&mut bytes);
-    reply.list(2 * counts.len());
-    for (name, count) in Arguments(names).zip(counts) {
-        reply.bytes(name);
-        reply.integer(*count as i64);
+/// PUBSUB NUMSUB or SHARDNUMSUB.
+pub(super) struct SubscribersWalk {
+    kind: ChannelKind,
+    names: Vec<u8>,
+    counts: Vec<u64>,
+}
+
+impl SubscribersWalk {
+    pub(super) fn new(kind: ChannelKind, names: Arguments<'_>) -> Self {
+        Self { kind, names: names.0.to_vec(), counts: vec![0; names.count()] }
     }
-    bytes
+}
+
+impl Walk for SubscribersWalk {
+    fn begin(&mut self, _: &Route) {
+        self.counts.fill(0);
+    }
+
+    fn query(&self, _: usize) -> CoreQuery {
+        CoreQuery::Subscribers(self.kind, self.names.clone())
+    }
+
+    fn record(&mut self, slice: &mut Slice) {
+        for (all, more) in self.counts.iter_mut().zip(slice.bytes.as_chunks().0) {
+            *all += u64::from_le_bytes(*more);
+        }
+        slice.bytes.clear();
+    }
+
+    fn reply(&self, _: &Collected, _: Option<KeyCursor>) -> Frame {
+        let mut bytes = Vec::new();
+        let mut reply = DataWriter(&mut bytes);
+        reply.list(2 * self.counts.len());
+        for (name, count) in Arguments(&self.names).zip(&self.counts) {
+            reply.bytes(name);
+            reply.integer(*count as i64);
+        }
+        Frame::Instead(bytes)
+    }
 }

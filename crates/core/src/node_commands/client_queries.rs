@@ -2,6 +2,7 @@
 //!
 //! Each core is queried for a few connections at a time.
 
+use ringlane_types::scan_cursor::KeyCursor;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -40,7 +41,7 @@ impl Walk for ClientsWalk {
         self.0.from = slice.next.unwrap_or(0) as usize;
     }
 
-    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame {
+    fn reply(&self, collected: &Collected, next: Option<KeyCursor>) -> Frame {
         let mut bytes = Vec::new();
         let mut reply = DataWriter(&mut bytes);
         match self.0.action {

@@ -1,7 +1,9 @@
 //! `CommandPlan`: the work that a node-wide command, such as INFO, FLUSHALL or WAIT, needs before
 //! its reply can be written.
 
+use super::route::Scope;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Gather;
 use super::walks::Walk;
@@ -53,8 +55,10 @@ pub(crate) enum Job {
     ListItems(ItemsQuery, u32),
     /// A list of all connections, in this form.
     ListConnections(ReplyForm),
-    /// The result of this walk, starting at this core.
-    Walk(Box<dyn Walk>, u32),
+    /// The result of a walk over these cores.
+    Walk(Box<dyn Walk>, Scope),
+    /// A sync of the write-ahead log.
+    Sync(AwaitedSync),
     /// The outcome of reading the TLS files again.
     Reload(Reload),
     /// The outcome of this snapshot.
@@ -64,9 +68,17 @@ pub(crate) enum Job {
     Later,
 }
 
+/// The sync that a WAITAOF waits for.
+pub(crate) struct AwaitedSync {
+    pub(super) since: Instant,
+    pub(super) timeout: Option<Duration>,
+    /// The log position after the client's writes, once their turn has handed them over.
+    pub(super) position: Option<u64>,
+}
+
 impl CommandPlan {
-    pub(super) fn walk(walk: impl Walk + 'static, first_core: u32) -> Self {
-        Self::Job(Job::Walk(Box::new(walk), first_core))
+    pub(super) fn walk(walk: impl Walk + 'static, scope: Scope) -> Self {
+        Self::Job(Job::Walk(Box::new(walk), scope))
     }
 
     pub(super) fn data(write: impl FnOnce(&mut DataWriter<'_>)) -> Self {

@@ -1,11 +1,13 @@
-//! KEYS, SCAN, RANDOMKEY and the keys of a cluster slot, implemented as scans over one core after
+//! KEYS, SCAN, DBSIZE, RANDOMKEY and the keys of a cluster slot, implemented as scans over one core after
 //! another.
 //!
 //! A cursor encodes the core, the next bucket, and the number of buckets at the start of the scan.
 //! As Redis guarantees, a key that exists for the whole scan is returned, whatever is stored,
 //! removed or moved meanwhile. The server keeps no state between two calls.
 
+use super::route::Route;
 use super::walks::{Collected, Frame, Walk};
+use crate::context::encoded;
 use crate::core_message::{CoreQuery, KeySlots, KeysQuery, Slice};
 use ringlane_engine::Engine;
 use ringlane_io::Host;
@@ -14,6 +16,7 @@ use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::glob::Pattern;
 use ringlane_types::key::{Database, is_intent};
 use ringlane_types::program::is_staging;
+use ringlane_types::scan_cursor::KeyCursor;
 use ringlane_types::time::Instant;
 
 /// Maximum records, and key bytes, that a core scans before it resumes serving.
@@ -21,48 +24,45 @@ const RECORDS_AT_ONCE: u32 = 512;
 const COMPARED_AT_ONCE: usize = 256 << 10;
 /// Records scanned between two checks of the byte limit.
 const RECORDS_COUNTED: usize = 4;
-/// Bits of a bucket's number in a cursor. 2^28 buckets are 16 GiB, half of the largest shard.
-const BUCKET_BITS: u32 = 28;
-
 /// KEYS or SCAN.
 pub(super) struct KeysWalk {
     query: KeysQuery,
     /// Records that SCAN may still look at. KEYS ends only with the last core.
     left: Option<u32>,
-}
-
-/// Encodes a core and a position in its scan as a client's cursor.
-fn cursor(core: u32, position: u64) -> u64 {
-    let (buckets, bucket) = (position >> 31, position & (u64::from(u32::MAX) >> 1));
-    debug_assert!(buckets < 1 << BUCKET_BITS && bucket < 1 << BUCKET_BITS);
-    u64::from(core) << (2 * BUCKET_BITS) | buckets << BUCKET_BITS | bucket
-}
-
-/// Decodes a cursor into a core and a scan position, without validating them.
-fn position(cursor: u64) -> (u32, u64) {
-    let mask = (1 << BUCKET_BITS) - 1;
-    let (buckets, bucket) = (cursor >> BUCKET_BITS & mask, cursor & mask);
-    ((cursor >> (2 * BUCKET_BITS)) as u32, buckets << 31 | bucket)
+    /// The cursor and the count of SCAN.
+    scan: Option<(KeyCursor, u32)>,
 }
 
 impl KeysWalk {
-    /// Returns the walk for a `SCAN`, and the core at which it continues.
-    pub(super) fn some(database: Database, scan: Scan<'_>, slots: KeySlots) -> (Self, u32) {
-        let (core, position) = position(scan.cursor);
-        let pattern = scan.pattern.map(<[u8]>::to_vec);
-        let value_type = scan.value_type;
-        let query = KeysQuery { position, pattern, value_type, slots, ..KeysQuery::all(database) };
-        (Self { query, left: Some(scan.count) }, core)
+    /// SCAN.
+    pub(super) fn some(database: Database, scan: Scan<'_>, slots: KeySlots) -> Self {
+        let (pattern, value_type) = (scan.pattern.map(<[u8]>::to_vec), scan.value_type);
+        let query = KeysQuery { pattern, value_type, slots, ..KeysQuery::all(database) };
+        Self { query, left: None, scan: Some((KeyCursor::of(scan.cursor), scan.count)) }
     }
 
     /// KEYS.
     pub(super) fn all(database: Database, pattern: &[u8], slots: KeySlots) -> Self {
         let pattern = Some(pattern.to_vec());
-        Self { query: KeysQuery { pattern, slots, ..KeysQuery::all(database) }, left: None }
+        Self {
+            query: KeysQuery { pattern, slots, ..KeysQuery::all(database) },
+            left: None,
+            scan: None,
+        }
     }
 }
 
 impl Walk for KeysWalk {
+    fn cursor(&self) -> Option<KeyCursor> {
+        self.scan.map(|(cursor, _)| cursor)
+    }
+
+    fn begin(&mut self, route: &Route) {
+        self.query.position =
+            self.cursor().filter(|_| route.is_resumed).map_or(0, |it| it.position);
+        self.left = self.scan.map(|(_, count)| count);
+    }
+
     fn query(&self, bytes_max: usize) -> CoreQuery {
         let limit = self.left.unwrap_or(u32::MAX).min(RECORDS_AT_ONCE);
         CoreQuery::Keys(KeysQuery { limit, bytes_max, ..self.query.clone() })
@@ -79,19 +79,60 @@ impl Walk for KeysWalk {
         self.left == Some(0)
     }
 
-    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame {
+    fn reply(&self, collected: &Collected, next: Option<KeyCursor>) -> Frame {
         let mut head = Vec::new();
         let mut reply = DataWriter(&mut head);
         if self.left.is_some() {
             reply.list(2);
-            let next = next.map_or(0, |core| cursor(core, self.query.position));
+            let position = self.query.position;
+            let next = next.map_or(0, |next| KeyCursor { position, ..next }.number());
             reply.bytes(next.to_string().as_bytes());
         } else if next.is_some() {
-            reply.error("ERR too many keys for one answer: use SCAN");
+            reply.error("ERR the keys exceed --connection-memory: use SCAN");
             return Frame::Instead(head);
         }
         reply.list(collected.count);
         Frame::Around(head, b"")
+    }
+}
+
+/// The number of items on a core up to which DBSIZE counts a cluster's keys one by one.
+const COUNTED_ITEMS_MAX: u64 = 10_000;
+
+/// DBSIZE. A large cluster adds up the item counts of its cores and divides the sum by the copies
+/// of a key. A small or degraded cluster counts each key at its lister.
+pub(super) struct CountWalk {
+    query: KeysQuery,
+    is_large: bool,
+    copies: u64,
+}
+
+impl CountWalk {
+    pub(super) fn new(database: Database, engine: &Engine) -> Self {
+        let is_large = engine.shard().gauges().items > COUNTED_ITEMS_MAX;
+        Self { query: KeysQuery::all(database), is_large, copies: 1 }
+    }
+}
+
+impl Walk for CountWalk {
+    fn begin(&mut self, route: &Route) {
+        let copies = route.copies.filter(|copies| *copies == 1 || self.is_large);
+        (self.query.counts_all, self.query.position) = (copies.is_some(), 0);
+        self.copies = copies.unwrap_or(1);
+    }
+
+    fn query(&self, bytes_max: usize) -> CoreQuery {
+        CoreQuery::Keys(KeysQuery { limit: RECORDS_AT_ONCE, bytes_max, ..self.query.clone() })
+    }
+
+    fn record(&mut self, slice: &mut Slice) {
+        self.query.position = slice.next.unwrap_or(0);
+        slice.bytes.clear();
+    }
+
+    fn reply(&self, collected: &Collected, _: Option<KeyCursor>) -> Frame {
+        let keys = (collected.count as u64 + self.copies / 2) / self.copies;
+        Frame::Instead(encoded(|data| data.integer(keys as i64)))
     }
 }
 
@@ -119,6 +160,10 @@ impl RandomKeyWalk {
 }
 
 impl Walk for RandomKeyWalk {
+    fn begin(&mut self, _: &Route) {
+        *self = Self::new(self.query.database, self.host.clone());
+    }
+
     fn query(&self, bytes_max: usize) -> CoreQuery {
         // A few keys are enough, but in a sparse database they are far apart.
         let limit = if self.query.share.is_some() { CANDIDATES as _ } else { RECORDS_AT_ONCE };
@@ -147,7 +192,7 @@ impl Walk for RandomKeyWalk {
         slice.bytes.clear();
     }
 
-    fn reply(&self, _: &Collected, _: Option<u32>) -> Frame {
+    fn reply(&self, _: &Collected, _: Option<KeyCursor>) -> Frame {
         let mut bytes = Vec::new();
         match self.found {
             0 => DataWriter(&mut bytes).null(),
@@ -195,13 +240,13 @@ impl Walk for SlotKeysWalk {
         self.query.keys_max == 0
     }
 
-    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame {
+    fn reply(&self, collected: &Collected, next: Option<KeyCursor>) -> Frame {
         let mut bytes = Vec::new();
         let mut reply = DataWriter(&mut bytes);
         if self.counts_only {
             reply.integer(collected.count as i64);
         } else if next.is_some() && !self.has_enough() {
-            reply.error("ERR too many keys for one answer: ask for fewer");
+            reply.error("ERR the keys exceed --connection-memory: ask for fewer");
         } else {
             reply.list(collected.count);
             return Frame::Around(bytes, b"");
@@ -210,8 +255,20 @@ impl Walk for SlotKeysWalk {
     }
 }
 
-/// Some of this core's keys.
-pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Slice {
+/// Some of this core's keys; `None` if the core lacks keys that it has to list.
+pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Option<Slice> {
+    let listing = match &query.slots {
+        KeySlots::Listed(listers) => Some((engine.coordinator()?, listers)),
+        _ => None,
+    };
+    if listing.is_some_and(|(coordinator, listers)| !coordinator.can_list(listers)) {
+        return None;
+    }
+    let database = engine.databases().stored(query.database);
+    if query.counts_all {
+        let count = engine.shard().database_items()[database.index()] as usize;
+        return Some(Slice { bytes: Vec::new(), count, next: None });
+    }
     let (mut keys, mut count, mut compared) = (Vec::new(), 0, 0);
     // The pattern was validated when it was parsed.
     let pattern = query.pattern.as_deref().and_then(Pattern::new);
@@ -219,7 +276,6 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Sli
         Some(share) => engine.shard().scan_position(share),
         None => query.position,
     };
-    let database = engine.databases().stored(query.database);
     let (mut left, mut next) = (query.limit as usize, Some(begin));
     while left > 0
         && count < query.keys_max
@@ -239,13 +295,14 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Sli
                 && count < query.keys_max
                 && query.slots.include(key.bytes)
                 && pattern.as_ref().is_none_or(|pattern| pattern.matches(key.bytes))
+                && listing.is_none_or(|(coordinator, listers)| coordinator.lists(listers, key))
             {
                 DataWriter(&mut keys).bytes(key.bytes);
                 count += 1;
             }
         });
     }
-    Slice { bytes: keys, count, next }
+    Some(Slice { bytes: keys, count, next })
 }
 
 #[cfg(test)]

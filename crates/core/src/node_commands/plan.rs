@@ -1,6 +1,12 @@
 //! Plans a command about the whole node, such as INFO or FLUSHALL: decides whether the reply is
 //! immediate or needs a query to the cores.
 
+use super::acl::set_default_password;
+use super::channel_queries::SubscribersWalk;
+use super::keys::CountWalk;
+use super::route::Scope;
+use super::saves::{plan_shutdown, plan_sync};
+use super::sentinel::plan_sentinel;
 use std::time::Duration;
 
 use super::acl::plan_acl;
@@ -132,6 +138,12 @@ pub(super) fn plan_welcome(cx: &mut CoreContext<'_>, index: u32, form: ReplyForm
     }
 }
 
+fn plan_pause(now: Instant, millis: u32, is_for_writes: bool) -> CommandPlan {
+    let until = now.after(Duration::from_millis(millis.into()));
+    let query = if is_for_writes { CoreQuery::PauseWrites(until) } else { CoreQuery::Pause(until) };
+    CommandPlan::ask(Gather::Acknowledge(AdminReply::Done), query)
+}
+
 fn plan_swap(engine: &Engine, databases: [Database; 2]) -> CommandPlan {
     if engine.coordinator().is_none() {
         return CommandPlan::Swap(databases);
@@ -151,6 +163,7 @@ fn plan_query(
     let (token, listener) = (connection.token, connection.listener);
     let redis_cluster = cx.node.config.shows_redis_cluster(listener);
     let version3 = matches!(form, ReplyForm::Resp(form) if form.version3);
+    let scope = |wide| if redis_cluster { Scope::Node } else { wide };
     match query {
         RespQuery::Hello => {
             let settings = cx.node.settings();
@@ -171,15 +184,12 @@ fn plan_query(
         RespQuery::Clients(action, arguments) => {
             let filter = ClientFilter::read(action, arguments).expect("checked by the decoder");
             let requester = client_id(core, token);
-            CommandPlan::walk(ClientsWalk::new(action, filter, requester), 0)
+            CommandPlan::walk(ClientsWalk::new(action, filter, requester), Scope::Node)
         }
         RespQuery::Config(patterns) => {
-            CommandPlan::Data(resp_queries::reply_to_config(cx.node, patterns))
+            CommandPlan::Data(resp_queries::reply_to_config(cx.node, patterns, redis_cluster))
         }
-        RespQuery::Pause(millis) => {
-            let until = cx.now.after(Duration::from_millis(millis.into()));
-            CommandPlan::ask(Gather::Acknowledge(AdminReply::Done), CoreQuery::Pause(until))
-        }
+        RespQuery::Pause { millis, is_for_writes } => plan_pause(cx.now, millis, is_for_writes),
         RespQuery::SetConfig(arguments) => plan_change(cx.node, arguments),
         RespQuery::Pop(query) => CommandPlan::Wait(query.into()),
         RespQuery::Await(query) => CommandPlan::Wait(query.into()),
@@ -204,32 +214,39 @@ fn plan_query(
         }
         RespQuery::MemoryStats => plan_report(memory::write_stats),
         RespQuery::MemoryDoctor => plan_report(memory::write_advice),
-        RespQuery::Channels(query) => plan_channel_query(query),
+        RespQuery::Channels(query) => plan_channel_query(query, scope(Scope::Members)),
         RespQuery::Scan(..) | RespQuery::Keys(..) | RespQuery::RandomKey(_) => {
-            plan_key_walk(cx.node, connection, query)
+            plan_key_walk(cx.node, connection, query, scope(Scope::Keys))
         }
         RespQuery::ItemCount(database) => {
-            CommandPlan::ask(Gather::ItemCount(database), CoreQuery::Stats)
+            CommandPlan::walk(CountWalk::new(database, cx.engine), scope(Scope::Keys))
         }
+        RespQuery::Sentinel(query) => plan_sentinel(cx, index, query),
+        RespQuery::AwaitLog { is_local, millis } => plan_sync(cx.node, cx.now, is_local, millis),
+        RespQuery::Shutdown { saves } => plan_shutdown(cx.node, saves),
     }
 }
 
 /// Plans a walk over keys.
-fn plan_key_walk(node: &SharedNode, connection: &Connection, query: RespQuery<'_>) -> CommandPlan {
+fn plan_key_walk(
+    node: &SharedNode,
+    connection: &Connection,
+    query: RespQuery<'_>,
+    scope: Scope,
+) -> CommandPlan {
     if !node.config.permissions.dump {
         return CommandPlan::Reply(AdminReply::CacheDumpNotAllowed);
     }
     let slots = shown_slots(node, connection);
     match query {
         RespQuery::Scan(database, scan) => {
-            let (walk, core) = KeysWalk::some(database, scan, slots);
-            CommandPlan::walk(walk, core)
+            CommandPlan::walk(KeysWalk::some(database, scan, slots), scope)
         }
         RespQuery::Keys(database, pattern) => {
-            CommandPlan::walk(KeysWalk::all(database, pattern, slots), 0)
+            CommandPlan::walk(KeysWalk::all(database, pattern, slots), scope)
         }
         RespQuery::RandomKey(database) => {
-            CommandPlan::walk(RandomKeyWalk::new(database, node.host.clone()), 0)
+            CommandPlan::walk(RandomKeyWalk::new(database, node.host.clone()), scope)
         }
         _ => unreachable!("{query:?} is about something else"),
     }
@@ -245,6 +262,14 @@ fn plan_memory_limit(node: &SharedNode, mebibytes: u64) -> CommandPlan {
 
 /// CONFIG SET.
 fn plan_change(node: &SharedNode, arguments: Arguments<'_>) -> CommandPlan {
+    if let [name, password] = arguments.take(3).collect::<Vec<_>>()[..]
+        && name.eq_ignore_ascii_case(b"requirepass")
+    {
+        return match set_default_password(node, password) {
+            Ok(()) => CommandPlan::Reply(AdminReply::Done),
+            Err(why) => CommandPlan::data(|data| data.error(&redis::refusal(name, &why))),
+        };
+    }
     let outcome = redis::read(arguments).and_then(|wanted| {
         node.change_settings(&wanted, "CONFIG SET").map_err(|why| {
             // The error names the first setting that fails alone, or else the first setting.
@@ -292,15 +317,14 @@ fn done_everywhere() -> CommandPlan {
     CommandPlan::ask(Gather::Acknowledge(AdminReply::Done), CoreQuery::FollowSettings)
 }
 
-fn plan_channel_query(query: ChannelQuery<'_>) -> CommandPlan {
+fn plan_channel_query(query: ChannelQuery<'_>, scope: Scope) -> CommandPlan {
     match query {
         ChannelQuery::Names(kind, pattern) => {
-            CommandPlan::walk(ChannelsWalk::names(kind, pattern), 0)
+            CommandPlan::walk(ChannelsWalk::names(kind, pattern), scope)
         }
-        ChannelQuery::PatternCount => CommandPlan::walk(ChannelsWalk::pattern_count(), 0),
+        ChannelQuery::PatternCount => CommandPlan::walk(ChannelsWalk::pattern_count(), scope),
         ChannelQuery::Subscribers(kind, names) => {
-            let query = CoreQuery::Subscribers(kind, names.0.to_vec());
-            CommandPlan::ask(Gather::Subscribers(names.0.to_vec()), query)
+            CommandPlan::walk(SubscribersWalk::new(kind, names), scope)
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The CLUSTER command: reports which node serves which slots, and which keys a slot has.
 
+use super::route::Scope;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -36,11 +37,11 @@ pub(super) fn plan_cluster_query(
             return CommandPlan::Reply(AdminReply::CacheDumpNotAllowed);
         }
         ClusterQuery::KeyCount(database, slot) => {
-            return CommandPlan::walk(SlotKeysWalk::count(database, slot), 0);
+            return CommandPlan::walk(SlotKeysWalk::count(database, slot), Scope::Node);
         }
         ClusterQuery::Keys(_, _, 0) => reply.list(0),
         ClusterQuery::Keys(database, slot, count) => {
-            return CommandPlan::walk(SlotKeysWalk::keys(database, slot, count), 0);
+            return CommandPlan::walk(SlotKeysWalk::keys(database, slot, count), Scope::Node);
         }
         ClusterQuery::Info => reply.bytes(slot_map(node, connection).info().as_bytes()),
         ClusterQuery::NodeId => reply.bytes(redis_id(&node_id(node)).as_bytes()),
@@ -72,7 +73,7 @@ fn slot_map(node: &SharedNode, connection: &Connection) -> Arc<SlotMap> {
 }
 
 /// This node's address for a client. With a wildcard listener, that is the one the client used.
-fn address_for(node: &SharedNode, connection: &Connection) -> SocketAddr {
+pub(super) fn address_for(node: &SharedNode, connection: &Connection) -> SocketAddr {
     let endpoint = node.config.client_endpoint();
     let local = connection.local_tcp_address();
     let ip = endpoint.ip.or(local.map(|local| local.ip().to_canonical()));

@@ -3,6 +3,7 @@
 
 use crate::node::SharedNode;
 use ringlane_config::live::redis;
+use ringlane_metrics::latency::STALL_MICROS;
 use ringlane_metrics::latency::SlowLog;
 use ringlane_metrics::stats::info::{REDIS_VERSION, mode_name};
 use ringlane_metrics::stats::slow_log;
@@ -21,19 +22,15 @@ pub(super) fn reply_to_hello(
     let mut bytes = Vec::new();
     let mut reply = DataWriter(&mut bytes);
     reply.map(7 + usize::from(zone.is_some()));
-    for (name, text) in [
-        ("server", "redis"),
-        ("version", REDIS_VERSION),
-        ("mode", mode_name(redis_cluster)),
-        ("role", "master"),
-    ] {
-        reply.bytes(name.as_bytes());
-        reply.bytes(text.as_bytes());
+    for word in ["server", "redis", "version", REDIS_VERSION, "proto"] {
+        reply.bytes(word.as_bytes());
     }
-    reply.bytes(b"proto");
     reply.integer(if version3 { 3 } else { 2 });
     reply.bytes(b"id");
     reply.integer(id);
+    for word in ["mode", mode_name(redis_cluster), "role", "master"] {
+        reply.bytes(word.as_bytes());
+    }
     reply.bytes(b"modules");
     reply.list(0);
     if let Some(zone) = zone {
@@ -59,12 +56,19 @@ pub(super) fn reply_to_slow_log(node: &SharedNode, query: SlowLogQuery) -> Vec<u
 }
 
 /// `CONFIG GET`: the Redis parameters that apply here, and all that `CONFIG SET` accepts.
-pub(super) fn reply_to_config(node: &SharedNode, patterns: Arguments<'_>) -> Vec<u8> {
+pub(super) fn reply_to_config(
+    node: &SharedNode,
+    patterns: Arguments<'_>,
+    redis_cluster: bool,
+) -> Vec<u8> {
     let mut settings = redis::parameters(&node.settings());
-    settings.push((
-        "latency-monitor-threshold",
-        (ringlane_metrics::latency::STALL_MICROS / 1000).to_string(),
-    ));
+    for (name, value) in &mut settings {
+        match *name {
+            "latency-monitor-threshold" => *value = (STALL_MICROS / 1000).to_string(),
+            "cluster-enabled" if redis_cluster => *value = "yes".into(),
+            _ => {}
+        }
+    }
     // The patterns were validated when they were parsed.
     let patterns = patterns.filter_map(|pattern| Pattern::new(&pattern.to_ascii_lowercase()));
     let patterns: Vec<Pattern> = patterns.collect();

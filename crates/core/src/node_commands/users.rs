@@ -4,6 +4,7 @@
 //! When the permissions change or the user is removed, the connection is closed, which also ends
 //! its subscriptions, watches and blocking commands.
 
+use ringlane_types::users::{DEFAULT_USER, IMPLIED_USER};
 use std::mem;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use ringlane_protocol::{Decoder, ReplyForm};
 use ringlane_types::users::{Attempt, Credentials, LoginRefusal, User};
 
 const SUBSCRIBER_STAYS: &str = "-ERR a subscriber must RESET before it becomes another user\r\n";
+const NO_PASSWORD: &str = "-ERR AUTH <password> called without any password configured for the \
+    default user. Are you sure your configuration is correct?\r\n";
 const OVER_QUOTA: &str = "-ERR this user has too many connections or requests\r\n";
 
 /// A core's login state.
@@ -63,12 +66,18 @@ impl CoreLogins {
             return Some(CommandPlan::Data(SUBSCRIBER_STAYS.into()));
         }
         // A disconnected client could not receive the outcome, so skip the check.
-        let (Ok(source), Some(mut logins)) = (cx.clients.at(index).source_ip(), cx.node.logins())
-        else {
+        let Ok(source) = cx.clients.at(index).source_ip() else {
             return Some(CommandPlan::Reply(AdminReply::LoginRefused));
         };
-        let outcome = logins.check(credentials, source, cx.now);
-        drop(logins);
+        let user = match credentials.user {
+            IMPLIED_USER if !cx.node.requires_login() => {
+                return Some(CommandPlan::Data(NO_PASSWORD.into()));
+            }
+            IMPLIED_USER => DEFAULT_USER,
+            user => user,
+        };
+        let credentials = &Credentials { user, ..*credentials };
+        let outcome = cx.node.logins().check(credentials, source, cx.now);
         let (token, attempt) = (cx.clients.at(index).token, credentials.attempt());
         let login = Login { token, attempt, source, client_name: client_name.map(Box::from), form };
         let Some(outcome) = outcome else {
@@ -90,7 +99,7 @@ impl CoreLogins {
     /// Closes the connections whose user has changed.
     #[cold]
     pub(crate) fn close_revoked(&mut self, clients: &mut Clients, node: &SharedNode) {
-        let Some(logins) = node.logins() else { return };
+        let logins = node.logins();
         let revision = logins.revision();
         if mem::replace(&mut self.revision, revision) == revision {
             return;
@@ -119,7 +128,7 @@ impl CoreLogins {
             if cx.clients.named(login.token).is_none_or(|it| it.life == Life::Aborted) {
                 continue;
             }
-            let outcome = cx.node.logins().and_then(|logins| logins.outcome(&login.attempt));
+            let outcome = cx.node.logins().outcome(&login.attempt);
             match outcome.map(|outcome| end_login(cx, rate_limiters, &login, outcome)) {
                 Some(plan) => ended.push((login.token.index, login.form, plan)),
                 None => self.waiting.push(login),
@@ -141,6 +150,7 @@ fn end_login(
             LoginRefusal::OverQuota
         }
         Ok(user) => {
+            cx.engine.check_rights();
             let connection = cx.clients.at(login.token.index);
             connection.session.admit(user, login.form, login.client_name.as_deref());
             connection.lists.leave(List::LoggedOut);
@@ -170,7 +180,7 @@ pub(crate) fn begin_as<'n>(
     index: u32,
     names: impl IntoIterator<Item = &'n [u8]>,
 ) {
-    let user = |name| cx.node.logins()?.users().named(name).cloned();
+    let user = |name| cx.node.logins().users().named(name).cloned();
     if let Some(user) = names.into_iter().find_map(user) {
         if rate_limiters.meter_user(cx, index, &user).is_err() {
             cx.clients.mark_dirty(index);

@@ -1,5 +1,5 @@
-//! Replies that are collected from all cores: KEYS, SCAN, CLIENT LIST, CLIENT KILL and PUBSUB
-//! CHANNELS.
+//! Replies that are collected from all cores, of this node or of the cluster: KEYS, SCAN, DBSIZE,
+//! CLIENT LIST, CLIENT KILL and PUBSUB.
 //!
 //! The cores are queried one after another, each for a *slice* (a bounded part of the result) at a
 //! time. Such a reply begins with its length, so it is collected first, counted as connection
@@ -8,9 +8,19 @@
 //! Many clients can start at once, each while there is still memory for one slice. So only a few
 //! long slices are in transit to a core at a time, and the memory is checked again when a slice
 //! arrives. A slice that does not fit is dropped, and a short slice is requested instead.
+//!
+//! If another node fails or lacks its keys, the walk starts again on a new route.
 
+use super::peer_queries::{OF_WALK, write_query};
+use super::route::{Route, Scope};
+use crate::core_message::KeySlots;
+use crate::links::LinkTable;
+use ringlane_cluster::link::Peer;
+use ringlane_types::scan_cursor::KeyCursor;
+use ringlane_types::time::Instant;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Gather, NodeCommands, PendingCommand};
 use crate::clients::Clients;
@@ -20,8 +30,6 @@ use crate::core_message::{CoreMessage, CoreQuery, ReplyTo, Slice};
 use crate::mesh::Mesh;
 use ringlane_protocol::Output;
 
-/// Maximum bytes collected for one reply.
-const COLLECTED_BYTES_MAX: usize = 16 << 20;
 /// Approximate size limits of a slice: normally, and when no connection memory is available.
 const SLICE_BYTES: usize = 256 << 10;
 const SHORT_SLICE_BYTES: usize = 8 << 10;
@@ -29,9 +37,20 @@ const SHORT_SLICE_BYTES: usize = 8 << 10;
 const SHARED_AT_ONCE: usize = 16 << 10;
 /// Maximum long slices in transit to a core.
 const LONG_SLICES_MAX: usize = 16;
+/// How long a walk looks for a route after its first failure.
+const RETRY_TIME: Duration = Duration::from_secs(3);
+const NO_ROUTE: &str = "TRYAGAIN some keys have no reachable replica or are being moved: see `ringlane cluster status`";
 
 /// A command that collects slices from all cores and builds a reply from them.
 pub(crate) trait Walk {
+    /// The cursor at which the client wants to continue; `None` if the command has no cursor.
+    fn cursor(&self) -> Option<KeyCursor> {
+        None
+    }
+
+    /// Starts on a route, and forgets the slices of any earlier route.
+    fn begin(&mut self, _route: &Route) {}
+
     /// The query for the current core. `bytes_max` is the approximate size limit, for queries whose
     /// entries can be long.
     fn query(&self, bytes_max: usize) -> CoreQuery;
@@ -45,8 +64,8 @@ pub(crate) trait Walk {
     }
 
     /// Builds the reply once everything is collected, memory has run out, or the client wants no
-    /// more. In the last two cases `next` is the core at which to continue.
-    fn reply(&self, collected: &Collected, next: Option<u32>) -> Frame;
+    /// more. In the last two cases `next` is the place at which to continue.
+    fn reply(&self, collected: &Collected, next: Option<KeyCursor>) -> Frame;
 }
 
 /// How a reply is built from the collected slices.
@@ -99,31 +118,66 @@ impl Delivery {
 /// A walk in progress.
 pub(crate) struct WalkInProgress {
     walk: Box<dyn Walk>,
-    /// The core being queried, and the approximate slice size requested.
-    core: u32,
+    scope: Scope,
+    /// `None` while the walk waits for a retry.
+    route: Option<Route>,
+    failed_at: Option<Instant>,
+    /// The approximate slice size requested.
     slice_bytes: usize,
     collected: Collected,
 }
 
 impl NodeCommands {
-    /// Starts a walk with a core, for a connection whose pipeline holds only this request.
+    /// Starts a walk, for a connection whose pipeline holds only this request.
     pub(super) fn begin_walk(
         &mut self,
         cx: &mut CoreContext<'_>,
         to: ReplyTo,
-        walk: Box<dyn Walk>,
-        core: u32,
+        (walk, scope): (Box<dyn Walk>, Scope),
         mesh: &mut Mesh,
     ) {
         cx.clients.at(to.token.index).input.await_node();
-        let walk = WalkInProgress { walk, core, slice_bytes: 0, collected: Collected::default() };
-        let command = PendingCommand::new(to, Gather::Walk(walk), 1);
-        let number = self.pending.insert(command) as u32;
-        if core < cx.engine.config().core_count {
-            self.continue_walk(cx.clients, number, mesh);
-        } else {
-            self.end_walk(cx, number, None);
+        let collected = Collected::default();
+        let walk =
+            WalkInProgress { walk, scope, route: None, failed_at: None, slice_bytes: 0, collected };
+        let number = self.pending.insert(PendingCommand::new(to, Gather::Walk(walk), 1)) as u32;
+        self.route_walk(cx, number, mesh);
+    }
+
+    fn route_walk(&mut self, cx: &mut CoreContext<'_>, number: u32, mesh: &mut Mesh) {
+        let WalkInProgress { walk, scope, route, collected, .. } = self.walk(number);
+        *route = Route::plan(cx, *scope, walk.cursor().unwrap_or_default());
+        let Some(route) = route else { return self.fail_walk(cx, number) };
+        *collected = Collected::default();
+        walk.begin(route);
+        match route.place() {
+            Some(_) => self.continue_walk(cx.clients, number, mesh),
+            None => self.end_walk(cx, number, None),
         }
+    }
+
+    /// Schedules a retry of a walk that cannot go on, or ends the walk if it has tried for long.
+    fn fail_walk(&mut self, cx: &mut CoreContext<'_>, number: u32) {
+        match cx.now.distance(*self.walk(number).failed_at.get_or_insert(cx.now)) < RETRY_TIME {
+            true => self.awaiting_route.push(number),
+            false => self.refuse_walk(cx, number, NO_ROUTE),
+        }
+    }
+
+    /// Starts the failed walks again. Called at each heartbeat.
+    pub(crate) fn retry_walks(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
+        for number in std::mem::take(&mut self.awaiting_route) {
+            self.route_walk(cx, number, mesh);
+        }
+    }
+
+    /// Sends the queries of walks to other nodes. True if there were any.
+    pub(crate) fn send_queries(&mut self, cx: &mut CoreContext<'_>, links: &mut LinkTable) -> bool {
+        let has_queries = !self.unsent.is_empty();
+        for (number, to, query) in self.unsent.drain(..) {
+            cx.engine.query_peer((OF_WALK, number), (to, &write_query(&query)), cx.now, links);
+        }
+        has_queries
     }
 
     fn walk(&mut self, number: u32) -> &mut WalkInProgress {
@@ -138,9 +192,18 @@ impl NodeCommands {
         let has_capacity =
             long_slices < LONG_SLICES_MAX && clients.memory().has_capacity(SLICE_BYTES);
         self.long_slices += usize::from(has_capacity);
-        let WalkInProgress { walk, core, slice_bytes, .. } = self.walk(number);
+        let WalkInProgress { walk, route, slice_bytes, .. } = self.walk(number);
         *slice_bytes = if has_capacity { SLICE_BYTES } else { SHORT_SLICE_BYTES };
-        mesh.send(*core, CoreMessage::Query(number, walk.query(*slice_bytes)));
+        let (mut query, route) = (walk.query(*slice_bytes), route.as_ref().expect("it is routed"));
+        if let (CoreQuery::Keys(query), Some(listers)) = (&mut query, &route.listers) {
+            query.slots = KeySlots::Listed(listers.clone());
+        }
+        match route.place().expect("the walk has not ended") {
+            (None, core) => mesh.send(core, CoreMessage::Query(number, query)),
+            (Some(node), core) => {
+                self.unsent.push((number, Peer { node, core: core as u16 }, query))
+            }
+        }
     }
 
     /// Charges a client for its collected bytes at once, since slices for other clients may arrive
@@ -153,18 +216,18 @@ impl NodeCommands {
         true
     }
 
-    /// Handles a slice: requests the next slice, or replies.
-    pub(super) fn on_slice(
+    /// Handles a slice, or the failure to get one: requests the next slice, or replies.
+    pub(crate) fn on_slice(
         &mut self,
         cx: &mut CoreContext<'_>,
         number: u32,
-        mut slice: Slice,
+        slice: Option<Slice>,
         mesh: &mut Mesh,
     ) {
-        let cores = cx.engine.config().core_count;
         let WalkInProgress { slice_bytes, collected, .. } = self.walk(number);
         let (is_long, before) = (*slice_bytes > SHORT_SLICE_BYTES, collected.bytes);
         self.long_slices -= usize::from(is_long);
+        let Some(mut slice) = slice else { return self.fail_walk(cx, number) };
         if !self.charge_collected(cx.clients, number, before + slice.bytes.len()) {
             return self.forget_command(cx.clients, number);
         }
@@ -172,22 +235,27 @@ impl NodeCommands {
             self.charge_collected(cx.clients, number, before);
             return match is_long {
                 true => self.continue_walk(cx.clients, number, mesh),
-                false => self.refuse_walk(cx, number),
+                false => {
+                    self.refuse_walk(cx, number, "ERR connection memory is used up: try again")
+                }
             };
         }
-        let WalkInProgress { walk, core, collected, .. } = self.walk(number);
+        let WalkInProgress { walk, route, collected, .. } = self.walk(number);
+        let route = route.as_mut().expect("it is routed");
         walk.record(&mut slice);
-        *core += u32::from(slice.next.is_none());
+        if slice.next.is_none() {
+            route.advance();
+        }
         let bytes = slice.bytes.len();
         collected.bytes += bytes;
         collected.count += slice.count;
         if bytes > 0 {
             collected.slices.push_back(slice.bytes);
         }
-        let next = (*core < cores).then_some(*core);
+        let (next, has_cursor) = (route.cursor(), walk.cursor().is_some());
         let (is_wanted, all_bytes) = (next.is_some() && !walk.has_enough(), collected.bytes);
         // A walk that has found nothing holds no memory, so it may continue.
-        let is_too_long = all_bytes > COLLECTED_BYTES_MAX
+        let is_too_long = has_cursor && all_bytes > cx.clients.memory().pipeline_bytes_max()
             || all_bytes > 0 && !cx.clients.memory().admits_collected(bytes);
         if is_wanted && !is_too_long {
             self.continue_walk(cx.clients, number, mesh);
@@ -196,16 +264,14 @@ impl NodeCommands {
         }
     }
 
-    /// Ends the command with an error, since there is no memory for even a short slice.
-    fn refuse_walk(&mut self, cx: &mut CoreContext<'_>, number: u32) {
+    fn refuse_walk(&mut self, cx: &mut CoreContext<'_>, number: u32, error: &str) {
         let PendingCommand { to, .. } = self.pending[number as usize];
         self.forget_command(cx.clients, number);
-        let reply = encoded(|data| data.error("ERR connection memory is used up: try again"));
-        cx.reply_data(to, &reply);
+        cx.reply_data(to, &encoded(|data| data.error(error)));
     }
 
     /// Builds the reply, which is sent as the client reads.
-    fn end_walk(&mut self, cx: &mut CoreContext<'_>, number: u32, next: Option<u32>) {
+    fn end_walk(&mut self, cx: &mut CoreContext<'_>, number: u32, next: Option<KeyCursor>) {
         let WalkInProgress { walk, collected, .. } = self.walk(number);
         match walk.reply(collected, next) {
             Frame::Around(head, tail) => {

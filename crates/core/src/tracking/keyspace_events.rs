@@ -1,7 +1,11 @@
 //! Formats and publishes Redis' keyspace notifications, and the JSON message that describes each
 //! key change on the channel that `--change-channel` names.
 
+use ringlane_metrics::stats::slot_map::SlotMap;
+use ringlane_pubsub::Audience;
+use ringlane_ring::slot_of;
 use std::fmt::Write;
+use std::sync::Arc;
 
 use base64ct::{Base64, Encoding};
 
@@ -18,6 +22,8 @@ pub(super) struct Announcer<'s> {
     settings: &'s Notifications,
     events: KeyspaceEvents,
     millis: u64,
+    /// The slots of the nodes, in a cluster that accepts Redis Cluster clients.
+    slots: Option<Arc<SlotMap>>,
 }
 
 impl<'s> Announcer<'s> {
@@ -26,14 +32,18 @@ impl<'s> Announcer<'s> {
             settings: &node.config.notifications,
             events: node.keyspace_events(),
             millis: now.as_millis(),
+            slots: node.reports_events().then(|| node.slot_map()).flatten(),
         }
     }
 
     /// Publishes a change to this core's subscribers. Returns the cost in requests.
     pub(super) fn announce(&self, key: Key<'_>, change: KeyChange, pubsub: &mut PubSub) -> u32 {
         let mut reported = 0;
+        // Every replica reports a change, and a Redis Cluster client subscribes at all of them.
+        let is_own = self.slots.as_ref().is_none_or(|slots| slots.is_own(slot_of(key.bytes)));
+        let audience = if is_own { Audience::All } else { Audience::ExceptPerNode };
         let mut publish = |channel: &[u8], message: &[u8]| {
-            let receivers = pubsub.publish(ChannelKind::Channel, channel, message);
+            let receivers = pubsub.publish_to(audience, ChannelKind::Channel, channel, message);
             reported += 1 + receivers + pubsub.pattern_requests();
         };
         let database = key.database.number();

@@ -19,6 +19,7 @@ impl Core {
         self.unauthenticated.close_expired(self.core.context().clients, now, awake_for);
         self.core.collect_outcomes();
         self.publish_persistence();
+        self.core.publish_stats_for_scripts();
         let cx = &mut self.core.context();
         if is_paused {
             self.slow_clients.reset();

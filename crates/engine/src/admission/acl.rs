@@ -115,7 +115,7 @@ fn names_keys(argument: &[u8]) -> bool {
     }
 }
 
-fn check_admin(
+pub(crate) fn check_admin(
     rights: &Rights,
     command: &AdminCommand<'_>,
     reply_context: &ReplyContext<'_>,

@@ -27,6 +27,11 @@ impl Lines {
         self.by_group.get(&group).is_some_and(|line| line.head != waiter)
     }
 
+    /// Whether a client is the consumer of a group.
+    pub(super) fn contains(&self, waiter: Waiter) -> bool {
+        self.groups.contains_key(&waiter)
+    }
+
     pub(super) fn join(&mut self, waiter: Waiter, group: u64) {
         self.groups.insert(waiter, group);
         let line =

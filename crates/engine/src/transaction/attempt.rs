@@ -41,7 +41,8 @@ impl Planner<'_> {
                     .push(self.router.core_of(key), &Request { key: key.bytes, hash, operation });
             }
             WaitAttempt::Program(call, database) => {
-                self.plan_call(&mut transaction, call, database);
+                // No blocking command needs the time.
+                self.plan_call(&mut transaction, call, (database, Default::default()));
                 transaction.leave_program_alone();
             }
         }

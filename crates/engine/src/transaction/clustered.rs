@@ -30,7 +30,7 @@ use ringlane_types::transaction::{
 };
 
 /// Maximum requests of a split transaction, because they are grouped by tag without yielding.
-const SPLIT_REQUESTS_MAX: usize = 4096;
+const SPLIT_REQUESTS_MAX: usize = 4 * STEPS_MAX;
 /// Maximum bytes of a split transaction, as a multiple of the limit for one tag.
 const SPLIT_TIMES: usize = 4;
 /// Maximum tags of one transaction in flight to the coordinator.

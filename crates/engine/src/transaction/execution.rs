@@ -9,16 +9,19 @@ use std::mem;
 mod convoy;
 mod dependent;
 mod inline_script;
+mod multi_key;
 mod planning;
 mod replies;
 mod scripting;
 mod scripts;
 mod split_read;
+mod tour;
 
 pub use convoy::Convoy;
 use scripting::ScriptCall;
-pub use scripting::ScriptHost;
+pub use scripting::{NodeFacts, ScriptHost};
 
+use super::scatter::{Scattered, SpanningWrites};
 use super::{Phase, Transaction, Verdict};
 use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::pipeline::Claim;
@@ -29,7 +32,7 @@ use ringlane_types::call::Arguments;
 use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
-use ringlane_types::program::{LockScope, ProgramNeeds};
+use ringlane_types::program::ProgramNeeds;
 use ringlane_types::request::{Get, ItemRef, Operation, Request, Value};
 use ringlane_types::time::Instant;
 
@@ -60,6 +63,8 @@ pub(crate) struct Execution {
     has_looked: bool,
     /// The header of the reply array has been written.
     is_begun: bool,
+    /// The command is a read that no write has overlapped yet.
+    may_scatter: bool,
     /// Offset in `commands` up to which planning, or replying, has progressed.
     position: usize,
     stage: Stage,
@@ -71,6 +76,8 @@ pub(crate) struct Execution {
 enum Purpose {
     /// EXEC.
     Execute,
+    /// MGET, MSET or a similar command on a standalone node.
+    MultiKey,
     /// WATCH.
     Watch,
     /// MSETNX.
@@ -93,6 +100,8 @@ enum Stage {
     AwaitingCapacity(Box<Transaction>, usize),
     /// The transaction is in flight.
     Away,
+    /// The parts of a read are in flight, or have just returned.
+    Scattered(Scattered),
     /// The replies are being written.
     Replying(Box<Transaction>),
 }
@@ -101,7 +110,7 @@ impl Execution {
     /// Returns the memory use in bytes.
     fn bytes(&self) -> usize {
         let travels = match &self.stage {
-            Stage::Away => self.commands.len(),
+            Stage::Away | Stage::Scattered(_) => self.commands.len(),
             Stage::Planning(it) | Stage::AwaitingCapacity(it, _) | Stage::Replying(it) => {
                 it.bytes()
             }
@@ -153,7 +162,7 @@ impl Session {
     /// Whether a transaction is in flight.
     #[inline]
     pub fn is_transaction_away(&self) -> bool {
-        matches!(self.stage(), Some(Stage::Away))
+        matches!(self.stage(), Some(Stage::Away | Stage::Scattered(Scattered { away: 1.., .. })))
     }
 
     /// Abandons a transaction that is in flight, so that no reply is written for it.
@@ -183,12 +192,31 @@ impl Session {
     /// If the session has no transaction in flight.
     pub fn end_transaction(&mut self, transaction: Box<Transaction>) {
         let InputState::Transaction(execution) = &mut self.upcoming else { panic!("none is away") };
-        assert!(matches!(execution.stage, Stage::Away), "each comes home once");
-        execution.on_complete(transaction);
+        match &mut execution.stage {
+            Stage::Away => execution.on_complete(transaction),
+            Stage::Scattered(scattered) => scattered.gather(transaction),
+            _ => panic!("each comes home once"),
+        }
     }
 }
 
 impl Execution {
+    /// Continues a read whose parts have all returned: with its replies, or with locks if a write
+    /// may have overlapped it.
+    fn end_scatter(&mut self, writes: &SpanningWrites) {
+        let Stage::Scattered(Scattered { whole, writes: before, .. }) =
+            mem::replace(&mut self.stage, Stage::Away)
+        else {
+            unreachable!("the read was scattered");
+        };
+        if whole.verdict != Verdict::Executed || writes.count() == before {
+            return self.on_complete(whole);
+        }
+        let bytes = whole.expected_bytes.max(CAPACITY_BYTES_MIN);
+        (self.may_scatter, self.reserved) = (false, 0);
+        self.stage = Stage::AwaitingCapacity(whole, bytes);
+    }
+
     fn on_complete(&mut self, transaction: Box<Transaction>) {
         assert!(transaction.is_done(), "it goes home last");
         self.stage = match transaction.verdict {
@@ -208,7 +236,9 @@ impl Execution {
 
 /// Maximum total bytes of a transaction's replies.
 fn reply_bytes_max(context: &Context<'_>) -> usize {
-    (4 * context.limits.transaction_bytes_max).max(2 * context.limits.item_bytes_max as usize)
+    (4 * context.limits.transaction_bytes_max)
+        .min(1 << 30)
+        .max(2 * context.limits.value_bytes_max())
 }
 
 fn resp(decoder: &mut Decoder) -> &mut RespDecoder {
@@ -263,12 +293,15 @@ impl Engine {
                 (count, watched) = (collected.count, collected.watched);
                 (Purpose::Execute, collected.commands)
             }
+            TransactionCommand::MultiKey(command, arguments, count) => {
+                (Purpose::MultiKey, multi_key::queued(command, arguments, count))
+            }
             TransactionCommand::Watch(keys) => (Purpose::Watch, keys.0.to_vec()),
             TransactionCommand::StoreIfNone(pairs) => (Purpose::StoreIfNone, pairs.0.to_vec()),
             TransactionCommand::StoreAll(pairs) => (Purpose::StoreAll, pairs.0.to_vec()),
             TransactionCommand::DeleteAll(keys) => (Purpose::DeleteAll, keys.0.to_vec()),
             TransactionCommand::Program(call) => {
-                self.planner().plan_call(&mut transaction, call, database);
+                self.planner().plan_call(&mut transaction, call, (database, context.now));
                 transaction.leave_program_alone();
                 if let Err(error) = self.planner().check_link_version(call) {
                     transaction.fail(format!("-{error}\r\n").as_bytes());
@@ -293,7 +326,10 @@ impl Engine {
         }
         transaction.is_watch = purpose == Purpose::Watch;
         transaction.may_split_by_key = matches!(purpose, Purpose::StoreAll | Purpose::DeleteAll);
-        transaction.capacity_max = reply_bytes_max(context);
+        let is_read =
+            purpose == Purpose::MultiKey && form.command.spec().command.access == Access::Read;
+        transaction.capacity_max =
+            if is_read { multi_key::ATOMIC_REPLY_BYTES_MAX } else { reply_bytes_max(context) };
         session.upcoming = InputState::Transaction(Box::new(Execution {
             purpose,
             form,
@@ -305,6 +341,7 @@ impl Engine {
             has_conditions: false,
             has_looked: false,
             is_begun: false,
+            may_scatter: is_read,
             position: 0,
             stage: Stage::Planning(Box::new(transaction)),
             reserved: 0,
@@ -332,6 +369,15 @@ impl Engine {
         {
             execution.stage = Stage::Planning(next);
         }
+        if let (Purpose::Script, Stage::Replying(done)) = (execution.purpose, &execution.stage)
+            && done.failure().is_some_and(|failure| scripting::needs_node(&failure))
+        {
+            session.upcoming = InputState::Request;
+            let asked = (execution.form, execution.form.command, Arguments(&execution.commands));
+            self.begin_wide_script(session, asked, context, out, outbox);
+            session.execution()?;
+            return self.go_on_with_transaction(session, context, out, outbox);
+        }
         let stop = loop {
             match &execution.stage {
                 Stage::Planning(_) => {
@@ -355,7 +401,10 @@ impl Engine {
                         break Stop::HeldBack;
                     }
                 }
-                Stage::Away => break Stop::HeldBack,
+                Stage::Away | Stage::Scattered(Scattered { away: 1.., .. }) => {
+                    break Stop::HeldBack;
+                }
+                Stage::Scattered(_) => execution.end_scatter(&self.transactions.spanning_writes),
                 Stage::Replying(_) => {
                     let stop = match execution.form.has_reply() {
                         true => self.write_replies(&mut execution, session, context, out, outbox),
@@ -440,6 +489,12 @@ impl Engine {
         {
             return execution.on_complete(transaction);
         }
+        if execution.may_scatter && transaction.parts.len() > 1 {
+            let send = |core, piece| outbox.transact(core, piece);
+            let scattered = Scattered::new(transaction, &self.transactions.spanning_writes, send);
+            execution.stage = Stage::Scattered(scattered);
+            return;
+        }
         if self.storage.shard.has_journal() && self.storage.cluster.is_none() {
             // Each request may log a long string.
             let part = &mut transaction.parts[0];
@@ -504,9 +559,9 @@ fn script_transaction(context: &Context<'_>, outbox: &impl Outbox) -> Box<Transa
     transaction
 }
 
-fn needs_of(call: &ScriptCall<Arguments<'_>>, reach: LockScope) -> ProgramNeeds {
+fn needs_of(call: &ScriptCall<Arguments<'_>>) -> ProgramNeeds {
     ProgramNeeds {
-        reach,
+        reach: call.scope,
         writes: call.command.spec().command.access == Access::Write,
         own_bytes: call.arguments.0.len(),
         ..ProgramNeeds::default()
@@ -531,6 +586,7 @@ fn await_script(
         has_conditions: false,
         has_looked: false,
         is_begun: false,
+        may_scatter: false,
         position: 0,
         stage,
         reserved: 0,

@@ -134,6 +134,12 @@ impl Transaction {
         self.verdict == Verdict::Failed
     }
 
+    /// The reason why the transaction has failed as a whole, if it has.
+    pub(super) fn failure(&self) -> Option<Response<'_>> {
+        self.has_failed()
+            .then(|| ringlane_types::codec::decode_response(&self.failure).expect(super::OWN))
+    }
+
     /// Whether the current part may make changes that a client requested.
     fn writes_here(&self) -> bool {
         let mut requests = self.parts[self.due].requests.iter();

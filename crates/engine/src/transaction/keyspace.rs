@@ -13,14 +13,15 @@ use crate::quantum;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_programs::{Keyspace, ProgramRequest};
 use ringlane_shard::{Continuation, UndoLog};
+use ringlane_types::channel::ChannelKind;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::Key;
+use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::limit_errors::UNDECLARED_KEY;
-use ringlane_types::program::{EventOverride, ProgramContext};
+use ringlane_types::program::{CoreView, EventOverride, ProgramContext, Visit};
 use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::transaction::absence;
-use ringlane_types::{Budget, DatabaseMap, codec};
+use ringlane_types::{Budget, DatabaseMap, ValueType, codec};
 
 /// The cost of one argument of a request, in requests: each may be looked up or stored.
 const ARGUMENT_REQUESTS: u32 = 2;
@@ -194,5 +195,82 @@ impl Keyspace for CoreKeys<'_, '_> {
         let cost = self.access.cost_of(&request.operation);
         self.spend(cost + quantum::of_input(bytes) + quantum::WORK_WEIGHT * work);
         Ok(())
+    }
+
+    fn visit(
+        &mut self,
+        visit: Visit,
+        look: &mut dyn FnMut(&mut dyn CoreView) -> u32,
+    ) -> Result<(), Halt> {
+        self.admit_step(Some(visit.core))?;
+        if visit.commits {
+            // Only a transaction logs and keeps the new state of the databases.
+            let Access::Locked { parts, .. } = &mut self.access else { return Err(Halt::Turn) };
+            let undo = &mut parts[place_of(parts, visit.core)].undo;
+            if !self.participant.storage.shard.commit(undo, self.budget) {
+                return Err(Halt::Turn);
+            }
+        }
+        let cost = look(self);
+        self.spend(cost);
+        Ok(())
+    }
+}
+
+impl CoreKeys<'_, '_> {
+    /// The shard's number for a database of the program.
+    fn stored(&self, database: Database) -> Database {
+        self.participant.router.databases().stored(self.databases.stored(database))
+    }
+}
+
+impl CoreView for CoreKeys<'_, '_> {
+    fn key_count(&self, database: Database) -> u64 {
+        self.participant.storage.shard.database_items()[self.stored(database).index()]
+    }
+
+    fn scan_position(&self, share: u32) -> u64 {
+        self.participant.storage.shard.scan_position(share)
+    }
+
+    fn scan_keys(
+        &self,
+        database: Database,
+        (position, count): (u64, usize),
+        visit: &mut dyn FnMut(&[u8], ValueType),
+    ) -> Option<u64> {
+        let (shard, database) = (&self.participant.storage.shard, self.stored(database));
+        shard.scan_records(position, count, self.context.now, |key, record| {
+            if record.item.is_some() && key.database == database {
+                visit(key.bytes, record.value_type);
+            }
+        })
+    }
+
+    fn flush(&mut self, databases: Databases) {
+        self.participant.flush_now(self.databases.stored_in(databases));
+    }
+
+    fn swap(&mut self, databases: [Database; 2]) {
+        let mut order = DatabaseMap::default();
+        order.swap(databases.map(|database| self.databases.stored(database)));
+        self.participant.rearrange_databases(&order);
+    }
+
+    fn subscribers(&self, kind: ChannelKind, name: &[u8]) -> usize {
+        self.participant.pubsub.subscriber_count(kind, name)
+    }
+
+    fn receivers(&self, kind: ChannelKind, channel: &[u8]) -> usize {
+        self.participant.pubsub.receiver_count(kind, channel)
+    }
+
+    fn scan_channels(
+        &self,
+        kind: ChannelKind,
+        from: usize,
+        visit: &mut dyn FnMut(&[u8]),
+    ) -> Option<usize> {
+        self.participant.pubsub.some_names(kind, from, |name, _| visit(name))
     }
 }

@@ -18,12 +18,10 @@ use super::program::Programs;
 use super::{Part, Pause, Phase, SHORT_REPLY_BYTES, Transaction, Verdict, decoded, place_of};
 use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
-use ringlane_types::key::{Database, Databases};
+use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::Role;
 
-/// Maximum steps of an exclusive plan, which keeps all other clients waiting.
-const EXCLUSIVE_STEPS_MAX: usize = 1024;
 /// The cost per core, in requests, of a step on all keys.
 const ALL_KEYS_REQUESTS: u32 = 64;
 
@@ -40,8 +38,6 @@ pub(super) struct Plan {
     pub(super) is_exclusive: bool,
     /// Maps the database numbers of the next command to those at the start of the transaction.
     pub(super) databases: DatabaseMap,
-    /// The result of each [`PlanStep::Count`]; reversed when the plan ends, to pop in order.
-    counts: Vec<u64>,
     /// `databases` at each [`PlanStep::Flush`], and how many of those have executed.
     databases_at_flush: Vec<DatabaseMap>,
     flushes: usize,
@@ -54,8 +50,6 @@ pub(super) enum PlanStep {
     Requests { core: u32, end: usize },
     /// Flushes these databases.
     Flush(Databases),
-    /// Counts the keys of this database.
-    Count(Database),
     /// Runs the program with this number, on the cores that own its keys.
     Program(usize),
 }
@@ -109,11 +103,6 @@ impl Plan {
             |step: &PlanStep| matches!(*step, PlanStep::Program(it) if !self.programs.writes(it));
         !self.steps.is_empty() && self.steps.iter().all(reads) && self.databases.is_identity()
     }
-
-    /// Whether the plan is exclusive and has so many steps that it would stall all other clients.
-    pub(super) fn is_too_long(&self) -> bool {
-        self.is_exclusive && self.steps.len() > EXCLUSIVE_STEPS_MAX
-    }
 }
 
 impl Transaction {
@@ -142,7 +131,6 @@ impl Transaction {
         }
         plan.steps.extend(step.map(|step| match step {
             PlanStep::Flush(databases) => PlanStep::Flush(plan.databases.stored_in(databases)),
-            PlanStep::Count(database) => PlanStep::Count(plan.databases.stored(database)),
             PlanStep::Requests { .. } | PlanStep::Program(_) => {
                 unreachable!("they are not for all cores")
             }
@@ -169,11 +157,6 @@ impl Transaction {
     /// Returns the database swaps that the transaction's last flush committed.
     pub(super) fn databases_at_last_flush(&self) -> Option<DatabaseMap> {
         Some(self.plan.as_ref()?.databases_at_flush[self.flushes().checked_sub(1)?])
-    }
-
-    /// Takes the result of the next count step.
-    pub(super) fn next_count(&mut self) -> u64 {
-        self.plan.as_mut().and_then(|plan| plan.counts.pop()).expect("they were counted")
     }
 
     /// Rewinds the plan to its start.
@@ -234,7 +217,6 @@ impl Participant<'_> {
             let (due, visited) = plan.due;
             let goes_on = transaction.verdict == Verdict::Executed;
             let Some(&step) = plan.steps.get(due).filter(|_| goes_on) else {
-                plan.counts.reverse();
                 // All parts are locked, so the way down can start at this core and wrap around.
                 let count = transaction.parts.len();
                 let here = transaction.parts.iter().position(|it| it.core == self.router.core());
@@ -244,7 +226,7 @@ impl Participant<'_> {
             };
             let core = match step {
                 PlanStep::Requests { core, .. } => core,
-                PlanStep::Flush(_) | PlanStep::Count(_) => transaction.parts[visited].core,
+                PlanStep::Flush(_) => transaction.parts[visited].core,
                 PlanStep::Program(number) => {
                     if let Some(core) = self.run_program(transaction, number, now, budget)? {
                         return Ok(core);
@@ -270,12 +252,6 @@ impl Participant<'_> {
                 }
                 plan.flushes += usize::from(visited == 0);
                 self.flush_now(databases);
-            } else if let PlanStep::Count(database) = step {
-                let stored = self.router.databases().stored(database);
-                let before = if visited == 0 { None } else { plan.counts.pop() };
-                plan.counts.push(
-                    before.unwrap_or(0) + self.storage.shard.database_items()[stored.index()],
-                );
             }
             budget.spend(ALL_KEYS_REQUESTS);
             let is_last = visited + 1 == transaction.parts.len();

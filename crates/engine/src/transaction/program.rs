@@ -177,10 +177,13 @@ impl Transaction {
 impl Planner<'_> {
     /// Refuses a program that an older member of the cluster could not run.
     pub(super) fn check_link_version(&self, call: ProgramCall<'_>) -> Result<(), &'static str> {
+        let has_substitute = call.kind.single_request().is_some();
+        if self.is_too_new(call) && !has_substitute { Err(MIXED_VERSIONS) } else { Ok(()) }
+    }
+
+    fn is_too_new(&self, call: ProgramCall<'_>) -> bool {
         let view = self.coordinator.and_then(|coordinator| coordinator.view());
-        let is_too_new =
-            view.is_some_and(|it| it.roster().link_version() < call.kind.link_version());
-        if is_too_new { Err(MIXED_VERSIONS) } else { Ok(()) }
+        view.is_some_and(|it| it.roster().link_version() < call.kind.link_version())
     }
 
     /// Adds a command on several keys of `database`.
@@ -188,11 +191,15 @@ impl Planner<'_> {
         &self,
         transaction: &mut Transaction,
         call: ProgramCall<'_>,
-        database: Database,
+        (database, now): (Database, Instant),
     ) {
         if let Some(key) = self.sole_tag(call, database) {
-            let (step, hash) = (call.to_step(), self.router.hash(key));
-            let operation = Operation::Call(Call::new(KeyCommand::Program, Arguments(&step)));
+            let (function, step) = match call.kind.single_request() {
+                Some(function) if self.is_too_new(call) => (function, call.to_timed_arguments(now)),
+                _ => (KeyCommand::Program, call.to_step()),
+            };
+            let hash = self.router.hash(key);
+            let operation = Operation::Call(Call::new(function, Arguments(&step)));
             return self.plan_step(transaction, &Request { key: key.bytes, hash, operation });
         }
         self.plan_travelling(transaction, call, database);
@@ -324,7 +331,7 @@ impl Participant<'_> {
             true => self.router.program_context(now, capacity, capacity_max),
             false => ProgramContext {
                 reply_bytes_max: reply_capacity,
-                ..self.router.program_context(now, capacity, capacity)
+                ..self.router.program_context(now, reply_capacity, reply_capacity)
             },
         }
     }

@@ -4,6 +4,8 @@
 //! omitted. The version is the Redis release whose commands Ringlane follows; Ringlane's own
 //! version is a separate field.
 
+use ringlane_types::channel::ChannelKind;
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -90,6 +92,7 @@ fn server(snapshot: &Snapshot<'_>, text: &mut String) {
         server_time_usec = snapshot.now.as_millis() * 1000,
         uptime_in_seconds = uptime,
         uptime_in_days = uptime / 86_400,
+        config_file = printable(snapshot.process.settings_file.as_deref().unwrap_or_default()),
         io_threads_active = snapshot.cores.len(),
         availability_zone = printable(snapshot.config.zone().unwrap_or_default()),
     }
@@ -118,6 +121,10 @@ fn memory(snapshot: &Snapshot<'_>, text: &mut String) {
         maxmemory_policy = eviction_name(snapshot.config.eviction),
         used_memory_dataset = snapshot.sum(|core| core.gauges.item_bytes),
         used_memory_overhead = snapshot.sum(|core| core.gauges.index_bytes),
+        total_system_memory = snapshot.process.system_bytes,
+        total_system_memory_human = Human(snapshot.process.system_bytes),
+        used_memory_lua = snapshot.scripts.interpreter_bytes,
+        used_memory_lua_human = Human(snapshot.scripts.interpreter_bytes as u64),
         used_memory_scripts = snapshot.scripts.bytes,
         number_of_cached_scripts = snapshot.scripts.scripts,
         number_of_functions = snapshot.scripts.functions,
@@ -156,8 +163,17 @@ fn persistence(snapshot: &Snapshot<'_>, text: &mut String) {
         async_loading = 0,
         rdb_changes_since_last_save = snapshot.sum(|core| core.changes).saturating_sub(saved),
     }
-    let Some(status) = snapshot.persistence else { return };
     let started = snapshot.now.before(snapshot.process.uptime);
+    let Some(status) = snapshot.persistence else {
+        lines! { text:
+            rdb_bgsave_in_progress = 0,
+            rdb_last_save_time = started.as_secs(),
+            rdb_last_bgsave_status = "ok",
+            aof_enabled = 0,
+            aof_rewrite_in_progress = 0,
+        }
+        return;
+    };
     if let Some(percent) = loading {
         let (read, all) = status.loading_bytes;
         let elapsed = snapshot.process.uptime.as_secs_f64();
@@ -202,6 +218,15 @@ fn persistence(snapshot: &Snapshot<'_>, text: &mut String) {
     }
 }
 
+/// A core's names of one kind that have subscribers.
+#[derive(Clone, Debug, Default)]
+pub struct SubscribedNames {
+    /// The number of names.
+    pub count: usize,
+    /// Hashes of the first names, by which a name with subscribers on several cores counts once.
+    pub hashes: Vec<u64>,
+}
+
 fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {
     let mut count = Counters::default();
     let mut connections = ConnectionCounters::default();
@@ -210,9 +235,18 @@ fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {
         connections.add(&core.connections);
     }
     let requests = snapshot.sum(|core| core.local_requests + core.forwarded_requests);
+    let kilobytes = |bytes| format!("{:.2}", bytes as f64 / 1024.0);
+    let subscribed = |kind: ChannelKind| {
+        let all = snapshot.cores.iter().map(|core| &core.subscribed[kind as usize]);
+        let distinct: BTreeSet<_> = all.clone().flat_map(|names| &names.hashes).collect();
+        distinct.len() + all.map(|names| names.count - names.hashes.len()).sum::<usize>()
+    };
     lines! { text:
         total_connections_received = connections.total_connections,
         total_commands_processed = requests,
+        instantaneous_ops_per_sec = snapshot.sum(|core| core.per_second[0]),
+        instantaneous_input_kbps = kilobytes(snapshot.sum(|core| core.per_second[1])),
+        instantaneous_output_kbps = kilobytes(snapshot.sum(|core| core.per_second[2])),
         total_net_input_bytes = connections.bytes_read,
         total_net_output_bytes = connections.bytes_written,
         rejected_connections = connections.rejected_connections,
@@ -220,15 +254,24 @@ fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {
         evicted_keys = count.evictions,
         keyspace_hits = count.get_hits,
         keyspace_misses = count.get_misses,
+        pubsub_channels = subscribed(ChannelKind::Channel),
+        pubsub_patterns = subscribed(ChannelKind::Pattern),
+        pubsubshard_channels = subscribed(ChannelKind::Shard),
+        total_error_replies = snapshot.commands().errors_by_own_codes().map(|it| it.1).sum::<u64>(),
         tracking_total_keys = snapshot.sum(|core| core.tracked_keys),
         client_output_buffer_limit_disconnections =
             snapshot.sum(|core| core.messages.subscribers_ended),
     }
 }
 
-fn replication(_: &Snapshot<'_>, text: &mut String) {
+fn replication(snapshot: &Snapshot<'_>, text: &mut String) {
     // Every node serves reads and writes for every key.
-    lines! { text: role = "master", connected_slaves = 0, master_repl_offset = 0, }
+    lines! { text:
+        role = "master",
+        connected_slaves = 0,
+        master_replid = super::slot_map::redis_id(&format!("replication {}", snapshot.boot.0)),
+        master_repl_offset = 0,
+    }
 }
 
 fn cpu(snapshot: &Snapshot<'_>, text: &mut String) {

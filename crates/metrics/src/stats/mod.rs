@@ -138,6 +138,10 @@ pub struct CoreStats {
     pub types: UsageByType,
     /// Recent command outcomes.
     pub recent: rates::RecentOutcomes,
+    /// Commands, bytes read and bytes written per second, over about the last second.
+    pub per_second: [u64; 3],
+    /// The channels, patterns and shard channels that have subscribers.
+    pub subscribed: [info::SubscribedNames; 3],
     /// Live items per database.
     pub database_items: [u64; Database::COUNT_MAX],
     /// Items with a TTL per database, including flushed items that are not yet reclaimed.
@@ -201,6 +205,10 @@ pub struct ProcessStats {
     pub resident: Option<Resident>,
     /// Size of the stored data that is set aside. Only the admin port reports it.
     pub set_aside_bytes: u64,
+    /// The physical memory of the host.
+    pub system_bytes: u64,
+    /// The path of the settings file.
+    pub settings_file: Option<String>,
 }
 
 /// The memory of the process as the kernel counts it.

@@ -84,6 +84,7 @@ impl Bench {
             match program.next(&context) {
                 ProgramStep::Worked(_) => {}
                 ProgramStep::Done(response) => return flat(&response),
+                ProgramStep::Visit(_) => unreachable!("no command on keys visits a core"),
                 ProgramStep::NeedsCapacity(capacity) => {
                     assert!(!has_changed, "others would see a part of it");
                     assert!(capacity > context.capacity && capacity <= capacity_max);

@@ -3,16 +3,21 @@
 //! A request is *loose* while it may still execute after later requests. Keys are compared by a few
 //! bits of their hash. Two requests for the same key conflict only if at least one is a write,
 //! since reads may be reordered.
+//!
+//! A request that *announces* work, such as LPUSH, also waits for all earlier writes to other keys,
+//! because another client may read those as soon as it sees the announcement.
 
 use ringlane_types::hash::KeyHash;
-use ringlane_types::request::Request;
+use ringlane_types::request::{Operation, Request};
 
 /// The data from which a later request determines whether it may overtake this request. The default
-/// describes a request that is not loose.
+/// describes a request that no other waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Order {
-    /// Some bits of the key's hash, never all 0; 0 for requests that are not loose.
+    /// Some bits of the key's hash.
     tag: u32,
+    is_loose: bool,
+    announces: bool,
     /// Whether executing the request may change the item.
     changes: bool,
 }
@@ -21,25 +26,49 @@ impl Order {
     /// The order of a request, while it is loose.
     #[inline]
     pub fn of(request: &Request<'_>) -> Self {
-        Self::of_key(request.hash, request.operation.may_change())
+        let announces =
+            matches!(request.operation, Operation::Call(call) if call.function.announces());
+        Self { announces, ..Self::of_key(request.hash, request.operation.may_change()) }
+    }
+
+    /// The order of the same request once no later request for its key can overtake it.
+    #[inline]
+    pub fn fixed(self) -> Self {
+        Self { is_loose: false, ..self }
     }
 
     /// The order of a request for the key with this hash; `changes` is set for a write.
     #[inline]
     pub(super) fn of_key(hash: KeyHash, changes: bool) -> Self {
-        Self { tag: (hash.to_bits() >> 16) as u32 | 1, changes }
+        Self { tag: (hash.to_bits() >> 16) as u32, is_loose: true, announces: false, changes }
     }
 
     /// Whether the request is loose.
     #[inline]
     pub(super) fn is_loose(self) -> bool {
-        self.tag != 0
+        self.is_loose
     }
 
-    /// Whether one of two requests must wait for the other.
+    /// Whether the `later` request must wait for this one, which is for the same key.
     #[inline]
-    pub(super) fn conflicts(self, other: Order) -> bool {
-        self.tag == other.tag && (self.changes || other.changes)
+    pub(super) fn conflicts(self, later: Order) -> bool {
+        self.is_loose && self.tag == later.tag && (self.changes || later.changes)
+    }
+
+    #[inline]
+    pub(super) fn announces(self) -> bool {
+        self.announces
+    }
+
+    /// Whether this announcement must wait for one of the `earlier` requests, which
+    /// come latest first, each with whether it is in flight.
+    #[inline]
+    pub(super) fn awaits_writes(self, earlier: impl Iterator<Item = (Order, bool)>) -> bool {
+        // An announcement that is in flight has waited for all writes before it.
+        let mut writes = earlier.filter(|(order, _)| order.changes);
+        writes
+            .find(|(order, is_sent)| order.tag != self.tag || order.announces && *is_sent)
+            .is_some_and(|(order, _)| order.tag != self.tag)
     }
 
     #[inline]
@@ -52,10 +81,12 @@ impl Order {
 #[derive(Debug, Default)]
 pub(super) struct Loose {
     count: u32,
+    /// The number of incomplete writes, loose or not.
+    writes: u16,
     /// A bit filter of the loose requests' tags.
     filter: u64,
     /// The number of loose requests that may change their key.
-    changing: u32,
+    changing: u16,
     /// A bit filter of the loose writes' tags: a read can conflict only with these.
     changing_filter: u64,
 }
@@ -67,6 +98,11 @@ impl Loose {
         self.count == 0
     }
 
+    /// Whether any write is incomplete.
+    pub(super) fn has_writes(&self) -> bool {
+        self.writes > 0
+    }
+
     /// Whether a loose request may conflict with `order`. If not, the slots need not be scanned.
     #[inline]
     pub(super) fn may_conflict(&self, order: Order) -> bool {
@@ -74,9 +110,10 @@ impl Loose {
         filter & order.filter_bit() != 0
     }
 
-    /// Adds a request, if it is loose.
+    /// Adds a request.
     #[inline]
     pub(super) fn add(&mut self, order: Order) {
+        self.writes += u16::from(order.changes);
         if order.is_loose() {
             self.count += 1;
             self.filter |= order.filter_bit();
@@ -87,11 +124,12 @@ impl Loose {
         }
     }
 
-    /// Removes a request, if it is loose.
+    /// Removes a request.
     #[inline]
     pub(super) fn remove(&mut self, order: Order) {
+        self.writes -= u16::from(order.changes);
         if order.is_loose() {
-            self.changing -= u32::from(order.changes);
+            self.changing -= u16::from(order.changes);
             if self.changing == 0 {
                 self.changing_filter = 0;
             }

@@ -205,7 +205,7 @@ commands! {
     /// Returns the value of a key.
     Get b"GET" 2 "KEY", Read, Keys::FIRST, Each, READ;
     /// Stores a value.
-    Set b"SET" -3 "KEY VALUE [NX|XX|IFEQ VALUE] [GET] [EX|PX|EXAT|PXAT TIME|KEEPTTL]", Overwrite to Write, Keys::FIRST, Each, WRITE;
+    Set b"SET" -3 "KEY VALUE [NX|XX|IFEQ|IFNE VALUE|IFDEQ|IFDNE DIGEST] [GET] [EX|PX|EXAT|PXAT TIME|KEEPTTL]", Overwrite to Write, Keys::FIRST, Each, WRITE;
     /// Stores a value if the key has none.
     SetNx b"SETNX" 3 "KEY VALUE", Write, Keys::FIRST, Each, WRITE;
     /// Stores a value with a TTL in seconds.
@@ -250,6 +250,8 @@ commands! {
     MSet b"MSET" -3 "KEY VALUE...", Overwrite, PAIRS, All, WRITE;
     /// Stores several values if none of the keys has one.
     MSetNx b"MSETNX" -3 "KEY VALUE...", Write, PAIRS, All, WRITE;
+    /// Stores several values with an expiry time, if all keys meet a condition.
+    MSetEx b"MSETEX" -4 "NUMKEYS KEY VALUE... [NX|XX] [EX|PX|EXAT|PXAT TIME|KEEPTTL]", Write, Keys::counted(1), All, WRITE;
     /// Returns a bit of a value.
     GetBit b"GETBIT" 3 "KEY OFFSET", Read, Keys::FIRST, Each, READ_BITS => GetBit;
     /// Changes a bit of a value.
@@ -276,6 +278,8 @@ commands! {
     Unlink b"UNLINK" -2 "KEY...", Write, Keys::ALL, Sum, WRITE_KEY, ALLOW_OOM;
     /// Removes a key that has a certain value.
     DelIfEq b"DELIFEQ" 3 "KEY VALUE", Write, Keys::FIRST, Each, WRITE_KEY, ALLOW_OOM => DelIfEq;
+    /// Removes a key, or only a string that meets a condition.
+    DelEx b"DELEX" -2 "KEY [IFEQ|IFNE VALUE|IFDEQ|IFDNE DIGEST]", Write, Keys::FIRST, Each, WRITE, ALLOW_OOM => DelEx;
     /// Counts the keys that exist.
     Exists b"EXISTS" -2 "KEY...", Read, Keys::ALL, Sum, READ_KEY;
     /// Marks keys as recently used.
@@ -317,19 +321,19 @@ commands! {
     /// Returns when a key expires, as a Unix time in milliseconds.
     PExpireTime b"PEXPIRETIME" 2 "KEY", Read, Keys::FIRST, Each, READ_KEY;
     /// Returns the number of keys.
-    DbSize b"DBSIZE" 1 "", None, Keys::NONE, Each, READ_KEY, IN_MULTI;
+    DbSize b"DBSIZE" 1 "", None, Keys::NONE, Each, READ_KEY, IN_MULTI | IN_SCRIPT;
     /// Returns the keys that match a pattern.
-    Keys b"KEYS" 2 "PATTERN", None, Keys::NONE, Each, SCAN.and(Categories::DANGEROUS), IN_MULTI;
+    Keys b"KEYS" 2 "PATTERN", None, Keys::NONE, Each, SCAN.and(Categories::DANGEROUS), IN_MULTI | IN_SCRIPT;
     /// Iterates over the keys: returns some of them and the next cursor.
-    Scan b"SCAN" -2 "CURSOR [MATCH PATTERN] [COUNT NUMBER] [TYPE NAME]", None, Keys::NONE, Each, SCAN, IN_MULTI;
+    Scan b"SCAN" -2 "CURSOR [MATCH PATTERN] [COUNT NUMBER] [TYPE NAME]", None, Keys::NONE, Each, SCAN, IN_MULTI | IN_SCRIPT;
     /// Returns a random key.
-    RandomKey b"RANDOMKEY" 1 "", None, Keys::NONE, Each, READ_KEY, IN_MULTI;
+    RandomKey b"RANDOMKEY" 1 "", None, Keys::NONE, Each, READ_KEY, IN_MULTI | IN_SCRIPT;
     /// Removes all keys.
-    FlushDb b"FLUSHDB" -1 "[ASYNC|SYNC]", None, Keys::NONE, Each, FLUSH, IN_MULTI;
+    FlushDb b"FLUSHDB" -1 "[ASYNC|SYNC]", None, Keys::NONE, Each, FLUSH, IN_MULTI | IN_SCRIPT;
     /// Removes all keys.
-    FlushAll b"FLUSHALL" -1 "[ASYNC|SYNC]", None, Keys::NONE, Each, FLUSH, IN_MULTI;
+    FlushAll b"FLUSHALL" -1 "[ASYNC|SYNC]", None, Keys::NONE, Each, FLUSH, IN_MULTI | IN_SCRIPT;
     /// Exchanges the keys of two databases.
-    SwapDb b"SWAPDB" 3 "NUMBER NUMBER", None, Keys::NONE, Each, FLUSH, IN_MULTI;
+    SwapDb b"SWAPDB" 3 "NUMBER NUMBER", None, Keys::NONE, Each, FLUSH, IN_MULTI | IN_SCRIPT;
     /// Sends a message to the subscribers of a channel, and returns their number.
     Publish b"PUBLISH" 3 "CHANNEL MESSAGE", None, Keys::NONE, Sum, PUBSUB, IN_MULTI | IN_SCRIPT;
     /// Sends a message to the subscribers of a shard channel, and returns their number.
@@ -375,17 +379,17 @@ commands! {
     /// Describes, names or closes connections.
     Client b"CLIENT" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
     /// Lets any one replica serve the connection's reads, whatever the read quorum is.
-    ReadOnly b"READONLY" 1 "", None, Keys::NONE, Each, CONNECTION;
+    ReadOnly b"READONLY" 1 "", None, Keys::NONE, Each, CONNECTION, IN_SCRIPT;
     /// Reverts READONLY.
-    ReadWrite b"READWRITE" 1 "", None, Keys::NONE, Each, CONNECTION;
+    ReadWrite b"READWRITE" 1 "", None, Keys::NONE, Each, CONNECTION, IN_SCRIPT;
     /// Describes commands.
-    Command b"COMMAND" -1 "", None, Keys::NONE, Each, CONNECTION, SUBCOMMANDS | IN_MULTI;
+    Command b"COMMAND" -1 "", None, Keys::NONE, Each, CONNECTION, SUBCOMMANDS | IN_MULTI | IN_SCRIPT;
     /// Returns the time of the server.
     Time b"TIME" 1 "", None, Keys::NONE, Each, CONNECTION, IN_MULTI | IN_SCRIPT;
     /// Describes the server.
-    Info b"INFO" -1 "[SECTION...]", None, Keys::NONE, Each, Categories::SLOW.and(Categories::DANGEROUS), IN_MULTI;
+    Info b"INFO" -1 "[SECTION...]", None, Keys::NONE, Each, Categories::SLOW.and(Categories::DANGEROUS), IN_MULTI | IN_SCRIPT;
     /// Has no effect: no node sends its clients to another.
-    Asking b"ASKING" 1 "", None, Keys::NONE, Each, CONNECTION, IN_MULTI;
+    Asking b"ASKING" 1 "", None, Keys::NONE, Each, CONNECTION, IN_MULTI | IN_SCRIPT;
     /// Returns the role of the server, which is always `master`.
     Role b"ROLE" 1 "", None, Keys::NONE, Each, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Takes a snapshot, and replies when it is on the disk.
@@ -395,9 +399,21 @@ commands! {
     /// Begins a snapshot, which replaces the write-ahead log so far.
     BgRewriteAof b"BGREWRITEAOF" 1 "", None, Keys::NONE, Each, ADMIN, IN_MULTI;
     /// Returns when the last snapshot was complete.
-    LastSave b"LASTSAVE" 1 "", None, Keys::NONE, Each, ADMIN, IN_MULTI;
+    LastSave b"LASTSAVE" 1 "", None, Keys::NONE, Each, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Returns how many other nodes have acknowledged writes.
     Wait b"WAIT" 3 "REPLICAS MILLISECONDS", None, Keys::NONE, Each, ABOVE, IN_MULTI | IN_SCRIPT;
+    /// Waits until the write-ahead log has synced the connection's writes.
+    WaitAof b"WAITAOF" 4 "LOCAL REPLICAS MILLISECONDS", None, Keys::NONE, Each, ABOVE;
+    /// Stops the node.
+    Shutdown b"SHUTDOWN" -1 "[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]", None, Keys::NONE, Each, ADMIN;
+    /// Accepts `NO ONE`, since a node is never a replica of another server.
+    ReplicaOf b"REPLICAOF" 3 "NO ONE", None, Keys::NONE, Each, ADMIN, IN_MULTI;
+    /// The former name of `REPLICAOF`.
+    SlaveOf b"SLAVEOF" 3 "NO ONE", None, Keys::NONE, Each, ADMIN, IN_MULTI;
+    /// Returns the server's version.
+    Lolwut b"LOLWUT" -1 "[VERSION NUMBER]", None, Keys::NONE, Each, ABOVE, IN_MULTI | IN_SCRIPT;
+    /// Names a healthy node to clients that are configured for Redis Sentinel.
+    Sentinel b"SENTINEL" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
     /// Describes the cluster to clients that choose nodes themselves.
     Cluster b"CLUSTER" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Shows the commands of all clients as they arrive.
@@ -507,6 +523,12 @@ commands! {
     HPExpireAt b"HPEXPIREAT" -6 "KEY MILLISECOND [NX|XX|GT|LT] FIELDS COUNT FIELD...", Write, Keys::FIRST, Each, WRITE_HASH => HPExpireAt;
     /// Removes the TTL of fields of a hash.
     HPersist b"HPERSIST" -5 "KEY FIELDS COUNT FIELD...", Write, Keys::FIRST, Each, WRITE_HASH => HPersist;
+    /// Stores fields of a hash under conditions, and sets when they expire.
+    HSetEx b"HSETEX" -6 "KEY [NX|XX] [FNX|FXX] [EX|PX|EXAT|PXAT TIME|KEEPTTL] FIELDS COUNT FIELD VALUE...", Write, Keys::FIRST, Each, WRITE_HASH => HSetEx;
+    /// Returns fields of a hash and changes when they expire.
+    HGetEx b"HGETEX" -5 "KEY [EX|PX|EXAT|PXAT TIME|PERSIST] FIELDS COUNT FIELD...", Write, Keys::FIRST, Each, WRITE_HASH => HGetEx;
+    /// Returns fields of a hash and removes them.
+    HGetDel b"HGETDEL" -5 "KEY FIELDS COUNT FIELD...", Write, Keys::FIRST, Each, WRITE_HASH => HGetDel;
     /// Returns the remaining TTL of fields of a hash in seconds.
     HTtl b"HTTL" -5 "KEY FIELDS COUNT FIELD...", Read, Keys::FIRST, Each, READ_HASH => HTtl;
     /// Returns the remaining TTL of fields of a hash in milliseconds.
@@ -657,6 +679,8 @@ commands! {
     XTrim b"XTRIM" -4 "KEY MAXLEN|MINID [=|~] THRESHOLD [LIMIT NUMBER]", Write, Keys::FIRST, Each, slow(WRITE_STREAM), ALLOW_OOM => XTrim;
     /// Removes entries of a stream.
     XDel b"XDEL" -3 "KEY ID...", Write, Keys::FIRST, Each, WRITE_STREAM, ALLOW_OOM => XDel;
+    /// Sets the last id and the counters of a stream.
+    XSetId b"XSETID" -3 "KEY ID [ENTRIESADDED NUMBER] [MAXDELETEDID ID]", Write, Keys::FIRST, Each, WRITE_STREAM => XSetId;
     /// Returns the number of entries of a stream.
     XLen b"XLEN" 2 "KEY", Read, Keys::FIRST, Each, READ_STREAM => XLen;
     /// Returns the entries of a stream within a range of ids.
@@ -692,7 +716,7 @@ commands! {
     /// Removes a consumer, and returns how many entries were pending for it.
     XGroupDelConsumer "XGROUP|DELCONSUMER" 5 "KEY GROUP CONSUMER", Write, Keys::SECOND, slow(WRITE_STREAM), ALLOW_OOM;
     /// Describes these subcommands.
-    XGroupHelp "XGROUP|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::STREAM), IN_MULTI;
+    XGroupHelp "XGROUP|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::STREAM), IN_MULTI | IN_SCRIPT;
     /// Describes a stream.
     XInfoStream "XINFO|STREAM" -3 "KEY [FULL [COUNT NUMBER]]", Read, Keys::SECOND, slow(READ_STREAM);
     /// Describes the groups of a stream.
@@ -700,7 +724,7 @@ commands! {
     /// Describes the consumers of a group.
     XInfoConsumers "XINFO|CONSUMERS" 4 "KEY GROUP", Read, Keys::SECOND, slow(READ_STREAM);
     /// Describes these subcommands.
-    XInfoHelp "XINFO|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::STREAM), IN_MULTI;
+    XInfoHelp "XINFO|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::STREAM), IN_MULTI | IN_SCRIPT;
     /// Returns the encoding of a value.
     ObjectEncoding "OBJECT|ENCODING" 3 "KEY", Read, Keys::SECOND, READ_KEY;
     /// Returns how often a value was used.
@@ -710,27 +734,27 @@ commands! {
     /// Returns 1, as no value is shared.
     ObjectRefCount "OBJECT|REFCOUNT" 3 "KEY", Read, Keys::SECOND, READ_KEY;
     /// Describes these subcommands.
-    ObjectHelp "OBJECT|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::KEYSPACE), IN_MULTI;
+    ObjectHelp "OBJECT|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::KEYSPACE), IN_MULTI | IN_SCRIPT;
     /// Returns the bytes that a key takes with its value.
     MemoryUsage "MEMORY|USAGE" -3 "KEY [SAMPLES NUMBER]", Read, Keys::SECOND, READ_KEY;
     /// Returns where the node's memory is.
-    MemoryStats "MEMORY|STATS" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
+    MemoryStats "MEMORY|STATS" 2 "", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Says what is wrong with the node's memory, and what helps.
-    MemoryDoctor "MEMORY|DOCTOR" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
+    MemoryDoctor "MEMORY|DOCTOR" 2 "", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Describes these subcommands.
-    MemoryHelp "MEMORY|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
+    MemoryHelp "MEMORY|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI | IN_SCRIPT;
     /// Returns the channels that have subscribers.
-    PubSubChannels "PUBSUB|CHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB, IN_MULTI;
+    PubSubChannels "PUBSUB|CHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB, IN_MULTI | IN_SCRIPT;
     /// Returns how many subscribers channels have.
-    PubSubNumSub "PUBSUB|NUMSUB" -2 "[CHANNEL...]", None, Keys::NONE, PUBSUB, IN_MULTI;
+    PubSubNumSub "PUBSUB|NUMSUB" -2 "[CHANNEL...]", None, Keys::NONE, PUBSUB, IN_MULTI | IN_SCRIPT;
     /// Returns the number of patterns that have subscribers.
-    PubSubNumPat "PUBSUB|NUMPAT" 2 "", None, Keys::NONE, PUBSUB, IN_MULTI;
+    PubSubNumPat "PUBSUB|NUMPAT" 2 "", None, Keys::NONE, PUBSUB, IN_MULTI | IN_SCRIPT;
     /// Returns the shard channels that have subscribers.
-    PubSubShardChannels "PUBSUB|SHARDCHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB, IN_MULTI;
+    PubSubShardChannels "PUBSUB|SHARDCHANNELS" -2 "[PATTERN]", None, Keys::NONE, PUBSUB, IN_MULTI | IN_SCRIPT;
     /// Returns how many subscribers shard channels have.
-    PubSubShardNumSub "PUBSUB|SHARDNUMSUB" -2 "[CHANNEL...]", None, Keys::NONE, PUBSUB, IN_MULTI;
+    PubSubShardNumSub "PUBSUB|SHARDNUMSUB" -2 "[CHANNEL...]", None, Keys::NONE, PUBSUB, IN_MULTI | IN_SCRIPT;
     /// Describes these subcommands.
-    PubSubHelp "PUBSUB|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
+    PubSubHelp "PUBSUB|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI | IN_SCRIPT;
     /// Returns the id of the connection.
     ClientId "CLIENT|ID" 2 "", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Describes the connection.
@@ -747,6 +771,8 @@ commands! {
     ClientNoTouch "CLIENT|NO-TOUCH" 3 "ON|OFF", None, Keys::NONE, CONNECTION;
     /// Has no effect: connections are closed for memory only if their clients do not read.
     ClientNoEvict "CLIENT|NO-EVICT" 3 "ON|OFF", None, Keys::NONE, CONNECTION, IN_MULTI;
+    /// Accepts the client's capabilities, which have no effect.
+    ClientCapa "CLIENT|CAPA" -3 "CAPABILITY...", None, Keys::NONE, CONNECTION, IN_MULTI;
     /// Enables invalidation messages for client-side caching.
     ClientTracking "CLIENT|TRACKING" -3 "ON|OFF [REDIRECT ID] [BCAST [PREFIX PREFIX]...] [OPTIN|OPTOUT] [NOLOOP]",
         None, Keys::NONE, CONNECTION;
@@ -771,39 +797,41 @@ commands! {
     /// Describes these subcommands.
     ClientHelp "CLIENT|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::CONNECTION), IN_MULTI;
     /// Returns which node serves which slots.
-    ClusterSlots "CLUSTER|SLOTS" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
+    ClusterSlots "CLUSTER|SLOTS" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI | IN_SCRIPT;
     /// Returns the nodes, each with its slots.
-    ClusterShards "CLUSTER|SHARDS" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
+    ClusterShards "CLUSTER|SHARDS" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI | IN_SCRIPT;
     /// Returns a line for each node, with its slots.
-    ClusterNodes "CLUSTER|NODES" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
+    ClusterNodes "CLUSTER|NODES" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI | IN_SCRIPT;
     /// Returns whether all slots are served.
-    ClusterInfo "CLUSTER|INFO" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
+    ClusterInfo "CLUSTER|INFO" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI | IN_SCRIPT;
     /// Returns the id of the node.
-    ClusterMyId "CLUSTER|MYID" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
+    ClusterMyId "CLUSTER|MYID" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI | IN_SCRIPT;
     /// Returns the id of the node's shard.
-    ClusterMyShardId "CLUSTER|MYSHARDID" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
+    ClusterMyShardId "CLUSTER|MYSHARDID" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI | IN_SCRIPT;
     /// Returns the slot of a key.
-    ClusterKeySlot "CLUSTER|KEYSLOT" 3 "KEY", None, Keys::NONE, Categories::SLOW, IN_MULTI;
+    ClusterKeySlot "CLUSTER|KEYSLOT" 3 "KEY", None, Keys::NONE, Categories::SLOW, IN_MULTI | IN_SCRIPT;
     /// Returns how many keys of a slot the node has.
-    ClusterCountKeysInSlot "CLUSTER|COUNTKEYSINSLOT" 3 "SLOT", None, Keys::NONE, SCAN, IN_MULTI;
+    ClusterCountKeysInSlot "CLUSTER|COUNTKEYSINSLOT" 3 "SLOT", None, Keys::NONE, SCAN, IN_MULTI | IN_SCRIPT;
     /// Returns keys of a slot that the node has.
-    ClusterGetKeysInSlot "CLUSTER|GETKEYSINSLOT" 4 "SLOT COUNT", None, Keys::NONE, SCAN, IN_MULTI;
+    ClusterGetKeysInSlot "CLUSTER|GETKEYSINSLOT" 4 "SLOT COUNT", None, Keys::NONE, SCAN, IN_MULTI | IN_SCRIPT;
     /// Returns 0 for every node.
-    ClusterCountFailureReports "CLUSTER|COUNT-FAILURE-REPORTS" 3 "NODE", None, Keys::NONE, ADMIN, IN_MULTI;
+    ClusterCountFailureReports "CLUSTER|COUNT-FAILURE-REPORTS" 3 "NODE", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Describes these subcommands.
-    ClusterHelp "CLUSTER|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
+    ClusterHelp "CLUSTER|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI | IN_SCRIPT;
     /// Returns the number of commands.
-    CommandCount "COMMAND|COUNT" 2 "", None, Keys::NONE, CONNECTION, IN_MULTI;
+    CommandCount "COMMAND|COUNT" 2 "", None, Keys::NONE, CONNECTION, IN_MULTI | IN_SCRIPT;
     /// Returns the names of commands.
-    CommandList "COMMAND|LIST" -2 "[FILTERBY MODULE|ACLCAT|PATTERN VALUE]", None, Keys::NONE, CONNECTION, IN_MULTI;
+    CommandList "COMMAND|LIST" -2 "[FILTERBY MODULE|ACLCAT|PATTERN VALUE]", None, Keys::NONE, CONNECTION, IN_MULTI | IN_SCRIPT;
     /// Describes commands to programs.
-    CommandInfo "COMMAND|INFO" -2 "[NAME...]", None, Keys::NONE, CONNECTION, IN_MULTI;
+    CommandInfo "COMMAND|INFO" -2 "[NAME...]", None, Keys::NONE, CONNECTION, IN_MULTI | IN_SCRIPT;
     /// Describes commands to people.
-    CommandDocs "COMMAND|DOCS" -2 "[NAME...]", None, Keys::NONE, CONNECTION, IN_MULTI;
+    CommandDocs "COMMAND|DOCS" -2 "[NAME...]", None, Keys::NONE, CONNECTION, IN_MULTI | IN_SCRIPT;
     /// Returns the keys of a command.
-    CommandGetKeys "COMMAND|GETKEYS" -4 "COMMAND ARGUMENT...", None, Keys::NONE, CONNECTION, IN_MULTI;
+    CommandGetKeys "COMMAND|GETKEYS" -4 "COMMAND ARGUMENT...", None, Keys::NONE, CONNECTION, IN_MULTI | IN_SCRIPT;
+    /// Returns the keys of a command, and how the command uses them.
+    CommandGetKeysAndFlags "COMMAND|GETKEYSANDFLAGS" -4 "COMMAND ARGUMENT...", None, Keys::NONE, CONNECTION, IN_MULTI | IN_SCRIPT;
     /// Describes these subcommands.
-    CommandHelp "COMMAND|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::CONNECTION), IN_MULTI;
+    CommandHelp "COMMAND|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::CONNECTION), IN_MULTI | IN_SCRIPT;
     /// Returns settings.
     ConfigGet "CONFIG|GET" -3 "PATTERN...", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Changes settings, all or none.
@@ -815,13 +843,13 @@ commands! {
     /// Describes these subcommands.
     ConfigHelp "CONFIG|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
     /// Returns the slow commands.
-    SlowLogGet "SLOWLOG|GET" -2 "[COUNT]", None, Keys::NONE, ADMIN, IN_MULTI;
+    SlowLogGet "SLOWLOG|GET" -2 "[COUNT]", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Returns their number.
-    SlowLogLen "SLOWLOG|LEN" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
+    SlowLogLen "SLOWLOG|LEN" 2 "", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Forgets them.
-    SlowLogReset "SLOWLOG|RESET" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
+    SlowLogReset "SLOWLOG|RESET" 2 "", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Describes these subcommands.
-    SlowLogHelp "SLOWLOG|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
+    SlowLogHelp "SLOWLOG|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI | IN_SCRIPT;
     /// Returns the latest and the longest stall of each cause.
     LatencyLatest "LATENCY|LATEST" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Returns the stalls of one cause.
@@ -838,6 +866,20 @@ commands! {
     ModuleList "MODULE|LIST" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Describes these subcommands.
     ModuleHelp "MODULE|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI;
+    /// Returns the address of the node that clients should use.
+    SentinelAddress "SENTINEL|GET-MASTER-ADDR-BY-NAME" 3 "NAME", None, Keys::NONE, ABOVE, NULL_ARRAY;
+    /// Describes that node under each service name.
+    SentinelMasters "SENTINEL|MASTERS" 2 "", None, Keys::NONE, ABOVE;
+    /// Describes that node.
+    SentinelMaster "SENTINEL|MASTER" 3 "NAME", None, Keys::NONE, ABOVE;
+    /// Describes the healthy nodes besides that node.
+    SentinelReplicas "SENTINEL|REPLICAS" 3 "NAME", None, Keys::NONE, ABOVE;
+    /// The former name of `SENTINEL REPLICAS`.
+    SentinelSlaves "SENTINEL|SLAVES" 3 "NAME", None, Keys::NONE, ABOVE;
+    /// Describes the healthy nodes besides this one.
+    SentinelSentinels "SENTINEL|SENTINELS" 3 "NAME", None, Keys::NONE, ABOVE;
+    /// Lists the subcommands.
+    SentinelHelp "SENTINEL|HELP" 2 "", None, Keys::NONE, ABOVE;
     /// Compiles a script, and returns its SHA-1.
     ScriptLoad "SCRIPT|LOAD" 3 "SCRIPT", None, Keys::NONE, SCRIPTING;
     /// Returns for each script whether the node knows it.
@@ -872,6 +914,8 @@ commands! {
     AclWhoAmI "ACL|WHOAMI" 2 "", None, Keys::NONE, Categories::SLOW, IN_MULTI;
     /// Lists the categories, or the commands of one.
     AclCat "ACL|CAT" -2 "[CATEGORY]", None, Keys::NONE, Categories::SLOW, IN_MULTI;
+    /// Returns a random password.
+    AclGenPass "ACL|GENPASS" -2 "[BITS]", None, Keys::NONE, Categories::SLOW, IN_MULTI;
     /// Lists the names of users.
     AclUsers "ACL|USERS" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Lists the users with their rules.

@@ -66,9 +66,7 @@ use arrival::{Arrival, Scanned, Words};
 use channels::only_for_subscribers;
 use client_flags::ClientFlags;
 pub use connection::ends_pause;
-use invocation::{
-    Invocation, KEY_LENGTH, error, too_long, unknown, unknown_subcommand, wrong_number,
-};
+use invocation::{Invocation, KEY_LENGTH, error, unknown, unknown_subcommand, wrong_number};
 use login::{UNAUTHENTICATED, check_unauthenticated};
 use multi_key::KeysLeft;
 pub use raw_command::{RawCommand, RawCommandWord};
@@ -109,6 +107,8 @@ impl Facts {
     const WORDS_BEHIND: u8 = 7 << 3;
     /// The command that is being decoded belongs to a transaction or script.
     const NESTED: u8 = 64;
+    /// The current or next command on several keys executes key by key, without a pause.
+    const SPLIT: u8 = 128;
 
     #[inline]
     fn has(self, fact: u8) -> bool {
@@ -135,6 +135,8 @@ impl Facts {
 pub struct About {
     /// The client must log in, also after RESET. Stored here, as most such clients set more state.
     guarded: bool,
+    /// The client was logged in before its first byte.
+    is_certified: bool,
     /// The authenticated user.
     user: Option<Arc<User>>,
     client_flags: ClientFlags,
@@ -184,9 +186,6 @@ enum Mode {
     /// No commands: the final reply has been issued.
     Closing,
 }
-
-/// Maximum number of arguments, including the name, of a command that executes in one go.
-const WORDS_AT_ONCE_MAX: usize = 16 << 10;
 
 type Decoded<'b> = Result<Step<'b>, Refusal>;
 
@@ -351,22 +350,18 @@ impl RespDecoder {
             Ok(command)
                 if self.limited_rights().is_some() && command.spec().accepts(words.count) =>
             {
-                self.denial(command, (words.count, all), end, context)
+                self.denial(command, (words.count, all), end)
             }
             _ => None,
         };
         let outcome = match command {
-            Err(refusal) => Err(self.refuse_unknown(name, refusal)),
+            Err(refusal) => {
+                self.record_refusal();
+                Err(refusal)
+            }
             Ok(command) if !command.spec().accepts(words.count) => {
                 self.record_refusal();
                 Err(wrong_number(command))
-            }
-            Ok(command) if self.holds_up(command, words, end, context) => {
-                self.record_refusal();
-                if command == RespCommand::Watch {
-                    self.record_unwatched();
-                }
-                Err(too_long(command, context.limits.command_bytes_max()))
             }
             Ok(command) if self.mode == Mode::Unauthenticated && !command.has(flags::NO_AUTH) => {
                 Err(UNAUTHENTICATED.into())
@@ -408,23 +403,6 @@ impl RespDecoder {
         Invocation { command, words, arguments, consumed, version3, database, context }
     }
 
-    /// Whether a command is too long to process or store without stalling other clients.
-    #[inline]
-    fn holds_up(
-        &self,
-        command: RespCommand,
-        words: Words,
-        bytes: usize,
-        context: &Context<'_>,
-    ) -> bool {
-        let is_collected = self.mode == Mode::Collecting;
-        let is_kept = is_collected || matches!(command, RespCommand::MSetNx | RespCommand::Watch);
-        // Each GEOADD member takes three words.
-        let words_max = WORDS_AT_ONCE_MAX * if command == RespCommand::GeoAdd { 4 } else { 1 };
-        words.count > words_max && (is_collected || !command.asks_key_by_key())
-            || is_kept && bytes > context.limits.command_bytes_max()
-    }
-
     fn decode<'b>(&mut self, mut call: Invocation<'b, '_>, input: &'b [u8]) -> Decoded<'b> {
         let spec = &call.command.spec().command;
         if spec.categories.contain(Categories::PUBSUB) {
@@ -463,7 +441,7 @@ impl RespDecoder {
         }
         let operation = match call.command.spec().function {
             Some(function) => Operation::Call(Call::new(function, call.arguments)),
-            None if spec.categories.contain(Categories::STREAM) => call.on_stream(),
+            None if spec.categories.contain(Categories::STREAM) => call.on_stream()?,
             None if spec.categories.contain(Categories::KEYSPACE) => call.on_key()?,
             None => call.on_string()?,
         };
@@ -501,7 +479,7 @@ fn find(name: &[u8], arguments: &mut Arguments<'_>) -> Result<RespCommand, Refus
 /// Whether a word can be a key.
 #[inline]
 fn is_key(word: &[u8]) -> bool {
-    (1..=KEY_BYTES_MAX).contains(&word.len())
+    word.len() <= KEY_BYTES_MAX
 }
 
 /// A plain store. As in Redis, a refused store keeps the old value.

@@ -7,6 +7,7 @@ use ringlane_types::call::Arguments;
 use ringlane_types::command::{Access, Categories, Keys};
 use ringlane_types::data::DataWriter;
 use ringlane_types::glob::{PATTERN_BYTES_MAX, Pattern};
+use ringlane_types::program::ProgramCall;
 use ringlane_types::program::key_count;
 
 /// Writes the reply to COMMAND, or to one of its subcommands, with these arguments.
@@ -95,6 +96,36 @@ pub(super) fn keys_of<'b>(words: Arguments<'b>) -> Result<Vec<&'b [u8]>, Refusal
         return Err("ERR The command has no key arguments".into());
     }
     Ok(keys_among(command, words, count).collect())
+}
+
+/// A key, and how a command uses it in Redis' terms.
+pub(super) type FlaggedKey<'b> = (&'b [u8], &'static [&'static str]);
+
+/// The keys of a command, as COMMAND GETKEYSANDFLAGS returns them.
+pub(super) fn keys_with_flags(words: Arguments<'_>) -> Result<Vec<FlaggedKey<'_>>, Refusal> {
+    use RespCommand::*;
+    const READ: &[&str] = &["RO", "access"];
+    let keys = keys_of(words)?;
+    let command = { words }.next().and_then(RespCommand::named).expect("it has keys");
+    let program = command.program(behind_name(words));
+    let flags = |key: &[u8]| -> &'static [&'static str] {
+        let is_target =
+            |call: ProgramCall<'_>| call.target().is_some_and(|it| std::ptr::eq(it, key));
+        match (command, program) {
+            (Del | Unlink, _) => &["RM", "delete"],
+            (LMove | BLMove | RPopLPush | BRPopLPush | SMove, Some(call)) if is_target(call) => {
+                &["RW", "insert"]
+            }
+            (_, Some(call)) if is_target(call) => &["OW", "update"],
+            (_, Some(call)) if call.kind.takes() => &["RW", "access", "delete"],
+            (Set | SetEx | PSetEx | MSet, _) => &["OW", "update"],
+            (_, None) if command.spec().command.access_max > Access::Read => {
+                &["RW", "access", "update"]
+            }
+            _ => READ,
+        }
+    };
+    Ok(keys.into_iter().map(|key| (key, flags(key))).collect())
 }
 
 /// The keys among the `count` words of a command.

@@ -28,7 +28,7 @@ mod written_keys;
 
 pub use crate::node_query::{
     AclQuery, ChannelQuery, ClientAction, ClusterQuery, PopQuery, ProgramQuery, RespQuery,
-    SLOW_LOG_ENTRIES_MAX, SaveQuery, Scan, SlowLogQuery, StallQuery,
+    SLOW_LOG_ENTRIES_MAX, SaveQuery, Scan, SentinelQuery, SlowLogQuery, StallQuery,
 };
 pub use channels::{
     ChannelCommand, Tracking, TrackingMode, encode_confirmation, encode_push, encode_receivers,
@@ -65,6 +65,9 @@ pub enum TransactionCommand<'b> {
     StoreAll(Arguments<'b>),
     /// DEL or UNLINK on one hash tag: delete these keys.
     DeleteAll(Arguments<'b>),
+    /// MGET, MSET, DEL or a similar command on a standalone node, with its number of arguments.
+    /// See [`RespDecoder::split_next`].
+    MultiKey(RespCommand, Arguments<'b>, u32),
     /// A command that runs as a program, such as RENAME, LMOVE or SINTER.
     Program(ProgramCall<'b>),
     /// A scripting command, such as EVAL or SCRIPT LOAD, and its arguments.

@@ -81,7 +81,8 @@ pub(super) fn deadline(
 pub(super) struct SetOptions<'b> {
     pub if_missing: bool,
     pub if_present: bool,
-    pub if_equal: Option<&'b [u8]>,
+    /// IFEQ or a similar option, and its operand.
+    pub comparison: Option<[&'b [u8]; 2]>,
     pub returns_old: bool,
     pub keeps_deadline: bool,
     pub deadline: Option<Deadline>,
@@ -93,13 +94,17 @@ impl<'b> SetOptions<'b> {
         let mut time = None;
         while let Some(word) = words.next() {
             let is = |name: &[u8]| word.eq_ignore_ascii_case(name);
-            let SetOptions { if_missing, if_present, if_equal, keeps_deadline, .. } = options;
-            if is(b"NX") && !if_present && if_equal.is_none() {
+            let SetOptions { if_missing, if_present, comparison, keeps_deadline, .. } = options;
+            if is(b"NX") && !if_present && comparison.is_none() {
                 options.if_missing = true;
-            } else if is(b"XX") && !if_missing && if_equal.is_none() {
+            } else if is(b"XX") && !if_missing && comparison.is_none() {
                 options.if_present = true;
-            } else if is(b"IFEQ") && !if_missing && !if_present {
-                options.if_equal = Some(words.next().ok_or(SYNTAX)?);
+            } else if [&b"IFEQ"[..], b"IFNE", b"IFDEQ", b"IFDNE"].into_iter().any(is)
+                && !if_missing
+                && !if_present
+                && comparison.is_none_or(|[earlier, _]| is(earlier))
+            {
+                options.comparison = Some([word, words.next().ok_or(SYNTAX)?]);
             } else if is(b"GET") {
                 options.returns_old = true;
             } else if is(b"KEEPTTL") && time.is_none() {
@@ -116,7 +121,7 @@ impl<'b> SetOptions<'b> {
 
     /// Whether a plain store can express these options.
     pub(super) fn are_plain(&self) -> bool {
-        !self.returns_old && !self.keeps_deadline && self.if_equal.is_none()
+        !self.returns_old && !self.keeps_deadline && self.comparison.is_none()
     }
 }
 

@@ -33,7 +33,6 @@ impl Allocator {
         keys: &mut Keyspace<'_>,
     ) -> Head {
         let mut item = head.item;
-        let deadline = keys.versions.rounded_deadline(deadline, keys.versions.next_version());
         if head.has(HAS_TTL) {
             keys.items.change_deadline(head, deadline, now);
         } else if !deadline.is_never() {
@@ -108,7 +107,11 @@ impl Allocator {
             item::set_accessed(items.memory_mut(), to, self.policy.moved(head.accessed));
         } else if let Some(collection) = items.large_collection(head) {
             let block = collection.locate_blocks(|block| block.0 == from.0).next();
-            move_block(block.expect("a collection lists its blocks"), to, head, items, observers);
+            if let Some(block) = block {
+                return move_block(block, to, head, items, observers);
+            }
+            let link = items.slab().part_links(collection).find(|(_, part)| *part == from);
+            items.move_part(link.expect("a collection lists its blocks").0, to);
         } else {
             items.move_piece(from, to, head);
         }
@@ -136,6 +139,14 @@ impl Allocator {
         let blocks: Vec<_> = collection.locate_blocks(is_on_page).collect();
         let searched = collection.block_count() / SEARCHED_BLOCKS_PER_WORK;
         items.add_work(searched as u32);
+        let class = items.slab().class_of(from);
+        if blocks.iter().all(|block| block.id.0 != from.0) {
+            // A part of a long block.
+            let to = items.slab_mut().allocate(class);
+            return to.map(|to| self.move_chunk(from, to, head, items, observers)).is_some();
+        }
+        // The size of its chunk marks the anchor of a long block.
+        let widest = if items.slab().is_long_block(BlockId(from.0)) { class } else { widest };
         let chunk_bytes = items.slab().chunk_bytes_of(from);
         blocks.into_iter().all(|block| {
             let bytes = chunk_bytes.min(block.bytes_needed + PIECE_HEADER_BYTES);

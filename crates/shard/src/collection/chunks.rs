@@ -3,7 +3,9 @@
 
 use std::cell::Cell;
 
+use super::gathered::Gathered;
 use crate::allocator::Allocator;
+use crate::items::long_blocks::{self, ANCHOR_BYTES, ORDINARY_CHUNK_BYTES_MIN, PART_HEADER_BYTES};
 use crate::keyspace::Keyspace;
 use crate::prefetch::{LINE_BYTES, prefetch};
 use crate::{PIECE_HEADER_BYTES, item};
@@ -20,6 +22,8 @@ pub(super) struct Chunks<'s> {
     /// The collection's item; `ItemRef(0)` if none yet.
     pub(super) owner: ItemRef,
     pub(super) now: Instant,
+    /// The long blocks that the command has used. See [`Chunks::finish`].
+    pub(super) gathered: Gathered,
 }
 
 /// Borrows the [`Chunks`] of the item `owner` from a shard.
@@ -31,6 +35,7 @@ macro_rules! chunks {
             read_bytes: &$shard.collections.read_bytes,
             owner: $owner,
             now: $now,
+            gathered: Default::default(),
         }
     };
 }
@@ -45,34 +50,128 @@ impl Chunks<'_> {
             self.keys.observers.preserve_block(self.owner, block, is_new, self.keys.items);
         }
     }
+
+    /// Writes the changed long blocks to their parts. A command that writes must end with this.
+    #[inline]
+    pub(super) fn finish(mut self) {
+        while let Some((block, bytes)) = self.gathered.take_changed() {
+            self.scatter(block, &bytes);
+        }
+    }
+
+    #[cold]
+    fn scatter(&mut self, block: BlockId, mut bytes: &[u8]) {
+        let Keyspace { items, observers, .. } = &mut self.keys;
+        items.count_copied(bytes.len());
+        for part in items.slab().parts_of(block).collect::<Vec<_>>() {
+            observers.save_block(self.owner, BlockId(part.0), false, items);
+            let content = items.slab().content_of(part);
+            let own = bytes.split_off(..bytes.len().min(content.len())).expect("within the bytes");
+            items.memory_mut()[content][..own.len()].copy_from_slice(own);
+        }
+    }
+
+    /// Allocates a piece of the collection's item.
+    #[inline]
+    fn allocate_piece(&mut self, bytes: usize) -> Option<ItemRef> {
+        let class = self.keys.items.slab().class_for(bytes);
+        let chunk = self.allocator.allocate_chunk(class, self.now, &mut self.keys)?;
+        item::write_piece(self.keys.items.memory_mut(), chunk, self.owner);
+        self.keys.observers.save_block(self.owner, BlockId(chunk.0), true, self.keys.items);
+        Some(chunk)
+    }
+
+    #[cold]
+    fn allocate_long(&mut self, bytes: usize) -> Option<ItemRef> {
+        let anchor = self.allocate_piece(ANCHOR_BYTES)?;
+        long_blocks::set_capacity(self.keys.items.memory_mut(), anchor, bytes);
+        long_blocks::set_next_part(self.keys.items.memory_mut(), anchor, None);
+        let (mut last, mut left) = (anchor, bytes);
+        while left > 0 {
+            let sizes = (ORDINARY_CHUNK_BYTES_MIN, self.keys.items.slab().chunk_bytes_max());
+            let wanted = (left + PART_HEADER_BYTES).clamp(sizes.0, sizes.1);
+            let Some(part) = self.allocate_piece(wanted) else {
+                self.free_chunks(BlockId(anchor.0));
+                return None;
+            };
+            let slab = self.keys.items.slab_mut();
+            long_blocks::set_next_part(slab.memory_mut(), part, None);
+            long_blocks::set_next_part(slab.memory_mut(), last, Some(part));
+            slab.record_piece(part);
+            (last, left) = (part, left.saturating_sub(slab.content_of(part).len()));
+        }
+        Some(anchor)
+    }
+
+    fn free_chunks(&mut self, block: BlockId) {
+        let Keyspace { items, observers, .. } = &mut self.keys;
+        for part in items.slab().parts_of(block).collect::<Vec<_>>() {
+            observers.free_block(self.owner, BlockId(part.0), items);
+        }
+        observers.free_block(self.owner, block, items);
+    }
+
+    #[cold]
+    fn gather(&self, block: BlockId) -> &[u8] {
+        self.gathered.get(block, || {
+            let bytes = self.keys.items.slab().block_bytes(block);
+            self.read_bytes.update(|read| read + bytes.len());
+            bytes.into()
+        })
+    }
 }
 
 impl Memory for Chunks<'_> {
     fn allocate(&mut self, bytes: usize) -> Option<BlockId> {
-        let slab = self.keys.items.slab();
-        let wanted = bytes + PIECE_HEADER_BYTES;
-        let class = (wanted <= slab.chunk_bytes_max()).then(|| slab.class_for(wanted))?;
-        let chunk = self.allocator.allocate_chunk(class, self.now, &mut self.keys)?;
-        item::write_piece(self.keys.items.memory_mut(), chunk, self.owner);
+        let wanted = (bytes + PIECE_HEADER_BYTES).max(ORDINARY_CHUNK_BYTES_MIN);
+        let chunk = match wanted <= self.keys.items.slab().chunk_bytes_max() {
+            true => self.allocate_piece(wanted)?,
+            false => self.allocate_long(bytes)?,
+        };
         self.announce(BlockId(chunk.0), true);
-        self.keys.observers.save_block(self.owner, BlockId(chunk.0), true, self.keys.items);
         Some(BlockId(chunk.0))
     }
 
     fn free(&mut self, block: BlockId) {
         self.announce(block, false);
-        self.keys.observers.free_block(self.owner, block, self.keys.items);
+        self.gathered.forget(block);
+        self.free_chunks(block);
     }
 
+    #[inline]
     fn bytes(&self, block: BlockId) -> &[u8] {
         let (slab, chunk) = (self.keys.items.slab(), ItemRef(block.0));
+        if slab.is_long_block(block) {
+            return self.gather(block);
+        }
         let at = item::offset(chunk);
         self.read_bytes.update(|bytes| bytes + slab.chunk_bytes_of(chunk));
         &slab.memory()[at + PIECE_HEADER_BYTES..at + slab.chunk_bytes_of(chunk)]
     }
 
+    fn beginning(&self, block: BlockId) -> &[u8] {
+        let slab = self.keys.items.slab();
+        match slab.parts_of(block).next() {
+            Some(part) if !self.gathered.contains(block) => &slab.memory()[slab.content_of(part)],
+            _ => self.bytes(block),
+        }
+    }
+
+    #[inline]
+    fn capacity(&self, block: BlockId) -> usize {
+        let (slab, chunk) = (self.keys.items.slab(), ItemRef(block.0));
+        match slab.is_long_block(block) {
+            true => long_blocks::capacity(slab.memory(), chunk),
+            false => slab.chunk_bytes_of(chunk) - PIECE_HEADER_BYTES,
+        }
+    }
+
     fn bytes_mut(&mut self, block: BlockId) -> &mut [u8] {
         self.announce(block, false);
+        if self.keys.items.slab().is_long_block(block) {
+            self.gather(block);
+            return self.gathered.change(block);
+        }
         self.keys.observers.save_block(self.owner, block, false, self.keys.items);
         let (slab, chunk) = (self.keys.items.slab_mut(), ItemRef(block.0));
         let (at, bytes) = (item::offset(chunk), slab.chunk_bytes_of(chunk));
@@ -89,8 +188,12 @@ impl Memory for Chunks<'_> {
         self.keys.items.is_persistent()
     }
 
-    fn label(&mut self, block: BlockId, label: BlockLabel) {
+    fn label(&mut self, block: BlockId, mut label: BlockLabel) {
         self.keys.observers.save_block(self.owner, block, false, self.keys.items);
+        if self.keys.items.slab().is_long_block(block) {
+            let bytes = std::mem::take(&mut label.bytes);
+            long_blocks::set_used_bytes(self.keys.items.memory_mut(), ItemRef(block.0), bytes);
+        }
         self.keys.items.label(ItemRef(block.0), label);
     }
 }

@@ -10,9 +10,9 @@ use ringlane_types::request::{ItemRef, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::{ValueType, limit_errors};
 
-/// Longest collection that is copied to another core at once.
-const COPIED_BYTES_MAX: usize = 8 << 20;
-/// The limit if the caller can copy in pieces.
+/// A collection up to this length can be copied at once, however low the item size limit is.
+const COPIED_BYTES_MIN: usize = 8 << 20;
+/// The longest collection that is copied at once, if the caller can copy in pieces.
 const SHORT_COPY_BYTES_MAX: usize = 64 << 10;
 const TOO_LARGE: &[u8] = limit_errors::LONG_COPY;
 
@@ -26,6 +26,7 @@ impl Shard {
         now: Instant,
     ) -> Response<'_> {
         let most = if call.arguments.0.is_empty() { usize::MAX } else { SHORT_COPY_BYTES_MAX };
+        let bytes_max = self.collections.reply_bytes_max(&self.items).max(COPIED_BYTES_MIN);
         let found = self.find_settled(request, now).ok();
         let mut reply = std::mem::take(&mut self.scratch.reply);
         reply.clear();
@@ -34,7 +35,7 @@ impl Shard {
             Some((_, head)) if head.value_bytes(self.items.memory()) > most => {
                 DataWriter(&mut reply).integer(head.value_bytes(self.items.memory()) as i64);
             }
-            Some((_, head)) if head.value_bytes(self.items.memory()) > COPIED_BYTES_MAX => {
+            Some((_, head)) if head.value_bytes(self.items.memory()) > bytes_max => {
                 reply.extend_from_slice(TOO_LARGE);
             }
             Some((_, head)) => {
@@ -73,6 +74,7 @@ impl Shard {
         self.items.set_working(true);
         let mut chunks = chunks!(self, ItemRef(0), now);
         let collection = Collection::from_copy(copy, &mut chunks);
+        chunks.finish();
         self.items.set_working(false);
         if let Some((_, head)) = &found {
             self.items.unguard(head);

@@ -122,11 +122,12 @@ impl Shard {
         let (call, mut reply) = (Call::new(function, Arguments(&arguments)), Vec::new());
         let context =
             self.collections.collection_context(Pace::Whole, now, &self.items, &self.versions);
-        let chunks = &mut chunks!(self, item, now);
+        let mut chunks = chunks!(self, item, now);
         if !arguments.is_empty() {
             let progress = &mut SliceProgress::default();
-            run(&call, &mut collection, chunks, &context, &mut reply, progress);
+            run(&call, &mut collection, &mut chunks, &context, &mut reply, progress);
         }
+        chunks.finish();
         self.collections.read_bytes.take();
         self.items.chain_mut(chain).collection = Some(collection);
         self.allocator.drain_inline(now, &mut keyspace!(self));

@@ -5,9 +5,10 @@ use super::Collections;
 use crate::items::Items;
 use ringlane_collections::Collection;
 use ringlane_types::ValueType;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
-use ringlane_types::request::Request;
+use ringlane_types::request::{Operation, Request};
 use ringlane_types::time::Instant;
 
 impl Collections {
@@ -24,14 +25,26 @@ impl Collections {
         self.awaited.clear();
     }
 
+    /// Takes an awaited key that has received elements or lost its stream.
     #[inline]
-    pub(crate) fn take_filled(&mut self) -> Option<KeyBuf> {
+    pub(crate) fn take_filled(&mut self, items: &mut Items) -> Option<KeyBuf> {
+        while let Some(key) = items.removed_streams.as_mut().and_then(Vec::pop) {
+            if self.awaited.remove(&KeyHash::of_key(key.get(), items.hash_secret())) {
+                return Some(key);
+            }
+        }
+        if self.awaited.is_empty() {
+            items.removed_streams = None;
+        }
         self.filled.pop()
     }
 
     /// Records that a key has received elements, if clients are blocked on it.
     pub(super) fn record_filled(&mut self, request: &Request<'_>) {
-        if self.awaited.contains(&request.hash) {
+        use KeyCommand::*;
+        let only_delivers = matches!(request.operation, Operation::Call(call)
+            if matches!(call.function, XReadGroup | XAck | XClaim | XAutoClaim));
+        if self.awaited.contains(&request.hash) && !only_delivers {
             // One entry is enough until the blocked clients are notified, which visits all readers
             // of a stream.
             self.awaited.remove(&request.hash);

@@ -2,7 +2,6 @@
 //! several event-loop iterations.
 
 use super::{Collections, REPLY_EXCESS_BYTES};
-use crate::PIECE_HEADER_BYTES;
 use crate::continuation::Continuation;
 use crate::items::Items;
 use crate::versions::Versions;
@@ -23,11 +22,8 @@ impl Collections {
         CollectionContext {
             seed: self.seed,
             random: self.seed ^ self.commands.rotate_left(32) ^ versions.next_version(),
-            element_bytes_max: (items.slab().chunk_bytes_max() - PIECE_HEADER_BYTES)
-                .min(items.item_bytes_max() as usize)
-                .saturating_sub(16),
-            reply_bytes_max: (items.item_bytes_max() as usize + REPLY_EXCESS_BYTES)
-                .max(self.reply_bytes_max),
+            element_bytes_max: items.item_bytes_max() as usize,
+            reply_bytes_max: self.reply_bytes_max(items),
             pace,
             is_bounded: versions.has_tombstones()
                 && pace == Pace::Whole
@@ -36,6 +32,12 @@ impl Collections {
             now,
             thresholds: self.thresholds,
         }
+    }
+
+    /// The longest reply that is built in one piece.
+    #[inline]
+    pub(super) fn reply_bytes_max(&self, items: &Items) -> usize {
+        (items.item_bytes_max() as usize + REPLY_EXCESS_BYTES).max(self.reply_bytes_max)
     }
 
     pub(crate) fn put_off_long_calls(&mut self, versions: &Versions) {

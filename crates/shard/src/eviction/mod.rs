@@ -264,8 +264,7 @@ impl EvictionView<'_> {
     #[inline]
     pub(super) fn is_dead(&self, head: &Head) -> bool {
         self.flush.is_flushed(head, self.slab.memory())
-            || head.has(item::HAS_TTL)
-                && self.wheel.deadline(head.deadline_code(self.slab.memory())).is_past(self.now)
+            || head.has(item::HAS_TTL) && self.wheel.deadline_of(head, self.slab).is_past(self.now)
     }
 
     /// How long ago the item was used, in units of 8 ms.

@@ -101,7 +101,14 @@ impl Items {
     /// Accounts for an added, removed or resized item, if it is a collection.
     #[cold]
     pub(super) fn count_collection(&mut self, item: ItemRef, items: i64, bytes: i64) {
-        let value_type = self.type_of(&Head::read(self.slab.memory(), item));
+        let head = Head::read(self.slab.memory(), item);
+        let value_type = self.type_of(&head);
+        if value_type == ValueType::Stream
+            && items < 0
+            && let Some(removed) = &mut self.removed_streams
+        {
+            removed.push(head.full_key(self.slab.memory()).into());
+        }
         if value_type != ValueType::String {
             let usage = &mut self.collection_usage[value_type as usize];
             usage.items = usage.items.wrapping_add_signed(items);

@@ -2,6 +2,7 @@
 //! date.
 
 use super::Items;
+use crate::deadline;
 use crate::item::{self, Head};
 use ringlane_types::Budget;
 use ringlane_types::request::ItemRef;
@@ -34,23 +35,55 @@ impl Items {
     /// Writes a deadline into an item's TTL block, without moving the item in the wheel.
     #[inline]
     pub(crate) fn write_deadline(&mut self, item: ItemRef, deadline: Deadline, now: Instant) {
-        let code = self.deadline_code(deadline, now);
+        let code = self.deadline_code(item, deadline, now);
         item::set_deadline_code(self.slab.memory_mut(), item, code);
     }
 
+    /// The code that the caller writes into the TTL block of `item`.
     #[inline(always)]
-    pub(crate) fn deadline_code(&mut self, deadline: Deadline, now: Instant) -> u32 {
-        self.wheel.code(deadline, now)
+    pub(crate) fn deadline_code(&mut self, item: ItemRef, deadline: Deadline, now: Instant) -> u32 {
+        let code = self.wheel.code(deadline, now);
+        if deadline::is_coarse(code) {
+            self.slab.set_distant_deadline(item, self.wheel.deadline(code), deadline);
+        }
+        code
+    }
+
+    /// Gives the copy at `to` what the item's TTL block omits of its deadline.
+    pub(super) fn copy_distant_deadline(&mut self, head: &Head, to: ItemRef) {
+        let code = head.deadline_code(self.slab.memory());
+        if deadline::is_coarse(code) {
+            self.slab.set_distant_deadline(to, self.wheel.deadline(code), self.deadline_of(head));
+        }
     }
 
     /// Takes the next expired item out of the wheel. The caller removes the item.
-    #[inline]
     pub(crate) fn next_expired(&mut self, now: Instant, budget: &mut Budget) -> Option<Head> {
-        let item = self.wheel.next_expired(self.slab.memory_mut(), now, budget)?;
-        Some(Head::read(self.slab.memory(), item))
+        loop {
+            let item = self.wheel.next_expired(self.slab.memory_mut(), now, budget)?;
+            let head = Head::read(self.slab.memory(), item);
+            match self.deadline_of(&head) {
+                deadline if deadline.is_past(now) => return Some(head),
+                // The item's code was coarse.
+                deadline => self.add_deadline(item, deadline, now),
+            }
+        }
     }
 
     pub(crate) fn rewind_wheel(&mut self, former: Instant, now: Instant) {
-        self.changing(|items| items.wheel.rewind(items.slab.memory_mut(), former, now));
+        // The wheel recomputes all codes from the old ones, which may be coarse.
+        let mut exact = Vec::new();
+        if self.slab.has_distant_deadlines() {
+            let memory = self.slab.memory();
+            let with_deadline = |item| (item, self.deadline_of(&Head::read(memory, item)));
+            exact.extend(self.wheel.soonest_first(memory).map(with_deadline));
+            exact.retain(|(_, deadline)| !deadline.is_past(former));
+        }
+        self.changing(|items| {
+            items.wheel.rewind(items.slab.memory_mut(), former, now);
+            exact
+                .into_iter()
+                .for_each(|(item, deadline)| items.write_deadline(item, deadline, now));
+        });
     }
 }

@@ -71,7 +71,8 @@ impl Items {
         bytes += collection.as_ref().map_or(0, |collection| collection.bytes());
         assert_eq!(bytes, head.value_bytes(memory), "pieces make up the value");
         let blocks = collection.iter().flat_map(|collection| collection.blocks());
-        for piece in spans.iter().map(piece_at).chain(blocks.map(|block| ItemRef(block.0))) {
+        for piece in spans.iter().map(piece_at).chain(blocks.flat_map(|it| self.slab.chunks_of(it)))
+        {
             assert_eq!(item::kind(memory, piece), Kind::Piece);
             assert_eq!(item::piece_head(memory, piece), head.item, "a piece knows its item");
             assert!(pieces.insert(piece), "a piece belongs to one item");
@@ -82,7 +83,8 @@ impl Items {
     fn check_chunks(&self, indexed: &HashSet<ItemRef>, pieces: &mut HashSet<ItemRef>) {
         let memory = self.slab.memory();
         for (item, collection) in &self.removed {
-            pieces.extend(collection.blocks().map(|block| ItemRef(block.0)).chain([*item]));
+            pieces
+                .extend(collection.blocks().flat_map(|it| self.slab.chunks_of(it)).chain([*item]));
         }
         let mut staged_bytes = 0;
         let mut chunks = Vec::new();
@@ -111,7 +113,11 @@ impl Items {
                         assert!(bytes <= head.value_bytes(memory), "no more pieces than announced");
                         pieces.extend(spans.iter().map(piece_at));
                         let arriving = self.chains[chain as usize].collection.iter();
-                        pieces.extend(arriving.flat_map(|it| it.blocks()).map(|it| ItemRef(it.0)));
+                        pieces.extend(
+                            arriving
+                                .flat_map(|it| it.blocks())
+                                .flat_map(|it| self.slab.chunks_of(it)),
+                        );
                     }
                 }
             }

@@ -5,7 +5,12 @@
 //! write to the memory, so it also works for a release with a different layout. Each function
 //! returns `None` if it finds inconsistent data.
 
+use std::collections::BTreeSet;
+
 use super::Items;
+use super::long_blocks::{
+    self, ANCHOR_BYTES, ORDINARY_CHUNK_BYTES_MIN, PART_HEADER_BYTES, next_part,
+};
 use crate::index::Index;
 use crate::item::{self, HEAD_BYTES_MAX, HEADER_BYTES, Head, Kind};
 use crate::prefetch::prefetch;
@@ -180,13 +185,30 @@ fn chain_of(
 ) -> Option<(usize, Chain)> {
     let head = sound_head(memory, pieces[0].0, chunks.find(pieces[0].0)?.0)?;
     let number = head.chain(memory)? as usize;
-    let labelled = |&(_, piece): &(ItemRef, ItemRef)| {
-        let label = item::label(memory, piece);
-        let fits = PIECE_HEADER_BYTES + label.bytes as usize <= chunks.find(piece)?.0;
-        fits.then_some((BlockId(piece.0), label))
+    let is_string = head.value_type(memory) == ValueType::String;
+    let is_anchor =
+        |piece| !is_string && chunks.find(piece).is_some_and(|it| it.0 < ORDINARY_CHUNK_BYTES_MIN);
+    let mut blocks: BTreeSet<ItemRef> = pieces.iter().map(|(_, piece)| *piece).collect();
+    for &(_, anchor) in pieces.iter().filter(|(_, piece)| is_anchor(*piece)) {
+        remove_parts(memory, chunks, anchor, &mut blocks)?;
+    }
+    let labelled = |&piece: &ItemRef| {
+        let mut label = item::label(memory, piece);
+        let mut capacity = chunks.find(piece)?.0 - PIECE_HEADER_BYTES;
+        if is_anchor(piece) {
+            label.bytes = long_blocks::used_bytes(memory, piece);
+            capacity = long_blocks::capacity(memory, piece);
+        }
+        (label.bytes as usize <= capacity).then_some((BlockId(piece.0), label))
     };
-    let mut labelled = pieces.iter().map(labelled).collect::<Option<Vec<_>>>()?;
-    let start = |block: BlockId| item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES;
+    let mut labelled = blocks.iter().map(labelled).collect::<Option<Vec<_>>>()?;
+    let start = |BlockId(block)| {
+        let first = is_anchor(ItemRef(block)).then(|| next_part(memory, ItemRef(block)));
+        match first.flatten() {
+            Some(part) => item::offset(part) + PART_HEADER_BYTES,
+            None => item::offset(ItemRef(block)) + PIECE_HEADER_BYTES,
+        }
+    };
     let mut chain = Chain::default();
     let bytes = match head.value_type(memory) {
         ValueType::String => {
@@ -205,4 +227,20 @@ fn chain_of(
     };
     let is_sound = bytes == head.value_bytes(memory) && number <= memory.len() / CHAINED_BYTES_MIN;
     is_sound.then_some((number, chain))
+}
+
+/// Removes the parts of a long block from `pieces`. `None` if any is missing.
+fn remove_parts(
+    memory: &[u8],
+    chunks: &ChunkSet,
+    anchor: ItemRef,
+    pieces: &mut BTreeSet<ItemRef>,
+) -> Option<()> {
+    let (mut last, mut bytes) = (anchor, 0);
+    (chunks.find(anchor)?.0 >= ANCHOR_BYTES).then_some(())?;
+    while let Some(part) = next_part(memory, last) {
+        pieces.remove(&part).then_some(())?;
+        (last, bytes) = (part, bytes + chunks.find(part)?.0 - PART_HEADER_BYTES);
+    }
+    (1..=bytes).contains(&long_blocks::capacity(memory, anchor)).then_some(())
 }

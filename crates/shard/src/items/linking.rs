@@ -142,7 +142,7 @@ impl Items {
         accessed: u32,
         now: Instant,
     ) {
-        let code = if shape.has(HAS_TTL) { self.wheel.code(put.deadline, now) } else { 0 };
+        let code = if shape.has(HAS_TTL) { self.deadline_code(item, put.deadline, now) } else { 0 };
         let memory = self.slab.memory_mut();
         shape.write(
             memory,

@@ -46,6 +46,7 @@ impl Items {
         self.repoint(self.hash_of(head), head.item, to);
         if head.has(HAS_TTL) {
             self.wheel.relocate(self.slab.memory_mut(), to);
+            self.copy_distant_deadline(head, to);
         }
         let classes = [head.item, to].map(|chunk| usize::from(self.slab.class_of(chunk)));
         if let Ok([old, new]) = self.class_counters.get_disjoint_mut(classes) {

@@ -15,8 +15,8 @@ const SPLITS_FOLLOWED: u32 = 4;
 /// Maximum buckets that a scan visits per requested record.
 const BUCKETS_PER_RECORD: usize = 4;
 
-/// The position of a scan: the next bucket, and the number of buckets at its start. As a number, 31
-/// bits each.
+/// The position of a scan: the next bucket, and the number of buckets at its start, rounded down to
+/// a power of two. Its cursor is the sum of both.
 #[derive(Clone, Copy, Debug)]
 struct Walk {
     buckets: u32,
@@ -25,17 +25,18 @@ struct Walk {
 
 impl Walk {
     fn from_cursor(cursor: u64, buckets_now: u32, buckets_most: u32) -> Self {
-        let began = (cursor >> 31) as u32;
+        let cursor = u32::try_from(cursor).unwrap_or(u32::MAX);
+        let began = cursor.checked_ilog2().map_or(0, |bits| 1 << bits);
         // After too many splits, following them is too costly: switch to the current buckets, since
         // no remaining item is in an earlier one. An untrusted cursor cannot claim more buckets
         // than the index ever had.
         let followed = buckets_now / SPLITS_FOLLOWED < began && began <= buckets_most;
-        let buckets = if followed { began } else { buckets_now };
-        Self { buckets, bucket: cursor as u32 & (u32::MAX >> 1) }
+        let buckets = if followed { began } else { 1 << buckets_now.ilog2() };
+        Self { buckets, bucket: cursor - began }
     }
 
     fn to_cursor(self) -> u64 {
-        (self.buckets as u64) << 31 | self.bucket as u64
+        u64::from(self.buckets) + u64::from(self.bucket)
     }
 
     /// The current buckets of the items in the initial bucket.
@@ -94,7 +95,7 @@ impl Items {
     }
 
     pub(crate) fn scan_position(&self, share: u32) -> u64 {
-        let buckets = self.index.bucket_count();
+        let buckets = 1u32 << self.index.bucket_count().ilog2();
         let bucket = ((u64::from(buckets) * u64::from(share)) >> 32) as u32;
         Walk { buckets, bucket }.to_cursor()
     }

@@ -41,6 +41,9 @@ impl Items {
         }
         for block in collection.iter().flat_map(|collection| collection.blocks()) {
             item::write_piece(self.slab.memory_mut(), ItemRef(block.0), head);
+            for part in self.slab.parts_of(block).collect::<Vec<_>>() {
+                item::write_piece(self.slab.memory_mut(), part, head);
+            }
         }
         self.label_pieces(chain);
     }
@@ -142,7 +145,7 @@ impl Items {
             any = true;
             self.work = self.work.wrapping_add(1);
             match collection.take_block() {
-                Some(block) => drop(self.slab.free(ItemRef(block.0))),
+                Some(block) => self.slab.free_block(block),
                 None => {
                     let item = *item;
                     self.removed.pop();

@@ -13,8 +13,7 @@
 //! of the turn, which does not reveal what a command did to a collection.
 
 use super::Observers;
-use crate::PIECE_HEADER_BYTES;
-use crate::item::{self, Head};
+use crate::item::Head;
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
 use crate::versions::Versions;
@@ -26,7 +25,7 @@ use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key};
-use ringlane_types::request::{ItemRef, Operation, Request, StoreMode};
+use ringlane_types::request::{Operation, Request, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
 /// Record bytes that cost as much as moving an item, so that a turn ends before it writes too many.
@@ -373,7 +372,7 @@ fn put_collection(key: Key<'_>, item: JournalItem, head: &Head, out: &mut Vec<u8
     let collection = items.chain(chain).collection.as_ref().expect("one of this type");
     let blocks = collection.element_blocks().filter(|(_, bytes)| *bytes > 0);
     for (number, (block, bytes)) in blocks.enumerate() {
-        let elements = &memory[item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES..];
+        let elements = items.slab().block_bytes(block);
         JournalItem { is_first: number == 0, ..item }.put(key, out, |out| {
             Collection::visit_block(value_type, &elements[..bytes as usize], |it| {
                 put_element(it, out)

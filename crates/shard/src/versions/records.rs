@@ -2,7 +2,6 @@
 
 use super::Versions;
 use super::tombstone::Tombstone;
-use crate::deadline;
 use crate::item::{BINARY_KEY, Head, STALE, WON};
 use crate::items::Items;
 use ringlane_types::ValueType;
@@ -44,16 +43,6 @@ pub struct LiveRecord<'s> {
 }
 
 impl Versions {
-    /// A deadline rounded so that all replicas of a record of `version` store the same, if there
-    /// are any.
-    #[inline]
-    pub(crate) fn rounded_deadline(&self, deadline: Deadline, version: u64) -> Deadline {
-        match &self.tombstones {
-            Some(tombstones) => deadline::rounded(deadline, (tombstones.policy.written)(version)),
-            None => deadline,
-        }
-    }
-
     pub(crate) fn record_version(&self, key: &[u8], hash: KeyHash, items: &Items) -> Option<u64> {
         let version = items.find_any(key, hash).map(|(_, head)| head.version);
         version.or_else(|| Some(self.tombstones.as_ref()?.table.get(hash)?.version))

@@ -327,9 +327,6 @@ pub fn decode_request(message: &[u8]) -> Result<Request<'_>, CodecError> {
     let mut reader = Reader::new(message);
     let head: [u8; PLAIN_GET_HEAD_BYTES] = reader.array()?;
     let key_bytes = reader.key_length(head[1])?;
-    if key_bytes == 0 {
-        return Err(CodecError::Key);
-    }
     let hash = u64::from_le_bytes(*head[2..].first_chunk().expect("the head has eight more bytes"));
     let hash = KeyHash::from_bits(hash);
     if matches!(head[0], ask::PLAIN_GET | ask::LIMITED_GET) {

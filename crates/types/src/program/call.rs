@@ -39,6 +39,8 @@ enum Sources {
     Operands,
     /// A key count, followed by that many keys.
     Counted,
+    /// A key count, followed by that many keys, each with its value.
+    CountedPairs,
     /// The first half of the arguments after `STREAMS`.
     Streams,
 }
@@ -125,6 +127,9 @@ kinds! {
     BRPop = 69, "brpop", All, None;
     BZPopMin = 70, "bzpopmin", All, None;
     BZPopMax = 71, "bzpopmax", All, None;
+    MSetEx = 72, "msetex", CountedPairs, None;
+    XClaim = 73, "xclaim", One, None;
+    XAutoClaim = 74, "xautoclaim", One, None;
 }
 
 /// The suffix that turns a target's name into its staging key, which holds a large result.
@@ -145,13 +150,22 @@ impl ProgramKind {
     pub const fn takes(self) -> bool {
         use ProgramKind::*;
         matches!(self, LMove | RPopLPush | SMove | LMPop | ZMPop | XReadGroup)
-            || matches!(self, Rename | RenameNx | Move | MSetNx)
+            || matches!(self, Rename | RenameNx | Move | MSetNx | MSetEx | XClaim | XAutoClaim)
             || matches!(self, BLPop | BRPop | BZPopMin | BZPopMax)
     }
 
     /// Whether the command stores one key's value unchanged under another key.
     pub const fn copies_value(self) -> bool {
         matches!(self, Self::Rename | Self::RenameNx | Self::Copy | Self::Move)
+    }
+
+    /// The key command that stands in for this program while a cluster has older nodes.
+    pub const fn single_request(self) -> Option<KeyCommand> {
+        match self {
+            Self::XClaim => Some(KeyCommand::XClaim),
+            Self::XAutoClaim => Some(KeyCommand::XAutoClaim),
+            _ => None,
+        }
     }
 
     /// The lowest link version whose coordinators run this program.
@@ -165,6 +179,15 @@ impl<'b> ProgramCall<'b> {
     pub fn to_step(self) -> Vec<u8> {
         let mut list = Vec::new();
         Arguments::push(&mut list, &[self.kind.code()]);
+        list.extend_from_slice(self.arguments.0);
+        list
+    }
+
+    /// Encodes the arguments of [`ProgramKind::single_request`]: the time replaces the key.
+    pub fn to_timed_arguments(mut self, now: crate::time::Instant) -> Vec<u8> {
+        let mut list = Vec::new();
+        Arguments::push(&mut list, now.as_millis().to_string().as_bytes());
+        self.arguments.next();
         list.extend_from_slice(self.arguments.0);
         list
     }
@@ -194,14 +217,15 @@ impl<'b> ProgramCall<'b> {
                 rest.nth(1);
                 usize::MAX
             }
-            Sources::Counted => key_count(rest.next()),
+            Sources::Counted | Sources::CountedPairs => key_count(rest.next()),
             Sources::Streams => {
                 let reading = super::StreamReading::of(rest).unwrap_or_default();
                 rest = reading.streams;
                 reading.key_count
             }
         };
-        rest.step_by(if matches!(sources, Sources::Pairs) { 2 } else { 1 }).take(count)
+        rest.step_by(if matches!(sources, Sources::Pairs | Sources::CountedPairs) { 2 } else { 1 })
+            .take(count)
     }
 
     /// The key that gets the result.

@@ -60,6 +60,9 @@ impl<'b> StreamReading<'b> {
             words if words.is_multiple_of(2) => {
                 Ok(Self { streams: arguments, key_count: words / 2, ..reading })
             }
+            _ if reading.group.is_some() => Err(
+                "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified.",
+            ),
             _ => Err(
                 "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
             ),

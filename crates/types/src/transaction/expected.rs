@@ -12,6 +12,10 @@ use crate::request::{Operation, Request, StoreMode};
 /// Maximum bytes of a reply without a value, excluding its key.
 pub const SHORT_REPLY_BYTES: usize = 64;
 
+/// The highest estimate for one reply, unless it is a whole string. Estimates for collections are
+/// far above the usual reply, and would otherwise reserve all connection memory.
+pub const ESTIMATE_BYTES_MAX: usize = 1 << 20;
+
 /// Estimates the reply sizes of one transaction's requests, in request order.
 #[derive(Debug, Default)]
 pub struct ReplySizeEstimate {
@@ -33,7 +37,7 @@ impl ReplySizeEstimate {
         keys: impl Iterator<Item = (KeyHash, usize)>,
         most: usize,
     ) -> usize {
-        let (mut read, mut target) = (0, None);
+        let (mut read, mut target, most) = (0, None, most.min(ESTIMATE_BYTES_MAX));
         for (number, (hash, held)) in keys.enumerate() {
             let of = |map: &HashMap<KeyHash, usize>| map.get(&hash).copied().unwrap_or(0);
             match needs.target {
@@ -68,12 +72,13 @@ impl ReplySizeEstimate {
         let is_read = is_read && !request.operation.is_short_write();
         // Each number in the reply is no longer than the arguments that request it.
         let mut expected = if is_list { bytes } else { 0 };
+        let capped = most.min(ESTIMATE_BYTES_MAX);
         if is_read {
             let of = |map: &HashMap<KeyHash, usize>| map.get(&request.hash).copied().unwrap_or(0);
             let grown = of(&self.growth) + of(&self.gained);
-            expected += part_bytes(&request.operation, (held() + grown).min(most), most);
+            expected += part_bytes(&request.operation, (held() + grown).min(most), capped);
         }
-        if let Some((bytes, keeps_rest)) = growth(&request.operation, bytes, most) {
+        if let Some((bytes, keeps_rest)) = growth(&request.operation, bytes, capped) {
             let grown = self.growth.entry(request.hash).or_default();
             *grown = bytes + if keeps_rest { *grown } else { 0 };
         }
@@ -129,7 +134,7 @@ fn element_bytes(call: &Call<'_>, value_bytes: usize) -> usize {
     use KeyCommand::*;
     let times = |count: usize, bytes: usize| count.saturating_mul(bytes + SHORT_REPLY_BYTES);
     match (call.function, { call.arguments }.next().and_then(integer)) {
-        (HMGet, _) => times(call.arguments.count(), value_bytes),
+        (HMGet | HGetEx | HGetDel, _) => times(call.arguments.count(), value_bytes),
         (SMIsMember | ZMScore | GeoHash, _) => times(call.arguments.count(), 0),
         (GeoPos, _) => times(call.arguments.count(), SHORT_REPLY_BYTES),
         // A nine-byte geo member can produce four numbers in the reply.

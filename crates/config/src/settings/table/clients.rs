@@ -59,7 +59,7 @@ pub(super) static ROWS: &[Setting] = &[
              wait can take as much again. Values sent directly from their items can hold up to \
              half of `--memory` instead",
         )
-        .computed_default("64MiB, or 4MiB per core if more")
+        .computed_default("a quarter of `--memory`, and at least 64MiB and 4MiB per core")
         .line("connection mem"),
     setting("max-arguments", Connections, field!(queues.words_max, COUNT))
         .help("A Redis command with more arguments closes the connection")
@@ -71,7 +71,7 @@ pub(super) static ROWS: &[Setting] = &[
         ),
     setting("query-buffer", Connections, field!(queues.multiget_line_bytes_max, BUFFER_SIZE))
         .help("A longer Redis command or `get` line closes the connection")
-        .default("8MiB")
+        .computed_default("8MiB; in the Redis protocol half of `--memory`, up to 512MiB")
         .redis(
             &["client-query-buffer-limit"],
             |config| config.limits().query_bytes_max().to_string(),

@@ -42,10 +42,10 @@ pub(super) static ROWS: &[Setting] = &[
     setting("max-item-size", Memory, field!(item_bytes_max, ITEM_SIZE))
         .short('I')
         .help("Largest accepted item, up to 1GiB. A plain number counts bytes")
-        .default("1MiB")
+        .computed_default("1MiB; in the Redis protocol 512MiB, or half of a core's memory if less")
         .redis(
             &["proto-max-bulk-len"],
-            |config| config.item_bytes_max.to_string(),
+            |config| config.value_bytes_max().to_string(),
             Set::Assignment(|text| Ok((redis::LONGEST_VALUE, redis::bytes(text)?.to_string()))),
         )
         .line("max item size"),
@@ -155,7 +155,7 @@ pub(super) static ROWS: &[Setting] = &[
         ),
     setting("script-memory", Scripts, field!(scripts.memory_bytes, SIZE))
         .help("Abort a script that needs more memory")
-        .default("64MiB"),
+        .computed_default("a quarter of `--memory`, from 64MiB to 256MiB"),
     setting("script-instructions", Scripts, field!(scripts.instructions_max, LARGE_NUMBER))
         .help("Abort a script after this many instructions, even if it has written")
         .default("10000000000"),

@@ -40,6 +40,9 @@ pub(super) static ROWS: &[Setting] = &[
     setting("redis-cluster", Network, field!(redis_cluster, SWITCH))
         .help("Enable Redis Cluster mode on the Redis port, for clients that route by slot")
         .part_of("Redis port"),
+    setting("sentinel-names", Network, SENTINEL_NAMES)
+        .help("Comma-separated service names for clients that are configured for Redis Sentinel")
+        .default("mymaster"),
     setting("http-port", Network, field!(http_port, PORT))
         .help("Additional port that serves items over HTTP at `/cache/KEY`")
         .line_with("HTTP port", |config| Some(config.http_port?.to_string())),
@@ -95,6 +98,9 @@ pub(super) static ROWS: &[Setting] = &[
 
 const ALLOWED_HOSTS: Storage =
     Storage::new(&NAMES, Store::Config(|config, values| config.allowed_hosts = NAMES.all(values)));
+
+const SENTINEL_NAMES: Storage =
+    Storage::new(&NAMES, Store::Config(|config, values| config.sentinel_names = NAMES.all(values)));
 
 fn listeners(config: &Config) -> Option<String> {
     let mut all: Vec<String> = config.main_addresses().map(|it| it.to_string()).collect();

@@ -1,26 +1,25 @@
 //! Plans the commands between MULTI and EXEC that are not plain single-key requests.
 //!
 //! Commands that depend on values, such as RENAME, become programs (state machines that issue
-//! single-key requests), and commands on all keys, such as FLUSHALL, become steps of a
-//! [plan](super::super::plan). Other node-level commands (INFO, CONFIG, KEYS) execute when their
-//! reply is due, after the commands on keys. No write may follow such a command if it reads keys,
-//! because the command would see that later write.
+//! single-key requests). Commands that read all keys become [tours](super::tour), and FLUSHALL and
+//! SWAPDB become steps of a [plan](super::super::plan). Other node-level commands (INFO, CONFIG)
+//! execute when their reply is due, after the commands on keys. In a cluster so do KEYS and DBSIZE,
+//! and no write may follow them, because they would see that later write.
 
 use super::super::plan::PlanStep;
 use super::super::{Planner, Transaction};
+use super::tour::Tour;
 use super::{Execution, Stage, inspection};
 use ringlane_protocol::resp::RespQuery;
 use ringlane_protocol::{AdminCommand, Context, Step};
-use ringlane_types::key::{Database, Databases};
-use ringlane_types::program::{ProgramCall, ProgramKind};
+use ringlane_types::key::{Database, Databases, Key};
+use ringlane_types::program::{LockScope, ProgramCall, ProgramKind, ProgramNeeds};
 use ringlane_types::request::{Get, Operation, Request};
 
-const WRITE_BEHIND_LOOK: &str = "ERR within MULTI no write may follow KEYS, SCAN or RANDOMKEY, nor \
-                                 DBSIZE in a cluster: nothing was performed";
+const WRITE_BEHIND_LOOK: &str = "ERR in a cluster no write may follow KEYS, SCAN, RANDOMKEY or \
+    DBSIZE within MULTI: send them before it; nothing was performed";
 const NOT_IN_CLUSTER: &str =
     "ERR in a cluster no transaction can flush or swap databases: nothing was performed";
-const TOO_MANY_STEPS: &str = "ERR too many commands depend on each other beside one on all keys: \
-                             nothing was performed";
 
 /// How a transaction executes a command that is not a plain single-key request.
 #[derive(Clone, Copy)]
@@ -33,7 +32,8 @@ pub(super) enum Dependent<'b> {
     /// A flush on a node that forbids flushes.
     ForbiddenFlush,
     Swap([Database; 2]),
-    Count(Database),
+    /// A command that reads all keys of a standalone node.
+    Tour(RespQuery<'b>),
     /// The command executes when its reply is due.
     Later {
         looks_at_keys: bool,
@@ -69,10 +69,13 @@ impl Planner<'_> {
             }
             Step::Admin { command: AdminCommand::Resp(query), .. } => match query {
                 SwapDatabases(databases) => Dependent::Swap(databases),
-                ItemCount(database) if self.coordinator.is_none() => Dependent::Count(database),
-                ItemCount(_) | Keys(..) | Scan(..) | RandomKey(_) => {
-                    Dependent::Later { looks_at_keys: true }
+                Keys(..) | Scan(..) | RandomKey(_) if self.rules.forbids_listings => {
+                    Dependent::Later { looks_at_keys: false }
                 }
+                ItemCount(_) | Keys(..) | Scan(..) | RandomKey(_) => match self.coordinator {
+                    None => Dependent::Tour(query),
+                    Some(_) => Dependent::Later { looks_at_keys: true },
+                },
                 _ => Dependent::Later { looks_at_keys: false },
             },
             Step::Admin { .. } => Dependent::Later { looks_at_keys: false },
@@ -103,7 +106,7 @@ impl Planner<'_> {
             _ => {}
         }
         match dependent {
-            Dependent::Program(call) => self.plan_call(transaction, call, database),
+            Dependent::Program(call) => self.plan_call(transaction, call, (database, context.now)),
             Dependent::SplitRead(call) => {
                 let operation = Operation::Get(Get { omits_value: false, ..Get::INSPECT });
                 for key in call.keys() {
@@ -114,8 +117,13 @@ impl Planner<'_> {
             Dependent::Flush(databases) => {
                 transaction.push_for_all(Some(PlanStep::Flush(databases)), cores);
             }
-            Dependent::Count(database) => {
-                transaction.push_for_all(Some(PlanStep::Count(database)), cores);
+            Dependent::Tour(query) => {
+                let step = transaction.begin_stage().steps.len() as u64;
+                let seed = (context.now.as_millis() << 20 ^ step).to_le_bytes();
+                let random = self.router.hash(Key::from(&seed)).to_bits();
+                let tour = Tour::of(&AdminCommand::Resp(query), cores, random).expect("it is one");
+                let needs = ProgramNeeds { reach: LockScope::Node, ..ProgramNeeds::default() };
+                self.plan_program(transaction, (Box::new(tour), needs), [].into_iter(), database);
             }
             Dependent::Swap(databases) => {
                 transaction.push_for_all(None, cores).databases.swap(databases);
@@ -123,8 +131,7 @@ impl Planner<'_> {
             Dependent::Later { looks_at_keys } => *has_looked |= looks_at_keys,
             Dependent::ForbiddenFlush => {}
         }
-        let is_too_long = transaction.plan.as_ref().is_some_and(|plan| plan.is_too_long());
-        if is_too_long { Err(TOO_MANY_STEPS) } else { Ok(()) }
+        Ok(())
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 
-use super::scripting::{InlineScript, Runner, ScriptCall, ScriptHost, ScriptProgram};
+use super::scripting::{InlineScript, Runner, ScriptCall, ScriptHost, ScriptProgram, needs_node};
 use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, script_transaction};
 use crate::transaction::keyspace::{Access, CoreKeys, Halt};
 use crate::transaction::{Phase, Transaction, place_of};
@@ -21,7 +21,7 @@ use ringlane_shard::UndoLog;
 use ringlane_types::call::Arguments;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
-use ringlane_types::program::{LockScope, ProgramContext};
+use ringlane_types::program::{CoreView, ProgramContext, Visit};
 use ringlane_types::time::Instant;
 use ringlane_types::{Budget, DatabaseMap};
 
@@ -41,6 +41,9 @@ pub(super) enum Obstacle {
     /// Waiting would not help.
     Other,
 }
+
+/// The script has been rolled back, and must run again with the whole node locked.
+pub(super) struct NeedsNode;
 
 /// A scripting command that begins at once.
 pub(super) struct InlineCall<'c> {
@@ -93,6 +96,23 @@ impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
             let (databases, access) = (&DatabaseMap::default(), Access::Inline(undo));
             CoreKeys { participant, client, context, databases, access, budget }
                 .execute(asked, response)
+        })
+    }
+
+    fn visit(
+        &mut self,
+        visit: Visit,
+        look: &mut dyn FnMut(&mut dyn CoreView) -> u32,
+    ) -> Result<(), Halt> {
+        let engine = match visit.core == self.engine.router.core() {
+            true => &mut *self.engine,
+            false => self.outbox.neighbour(visit.core, false).ok_or(Halt::Core(visit.core))?,
+        };
+        let (client, context, budget) = (self.client, self.context, &mut self.budget);
+        engine.participate(|participant| {
+            let (databases, access) =
+                (&DatabaseMap::default(), Access::Inline(&mut self.cores[0].1));
+            CoreKeys { participant, client, context, databases, access, budget }.visit(visit, look)
         })
     }
 }
@@ -199,8 +219,10 @@ impl Engine {
         let TransactionCommand::Script(command, arguments) = command else { return false };
         outbox.convoy().is_some_and(|convoy| convoy.holds_back(now)) && {
             let database = super::resp(&mut session.decoder).database();
+            let Some(host) = &self.scripts else { return false };
+            let (scope, user) = (self.script_scope(host, (command, arguments), database), None);
             let call =
-                ScriptCall { command, arguments, database, version3: false, user: None, cores: 0 };
+                ScriptCall { command, arguments, database, version3: false, user, scope, cores: 0 };
             self.inline_cores(&call, &mut InlineCores::new(), outbox) == Err(Obstacle::Busy)
         }
     }
@@ -213,7 +235,10 @@ impl Engine {
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
-    ) {
+    ) -> Result<(), NeedsNode> {
+        if cores.len() > 1 {
+            self.transactions.spanning_writes.record();
+        }
         // As in a transaction, the interpreter belongs to the last core.
         let (home, _) = *cores.last().expect("a script has a core");
         let logged = self.or_neighbour(home, outbox).storage.shard.journal_position();
@@ -236,7 +261,10 @@ impl Engine {
         .run(InlineScript { host, runner: &mut runner }, &mut executor);
         session.spend(spent);
         if has_finished {
-            self.reply_to_script(session, (form, &executor.reply()), context, out, outbox);
+            let outcome = if needs_node(&executor.reply()) { Err(NeedsNode) } else { Ok(()) };
+            if outcome.is_ok() {
+                self.reply_to_script(session, (form, &executor.reply()), context, out, outbox);
+            }
             while let Some((core, undo)) = cores.pop() {
                 let engine = self.or_neighbour(core, outbox);
                 engine.transactions.locks.record_all_whole();
@@ -247,7 +275,7 @@ impl Engine {
             host.end(home, runner);
             executor.reset(call.database);
             self.inline_executor = executor;
-            return;
+            return outcome;
         }
         let mut transaction = script_transaction(context, outbox);
         let program = ScriptProgram::of(Arc::clone(host), home, runner);
@@ -258,6 +286,7 @@ impl Engine {
         }
         outbox.transact(home, transaction);
         await_script(session, (form, call.command, call.arguments), context.now, Stage::Away);
+        Ok(())
     }
 
     /// Puts the transaction of a script that started inline into the state it would have reached.
@@ -271,8 +300,7 @@ impl Engine {
     ) {
         let (planner, database) = (self.planner(), call.database);
         let keys = planner.script_keys(call).map(|bytes| Key { database, bytes });
-        let is_keyless = keys.clone().next().is_none() && call.command.runs_script();
-        let needs = needs_of(call, if is_keyless { LockScope::Node } else { LockScope::Cores });
+        let needs = needs_of(call);
         planner.plan_program(transaction, (Box::new(program), needs), keys, database);
         transaction.leave_program_alone();
         transaction.start(CAPACITY_BYTES_MIN);

@@ -44,7 +44,7 @@ impl Planner<'_> {
         let Execution { purpose, commands, watched, database, position, stage, .. } = execution;
         let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
         match purpose {
-            Purpose::Watch | Purpose::Program | Purpose::Script => {
+            Purpose::Watch | Purpose::MultiKey | Purpose::Program | Purpose::Script => {
                 return false;
             }
             Purpose::StoreAll | Purpose::DeleteAll => return false,
@@ -76,7 +76,7 @@ impl Planner<'_> {
         if matches!(execution.purpose, Purpose::Program | Purpose::Script) {
             return false;
         }
-        if execution.purpose == Purpose::Execute {
+        if matches!(execution.purpose, Purpose::Execute | Purpose::MultiKey) {
             return self.plan_collected(execution, session, context).unwrap_or_else(|error| {
                 execution.refuse(&error);
                 true

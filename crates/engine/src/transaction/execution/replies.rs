@@ -9,7 +9,7 @@ use super::dependent::Dependent;
 use super::split_read;
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::defer::write_reply;
-use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
+use crate::{BoundedOutput, Engine, Outbox, ParsedRequest, Session, Stop, quantum};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{
     RespForm, RespQuery, TransactionCommand, Watched, encode_list_of, encode_no_list,
@@ -19,7 +19,7 @@ use ringlane_protocol::{
 };
 use ringlane_protocol::{AdminReply, encode_admin};
 use ringlane_types::codec;
-use ringlane_types::data::{DataWriter, EncodedResp};
+use ringlane_types::data::EncodedResp;
 use ringlane_types::key::Database;
 use ringlane_types::request::Response;
 use ringlane_types::time::{Deadline, Instant};
@@ -42,6 +42,8 @@ impl Engine {
         let is_changed = transaction.verdict == Verdict::Changed;
         match transaction.verdict {
             Verdict::Executed | Verdict::Changed => {}
+            // The reply is streamed.
+            Verdict::NeedsCapacity(_) if *purpose == Purpose::MultiKey => {}
             Verdict::NeedsCapacity(_) => {
                 out.bytes(LONG_REPLIES);
                 return true;
@@ -66,7 +68,9 @@ impl Engine {
                 *is_begun = true;
                 return false;
             }
-            Purpose::Execute | Purpose::Watch | Purpose::Script => return false,
+            Purpose::Execute | Purpose::MultiKey | Purpose::Watch | Purpose::Script => {
+                return false;
+            }
         }
         true
     }
@@ -105,7 +109,7 @@ impl Engine {
             if out.is_full() || self.pipeline_capacity(&session.pipeline, outbox) == 0 {
                 return Some(Stop::HeldBack);
             }
-            if execution.purpose == Purpose::Execute {
+            if matches!(execution.purpose, Purpose::Execute | Purpose::MultiKey) {
                 match self.reply_collected(execution, session, context, out, outbox) {
                     ControlFlow::Continue(()) => continue,
                     ControlFlow::Break(stop) => return stop,
@@ -134,17 +138,28 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> ControlFlow<Option<Stop<'b>>> {
-        let Execution { form, commands, position, stage, .. } = execution;
+        let Execution { purpose, form, commands, position, stage, .. } = execution;
         let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
         let rest = &commands[*position..];
         match next_step(session, *form, rest, context) {
+            Step::Request { consumed, mut request, reply_context, .. }
+                if transaction.verdict != Verdict::Executed =>
+            {
+                *position += consumed;
+                let owner = self.router.owner(&request);
+                self.router.adjust(&mut request, self.router.databases(), context.now);
+                let asked = ParsedRequest { request, reply_context, owner };
+                self.execute_admitted(asked, session, context.now, out, outbox);
+            }
             Step::Request { consumed, request, reply_context, .. } => {
                 *position += consumed;
                 let response = transaction.next_reply(self.router.owner(&request));
                 if let Some(monitor) = self.storage.hooks.monitor() {
                     monitor.transacted(&request, &response);
                 }
-                self.commands.call(&reply_context.form);
+                if *purpose == Purpose::Execute {
+                    self.commands.call(&reply_context.form);
+                }
                 self.commands.end(Failure::of(&reply_context.form, &response));
                 write_reply(&reply_context, &response, &mut session.pipeline, context.now, out);
             }
@@ -259,10 +274,8 @@ impl Engine {
                 session.spend(spent);
                 Some(encoded(&executor.reply()))
             }
-            Dependent::Program(_) => Some(encoded(&transaction.next_program_reply())),
-            Dependent::Count(_) => {
-                DataWriter(&mut bytes).integer(transaction.next_count() as i64);
-                None
+            Dependent::Program(_) | Dependent::Tour(_) => {
+                Some(encoded(&transaction.next_program_reply()))
             }
             Dependent::Flush(_) | Dependent::Swap(_) => data(b"+OK\r\n"),
             Dependent::ForbiddenFlush => {

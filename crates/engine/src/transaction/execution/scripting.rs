@@ -6,22 +6,25 @@
 //! sibling module `scripts` decides where a script runs.
 
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Poll;
 
 use crate::Engine;
-use ringlane_protocol::Limits;
 use ringlane_protocol::resp::RespCommand;
+use ringlane_protocol::{AdminCommand, Limits};
 use ringlane_scripts::Scripts;
 use ringlane_types::call::Arguments;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Database;
-use ringlane_types::program::{Program, ProgramContext, ProgramStep};
+use ringlane_types::program::{CoreView, LockScope, Program, ProgramContext, ProgramStep};
 use ringlane_types::request::Response;
+use ringlane_types::time::Instant;
 use ringlane_types::users::User;
 
 mod runner;
 mod step;
+mod wide_scripts;
 
-pub(crate) use runner::{Runner, published_and_reply};
+pub(crate) use runner::{Runner, needs_node, published_and_reply};
 
 /// Idle interpreters kept per core: one for scripts, and one for a library loaded concurrently.
 const IDLE_MAX: usize = 2;
@@ -32,6 +35,16 @@ pub struct ScriptHost {
     limits: Limits,
     secret: HashSecret,
     pools: Box<[Pool]>,
+    node: Option<Box<dyn NodeFacts>>,
+    pub(super) wide: wide_scripts::WideScripts,
+}
+
+/// What scripts can learn about their node, beyond its keys and subscribers.
+pub trait NodeFacts: Send + Sync {
+    /// The encoded reply to a command, or its refusal; `None` if the node leaves it to the script.
+    fn reply(&self, command: &AdminCommand<'_>, now: Instant) -> Option<Poll<Vec<u8>>>;
+    /// Whether `core` may have receivers for a message on `channel`.
+    fn may_subscribe(&self, core: u32, channel: &[u8]) -> bool;
 }
 
 /// The interpreters of a core, in cache lines of their own.
@@ -53,6 +66,8 @@ pub(crate) struct ScriptCall<A> {
     pub(crate) database: Database,
     /// The user, if its rights are limited.
     pub(crate) user: Option<Arc<User>>,
+    /// What the script locks: the node, the cores of its declared keys, or in a cluster nothing.
+    pub(crate) scope: LockScope,
     /// The cores that the script locks, as a bit mask like [`Scripts::busy_cores`].
     pub(crate) cores: u64,
 }
@@ -65,7 +80,13 @@ impl ScriptHost {
         secret: HashSecret,
         core_count: usize,
     ) -> Self {
-        Self { scripts, limits, secret, pools: (0..core_count).map(|_| Pool::default()).collect() }
+        let pools = (0..core_count).map(|_| Pool::default()).collect();
+        Self { scripts, limits, secret, pools, node: None, wide: Default::default() }
+    }
+
+    /// Lets scripts call INFO and other commands about the node.
+    pub fn with_node(self, node: Box<dyn NodeFacts>) -> Self {
+        Self { node: Some(node), ..self }
     }
 
     /// One bit for each core that a busy script holds.
@@ -178,6 +199,10 @@ impl Program for InlineScript<'_> {
         self.runner.replied(self.host, response);
     }
 
+    fn visit(&mut self, core: &mut dyn CoreView) -> u32 {
+        self.runner.visit(core)
+    }
+
     fn counts_reads(&self) -> bool {
         true
     }
@@ -209,8 +234,8 @@ impl ScriptProgram {
 
 impl<A> ScriptCall<A> {
     fn with<B>(&self, arguments: B) -> ScriptCall<B> {
-        let Self { command, version3, database, cores, .. } = *self;
-        ScriptCall { command, arguments, version3, database, user: self.user.clone(), cores }
+        let Self { command, version3, database, scope, cores, .. } = *self;
+        ScriptCall { command, arguments, version3, database, user: self.user.clone(), scope, cores }
     }
 }
 
@@ -229,6 +254,10 @@ impl Program for ScriptProgram {
 
     fn replied(&mut self, response: &Response<'_>) {
         self.lent.replied(response);
+    }
+
+    fn visit(&mut self, core: &mut dyn CoreView) -> u32 {
+        self.lent.runner.as_mut().expect("it has asked").visit(core)
     }
 
     fn counts_reads(&self) -> bool {

@@ -1,7 +1,9 @@
 //! Decides where a Lua script (EVAL, FCALL) runs and what it locks, and writes its reply.
 //!
-//! A script may access all keys of the cores that own its declared keys, or all keys of the node if
-//! it declares none. The script therefore locks those cores entirely.
+//! A script may access any key of a standalone node. It locks the cores of its declared keys
+//! entirely. If it then needs another core, it is rolled back and runs again with the whole node
+//! locked, and later calls of that *wide* script lock the node from the start. So do scripts that
+//! declare no key, scripts inside MULTI, and all scripts while a rollback would send notifications.
 //!
 //! A script whose cores are free and on this thread needs no lock at first: see `inline_script`.
 //!
@@ -24,6 +26,7 @@ use ringlane_types::data::EncodedResp;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::program::{LockScope, ProgramNeeds};
 use ringlane_types::request::{Operation, Request, Response};
+use ringlane_types::transaction::ESTIMATE_BYTES_MAX;
 
 pub(super) const SWITCHED_OFF: &str =
     "ERR scripts are switched off: start the server with --scripts on";
@@ -35,6 +38,7 @@ impl Planner<'_> {
         session: &mut Session,
         (form, command, arguments): (RespForm, RespCommand, Arguments<'b>),
         database: Database,
+        scope: LockScope,
     ) -> ScriptCall<Arguments<'b>> {
         if form.is_tracked() {
             command.script_keys(arguments).for_each(|key| session.record_read(self.pubsub, key));
@@ -44,17 +48,14 @@ impl Planner<'_> {
             session.record_written(self.coordinator, keys);
         }
         let user = session.user.as_ref().filter(|user| user.limited_rights().is_some()).cloned();
-        let mut call =
-            ScriptCall { command, arguments, version3: form.version3, database, user, cores: 0 };
-        let may_use_node = command.runs_script() && self.coordinator.is_none();
-        if !may_use_node || self.router.config().core_count > 1 {
-            let cores =
-                self.script_keys(&call).map(|bytes| self.router.core_of(Key { database, bytes }));
-            call.cores = cores.fold(0, |cores, core| cores | 1 << (core % u64::BITS));
-        }
-        if call.cores == 0 && may_use_node {
-            call.cores = u64::MAX;
-        }
+        let version3 = form.version3;
+        let mut call = ScriptCall { command, arguments, version3, database, user, scope, cores: 0 };
+        let cores =
+            self.script_keys(&call).map(|bytes| self.router.core_of(Key { database, bytes }));
+        call.cores = match scope {
+            LockScope::Node => u64::MAX,
+            _ => cores.fold(0, |cores, core| cores | 1 << (core % u64::BITS)),
+        };
         call
     }
 
@@ -66,7 +67,7 @@ impl Planner<'_> {
         let mut declared = call.command.script_keys(call.arguments).peekable();
         let is_pinned = call.command.runs_script() && self.router.pinned().contains(call.database);
         let any = (is_pinned && declared.peek().is_none()).then_some(&b"key"[..]);
-        declared.chain(any)
+        declared.chain(any).take(if call.scope == LockScope::Node { 0 } else { usize::MAX })
     }
 
     /// Adds a scripting command after all other commands.
@@ -78,12 +79,15 @@ impl Planner<'_> {
         database: Database,
     ) -> Result<(), String> {
         let host = self.scripts.cloned().ok_or(SWITCHED_OFF)?;
-        let call = self.script_call(session, asked, database);
+        let locks = asked.1.runs_script() && self.coordinator.is_none();
+        let scope = if locks { LockScope::Node } else { LockScope::Keys };
+        let call = self.script_call(session, asked, database, scope);
         if self.coordinator.is_some() {
             return self.plan_script_step(transaction, &host, &call);
         }
         // Among other commands, the maximum size of one value is reserved for the script's reply.
-        self.plan_script_call(transaction, host, call, self.router.item_bytes_max());
+        let reply_bytes = self.router.item_bytes_max().min(ESTIMATE_BYTES_MAX);
+        self.plan_script_call(transaction, host, call, reply_bytes);
         Ok(())
     }
 
@@ -118,15 +122,12 @@ impl Planner<'_> {
     ) {
         let (keys, database) = (self.script_keys(&call), call.database);
         // The script starts on the last core that it locks.
-        let (reach, core) =
-            match keys.clone().map(|bytes| self.router.core_of(Key { database, bytes })).max() {
-                Some(core) => (LockScope::Cores, core),
-                None if call.command.runs_script() && self.coordinator.is_none() => {
-                    (LockScope::Node, self.router.config().core_count - 1)
-                }
-                None => (LockScope::Keys, self.router.core()),
-            };
-        let needs = ProgramNeeds { capacity_min, ..needs_of(&call, reach) };
+        let core = match call.scope {
+            LockScope::Node => Some(self.router.config().core_count - 1),
+            _ => keys.clone().map(|bytes| self.router.core_of(Key { database, bytes })).max(),
+        };
+        let (core, needs) =
+            (core.unwrap_or(self.router.core()), ProgramNeeds { capacity_min, ..needs_of(&call) });
         let program = Box::new(ScriptProgram::new(host, core, call));
         let keys = keys.map(|bytes| Key { database, bytes });
         self.plan_program(transaction, (program, needs), keys, database);
@@ -184,7 +185,8 @@ impl Engine {
             let response = Response::Data(EncodedResp(error.as_bytes()));
             return self.reply_to_script(session, (form, &response), context, out, outbox);
         };
-        let call = self.planner().script_call(session, asked, database);
+        let scope = self.script_scope(&host, (asked.1, asked.2), database);
+        let call = self.planner().script_call(session, asked, database, scope);
         let cores = &mut InlineCores::new();
         let may_begin = self.inline_cores(&call, cores, outbox);
         if let Some(convoy) = outbox.convoy().filter(|_| call.command.runs_script()) {
@@ -196,12 +198,48 @@ impl Engine {
         }
         if may_begin.is_ok() {
             let call = InlineCall { host: &host, form, call, cores };
-            self.run_inline(session, call, context, out, outbox);
+            if self.run_inline(session, call, context, out, outbox).is_err() {
+                self.scripts = Some(host);
+                return self.begin_wide_script(session, asked, context, out, outbox);
+            }
         } else {
             let stage = self.planner().send_script(&host, call, context, outbox);
             await_script(session, asked, context.now, stage);
         }
         self.scripts = Some(host);
+    }
+
+    /// Starts a script again that has been rolled back because it needs the whole node.
+    pub(super) fn begin_wide_script(
+        &mut self,
+        session: &mut Session,
+        asked: (RespForm, RespCommand, Arguments<'_>),
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let script = { asked.2 }.next().expect("a call names its script");
+        self.scripts.as_ref().expect("a script has run").wide.insert(script);
+        self.begin_script(session, asked, context, out, outbox);
+    }
+
+    /// What a scripting command outside MULTI locks.
+    #[inline]
+    pub(super) fn script_scope(
+        &self,
+        host: &ScriptHost,
+        (command, arguments): (RespCommand, Arguments<'_>),
+        database: Database,
+    ) -> LockScope {
+        if !command.runs_script() || self.storage.cluster.is_some() {
+            return LockScope::Keys;
+        }
+        let is_wide = self.router.config().core_count == 1
+            || self.storage.shard.is_followed()
+            || command.script_keys(arguments).next().is_none()
+                && !self.router.pinned().contains(database)
+            || host.wide.contains({ arguments }.next().unwrap_or_default());
+        if is_wide { LockScope::Node } else { LockScope::Cores }
     }
 
     /// Writes a script's reply, and publishes its messages.

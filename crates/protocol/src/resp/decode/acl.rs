@@ -4,14 +4,15 @@
 //! Only plain GET and SET bypass this check; the engine checks them, as it checks the requests of
 //! other protocols.
 
+use super::invocation::wrong_number;
 use std::sync::Arc;
 
-use super::invocation::{Invocation, too_long};
-use super::{About, Decoded, RespDecoder, WORDS_AT_ONCE_MAX};
+use super::invocation::Invocation;
+use super::{About, Decoded, RespDecoder};
 use crate::resp::flags;
 use crate::resp::options::{integer, shown};
 use crate::resp::{AclQuery, RESP_COMMANDS, RespCommand, RespForm, RespQuery, introspection};
-use crate::{AdminCommand, Context, ReplyContext, ReplyForm, Step};
+use crate::{AdminCommand, ReplyContext, ReplyForm, Step};
 use ringlane_types::call::{self, Arguments};
 use ringlane_types::command::{Categories, Keys};
 use ringlane_types::key::{Database, Databases};
@@ -21,13 +22,13 @@ use ringlane_types::users::{Denial, KeyUse, Rights, User};
 impl RespDecoder {
     /// Creates the decoder of a client that is `user` without logging in.
     pub(crate) fn of_user(user: Arc<User>) -> Self {
-        let about = About { user: Some(user), ..About::default() };
+        let about = About { user: Some(user), is_certified: true, ..About::default() };
         Self { about: Some(Box::new(about)), ..Self::default() }
     }
 
     /// The user's permissions; `None` if they are unrestricted.
     #[inline]
-    pub(super) fn limited_rights(&self) -> Option<&Rights> {
+    pub fn limited_rights(&self) -> Option<&Rights> {
         self.about.as_ref()?.user.as_ref()?.limited_rights()
     }
 
@@ -38,11 +39,7 @@ impl RespDecoder {
         command: RespCommand,
         (count, words): (usize, Arguments<'_>),
         consumed: usize,
-        context: &Context<'_>,
     ) -> Option<Decoded<'b>> {
-        if count > WORDS_AT_ONCE_MAX {
-            return Some(Err(too_long(command, context.limits.command_bytes_max())));
-        }
         let denial = check(self.limited_rights()?, command, (count, words), self.database).err()?;
         let reply_context =
             ReplyContext::plain(ReplyForm::Resp(RespForm::new(command, self.is_version3())));
@@ -118,11 +115,18 @@ impl<'b> Invocation<'b, '_> {
         use RespCommand::*;
         /// As in Redis.
         const LOG_ENTRIES: usize = 10;
+        const PASSWORD_BITS: &str = "ERR ACL GENPASS argument must be the number of bits for the \
+            output password, a positive number up to 4096";
         let all = self.few_arguments()?;
         let mut rest = all;
         Ok(self.ask(RespQuery::Acl(match (self.command, rest.next()) {
             (AclCat, category) => return self.list_category(category),
             (AclWhoAmI, _) => AclQuery::WhoAmI,
+            (AclGenPass, _) if rest.next().is_some() => return Err(wrong_number(self.command)),
+            (AclGenPass, bits) => match bits.map_or(Ok(256), integer)? {
+                bits @ 1..=4096 => AclQuery::Password(bits as usize),
+                _ => return Err(PASSWORD_BITS.into()),
+            },
             (AclUsers, _) => AclQuery::Names,
             (AclList, _) => AclQuery::Rules,
             (AclSetUser, Some(name)) => AclQuery::Set(name, rest),

@@ -44,7 +44,7 @@ impl Words {
     /// Records the next word, of `bytes` bytes.
     #[inline]
     pub(super) fn add(&mut self, bytes: usize) {
-        if self.count > 0 && !(1..=KEY_BYTES_MAX).contains(&bytes) {
+        if self.count > 0 && bytes > KEY_BYTES_MAX {
             self.unfit |= 1 << (self.count % 2);
         }
         self.count += 1;

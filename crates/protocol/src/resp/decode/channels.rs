@@ -77,7 +77,7 @@ impl<'b> Invocation<'b, '_> {
         let mut arguments = self.arguments;
         let pattern = arguments.next();
         let is_one = arguments.next().is_none();
-        let names = self.few_arguments()?;
+        let names = self.arguments;
         let query = match self.command {
             PubSubChannels if is_one => ChannelQuery::Names(ChannelKind::Channel, pattern),
             PubSubShardChannels if is_one => ChannelQuery::Names(ChannelKind::Shard, pattern),

@@ -10,6 +10,7 @@ use crate::resp::{
 };
 use crate::{ImmediateReply, Step};
 use ringlane_types::call::{self, Arguments};
+use ringlane_types::command::{Access, Categories};
 use ringlane_types::users::{Credentials, DEFAULT_USER};
 
 impl<'b> Invocation<'b, '_> {
@@ -22,6 +23,18 @@ impl<'b> Invocation<'b, '_> {
                 self.data(|reply| {
                     reply.list(keys.len());
                     keys.iter().for_each(|key| reply.bytes(key));
+                })
+            }
+            RespCommand::CommandGetKeysAndFlags => {
+                let keys = introspection::keys_with_flags(words)?;
+                self.data(|reply| {
+                    reply.list(keys.len());
+                    for (key, flags) in keys {
+                        reply.list(2);
+                        reply.bytes(key);
+                        reply.set(flags.len());
+                        flags.iter().for_each(|flag| reply.word(flag));
+                    }
                 })
             }
             RespCommand::CommandList => {
@@ -72,6 +85,8 @@ impl RespDecoder {
             | ClientSetInfo | ClientReply | ClientNoTouch | ClientNoEvict | ClientGetRedir
             | ClientTracking | ClientCaching | ClientTrackingInfo | ClientPause | ClientUnpause
             | ClientUnblock => self.client(call),
+            // No reply depends on a capability, and unknown ones are ignored as in Valkey.
+            ClientCapa => Ok(call.word("OK")),
             ClientMaintenance => self.choose_notifications(call),
             Ping if self.mode == Mode::Subscriptions => {
                 let message = arguments.next().unwrap_or(b"");
@@ -100,9 +115,13 @@ impl RespDecoder {
                 reply.bytes((millis % 1000 * 1000).to_string().as_bytes());
             })),
             ClientHelp | CommandHelp => call.on_node(),
-            Command | CommandCount | CommandDocs | CommandGetKeys | CommandInfo | CommandList => {
-                call.about_commands()
-            }
+            Command
+            | CommandCount
+            | CommandDocs
+            | CommandGetKeys
+            | CommandGetKeysAndFlags
+            | CommandInfo
+            | CommandList => call.about_commands(),
             _ => unreachable!("{command:?} is not about the connection"),
         }
     }
@@ -129,11 +148,11 @@ impl RespDecoder {
                 b"AUTH" => {
                     let user = words.next().ok_or_else(refused)?;
                     let password = words.next().ok_or_else(refused)?;
-                    if !self.is_guarded() && user != DEFAULT_USER {
+                    let is_certified = self.about.as_ref().is_some_and(|it| it.is_certified);
+                    if is_certified && user != DEFAULT_USER {
                         return Err(WRONG_PASSWORD.into());
                     }
-                    credentials =
-                        Some(Credentials { user, password }).filter(|_| self.is_guarded());
+                    credentials = Some(Credentials { user, password }).filter(|_| !is_certified);
                 }
                 b"SETNAME" => {
                     name = Some(checked_name("Client", words.next().ok_or_else(refused)?)?)
@@ -177,8 +196,10 @@ impl RespDecoder {
                 }
             }
             ClientNoTouch => self.choose_traces(call.argument()?)?,
-            ClientPause => return Ok(call.ask(RespQuery::Pause(pause_millis(call.arguments)?))),
-            ClientUnpause => return Ok(call.ask(RespQuery::Pause(0))),
+            ClientPause => return Ok(call.ask(pause(call.arguments)?)),
+            ClientUnpause => {
+                return Ok(call.ask(RespQuery::Pause { millis: 0, is_for_writes: false }));
+            }
             ClientNoEvict => drop(is_on(call.argument()?)?),
             ClientTracking => return self.choose_tracking(call),
             ClientCaching => self.choose_caching(call.argument()?)?,
@@ -230,9 +251,6 @@ fn unblock<'b>(mut arguments: Arguments<'_>) -> Result<RespQuery<'b>, Refusal> {
     }
 }
 
-/// Longest CLIENT PAUSE in milliseconds: the clients' input is buffered meanwhile.
-const PAUSE_MILLIS_MAX: u32 = 10_000;
-
 /// Whether `input` is CLIENT UNPAUSE, which must not itself wait for the pause to end.
 pub fn ends_pause(input: &[u8]) -> bool {
     let forms: [&[u8]; 2] = [b"*2\r\n$6\r\nCLIENT\r\n$7\r\nUNPAUSE\r\n", b"CLIENT UNPAUSE\r\n"];
@@ -240,16 +258,41 @@ pub fn ends_pause(input: &[u8]) -> bool {
 }
 
 /// `millis [WRITE|ALL]`
-fn pause_millis(mut arguments: Arguments<'_>) -> Result<u32, Refusal> {
+fn pause<'b>(mut arguments: Arguments<'_>) -> Result<RespQuery<'b>, Refusal> {
     let millis = arguments.next().and_then(call::integer);
     let millis = millis.ok_or("ERR timeout is not an integer or out of range")?;
-    let is_mode =
-        |word: &[u8]| word.eq_ignore_ascii_case(b"WRITE") || word.eq_ignore_ascii_case(b"ALL");
-    match u32::try_from(millis) {
-        _ if !arguments.all(is_mode) => Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into()),
-        _ if millis < 0 => Err("ERR timeout is negative".into()),
-        Ok(millis) if millis <= PAUSE_MILLIS_MAX => Ok(millis),
-        _ => Err(format!("ERR clients are paused for {PAUSE_MILLIS_MAX} ms at most").into()),
+    let mode = arguments.next().map(<[u8]>::to_ascii_uppercase);
+    let is_for_writes = match mode.as_deref() {
+        _ if arguments.next().is_some() => return Err(SYNTAX),
+        None | Some(b"ALL") => false,
+        Some(b"WRITE") => true,
+        _ => return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into()),
+    };
+    match millis {
+        ..0 => Err("ERR timeout is negative".into()),
+        _ => Ok(RespQuery::Pause { millis: millis.try_into().unwrap_or(u32::MAX), is_for_writes }),
+    }
+}
+
+impl RespDecoder {
+    /// Whether the command at the start of `input` has to wait during CLIENT PAUSE WRITE.
+    pub fn is_paused_as_write(&self, input: &[u8]) -> bool {
+        let name = match input {
+            _ if self.keys.is_some() => return false,
+            [b'*', ..] => input.split(|byte| *byte == b'\n').nth(2),
+            _ => input.split(u8::is_ascii_whitespace).next(),
+        };
+        match name.and_then(|name| RespCommand::named(name.trim_ascii_end())) {
+            Some(RespCommand::Exec | RespCommand::Publish | RespCommand::SPublish) => true,
+            Some(_) if self.collected_count().is_some() => false,
+            Some(command) => {
+                let spec = &command.spec().command;
+                spec.access_max > Access::Read
+                    || spec.categories.contain(Categories::WRITE)
+                    || command == RespCommand::XGroup
+            }
+            None => false,
+        }
     }
 }
 

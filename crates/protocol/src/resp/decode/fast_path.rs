@@ -215,7 +215,7 @@ impl RespDecoder {
                 arguments,
                 consumed,
             }) = recognise(input)
-            && consumed <= context.limits.command_bytes_max()
+            && consumed <= context.limits.value_bytes_max()
         {
             let counted = Words { count: words, unfit: 0 };
             let mut call = self.invocation(command, counted, arguments, consumed, context);

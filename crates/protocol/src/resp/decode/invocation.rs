@@ -1,6 +1,6 @@
 //! A complete Redis command with its arguments, and helpers that build its reply or error.
 
-use super::{WORDS_AT_ONCE_MAX, Words};
+use super::Words;
 use crate::resp::options::{Refusal, SHOWN_BYTES_MAX, SYNTAX, shown};
 use crate::resp::{RespCommand, RespForm, RespQuery, encode_data};
 use crate::{AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step};
@@ -35,7 +35,7 @@ impl<'b> Invocation<'b, '_> {
     /// The arguments of a command that returns a result for every argument, valid or not. Their
     /// number is limited so that the reply does not stall other clients.
     pub(super) fn few_arguments(&self) -> Result<Arguments<'b>, Refusal> {
-        const FEW: usize = 256;
+        const FEW: usize = 1024;
         if { self.arguments }.nth(FEW).is_some() {
             return Err(format!("ERR more than {FEW} arguments at once").into());
         }
@@ -111,12 +111,6 @@ pub(super) fn error_line<'b>(refusal: &str, context: &Context<'b>) -> &'b [u8] {
     let line: Vec<u8> =
         refusal.bytes().map(|byte| if byte.is_ascii_control() { b' ' } else { byte }).collect();
     context.scratch.alloc_slice_copy(&[b"-", &line[..], b"\r\n"].concat())
-}
-
-/// The error for a command that would stall other clients for too long if it executed in one go.
-pub(super) fn too_long(command: RespCommand, bytes_max: usize) -> Refusal {
-    let name = command.spec().command.name.to_lowercase();
-    format!("ERR '{name}' takes at most {WORDS_AT_ONCE_MAX} words and {bytes_max} bytes").into()
 }
 
 pub(super) fn wrong_number(command: RespCommand) -> Refusal {

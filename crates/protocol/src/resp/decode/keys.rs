@@ -41,12 +41,14 @@ impl<'b> Invocation<'b, '_> {
     }
 
     /// Builds XADD or a consumer group command. Prepends the time, for replay elsewhere.
-    pub(super) fn on_stream(&self) -> Operation<'b> {
+    pub(super) fn on_stream(&self) -> Result<Operation<'b>, Refusal> {
+        if self.command == RespCommand::XGroupCreate && { self.arguments }.nth(1) == Some(b"-") {
+            return Err(ringlane_types::stream_id::INVALID_STREAM_ID.into());
+        }
         let function = match self.command {
             RespCommand::XAdd => KeyCommand::XAdd,
             RespCommand::XAck => KeyCommand::XAck,
             RespCommand::XClaim => KeyCommand::XClaim,
-            RespCommand::XAutoClaim => KeyCommand::XAutoClaim,
             RespCommand::XPending => KeyCommand::XPending,
             RespCommand::XGroupCreate => KeyCommand::XGroupCreate,
             RespCommand::XGroupSetId => KeyCommand::XGroupSetId,
@@ -65,7 +67,7 @@ impl<'b> Invocation<'b, '_> {
         let (head, rest) = all.split_at_mut(time.len());
         head.copy_from_slice(time);
         rest.copy_from_slice(self.arguments.0);
-        Operation::Call(Call::new(function, Arguments(all)))
+        Ok(Operation::Call(Call::new(function, Arguments(all))))
     }
 
     /// `EXPIRE key time [NX|XX|GT|LT]` and its variants

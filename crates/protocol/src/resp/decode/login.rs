@@ -1,11 +1,11 @@
 //! Authentication in the Redis protocol: AUTH, and HELLO with the AUTH option.
 
+use ringlane_types::users::IMPLIED_USER;
 use std::sync::Arc;
 
 use super::arrival::{is_overlong, word_count, word_length};
 use super::invocation::Invocation;
 use super::{Decoded, Facts, Mode, RespDecoder};
-use crate::resp::encode::WRONG_PASSWORD;
 use crate::resp::options::SYNTAX;
 use crate::resp::{RespCommand, RespForm};
 use crate::{AdminCommand, Limits, Step};
@@ -73,18 +73,11 @@ impl RespDecoder {
         if self.is_guarded() {
             return Ok(call.log_in(credentials, None));
         }
-        if self.about.as_ref().is_some_and(|about| about.user.is_some()) {
+        if self.about.as_ref().is_some_and(|about| about.is_certified) {
             return Err("ERR the certificate of this connection has logged it in already".into());
         }
-        match call.arguments.count() {
-            2 if credentials.user == DEFAULT_USER => Ok(call.word("OK")),
-            2 => Err(WRONG_PASSWORD.into()),
-            _ => Err(
-                "ERR AUTH <password> called without any password configured for the default user. \
-                Are you sure your configuration is correct?"
-                    .into(),
-            ),
-        }
+        let user = if call.arguments.count() == 1 { IMPLIED_USER } else { credentials.user };
+        Ok(call.log_in(Credentials { user, ..credentials }, None))
     }
 
     /// Applies HELLO's protocol version and client name.

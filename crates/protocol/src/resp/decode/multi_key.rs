@@ -42,7 +42,7 @@ impl RespDecoder {
         let mut words = Arguments(input);
         let key = words.next()?;
         let is_last = keys.left == 1;
-        self.keys = (!is_last).then_some(KeysLeft { left: keys.left - 1, ..keys });
+        self.take_key(keys);
         let form = RespForm::new(RespCommand::MGet, self.is_version3()).among_keys(false, is_last);
         Some((key, form, input.len() - words.0.len()))
     }
@@ -58,25 +58,29 @@ impl RespCommand {
             _ => Operation::Delete(Delete::default()),
         }
     }
-
-    /// Whether a program processes the command's keys together.
-    fn has_collections(self) -> bool {
-        self == Self::PfCount || self.program(Arguments(b"")).is_some()
-    }
-
-    /// Whether each of the command's keys or channel names becomes a separate request.
-    pub(super) fn asks_key_by_key(self) -> bool {
-        use RespCommand::*;
-        let command = &self.spec().command;
-        let is_whole = matches!(self, MSetNx | Watch)
-            || self.whole_value_program().is_some()
-            || self.has_collections();
-        command.keys.are_many() && !is_whole && !self.runs_script()
-            || self.on_channel(b"").is_some()
-    }
 }
 
 impl RespDecoder {
+    /// Makes the next step decode the last one's [`TransactionCommand::MultiKey`] again, as one
+    /// request for each key.
+    pub fn split_next(&mut self) {
+        self.undo_step();
+        self.facts.set(Facts::SPLIT, true);
+    }
+
+    /// Whether requests of a command from [`RespDecoder::split_next`] are still to be decoded.
+    pub fn is_amid_split(&self) -> bool {
+        self.facts.has(Facts::SPLIT)
+    }
+
+    #[inline]
+    fn take_key(&mut self, keys: KeysLeft) {
+        self.keys = (keys.left > 1).then_some(KeysLeft { left: keys.left - 1, ..keys });
+        if self.keys.is_none() {
+            self.facts.set(Facts::SPLIT, false);
+        }
+    }
+
     /// The request for the first of the keys.
     pub(super) fn first_key<'b>(
         &mut self,
@@ -104,6 +108,23 @@ impl RespDecoder {
         {
             return Ok(call.transact(write));
         }
+        if command == RespCommand::MSet
+            && !context.limits.value_fits(consumed)
+            && !{ arguments }.all(|word| context.limits.value_fits(word.len()))
+        {
+            return Err(ringlane_types::limit_errors::LONG_VALUE.into());
+        }
+        if context.limits.isolates_multi_key
+            && count > 1
+            && !self.facts.has(Facts::NESTED | Facts::SPLIT)
+            && command.subscribes_to().is_none()
+        {
+            return Ok(call.transact(TransactionCommand::MultiKey(
+                command,
+                arguments,
+                words as u32,
+            )));
+        }
         let on_line = input[0] != b'*';
         let from = if on_line { first_word_end(input) } else { consumed - arguments.0.len() };
         Ok(self.next_key(KeysLeft { command, count, left: count, on_line }, input, from, context))
@@ -129,7 +150,7 @@ impl RespDecoder {
             (key, value, words.0)
         };
         let consumed = input.len() - rest.len();
-        self.keys = (left > 1).then_some(KeysLeft { left: left - 1, ..keys });
+        self.take_key(keys);
         if let Some(command) = command.on_channel(key) {
             let reply_context = ReplyForm::Resp(RespForm::new(keys.command, self.is_version3()));
             let reply_context = ReplyContext { form: reply_context, key: &[], tail: &[] };

@@ -4,8 +4,10 @@
 use super::Decoded;
 use super::invocation::Invocation;
 use crate::AdminCommand;
+use crate::Step;
+use crate::resp::SentinelQuery;
 use crate::resp::introspection;
-use crate::resp::options::{Refusal, SYNTAX, integer};
+use crate::resp::options::{Refusal, SYNTAX, integer, shown};
 use crate::resp::{RespCommand, RespQuery, SaveQuery, Scan, SlowLogQuery, StallQuery};
 use crate::watch::WatchFilter;
 use ringlane_types::ValueType;
@@ -39,14 +41,12 @@ impl<'b> Invocation<'b, '_> {
             MemoryStats => self.ask(RespQuery::MemoryStats),
             MemoryDoctor => self.ask(RespQuery::MemoryDoctor),
             RandomKey => self.ask(RespQuery::RandomKey(self.database)),
-            Wait => {
-                let (replicas, millis) = (integer(self.argument()?)?, integer(self.argument()?)?);
-                if millis < 0 {
-                    return Err("ERR timeout is negative".into());
-                }
-                let replicas = replicas.clamp(0, u8::MAX.into()) as u8;
-                self.ask(RespQuery::AwaitReplicas { replicas, millis: millis as u64 })
-            }
+            Wait => self.ask(read_replica_wait(self.arguments)?),
+            WaitAof => self.ask(read_log_wait(self.arguments)?),
+            Shutdown => self.ask(read_shutdown(self.arguments)?),
+            ReplicaOf | SlaveOf | Lolwut => return self.about_server(),
+            SentinelAddress | SentinelMasters | SentinelMaster | SentinelReplicas
+            | SentinelSlaves | SentinelSentinels => self.about_sentinel(),
             Role => self.data(|reply| {
                 reply.list(3);
                 reply.bytes(b"master");
@@ -59,7 +59,7 @@ impl<'b> Invocation<'b, '_> {
             ModuleList => self.data(|reply| reply.list(0)),
             AclHelp | ClientHelp | ClusterHelp | CommandHelp | ConfigHelp | LatencyHelp
             | MemoryHelp | ModuleHelp | ObjectHelp | PubSubHelp | SlowLogHelp | ScriptHelp
-            | FunctionHelp | XGroupHelp | XInfoHelp => {
+            | FunctionHelp | SentinelHelp | XGroupHelp | XInfoHelp => {
                 self.data(|reply| introspection::help(self.command, reply))
             }
             SlowLogGet => self.ask(RespQuery::SlowLog(read_slow_count(self.arguments)?)),
@@ -81,7 +81,8 @@ impl<'b> Invocation<'b, '_> {
                 self.ask(RespQuery::SwapDatabases(databases))
             }
             FlushDb | FlushAll => return self.flush(),
-            AclWhoAmI | AclCat | AclUsers | AclList | AclSetUser | AclDelUser | AclLog => {
+            AclWhoAmI | AclCat | AclUsers | AclList | AclSetUser | AclDelUser | AclLog
+            | AclGenPass => {
                 return self.about_users();
             }
             _ => return self.about_cluster(),
@@ -100,6 +101,32 @@ impl<'b> Invocation<'b, '_> {
             _ => Databases::ALL,
         };
         Ok(self.admin(AdminCommand::FlushAll { databases, at: self.context.now }))
+    }
+
+    /// `REPLICAOF NO ONE` and `LOLWUT`.
+    fn about_server(mut self) -> Decoded<'b> {
+        if self.command == RespCommand::Lolwut {
+            let text = concat!("Ringlane ", env!("CARGO_PKG_VERSION"), ", Redis ver. 7.4.0\n");
+            return Ok(self.data(|reply| reply.bytes(text.as_bytes())));
+        }
+        match self.argument()?.eq_ignore_ascii_case(b"NO")
+            && self.argument()?.eq_ignore_ascii_case(b"ONE")
+        {
+            true => Ok(self.word("OK")),
+            false => Err("ERR nodes replicate within a cluster: see --join".into()),
+        }
+    }
+
+    /// `SENTINEL subcommand [name]`
+    fn about_sentinel(mut self) -> Step<'b> {
+        let name = self.arguments.next().unwrap_or_default();
+        self.ask(RespQuery::Sentinel(match self.command {
+            RespCommand::SentinelAddress => SentinelQuery::Address(name),
+            RespCommand::SentinelMasters => SentinelQuery::Masters,
+            RespCommand::SentinelMaster => SentinelQuery::Master(name),
+            RespCommand::SentinelSentinels => SentinelQuery::Sentinels(name),
+            _ => SentinelQuery::Replicas(name),
+        }))
     }
 
     /// `LATENCY subcommand [event...]`
@@ -143,6 +170,44 @@ fn read_save(command: RespCommand, mut words: Arguments<'_>) -> Result<RespQuery
     }))
 }
 
+/// `replicas milliseconds`
+fn read_replica_wait<'b>(mut words: Arguments<'_>) -> Result<RespQuery<'b>, Refusal> {
+    let replicas = integer(words.next().ok_or(SYNTAX)?)?.clamp(0, u8::MAX.into()) as u8;
+    Ok(RespQuery::AwaitReplicas { replicas, millis: read_timeout(words)? })
+}
+
+/// `local replicas milliseconds`
+fn read_log_wait<'b>(mut words: Arguments<'_>) -> Result<RespQuery<'b>, Refusal> {
+    let local = integer(words.next().ok_or(SYNTAX)?)?;
+    if !(0..=1).contains(&local) {
+        return Err("ERR value is out of range, value must between 0 and 1".into());
+    }
+    if integer(words.next().ok_or(SYNTAX)?)? < 0 {
+        return Err("ERR value is out of range, must be positive".into());
+    }
+    Ok(RespQuery::AwaitLog { is_local: local == 1, millis: read_timeout(words)? })
+}
+
+fn read_timeout(mut words: Arguments<'_>) -> Result<u64, Refusal> {
+    let millis = integer(words.next().ok_or(SYNTAX)?)?;
+    millis.try_into().map_err(|_| "ERR timeout is negative".into())
+}
+
+/// `[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]`
+fn read_shutdown<'b>(words: Arguments<'_>) -> Result<RespQuery<'b>, Refusal> {
+    let mut saves = None;
+    for word in words {
+        match &word.to_ascii_uppercase()[..] {
+            b"SAVE" if saves != Some(false) => saves = Some(true),
+            b"NOSAVE" if saves != Some(true) => saves = Some(false),
+            b"NOW" | b"FORCE" => {}
+            b"ABORT" if words.count() == 1 => return Err("ERR No shutdown in progress.".into()),
+            _ => return Err(SYNTAX),
+        }
+    }
+    Ok(RespQuery::Shutdown { saves })
+}
+
 /// Parses the optional count of SLOWLOG GET.
 fn read_slow_count(mut words: Arguments<'_>) -> Result<SlowLogQuery, Refusal> {
     /// As in Redis.
@@ -178,7 +243,6 @@ fn read_scan(mut words: Arguments<'_>) -> Result<Scan<'_>, Refusal> {
     let cursor = std::str::from_utf8(words.next().ok_or(SYNTAX)?).ok();
     let cursor = cursor.and_then(|cursor| cursor.parse().ok()).ok_or("ERR invalid cursor")?;
     let mut scan = Scan { cursor, pattern: None, value_type: None, count: COUNT };
-    let mut has_type = true;
     while let Some(option) = words.next() {
         let value = words.next().ok_or(SYNTAX)?;
         match &option.to_ascii_uppercase()[..] {
@@ -190,17 +254,13 @@ fn read_scan(mut words: Arguments<'_>) -> Result<Scan<'_>, Refusal> {
                 }
                 scan.count = u32::try_from(count).unwrap_or(u32::MAX);
             }
-            // No key has an unknown type, so such a scan ends at once.
             b"TYPE" => {
                 let named = |it: &ValueType| value.eq_ignore_ascii_case(it.name().as_bytes());
-                scan.value_type = ValueType::ALL.into_iter().find(named);
-                has_type = scan.value_type.is_some();
+                let unknown = || format!("ERR unknown type name '{}'", shown(value));
+                scan.value_type = Some(ValueType::ALL.into_iter().find(named).ok_or_else(unknown)?);
             }
             _ => return Err(SYNTAX),
         }
-    }
-    if !has_type {
-        scan.cursor = u64::MAX;
     }
     Ok(scan)
 }

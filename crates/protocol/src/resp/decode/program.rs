@@ -11,9 +11,7 @@ use crate::{AdminCommand, Step};
 use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::dump;
 use ringlane_types::program::{ProgramCall, ProgramKind};
-
-/// Maximum keys of a program: they are all planned in one turn.
-const KEYS_MAX: usize = 4096;
+use ringlane_types::stream_id::StreamId;
 
 macro_rules! same_names {
     ($command:expr, $($name:ident)*) => {
@@ -37,11 +35,16 @@ impl RespCommand {
             return is_program.then_some(ProgramCall { kind: ProgramKind::Restore, arguments });
         }
         let kind = same_names!(self,
-            XRead XReadGroup LMove RPopLPush SMove LMPop ZMPop SInter SUnion SDiff SInterStore SUnionStore SDiffStore
+            XRead XReadGroup XClaim XAutoClaim MSetEx LMove RPopLPush SMove LMPop ZMPop SInter SUnion SDiff SInterStore SUnionStore SDiffStore
             SInterCard ZInter ZUnion ZDiff ZInterStore ZUnionStore ZDiffStore ZInterCard ZRangeStore
             Sort SortRo PfCount PfMerge GeoSearchStore GeoRadius GeoRadiusByMember
         )?;
         let call = ProgramCall { kind, arguments };
+        if self == Self::XClaim {
+            // A single id needs only one request.
+            let second = { arguments }.nth(5).and_then(|word| StreamId::parse(word, 0));
+            return second.map(|_| call);
+        }
         // With a single key, these run as key commands.
         let is_plain = matches!(self, Self::PfCount | Self::GeoRadius | Self::GeoRadiusByMember);
         (!is_plain || call.keys().nth(1).is_some()).then_some(call)
@@ -50,9 +53,6 @@ impl RespCommand {
 
 impl<'b> Invocation<'b, '_> {
     pub(super) fn run(&self, call: ProgramCall<'b>) -> Decoded<'b> {
-        if call.keys().nth(KEYS_MAX).is_some() {
-            return Err(format!("ERR '{}' takes at most {KEYS_MAX} keys", call.kind.name()).into());
-        }
         if call.kind == ProgramKind::Restore {
             let mut arguments = call.arguments;
             arguments.next();

@@ -15,9 +15,6 @@ use ringlane_types::key::{Database, Databases, KEY_BYTES_MAX};
 use ringlane_types::program::key_count;
 use ringlane_types::users::User;
 
-/// Maximum keys of a script: they are all planned in one turn.
-const KEYS_MAX: usize = 4096;
-
 impl RespCommand {
     /// Whether this is a scripting command, such as EVAL or SCRIPT LOAD.
     #[inline]
@@ -47,15 +44,8 @@ impl RespCommand {
 
 impl<'b> Invocation<'b, '_> {
     pub(super) fn about_scripts(self) -> Decoded<'b> {
-        match self.command {
-            RespCommand::ScriptHelp | RespCommand::FunctionHelp => return self.on_node(),
-            RespCommand::ScriptExists => drop(self.few_arguments()?),
-            _ => {}
-        }
-        if self.words.count > KEYS_MAX
-            && self.command.script_keys(self.arguments).count() > KEYS_MAX
-        {
-            return Err(format!("ERR a script takes at most {KEYS_MAX} keys").into());
+        if matches!(self.command, RespCommand::ScriptHelp | RespCommand::FunctionHelp) {
+            return self.on_node();
         }
         Ok(self.transact(TransactionCommand::Script(self.command, self.arguments)))
     }

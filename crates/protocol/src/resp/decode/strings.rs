@@ -90,9 +90,7 @@ impl<'b> Invocation<'b, '_> {
                 words.push(word);
             }
         }
-        if let Some(wanted) = options.if_equal {
-            words.extend([b"IFEQ", wanted]);
-        }
+        words.extend(options.comparison.into_iter().flatten());
         words.extend([b"PXAT", millis.as_bytes()]);
         Ok(Operation::Call(Call::new(KeyCommand::Set, self.list(&words))))
     }

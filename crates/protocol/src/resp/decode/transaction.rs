@@ -8,7 +8,6 @@ use super::arrival::word_count;
 use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
 use super::{Decoded, Facts, Mode, RespDecoder, is_key};
 use crate::resp::flags;
-use crate::resp::options::Refusal;
 use crate::resp::{RespCommand, TransactionCommand};
 use crate::{Context, ImmediateReply, Limits, Step};
 use ringlane_types::call::Arguments;
@@ -55,8 +54,6 @@ pub struct Watched {
 
 const DISCARDED: &str = "EXECABORT Transaction discarded because of previous errors.";
 const QUEUED: &[u8] = b"+QUEUED\r\n";
-/// Maximum words of MSETNX within a transaction: it is planned in one go.
-const STORED_WORDS_MAX: usize = 1 + 2 * 1024;
 /// Redis' wording.
 const NOT_WITHIN: &str = "ERR Command not allowed inside a transaction";
 const TOO_LONG: &str = "OOM the transaction is too long, and is discarded";
@@ -205,14 +202,6 @@ impl RespDecoder {
         }
     }
 
-    /// Records an unknown command and returns its error. SHUTDOWN, which Redis has but forbids
-    /// between MULTI and EXEC, gets Redis' error there.
-    pub(super) fn refuse_unknown(&mut self, name: &[u8], refusal: Refusal) -> Refusal {
-        self.record_refusal();
-        let is_barred = name.eq_ignore_ascii_case(b"SHUTDOWN");
-        if is_barred && self.mode == Mode::Collecting { NOT_WITHIN.into() } else { refusal }
-    }
-
     /// Whether a command must be queued for EXEC.
     #[inline]
     pub(super) fn collects(&self, command: RespCommand) -> bool {
@@ -235,10 +224,6 @@ impl RespDecoder {
         if !command.is_collectable(version3) {
             collected.refuse(DISCARDED);
             return Err(NOT_WITHIN.into());
-        }
-        if command == RespCommand::MSetNx && count > STORED_WORDS_MAX {
-            collected.refuse(DISCARDED);
-            return Err("ERR within MULTI 'msetnx' takes at most 1024 keys".into());
         }
         if collected.refusal.is_none() {
             let bytes = collected.commands.len() + words.0.len();

@@ -6,9 +6,6 @@ use crate::resp::{PopQuery, ProgramQuery, RespCommand, RespQuery};
 use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::program::{ProgramCall, ProgramKind, StreamReading};
 
-/// Maximum bytes of all keys: they are kept while the client is blocked.
-const KEYS_BYTES_MAX: usize = 64 << 10;
-
 /// Splits off the last word.
 fn split_last(all: Arguments<'_>) -> (Arguments<'_>, Option<&[u8]>) {
     let mut rest = all;
@@ -60,10 +57,7 @@ impl RespCommand {
 impl<'b> Invocation<'b, '_> {
     /// Decodes BLPOP or another blocking command.
     pub(super) fn pop_or_wait(self) -> Decoded<'b> {
-        let (all, database) = (self.few_arguments()?, self.database);
-        if all.0.len() > KEYS_BYTES_MAX {
-            return Err("ERR the keys to wait for are too long".into());
-        }
+        let (all, database) = (self.arguments, self.database);
         let waiting = |call: ProgramCall<'b>, millis| match call.keys().all(is_key) {
             true => Ok(self.ask(RespQuery::Await(ProgramQuery { call, database, millis }))),
             false => Err(KEY_LENGTH),

@@ -30,7 +30,6 @@ impl<'b> Invocation<'b, '_> {
         match kind {
             ProgramKind::Copy => self.check_copy_options()?,
             ProgramKind::Move => self.check_database({ self.arguments }.nth(1))?,
-            ProgramKind::BitOp => self.check_operands()?,
             _ => {}
         }
         let source = call.sources().next().map(|bytes| Key { database: self.database, bytes });
@@ -59,12 +58,5 @@ impl<'b> Invocation<'b, '_> {
         let number = u64::try_from(integer(number.ok_or(SYNTAX)?)?).ok();
         let database = number.and_then(|number| self.context.limits.database(number));
         database.map(drop).ok_or(Refusal::Borrowed("ERR DB index is out of range"))
-    }
-
-    /// `BITOP operator key key...`
-    fn check_operands(&self) -> Result<(), Refusal> {
-        let mut arguments = self.arguments;
-        arguments.nth(1);
-        Invocation { arguments, ..*self }.few_arguments().map(drop)
     }
 }

@@ -12,8 +12,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use super::{PART_BYTES, saved_item};
-use crate::PIECE_HEADER_BYTES;
-use crate::item::{self, Head};
+use crate::item::Head;
 use crate::items::Items;
 use ringlane_collections::{BlockId, BlockList, Collection};
 use ringlane_snapshot::{CoreSummary, SavedItem, put_element};
@@ -133,9 +132,10 @@ pub(crate) fn with_frozen_block(
     let Some((block, bytes)) = frozen.blocks.next() else { return false };
     frozen.settled.insert(block.0);
     let copy = frozen.copies.remove(&block.0);
-    let start = item::offset(ItemRef(block.0)) + PIECE_HEADER_BYTES;
-    let elements = &copy.as_deref().unwrap_or(&items.memory()[start..])[..bytes as usize];
-    visit(elements);
+    match &copy {
+        Some(copy) => visit(&copy[..bytes as usize]),
+        None => visit(&items.slab().block_bytes(block)[..bytes as usize]),
+    }
     frozen.copied_bytes -= copy.map_or(0, |copy| copy.len());
     frozen.blocks.len() > 0
 }
@@ -155,12 +155,8 @@ pub(crate) fn preserve_frozen(
         && frozen.settled.insert(block.0)
         && !is_new
     {
-        frozen.copies.insert(block.0, block_bytes(block, items).into());
-        frozen.copied_bytes += block_bytes(block, items).len();
+        let copy = items.slab().block_bytes(block);
+        frozen.copied_bytes += copy.len();
+        frozen.copies.insert(block.0, copy.into());
     }
-}
-
-fn block_bytes(block: BlockId, items: &Items) -> &[u8] {
-    let chunk = ItemRef(block.0);
-    &items.memory()[item::offset(chunk)..][PIECE_HEADER_BYTES..items.slab().chunk_bytes_of(chunk)]
 }

@@ -3,14 +3,17 @@
 
 use std::mem;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bumpalo::Bump;
 
+use super::super::tour::Tour;
 use super::{ScriptCall, ScriptHost};
+use crate::admission::check_admin;
 use crate::quantum;
 use ringlane_protocol::pipeline::Pipeline;
-use ringlane_protocol::resp::{RespCommand, RespDecoder, RespForm, RespQuery};
+use ringlane_protocol::resp::{ChannelCommand, RespCommand, RespDecoder, RespForm, RespQuery};
 use ringlane_protocol::{
     AdminCommand, AdminReply, Context, ImmediateReply, ReplyContext, ReplyForm, Step, encode,
     encode_admin,
@@ -20,16 +23,18 @@ use ringlane_types::call::Arguments;
 use ringlane_types::command::Categories;
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::key::Key;
-use ringlane_types::limit_errors::is_limit_error;
-use ringlane_types::program::{Ask, EventOverride, Program, ProgramContext, ProgramStep};
+use ringlane_types::limit_errors::{NOT_IN_CLUSTER, UNDECLARED_KEY, is_limit_error};
+use ringlane_types::program::{
+    Ask, CoreView, EventOverride, LockScope, Program, ProgramContext, ProgramStep,
+};
 use ringlane_types::request::{ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
-/// Maximum count and bytes of a script's messages, which are published together when it ends.
-const MESSAGES_MAX: (usize, usize) = (256, 2 << 20);
 /// Prefix of a reply that carries published messages. The messages' length follows, then the
 /// messages as commands.
 const WITH_MESSAGES: u8 = b'>';
+/// The result of a script that has been rolled back because it needs the whole node.
+const NEEDS_NODE: &[u8] = b"!";
 /// Size of a reply that always fits.
 const SHORT_BYTES: usize = 256;
 /// Buffer capacity that is retained between scripts.
@@ -38,13 +43,13 @@ const KEPT_BYTES: usize = 64 << 10;
 const WATCH_PERIOD: Duration = Duration::from_millis(10);
 const TOO_LONG: &str = "OOM the answer of a command is longer than --script-memory allows";
 const ABORTED: &str = "ERR the script was aborted";
-/// Redis allows some of these commands, so a script that fails at one is rolled back.
 const NOT_ALLOWED: &str = "ERR This command is not allowed from script";
 const NO_DATABASE: &str = "NOPERM this user has no permissions for the database";
 
 /// An interpreter, and the command that its script waits for.
 pub(crate) struct Runner {
     run: ScriptRun,
+    scope: LockScope,
     decoder: RespDecoder,
     scratch: Bump,
     /// The command, and the offset up to which it is decoded. The reply is written to the buffer of
@@ -65,7 +70,6 @@ pub(crate) struct Runner {
     is_nested_done: bool,
     /// The messages that the script has published so far.
     messages: Vec<u8>,
-    message_count: usize,
     /// The first command denied to the script's user, for ACL LOG.
     denied: Vec<u8>,
     /// The reply to an admitted command has not been checked for a limit error yet.
@@ -87,10 +91,16 @@ pub(crate) fn published_and_reply(data: EncodedResp<'_>) -> (&[u8], EncodedResp<
     split().map_or((b"", data), |(messages, reply)| (messages, EncodedResp(reply)))
 }
 
+/// Whether a script's result says that it must run again, with the whole node locked.
+pub(crate) fn needs_node(result: &Response<'_>) -> bool {
+    matches!(result, Response::Data(EncodedResp(NEEDS_NODE)))
+}
+
 impl Runner {
     pub(super) fn new(scripts: Arc<Scripts>, count: Arc<()>) -> Self {
         Self {
             run: ScriptRun::new(scripts),
+            scope: LockScope::Keys,
             decoder: RespDecoder::default(),
             scratch: Bump::new(),
             command: Vec::new(),
@@ -103,7 +113,6 @@ impl Runner {
             nested: None,
             is_nested_done: false,
             messages: Vec::new(),
-            message_count: 0,
             denied: Vec::new(),
             is_reply_unchecked: false,
             limit_error: Vec::new(),
@@ -128,7 +137,7 @@ impl Runner {
     pub(super) fn begin(&mut self, call: ScriptCall<Arguments<'_>>, foreign: Option<(&[u8], u64)>) {
         self.decoder = RespDecoder::of_script(call.user, call.database);
         (self.is_reply_unchecked, self.limit_error, self.is_aborted) = Default::default();
-        self.run.cores = call.cores;
+        (self.run.cores, self.scope) = (call.cores, call.scope);
         match foreign {
             Some(text) => self.run.begin_foreign(call.command, text, call.arguments, call.version3),
             None => self.run.begin(call.command, call.arguments, call.version3),
@@ -152,7 +161,7 @@ impl Runner {
             (self.command, self.scratch, self.position) = Default::default();
         }
         // A coordinator may abandon a finished script before taking these.
-        (self.messages, self.message_count, self.denied, self.watch_at) = Default::default();
+        (self.messages, self.denied, self.watch_at) = Default::default();
         self.run.is_done()
     }
 
@@ -260,16 +269,25 @@ impl Runner {
             }
             Step::Reply { reply: ImmediateReply::Bytes(bytes), .. } => out.extend_from_slice(bytes),
             Step::Reply { .. } => {}
-            Step::Channel { .. } => {
-                if self.message_count == MESSAGES_MAX.0
-                    || self.messages.len() + rest.len() > MESSAGES_MAX.1
-                {
-                    DataWriter(out).error("OOM a script publishes at most 256 messages and 2 MiB");
-                } else {
-                    self.messages.extend_from_slice(rest);
-                    self.message_count += 1;
-                    // The message has no receivers yet.
-                    DataWriter(out).integer(0);
+            Step::Channel { .. } if self.messages.len() + rest.len() > host.memory_bytes() => {
+                DataWriter(out).error("OOM the messages of a script exceed --script-memory");
+            }
+            Step::Channel {
+                command: ChannelCommand::Publish { kind, channel, .. },
+                reply_context,
+                ..
+            } => {
+                self.form = reply_context.form;
+                // The message is sent when the script ends, to the subscribers that are counted now.
+                self.messages.extend_from_slice(rest);
+                let may_subscribe = |core: &u32| {
+                    self.scope > LockScope::Keys
+                        && host.node.as_ref().is_none_or(|it| it.may_subscribe(*core, channel))
+                };
+                let cores: Vec<_> = (0..host.pools.len() as u32).filter(may_subscribe).collect();
+                match cores.is_empty() {
+                    true => DataWriter(out).integer(0),
+                    false => self.nested = Some(Box::new(Tour::of_publish(kind, channel, cores))),
                 }
             }
             Step::Admin { command: AdminCommand::Denied(denial), reply_context, .. } => {
@@ -284,14 +302,17 @@ impl Runner {
                 DataWriter(out).integer(0);
             }
             Step::Transaction { reply_context, .. } | Step::Admin { reply_context, .. } => {
-                let is_permitted = |target: Key<'_>| self.decoder.permits_database(target.database);
-                match step.nested_program() {
-                    Some(call) if call.target_in(database).is_none_or(is_permitted) => {
-                        self.nested = Some(ringlane_programs::start(call, database));
-                        self.form = reply_context.form;
+                self.form = reply_context.form;
+                let Poll::Ready(nested) =
+                    nested_of(&step, &self.decoder, self.scope, (host, self.now))
+                else {
+                    return ProgramStep::Worked(u32::MAX);
+                };
+                match nested {
+                    Ok(program) => self.nested = Some(program),
+                    Err(reply) => {
+                        encode(&reply_context, &Response::Data(EncodedResp(&reply)), self.now, out)
                     }
-                    Some(_) => DataWriter(out).error(NO_DATABASE),
-                    None => DataWriter(out).error(NOT_ALLOWED),
                 }
             }
             _ => DataWriter(out).error(NOT_ALLOWED),
@@ -312,12 +333,18 @@ impl Runner {
                     });
                 }
                 ProgramStep::Worked(requests) => return ProgramStep::Worked(requests),
+                ProgramStep::Visit(visit) => return ProgramStep::Visit(visit),
                 ProgramStep::NeedsCapacity(_) => Response::OutOfMemory,
                 ProgramStep::Done(response) => response,
             };
         encode(&ReplyContext::plain(self.form), &response, self.now, &mut self.run.buffer);
         self.is_nested_done = true;
         ProgramStep::Worked(1 + quantum::of_input(self.run.buffer.len()))
+    }
+
+    /// As [`Program::visit`].
+    pub(crate) fn visit(&mut self, core: &mut dyn CoreView) -> u32 {
+        self.nested.as_mut().expect("only a tour visits cores").visit(core)
     }
 
     /// As [`Program::replied`].
@@ -349,9 +376,10 @@ impl Runner {
     }
 
     fn finish(&mut self, reply_bytes_max: usize) -> ProgramStep<'_> {
-        self.is_aborted = self.run.is_aborted()
-            || !self.limit_error.is_empty()
-            || matches!(&self.run.buffer[..], [b'-', error @ ..] if error.starts_with(NOT_ALLOWED.as_bytes()));
+        self.is_aborted = self.run.is_aborted() || !self.limit_error.is_empty();
+        if self.scope == LockScope::Cores && self.limit_error == UNDECLARED_KEY {
+            return ProgramStep::Done(Response::Data(EncodedResp(NEEDS_NODE)));
+        }
         if !self.run.buffer.starts_with(self.limit_error.trim_ascii_end()) {
             self.run.buffer = mem::take(&mut self.limit_error);
         } else if self.run.buffer.len() > reply_bytes_max {
@@ -369,4 +397,41 @@ impl Runner {
         }
         ProgramStep::Done(Response::Data(EncodedResp(&self.run.buffer)))
     }
+}
+
+/// The program of a script's command that is no request, or else the command's encoded reply.
+fn nested_of(
+    step: &Step<'_>,
+    decoder: &RespDecoder,
+    scope: LockScope,
+    (host, now): (&ScriptHost, Instant),
+) -> Poll<Result<Box<dyn Program>, Vec<u8>>> {
+    let error = |text: &str| Err(format!("-{text}\r\n").into_bytes());
+    let database = decoder.database();
+    if let Some(call) = step.nested_program() {
+        let is_permitted = |target: Key<'_>| decoder.permits_database(target.database);
+        return Poll::Ready(match call.target_in(database).is_none_or(is_permitted) {
+            true => Ok(ringlane_programs::start(call, database)),
+            false => error(NO_DATABASE),
+        });
+    }
+    let Step::Admin { command, reply_context, .. } = step else {
+        return Poll::Ready(error(NOT_ALLOWED));
+    };
+    if let Err(denial) =
+        decoder.limited_rights().map_or(Ok(()), |it| check_admin(it, command, reply_context))
+    {
+        let name = denial.name();
+        return Poll::Ready(error(&format!("NOPERM this user has no permissions for the {name}")));
+    }
+    if let Some(reply) = host.node.as_ref().and_then(|node| node.reply(command, now)) {
+        return reply.map(Err);
+    }
+    let tour = Tour::of(command, host.pools.len() as u32, host.scripts.next_seed());
+    Poll::Ready(match (tour, scope) {
+        (None, _) => error(NOT_ALLOWED),
+        (Some(_), LockScope::Keys) => error(NOT_IN_CLUSTER),
+        (Some(tour), LockScope::Cores) if tour.uses_keys() => Err(UNDECLARED_KEY.to_vec()),
+        (Some(tour), _) => Ok(Box::new(tour)),
+    })
 }

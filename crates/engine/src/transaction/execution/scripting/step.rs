@@ -19,7 +19,7 @@ use super::{ScriptCall, ScriptHost, ScriptProgram};
 use ringlane_protocol::resp::RespCommand;
 use ringlane_types::call::Arguments;
 use ringlane_types::key::Database;
-use ringlane_types::program::Program;
+use ringlane_types::program::{LockScope, Program};
 use ringlane_types::users::{Rights, User};
 
 /// Encodes unlimited permissions. No list of ACL rules starts with this.
@@ -77,7 +77,15 @@ impl ScriptHost {
         let text = step.next()?;
         let mut runner = self.take(core);
         runner.begin(
-            ScriptCall { command, arguments: step, version3, database, user, cores: 0 },
+            ScriptCall {
+                command,
+                arguments: step,
+                version3,
+                database,
+                user,
+                scope: LockScope::Keys,
+                cores: 0,
+            },
             Some((text, seed)),
         );
         Some(Box::new(ScriptProgram::of(Arc::clone(self), core, runner)))

@@ -1,0 +1,187 @@
+//! Queries to the cores of other nodes, for commands that cover the whole cluster: SCAN, PUBSUB,
+//! the subscriber count of PUBLISH, SCRIPT LOAD and others.
+//!
+//! This module matches replies to queries and gives up on silent nodes. It does not interpret the
+//! queries. Each query ends with exactly one call of [`Effects::end_query`].
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+
+use super::timer::Timer;
+use super::{CHECK_EVERY, ClientRef, Coordinator, Effects};
+use crate::identity::NodeKey;
+use crate::link::{Peer, PeerBuffer, PeerFacts};
+use crate::message::NodeMessage;
+use ringlane_ring::NodeIndex;
+use ringlane_types::channel::ChannelKind;
+use ringlane_types::time::Instant;
+
+/// How long a query waits for its reply.
+const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a node that has missed a reply counts as unreachable, unless it replies earlier.
+const SILENCE: Duration = Duration::from_secs(2);
+/// The link version that introduced [`NodeMessage::Query`].
+const QUERY_LINK_VERSION: u16 = 18;
+
+/// Identifies a query of another node, for the reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerTicket {
+    /// The core that waits for the reply.
+    pub peer: Peer,
+    /// That core's number for the query.
+    pub ticket: u64,
+}
+
+/// A member of the cluster that can be queried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReachableMember {
+    /// The member's position in the view.
+    pub index: NodeIndex,
+    /// The member's key and number of cores; `None` for this node.
+    pub remote: Option<(NodeKey, u16)>,
+}
+
+/// The queries of one core that await a reply. Each holds a slot of a client's pipeline or belongs
+/// to a background task, which bounds their number.
+#[derive(Debug, Default)]
+pub(super) struct Queries {
+    by_ticket: BTreeMap<u64, Query>,
+    last_ticket: u64,
+    /// The nodes that have missed a reply, with the end of their [`SILENCE`].
+    silent: BTreeMap<NodeKey, Instant>,
+}
+
+#[derive(Debug)]
+struct Query {
+    requester: ClientRef,
+    to: Peer,
+    sent_at: Instant,
+}
+
+impl Coordinator {
+    /// The members that can be queried, in the order of the view. `None` if there is no view, or if
+    /// a member is too old for queries.
+    pub fn reachable_members(&self, now: Instant) -> Option<Vec<ReachableMember>> {
+        let topology = &self.topology;
+        let view = topology.view().filter(|_| topology.has_link_version(QUERY_LINK_VERSION))?;
+        let members = view.roster().members().iter().zip(0..).filter_map(|(member, index)| {
+            let remote = match (member.key, member.boot) == (topology.me, topology.boot) {
+                true => None,
+                false if !topology.is_present(member.key, member.boot) => return None,
+                false if self.is_silent(member.key, now) => return None,
+                false => Some((member.key, topology.facts(member.key)?.core_count)),
+            };
+            Some(ReachableMember { index: NodeIndex(index), remote })
+        });
+        Some(members.collect())
+    }
+
+    fn is_silent(&self, node: NodeKey, now: Instant) -> bool {
+        self.queries.silent.get(&node).is_some_and(|until| now < *until)
+    }
+
+    /// Sends a query to a core of a [reachable member](Self::reachable_members).
+    pub fn query(
+        &mut self,
+        (requester, to): (ClientRef, Peer),
+        body: &[u8],
+        now: Instant,
+        effects: &mut impl Effects,
+    ) {
+        let Some(out) = effects.buffer_for(to) else { return effects.end_query(requester, None) };
+        NodeMessage::Query { ticket: self.open_query(requester, to, now), body }.write(out);
+    }
+
+    /// The number of nodes whose subscribers [`Self::publish`] can count.
+    pub fn counting_nodes(&self, now: Instant) -> usize {
+        self.topology.linked().filter(|(node, _)| self.counts_subscribers(*node, now)).count()
+    }
+
+    fn counts_subscribers(&self, node: NodeKey, now: Instant) -> bool {
+        let member = self.view().and_then(|view| view.roster().member(node));
+        member.is_some_and(|member| self.topology.is_present(node, member.boot))
+            && self.topology.has_link_version(QUERY_LINK_VERSION)
+            && !self.is_silent(node, now)
+    }
+
+    /// Sends a message once to each other node, for that node's subscribers. `requesters` is empty,
+    /// or has an entry for each [counting node](Self::counting_nodes) that gets its count.
+    ///
+    /// The channel name selects the receiving core, so the messages of a channel stay in order,
+    /// except that shorter messages overtake a message long enough to be sent in pieces
+    /// ([`LONG_BYTES`](crate::flow::LONG_BYTES)). A node whose link queue is full misses the
+    /// message.
+    pub fn publish(
+        &mut self,
+        (kind, channel, message): (ChannelKind, &[u8], &[u8]),
+        mut requesters: impl Iterator<Item = ClientRef>,
+        now: Instant,
+        effects: &mut impl Effects,
+    ) {
+        let is_shard = kind == ChannelKind::Shard;
+        let peer = |(node, facts): (_, &PeerFacts)| Peer { node, core: facts.core_of(channel) };
+        for to in self.topology.linked().map(peer).collect::<Vec<_>>() {
+            let requester = self.counts_subscribers(to.node, now).then(|| requesters.next());
+            match (effects.request_buffer(to, channel.len() + message.len()), requester.flatten()) {
+                (PeerBuffer::Open(out), requester) => {
+                    self.counters.messages_published += 1;
+                    match requester.map(|it| self.open_query(it, to, now)) {
+                        Some(ticket) => {
+                            NodeMessage::CountedPublish { ticket, is_shard, channel, message }
+                        }
+                        None => NodeMessage::Publish { is_shard, channel, message },
+                    }
+                    .write(out);
+                }
+                (buffer, requester) => {
+                    self.counters.messages_dropped += u64::from(matches!(buffer, PeerBuffer::Full));
+                    requester.into_iter().for_each(|it| effects.end_query(it, None));
+                }
+            }
+        }
+    }
+
+    fn open_query(&mut self, requester: ClientRef, to: Peer, now: Instant) -> u64 {
+        self.timers.bring_forward(Timer::Queries, now.after(CHECK_EVERY));
+        self.queries.last_ticket += 1;
+        let ticket = self.queries.last_ticket;
+        self.queries.by_ticket.insert(ticket, Query { requester, to, sent_at: now });
+        ticket
+    }
+
+    pub(super) fn on_query_reply(
+        &mut self,
+        PeerTicket { peer, ticket }: PeerTicket,
+        body: &[u8],
+        effects: &mut impl Effects,
+    ) {
+        self.queries.silent.remove(&peer.node);
+        if let Entry::Occupied(query) = self.queries.by_ticket.entry(ticket)
+            && query.get().to == peer
+        {
+            effects.end_query(query.remove().requester, Some(body));
+        }
+    }
+
+    /// Ends the queries whose node is gone or has not replied in time.
+    pub(super) fn expire_queries(&mut self, now: Instant, effects: &mut impl Effects) {
+        if !self.timers.is_due(Timer::Queries, now) {
+            return;
+        }
+        let Queries { by_ticket, silent, .. } = &mut self.queries;
+        silent.retain(|_, until| now < *until);
+        by_ticket.retain(|_, query| {
+            let is_late = now.distance(query.sent_at) >= REPLY_TIMEOUT;
+            if is_late {
+                silent.insert(query.to.node, now.after(SILENCE));
+            }
+            let has_failed = is_late || !self.topology.peers.is_present(query.to.node);
+            if has_failed {
+                effects.end_query(query.requester, None);
+            }
+            !has_failed
+        });
+        self.timers.set(Timer::Queries, (!by_ticket.is_empty()).then(|| now.after(CHECK_EVERY)));
+    }
+}

@@ -1,0 +1,79 @@
+//! Makes MGET, MSET, DEL, EXISTS and similar commands atomic on a standalone node.
+//!
+//! If this thread runs all cores and nothing is locked, a short command executes key by key on the
+//! usual request path, without a pause. Any other is a transaction of one command, and a read is
+//! [scattered](super::super::scatter). A read whose reply is very long is streamed key by key
+//! instead, and is then not atomic.
+
+use super::resp;
+use crate::defer::COPIED_BYTES_MAX;
+use crate::{Engine, Outbox, Session};
+use ringlane_protocol::resp::RespCommand;
+use ringlane_types::call::Arguments;
+use ringlane_types::command::Access;
+use ringlane_types::key::Key;
+
+/// Maximum arguments and bytes of a command that executes without a pause.
+const AT_ONCE_ARGUMENTS: u32 = 512;
+const AT_ONCE_BYTES: usize = 256 << 10;
+/// The longest reply to a read that is collected whole.
+pub(super) const ATOMIC_REPLY_BYTES_MAX: usize = 8 << 20;
+
+impl Engine {
+    /// Whether a command with `count` arguments is atomic if it executes key by key now. If so,
+    /// the connection's decoder splits it next.
+    pub(crate) fn splits_multi_key(
+        &mut self,
+        session: &mut Session,
+        (command, arguments, count): (RespCommand, Arguments<'_>, u32),
+        outbox: &mut impl Outbox,
+    ) -> bool {
+        let (cores, here) = (self.router.config().core_count, self.router.core());
+        let writes = command.spec().command.access > Access::Read;
+        let is_free = |engine: &Engine| {
+            let shard = &engine.storage.shard;
+            // The log keeps the changes of several cores together only for a transaction.
+            !engine.has_locks()
+                && (cores == 1 || engine.allows_shortcut() && !(writes && shard.has_journal()))
+                && (command != RespCommand::MSet || shard.can_store(count as usize, AT_ONCE_BYTES))
+        };
+        let is_short = count <= AT_ONCE_ARGUMENTS && arguments.0.len() <= AT_ONCE_BYTES;
+        if !is_short
+            || outbox.pressure_level() > 0
+            || !self.storage.shard.may_pin()
+            || !is_free(self)
+        {
+            return false;
+        }
+        let mut has_long_values = false;
+        for core in (0..cores).filter(|core| *core != here) {
+            let Some(neighbour) = outbox.neighbour(core, false).filter(|it| is_free(it)) else {
+                return false;
+            };
+            has_long_values |= neighbour.storage.shard.has_chunks_above(COPIED_BYTES_MAX);
+        }
+        let decoder = resp(&mut session.decoder);
+        // A neighbour's long value would take the mesh.
+        let is_long = |bytes| {
+            let key = Key { database: decoder.database(), bytes };
+            let shard = outbox.neighbour_shard(self.router.core_of(key));
+            shard.is_some_and(|it| it.is_longer(bytes, self.stored_hash(key), COPIED_BYTES_MAX))
+        };
+        if command == RespCommand::MGet && has_long_values && { arguments }.any(is_long) {
+            return false;
+        }
+        if writes && cores > 1 {
+            self.transactions.spanning_writes.record();
+        }
+        decoder.split_next();
+        true
+    }
+}
+
+/// Encodes a command with `count` arguments as a transaction's queue holds it.
+pub(super) fn queued(command: RespCommand, arguments: Arguments<'_>, count: u32) -> Vec<u8> {
+    let mut queue = format!("*{}\r\n", count + 1).into_bytes();
+    Arguments::push(&mut queue, command.spec().command.name.as_bytes());
+    queue.extend_from_slice(arguments.0);
+    queue
+}

@@ -1,0 +1,129 @@
+//! Stores a collection's *long block*, one that exceeds the largest chunk, as a list of *parts*.
+//!
+//! The collection knows only the block's *anchor*, a chunk that is smaller than any ordinary block.
+//! The anchor and the parts are pieces of the collection's item, so they are counted, evicted and
+//! moved like ordinary blocks. A reader gets a contiguous copy.
+//!
+//! ```text
+//! anchor    first part u32 | capacity u32 | used bytes u32, in persistent memory
+//! part      next part u32, or 0 | bytes
+//! ```
+//!
+//! Rejected alternative: a run of adjacent pages, which a full shard would have to clear first.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use super::Items;
+use crate::PIECE_HEADER_BYTES;
+use crate::item::{self, read_u32, write_u32};
+use crate::slab::Slab;
+use ringlane_collections::{BlockId, Collection};
+use ringlane_types::request::ItemRef;
+
+/// Every ordinary block has a chunk of at least this size.
+pub(crate) const ORDINARY_CHUNK_BYTES_MIN: usize = 1 << 10;
+/// Bytes of an anchor, and of a part before its content.
+pub(crate) const ANCHOR_BYTES: usize = PIECE_HEADER_BYTES + 12;
+pub(crate) const PART_HEADER_BYTES: usize = PIECE_HEADER_BYTES + 4;
+
+/// The offset of the `number`th word after a piece's header.
+fn word_at(piece: ItemRef, number: usize) -> usize {
+    item::offset(piece) + PIECE_HEADER_BYTES + 4 * number
+}
+
+/// The part that follows an anchor or another part.
+pub(crate) fn next_part(memory: &[u8], piece: ItemRef) -> Option<ItemRef> {
+    Some(ItemRef(read_u32(memory, word_at(piece, 0)))).filter(|part| part.0 != 0)
+}
+
+pub(crate) fn set_next_part(memory: &mut [u8], piece: ItemRef, part: Option<ItemRef>) {
+    write_u32(memory, word_at(piece, 0), part.map_or(0, |part| part.0));
+}
+
+pub(crate) fn capacity(memory: &[u8], anchor: ItemRef) -> usize {
+    read_u32(memory, word_at(anchor, 1)) as usize
+}
+
+pub(crate) fn set_capacity(memory: &mut [u8], anchor: ItemRef, bytes: usize) {
+    write_u32(memory, word_at(anchor, 1), bytes as u32);
+}
+
+/// The used bytes, which are too many for a label.
+pub(crate) fn used_bytes(memory: &[u8], anchor: ItemRef) -> u32 {
+    read_u32(memory, word_at(anchor, 2))
+}
+
+pub(crate) fn set_used_bytes(memory: &mut [u8], anchor: ItemRef, bytes: u32) {
+    write_u32(memory, word_at(anchor, 2), bytes);
+}
+
+impl Slab {
+    #[inline]
+    pub(crate) fn is_long_block(&self, block: BlockId) -> bool {
+        self.chunk_bytes_of(ItemRef(block.0)) < ORDINARY_CHUNK_BYTES_MIN
+    }
+
+    /// The parts of a block, in order. An ordinary block has none.
+    pub(crate) fn parts_of(&self, block: BlockId) -> impl Iterator<Item = ItemRef> {
+        let next = |piece: &ItemRef| next_part(self.memory(), *piece);
+        let first = Some(ItemRef(block.0)).filter(|_| self.is_long_block(block));
+        std::iter::successors(first.as_ref().and_then(next), next)
+    }
+
+    /// All chunks of a block.
+    pub(crate) fn chunks_of(&self, block: BlockId) -> impl Iterator<Item = ItemRef> {
+        [ItemRef(block.0)].into_iter().chain(self.parts_of(block))
+    }
+
+    /// Where the content of a part is.
+    pub(crate) fn content_of(&self, part: ItemRef) -> Range<usize> {
+        item::offset(part) + PART_HEADER_BYTES..item::offset(part) + self.chunk_bytes_of(part)
+    }
+
+    /// All bytes of a block, which are copied if the block is long.
+    pub(crate) fn block_bytes(&self, block: BlockId) -> Cow<'_, [u8]> {
+        let (memory, chunk) = (self.memory(), ItemRef(block.0));
+        if !self.is_long_block(block) {
+            let whole = &memory[item::offset(chunk)..][..self.chunk_bytes_of(chunk)];
+            return Cow::Borrowed(&whole[PIECE_HEADER_BYTES..]);
+        }
+        let capacity = capacity(memory, chunk);
+        let mut bytes = Vec::with_capacity(capacity);
+        for part in self.parts_of(block) {
+            let content = &memory[self.content_of(part)];
+            bytes.extend_from_slice(&content[..content.len().min(capacity - bytes.len())]);
+        }
+        Cow::Owned(bytes)
+    }
+
+    /// Frees all chunks of a block.
+    pub(crate) fn free_block(&mut self, block: BlockId) {
+        let mut part = self.parts_of(block).next();
+        self.free(ItemRef(block.0));
+        while let Some(chunk) = part {
+            part = next_part(self.memory(), chunk);
+            self.free(chunk);
+        }
+    }
+
+    /// Each part of a collection's long blocks, with the chunk that links to it.
+    pub(crate) fn part_links(
+        &self,
+        collection: &Collection,
+    ) -> impl Iterator<Item = (ItemRef, ItemRef)> {
+        collection.blocks().flat_map(|block| self.chunks_of(block).zip(self.parts_of(block)))
+    }
+}
+
+impl Items {
+    /// Moves the part that `before` links to into the allocated chunk `to`, of the same class.
+    pub(crate) fn move_part(&mut self, before: ItemRef, to: ItemRef) {
+        let from = next_part(self.slab.memory(), before).expect("the chunk links to a part");
+        assert_eq!(self.slab.class_of(from), self.slab.class_of(to), "a part fills its chunk");
+        self.copy_chunk(from, to);
+        set_next_part(self.slab.memory_mut(), before, Some(to));
+        self.label_moved(to, None);
+        self.slab.free(from);
+    }
+}

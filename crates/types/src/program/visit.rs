@@ -1,0 +1,45 @@
+//! Lets a program examine a whole core, for commands such as KEYS and PUBSUB inside a transaction or
+//! script.
+
+use crate::ValueType;
+use crate::channel::ChannelKind;
+use crate::key::{Database, Databases};
+
+/// A program's wish to see a core.
+#[derive(Clone, Copy, Debug)]
+pub struct Visit {
+    /// The core.
+    pub core: u32,
+    /// Whether the program flushes or swaps databases there, which commits its earlier writes.
+    pub commits: bool,
+}
+
+/// What a visiting program can do with a core. Keys need the lock on the whole node.
+pub trait CoreView {
+    /// The number of keys in a database.
+    fn key_count(&self, database: Database) -> u64;
+    /// A position for `scan_keys`, at `share / 2^32` of the way.
+    fn scan_position(&self, share: u32) -> u64;
+    /// Visits a database's keys among about `count` records. Returns the next position.
+    fn scan_keys(
+        &self,
+        database: Database,
+        from: (u64, usize),
+        visit: &mut dyn FnMut(&[u8], ValueType),
+    ) -> Option<u64>;
+    /// Removes all keys of these databases.
+    fn flush(&mut self, databases: Databases);
+    /// Exchanges the keys of two databases.
+    fn swap(&mut self, databases: [Database; 2]);
+    /// The number of subscribers of a channel or pattern.
+    fn subscribers(&self, kind: ChannelKind, name: &[u8]) -> usize;
+    /// The number of clients that a message on this channel would reach.
+    fn receivers(&self, kind: ChannelKind, channel: &[u8]) -> usize;
+    /// Visits some names that have subscribers. Returns the next position.
+    fn scan_channels(
+        &self,
+        kind: ChannelKind,
+        from: usize,
+        visit: &mut dyn FnMut(&[u8]),
+    ) -> Option<usize>;
+}

@@ -1,0 +1,48 @@
+//! The cursor of SCAN, which stays below 2^53 so that JavaScript and Lua can hold it in a double.
+//!
+//! ```text
+//! node:16 | core:8 | position:29
+//! ```
+
+/// Bits of a position in a shard's scan. They cover 2^28 buckets, half of the largest shard.
+const POSITION_BITS: u32 = 29;
+const CORE_BITS: u32 = 8;
+
+/// Where a scan continues.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyCursor {
+    /// Identifies a node of a cluster; 0 on a standalone node.
+    pub node: u32,
+    /// The core of that node.
+    pub core: u32,
+    /// The position in that core's shard.
+    pub position: u64,
+}
+
+impl KeyCursor {
+    /// Decodes any number that a client sends.
+    pub fn of(number: u64) -> Self {
+        Self {
+            node: (number >> (POSITION_BITS + CORE_BITS)) as u32,
+            core: (number >> POSITION_BITS) as u32 % (1 << CORE_BITS),
+            position: number % (1 << POSITION_BITS),
+        }
+    }
+
+    /// The number that the client gets.
+    pub fn number(self) -> u64 {
+        debug_assert!(self.position >> POSITION_BITS == 0 && self.core >> CORE_BITS == 0);
+        (u64::from(self.node) << CORE_BITS | u64::from(self.core)) << POSITION_BITS | self.position
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_greatest_cursor_is_exact_in_a_double() {
+        let cursor = KeyCursor { node: u16::MAX.into(), core: 255, position: (1 << 29) - 1 };
+        assert_eq!(KeyCursor::of(cursor.number() as f64 as u64), cursor);
+    }
+}
