@@ -185,3 +185,24 @@ fn pylibmc_is_served_through_a_tunnel_that_verifies_certificates() {
 fn the_console_works_in_a_browser() {
     run("console.py");
 }
+
+#[test]
+fn applications_meet_no_limit_on_a_node_without_flags() {
+    run("redis_limits.py");
+}
+
+#[test]
+fn a_cluster_looks_like_one_redis_server() {
+    run("redis_one_server.py");
+}
+
+#[test]
+fn random_commands_get_the_replies_of_valkey() {
+    run("differential_test.py");
+}
+
+#[test]
+#[ignore = "full tier: seventeen libraries on one node and on three"]
+fn applications_on_real_libraries_run_unmodified() {
+    run("applications.py");
+}

@@ -6,7 +6,7 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use ringlane_snapshot::{FORMAT_VERSION, SnapshotManifest, SnapshotOrigin};
+use ringlane_snapshot::{SnapshotManifest, SnapshotOrigin};
 use ringlane_sys::snapshot_directory::{self as directory, Generation};
 use ringlane_types::ValueType;
 use ringlane_types::time::{Deadline, Instant};
@@ -174,7 +174,8 @@ fn inspect(generation: &Generation) -> Result<String, String> {
     let (release, begun, cores) = (&manifest.release, date(manifest.begun), manifest.files.len());
     let _ = writeln!(
         text,
-        "format {FORMAT_VERSION}, by ringlane {release} running since {}",
+        "format {}, by ringlane {release} running since {}",
+        manifest.format,
         date(manifest.boot)
     );
     let _ = writeln!(

@@ -134,7 +134,10 @@ fn score_bound(text: &[u8], is_end: bool) -> Result<Bound<'_>, Refusal> {
         [b'(', rest @ ..] => (rest, true),
         _ => (text, false),
     };
-    let score = scores::read(text).ok_or("ERR min or max is not a float")?;
+    // Unlike a score, a bound may overflow, and an empty bound is 0.
+    let rounded = || str::from_utf8(text).ok()?.parse().ok().filter(|it: &f64| !it.is_nan());
+    let score = scores::read(text).or_else(rounded).or(text.is_empty().then_some(0.0));
+    let score = score.ok_or("ERR min or max is not a float")?;
     Ok(Bound::Score(score, is_end != excludes))
 }
 

@@ -4,7 +4,7 @@ use ringlane_types::call::integer;
 use ringlane_types::data::DataWriter;
 
 /// Whole numbers below this are written without an exponent.
-const WHOLE_MAX: f64 = (1u64 << 52) as f64;
+const WHOLE_MAX: f64 = (1u64 << 62) as f64;
 
 /// Formats a score as Redis does: the shortest text that parses to the same number.
 pub fn written(score: f64) -> String {

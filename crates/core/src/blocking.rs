@@ -88,6 +88,11 @@ impl BlockedPops {
         Self { queues: KeyQueues::new(config), ..Self::default() }
     }
 
+    /// See [`BlockedClients::key_counts`](ringlane_engine::BlockedClients::key_counts).
+    pub(crate) fn key_counts(&self) -> [u64; 2] {
+        self.queues.lists.key_counts()
+    }
+
     /// The number of blocked clients on this core.
     pub(crate) fn len(&self) -> usize {
         self.waiters.len()

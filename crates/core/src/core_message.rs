@@ -344,6 +344,8 @@ pub enum CoreReply {
     Found(bool),
     /// Whether a page moves.
     Reassigned(ReassignOutcome),
+    /// The core's subscriber count for each name.
+    Subscribers(Vec<usize>),
     /// A batch of the core's keys, channels or connections.
     Slice(Slice),
     /// The core cannot list its share of the cluster's keys now.

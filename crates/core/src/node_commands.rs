@@ -238,6 +238,9 @@ impl NodeCommands {
                 }
             }
             CoreReply::Slice(slice) => return self.on_slice(cx, number, Some(slice), mesh),
+            CoreReply::Subscribers(counts) => {
+                return self.on_slice(cx, number, Some(channel_queries::slice_of(&counts)), mesh);
+            }
             CoreReply::Unlisted => return self.on_slice(cx, number, None, mesh),
             CoreReply::Items { lines, count, next } => {
                 return self.on_items(cx, number, &lines, count, next, mesh);

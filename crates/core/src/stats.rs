@@ -50,6 +50,7 @@ pub(crate) struct StatsSources<'s> {
     pub(crate) thread: usize,
     pub(crate) watchers: usize,
     pub(crate) blocked_clients: usize,
+    pub(crate) blocking_keys: [u64; 2],
 }
 
 impl Statistics {
@@ -145,6 +146,7 @@ impl Statistics {
             peak_bytes: self.peak_bytes,
             database_items: by_known_numbers(cx.engine, shard.database_items()),
             expiring_items: by_known_numbers(cx.engine, shard.expiring_items()),
+            blocking_keys: sources.blocking_keys,
             blocked_clients: sources.blocked_clients as u64,
             classes: shard.class_stats(cx.now),
             curr_connections: u64::from(cx.clients.table().count()),

@@ -86,6 +86,12 @@ fn foreign_bytes(key: &KeyBuf, waiter: Waiter) -> usize {
 }
 
 impl BlockedClients {
+    /// The number of keys with blocked clients, and of those with a blocked consumer of a group.
+    pub fn key_counts(&self) -> [u64; 2] {
+        let with_groups = self.by_key.values().filter(|list| !list.lines.is_empty()).count();
+        [self.by_key.len() as u64, with_groups as u64]
+    }
+
     /// Creates the queues of a cluster node, with a memory limit for other nodes' clients.
     pub fn in_cluster(foreign_bytes_max: usize) -> Self {
         Self { foreign_bytes_max: Some(foreign_bytes_max), ..Self::default() }

@@ -12,9 +12,9 @@
 use ringlane_types::call::CommonForm;
 use ringlane_types::data::DataWriter;
 
-/// Maximum [steps](common_steps) of one comparison: enough for two values of 11,585 bytes, which is
-/// Redis' limit. That blocks a core for a few milliseconds.
-pub const COMMON_STEPS_MAX: usize = 2_200_000;
+/// Maximum [steps](common_steps) of one comparison: enough for two values of 15,000 bytes, which
+/// Redis refuses. That blocks a core for a few milliseconds.
+pub const COMMON_STEPS_MAX: usize = 4_000_000;
 
 /// Redis' error message for values that are too long; Redis has a different limit.
 pub const COMMON_TOO_LONG: &str = "ERR String too long for LCS";
@@ -215,7 +215,7 @@ mod tests {
     fn values_can_be_compared_that_have_a_few_thousand_bytes() {
         let (first, second) = (vec![b'a'; 2000], vec![b'b'; 2000]);
         assert_eq!(reply(CommonForm::Length, [&first, &second]), b":0\r\n");
-        assert!(common_steps(12_000, 12_000) > COMMON_STEPS_MAX);
+        assert!(common_steps(16_000, 16_000) > COMMON_STEPS_MAX);
         assert!(common_steps(1, 4 << 20) > COMMON_STEPS_MAX, "each byte is looked at");
         assert!(common_steps(usize::MAX, usize::MAX) > COMMON_STEPS_MAX);
     }

@@ -35,7 +35,7 @@ impl fmt::Display for JournalFault {
             }
             Self::OtherFormat { segment, format } => write!(
                 f,
-                "has format {format} in segment {segment}, and this release reads format {FORMAT_VERSION}"
+                "has format {format} in segment {segment}, and this release reads formats up to {FORMAT_VERSION}"
             ),
             Self::Missing(segment) => write!(f, "lacks segment {segment}"),
             Self::Gap => write!(f, "does not reach back to the snapshot"),

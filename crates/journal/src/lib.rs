@@ -40,8 +40,9 @@ pub use replay::JournalReplay;
 pub use segment::OPENING_BYTES;
 pub use writer::{JournalWriter, SegmentOrigin};
 
-/// The version of the format that is written, and the only one that is read.
-const FORMAT_VERSION: u32 = 1;
+/// The version of the format that is written. Version 2 has the layout of version 1, which is read
+/// too, and adds the contents of snapshot format 3 and commands such as HSETEX and XSETID.
+const FORMAT_VERSION: u32 = 2;
 
 /// Storage for numbered segments. Only synced data survives a power cut.
 pub trait JournalDisk {

@@ -73,8 +73,8 @@ impl Opening {
         input.take(OPENING_BYTES).read_to_end(&mut bytes)?;
         let damaged = JournalFault::Damaged { segment: number, at: 0 };
         Ok(match Self::decode(&bytes) {
-            Ok((FORMAT_VERSION, opening)) if opening.number == number => Ok(opening),
-            Ok((FORMAT_VERSION, _)) | Err(_) => Err(damaged),
+            Ok((1..=FORMAT_VERSION, opening)) if opening.number == number => Ok(opening),
+            Ok((1..=FORMAT_VERSION, _)) | Err(_) => Err(damaged),
             Ok((format, _)) => Err(JournalFault::OtherFormat { segment: number, format }),
         })
     }

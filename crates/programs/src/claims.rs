@@ -36,6 +36,10 @@ impl Claim {
             ids.push(id);
             arguments.next();
         }
+        if ids.is_empty() {
+            // No entry has this id, but the request checks the group and the options.
+            ids.push(StreamId(0));
+        }
         let options = arguments.0.to_vec();
         Ok(Self { head, ids, options, done: 0, claimed: JoinedList::default() })
     }

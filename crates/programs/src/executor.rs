@@ -61,7 +61,7 @@ pub trait Keyspace {
         _visit: Visit,
         _look: &mut dyn FnMut(&mut dyn CoreView) -> u32,
     ) -> Result<(), Self::Stop> {
-        unreachable!("only the programs of a standalone node visit cores")
+        unreachable!("no program of this keyspace visits cores")
     }
 }
 

@@ -60,7 +60,10 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
                 TransactionCommand::Execute => (consumed, Access::None),
                 TransactionCommand::Watch(_) => (consumed, Access::Read),
                 // Each command of a script is looked at when it is called.
-                TransactionCommand::Script(command, _) => (consumed, command.spec().command.access),
+                TransactionCommand::Script(command, _)
+                | TransactionCommand::MultiKey(command, ..) => {
+                    (consumed, command.spec().command.access)
+                }
                 TransactionCommand::Program(call) => {
                     (consumed, if call.writes() { Access::Write } else { Access::Read })
                 }
@@ -102,12 +105,16 @@ fn needed_for(query: &RespQuery<'_>) -> Categories {
     match query {
         RespQuery::Hello | RespQuery::ClientId | RespQuery::ClientInfo => Categories::CONNECTION,
         RespQuery::Redirect(_) => Categories::CONNECTION,
-        RespQuery::Clients(..) | RespQuery::Pause(_) | RespQuery::Unblock { .. } => {
+        RespQuery::Clients(..) | RespQuery::Pause { .. } | RespQuery::Unblock { .. } => {
             ADMIN.and(Categories::CONNECTION)
         }
         RespQuery::Config(_) | RespQuery::SetConfig(_) => ADMIN,
         RespQuery::Monitor(_) => ADMIN,
-        RespQuery::Acl(super::resp::AclQuery::WhoAmI) => Categories::SLOW,
+        RespQuery::Shutdown { .. } => ADMIN,
+        RespQuery::Sentinel(_) | RespQuery::AwaitLog { .. } => Categories::SLOW,
+        RespQuery::Acl(super::resp::AclQuery::WhoAmI | super::resp::AclQuery::Password(_)) => {
+            Categories::SLOW
+        }
         RespQuery::Acl(_) => ADMIN,
         RespQuery::Save(_) => ADMIN,
         RespQuery::Histograms(_) | RespQuery::SlowLog(_) => ADMIN,

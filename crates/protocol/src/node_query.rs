@@ -191,6 +191,10 @@ pub enum StallQuery<'b> {
 /// A subcommand of ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AclQuery<'b> {
+    /// GETUSER.
+    Get(&'b [u8]),
+    /// DRYRUN, with the user's name and the command.
+    DryRun(&'b [u8], Arguments<'b>),
     /// GENPASS, with this many bits.
     Password(usize),
     /// The user of the connection.

@@ -39,6 +39,7 @@ mod chunks;
 mod copying;
 pub(crate) mod field_expiry;
 mod gathered;
+mod group_changes;
 mod hits;
 mod moving;
 pub(crate) mod ready_keys;
@@ -75,6 +76,7 @@ pub(super) struct Collections {
 
     /// The continuation that the next request resumes.
     lent: Option<Continuation>,
+    group_changes: group_changes::GroupChanges,
     /// Whether other long commands are deferred.
     puts_off_long: bool,
     replication: Replication,
@@ -113,6 +115,7 @@ impl Collections {
             filled: Vec::new(),
 
             lent: None,
+            group_changes: Default::default(),
             puts_off_long: false,
             replication: Replication::default(),
             thresholds: Thresholds::default(),
@@ -196,11 +199,11 @@ impl Shard {
             long.before = head.map(|head| head.version);
         }
         let has_changed = self.run_slice(call, head, &mut collection, &mut long, now);
-        if call.function.is_about_groups() {
-            ringlane_collections::name_missing_group(call, request.key, &mut self.scratch.reply);
-        }
         let mut has_elements = collection.count() > 0;
         let is_kept = self.return_collection(request, found, collection, has_changed, now);
+        if call.function.is_about_groups() {
+            self.end_group_call(request, call, head.filter(|_| has_changed));
+        }
         self.expiry.timed_call.clear();
         if long.is_timed && (has_changed || long.has_changed) && !long.progress.is_paused() {
             has_elements = self.end_timed_call(request, (call, &long), now);
@@ -242,6 +245,16 @@ impl Shard {
             return Response::Data(EncodedResp(&self.scratch.reply));
         };
         Response::ReplyTooLarge { value_bytes, request: &[] }
+    }
+
+    /// Completes a command about consumer groups, which has `changed` the stream with this head.
+    fn end_group_call(&mut self, request: &Request<'_>, call: &Call<'_>, changed: Option<Head>) {
+        ringlane_collections::name_missing_group(call, request.key, &mut self.scratch.reply);
+        if let Some(old) = changed
+            && let Some((_, new)) = self.items.find_any(request.key, request.hash)
+        {
+            self.collections.group_changes.record(request.hash, old.version, new.version);
+        }
     }
 
     /// The item that a command works on at `time`, if there is one, and its type.
@@ -493,6 +506,14 @@ impl Shard {
         self.scratch.reply.clear();
         DataWriter(&mut self.scratch.reply).integer(bytes as i64);
         Response::Data(EncodedResp(&self.scratch.reply))
+    }
+}
+
+impl crate::Shard {
+    /// Whether the key is a stream of which only the consumer groups have changed from the CAS
+    /// token `old` to its `current` one.
+    pub fn has_only_group_changes(&self, hash: KeyHash, old: u64, current: u64) -> bool {
+        self.collections.group_changes.are_all_since(hash, old, current)
     }
 }
 

@@ -85,22 +85,6 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_is_rounded_down_to_seconds_beyond_twenty_days_and_once_only() {
-        let now = Instant::from_millis(1_700_000_000_123);
-        for (ahead, kept) in [
-            (EXACT_MILLIS, now.as_millis() + EXACT_MILLIS),
-            (EXACT_MILLIS + 1000, (now.as_millis() + EXACT_MILLIS + 1000) / 1000 * 1000),
-        ] {
-            let read = rounded(Deadline::from_millis(now.as_millis() + ahead), now);
-            assert_eq!(read.as_millis(), kept);
-            assert_eq!(rounded(read, now), read);
-        }
-        assert!(rounded(Deadline::NEVER, now).is_never());
-        let farthest = rounded(Deadline::from_millis(u64::MAX - 1), now);
-        assert_eq!(rounded(farthest, now), farthest);
-    }
-
-    #[test]
     fn a_deadline_beyond_68_years_is_cut_but_not_passed() {
         let read = decode(
             encode(Deadline::from_millis(u64::MAX - 1), 1_700_000_000_000),

@@ -105,8 +105,17 @@ fn a_file_and_its_manifest_have_these_bytes() {
     let [boot, begun, ended] = [1, 2, 3].map(Instant::from_millis);
     let origin = SnapshotOrigin { node: "a".into(), ring: 12, hash_seed: 0xabcd };
     let (release, files) = ("0.1.0".into(), vec![file]);
-    let manifest =
-        SnapshotManifest { id: ID, release, origin, boot, begun, ended, is_final: true, files };
+    let manifest = SnapshotManifest {
+        format: crate::FORMAT_VERSION,
+        id: ID,
+        release,
+        origin,
+        boot,
+        begun,
+        ended,
+        is_final: true,
+        files,
+    };
     assert_eq!(*writer.out(), [BEFORE, RECORDS, AFTER].map(bytes).concat());
     assert_eq!(manifest.encode(), bytes(MANIFEST));
     assert_eq!(SnapshotManifest::decode(&bytes(MANIFEST)), Ok(manifest));

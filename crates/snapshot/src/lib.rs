@@ -39,8 +39,11 @@ pub use merging::{MergeChoice, RecordPlace};
 pub use record::{SavedItem, SavedRecord, SavedRecords, put_element, saved_elements};
 pub use selection::{LoadSelection, LoadVerdict};
 
-/// The version of the format that is written, and the only one that is read.
-pub const FORMAT_VERSION: u32 = 2;
+/// The version of the format that is written. Version 3 has the layout of version 2, and adds the
+/// empty key, elements above 512 KiB and the counters of streams.
+pub const FORMAT_VERSION: u32 = 3;
+/// The oldest version that is read.
+const FORMAT_VERSION_MIN: u32 = 2;
 
 /// Why a file cannot be used. Its text continues a sentence that begins with the file's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +69,10 @@ impl fmt::Display for SnapshotFault {
         match self {
             Self::Foreign => write!(f, "is not a Ringlane snapshot file"),
             Self::OtherVersion(version) => {
-                write!(f, "has format {version}, and this release reads format {FORMAT_VERSION}")
+                write!(
+                    f,
+                    "has format {version}, and this release reads formats up to {FORMAT_VERSION}"
+                )
             }
             Self::Misplaced => write!(f, "is not the file that the manifest describes"),
             Self::Truncated => write!(f, "is truncated"),
@@ -97,12 +103,12 @@ impl From<CodecError> for SnapshotFault {
 }
 
 /// Checks the magic number and version, with which files of this and all later formats begin.
-fn check_opening(reader: &mut Reader<'_>, magic: &[u8; 8]) -> Result<(), SnapshotFault> {
+fn check_opening(reader: &mut Reader<'_>, magic: &[u8; 8]) -> Result<u32, SnapshotFault> {
     if reader.array().map_err(|_| SnapshotFault::Truncated)? != *magic {
         return Err(SnapshotFault::Foreign);
     }
     match reader.u32().map_err(|_| SnapshotFault::Truncated)? {
-        FORMAT_VERSION => Ok(()),
+        version @ FORMAT_VERSION_MIN..=FORMAT_VERSION => Ok(version),
         other => Err(SnapshotFault::OtherVersion(other)),
     }
 }

@@ -10,7 +10,7 @@ use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::wire::{Reader, Writer};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{FORMAT_VERSION, SavedItem, SnapshotFault, check_opening};
+use crate::{SavedItem, SnapshotFault, check_opening};
 
 const MAGIC: &[u8; 8] = b"RLSNAP-M";
 const LENGTH_AT: usize = 12;
@@ -23,6 +23,8 @@ const ITEM_OVERHEAD_BYTES: usize = 40;
 /// The manifest of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotManifest {
+    /// The version of the snapshot's format.
+    pub format: u32,
     /// A random id that all files of the snapshot carry.
     pub id: u64,
     /// The release that wrote the snapshot.
@@ -165,7 +167,7 @@ impl SnapshotManifest {
     /// Encodes the manifest file.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
-        out.put_u32(FORMAT_VERSION);
+        out.put_u32(self.format);
         out.put_u32(0);
         out.put_u64(self.id);
         out.put_short(self.release.as_bytes());
@@ -191,7 +193,7 @@ impl SnapshotManifest {
     /// Decodes and verifies a manifest file.
     pub fn decode(bytes: &[u8]) -> Result<Self, SnapshotFault> {
         let mut reader = Reader::new(bytes);
-        check_opening(&mut reader, MAGIC)?;
+        let format = check_opening(&mut reader, MAGIC)?;
         if !reader.u32().is_ok_and(|length| length as usize <= bytes.len()) {
             return Err(SnapshotFault::Truncated);
         }
@@ -212,7 +214,7 @@ impl SnapshotManifest {
         if files.is_empty() || reader.left() != checksum.len() {
             return Err(SnapshotFault::Malformed);
         }
-        Ok(Self { id, release, origin, boot, begun, ended, is_final, files })
+        Ok(Self { format, id, release, origin, boot, begun, ended, is_final, files })
     }
 
     /// Sums `of` over the snapshot's files.

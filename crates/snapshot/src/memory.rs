@@ -190,7 +190,7 @@ impl MemoryHeader {
         out
     }
 
-    /// Decodes a header of this `format` from the start of `bytes`.
+    /// Decodes a header of this `format` from the start of `bytes`. Format 2 is valid as format 3.
     ///
     /// # Errors
     /// If the header is missing, damaged or of another format.
@@ -199,7 +199,9 @@ impl MemoryHeader {
         match (reader.array()?, reader.u32()?) {
             ([0, 0, 0, 0, 0, 0, 0, 0], _) => return Err(MemoryRefusal::Unfinished),
             (magic, _) if magic != *MAGIC => return Err(MemoryRefusal::Damaged),
-            (_, other) if other != format => return Err(MemoryRefusal::OtherFormat(other)),
+            (_, other) if other != format && (other, format) != (2, 3) => {
+                return Err(MemoryRefusal::OtherFormat(other));
+            }
             _ => {}
         }
         let (cores, item_bytes_max, databases) = (reader.u32()?, reader.u32()?, reader.u32()?);

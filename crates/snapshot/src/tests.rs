@@ -66,7 +66,17 @@ fn manifest(summary: CoreSummary) -> SnapshotManifest {
     let (files, release) = (vec![CoreFile { bytes: 56, checksum: 5, summary }], "0.1.0".into());
     let (boot, begun) = (Instant::from_millis(1), Instant::from_millis(2));
     let origin = SnapshotOrigin { node: "node-a".into(), ring: 12, hash_seed: 0xabcd };
-    SnapshotManifest { id: ID, release, origin, boot, begun, ended: NOW, is_final: true, files }
+    SnapshotManifest {
+        format: crate::FORMAT_VERSION,
+        id: ID,
+        release,
+        origin,
+        boot,
+        begun,
+        ended: NOW,
+        is_final: true,
+        files,
+    }
 }
 
 fn flipped(bytes: &[u8], at: usize, bits: u8) -> Vec<u8> {

@@ -79,6 +79,7 @@ impl SnapshotBuilder {
         let file = self.writer.finish(self.summary.clone())?;
         self.writer.out_mut().finish()?;
         let manifest = SnapshotManifest {
+            format: ringlane_snapshot::FORMAT_VERSION,
             id: self.id,
             release: env!("CARGO_PKG_VERSION").into(),
             origin: SnapshotOrigin::default(),

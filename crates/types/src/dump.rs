@@ -4,12 +4,12 @@
 //! Hello world:rl1:00000007:0123456789abcdef
 //!             |   |        XXH3 of everything before its colon
 //!             |   client flags of memcached, or the type of a collection
-//!             rl1 for a string, rl2 for a collection
+//!             rl1 for a string, rl3 for a stream, rl2 for another collection
 //! ```
 //!
 //! The trailer is text, so it survives wherever the value does. The value of a collection is the
 //! [arguments](crate::call::Arguments) of the command that adds its elements, so a forged payload
-//! can do no more than that command.
+//! can do no more than that command. An `rl2` stream lacks the counters that XINFO reports.
 
 use crate::ValueType;
 use crate::data::DataWriter;
@@ -30,9 +30,14 @@ pub enum Dumped {
 /// Builds the trailer that follows a value.
 fn tail<'v>(parts: impl Iterator<Item = &'v [u8]>, kind: Dumped) -> String {
     let head = match kind {
+        Dumped::Collection(ValueType::Stream) => format!(":rl3:{:08x}", ValueType::Stream as u8),
         Dumped::String(flags) => format!(":rl1:{flags:08x}"),
         Dumped::Collection(value_type) => format!(":rl2:{:08x}", value_type as u8),
     };
+    with_checksum(parts, &head)
+}
+
+fn with_checksum<'v>(parts: impl Iterator<Item = &'v [u8]>, head: &str) -> String {
     let mut hash = Xxh3Default::new();
     parts.for_each(|part| hash.update(part));
     hash.update(head.as_bytes());
@@ -66,7 +71,11 @@ pub fn read(payload: &[u8]) -> Option<(&[u8], Dumped)> {
         true => Dumped::String(number),
         false => Dumped::Collection(*ValueType::ALL.get(number as usize).filter(|_| number > 0)?),
     };
-    (tail([value].into_iter(), kind).as_bytes() == found).then_some((value, kind))
+    let expected = match found.starts_with(b":rl2") {
+        true => with_checksum([value].into_iter(), &format!(":rl2:{number:08x}")),
+        false => tail([value].into_iter(), kind),
+    };
+    (expected.as_bytes() == found).then_some((value, kind))
 }
 
 /// Returns the string in `payload` and its client flags; `None` if it is no valid string dump.

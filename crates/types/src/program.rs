@@ -23,7 +23,7 @@ mod visit;
 
 pub use call::{LockScope, ProgramCall, ProgramKind, is_staging, key_count};
 pub use stream_reading::StreamReading;
-pub use visit::{CoreView, Visit};
+pub use visit::{CoreView, StandaloneCore, Visit};
 
 /// A running multi-key command.
 pub trait Program: Debug + Send {

@@ -332,12 +332,19 @@ impl Users {
         self.accounts.keys().map(|name| &**name)
     }
 
+    /// A user, with the flags that `ACL GETUSER` shows.
+    pub fn describe(&self, name: &[u8]) -> Option<(&User, Vec<&'static str>)> {
+        let Account { user, is_enabled, is_open, .. } = self.accounts.get(name)?;
+        let state = if *is_enabled { "on" } else { "off" };
+        Some((user, [state].into_iter().chain(is_open.then_some("nopass")).collect()))
+    }
+
     /// Returns each user as a line of `ACL LIST`, without passwords.
     pub fn descriptions(&self) -> impl ExactSizeIterator<Item = String> {
-        self.accounts.values().map(|Account { user, is_enabled, .. }| {
+        self.accounts.values().map(|Account { user, is_enabled, is_open, .. }| {
             let (name, state) =
                 (String::from_utf8_lossy(&user.name), if *is_enabled { "on" } else { "off" });
-            format!("user {name} {state}{}", user.rights)
+            format!("user {name} {state}{}{}", if *is_open { " nopass" } else { "" }, user.rights)
         })
     }
 

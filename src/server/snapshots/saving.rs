@@ -86,6 +86,7 @@ impl SnapshotWriter {
         let files = self.collect(node, &mut writers, is_final, changes)?;
         self.cover_snapshot(is_final)?;
         let manifest = SnapshotManifest {
+            format: ringlane_snapshot::FORMAT_VERSION,
             id,
             release: env!("CARGO_PKG_VERSION").into(),
             origin: SnapshotOrigin {

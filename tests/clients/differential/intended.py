@@ -1,11 +1,18 @@
 """The intended differences from Valkey, each with its reason. A defect does not belong here."""
 
+import re
+
 from .compare import Exchange, change_fields
 from .resp import OK, Command, Tagged, is_a, name_of
 
 # Keys of each type, with and without the places and groups of words.py, as commands with the key left out.
 FIXTURES = [["SET 1"], ["RPUSH 1"], ["SADD 1"], ["HSET a 1"], ["ZADD 1 a"], [f"ZADD 1 p{n}" for n in range(10)]]
 FIXTURES += [["XADD 1-1 a 1"], ["XADD 1-1 a 1", "XGROUP CREATE g1 0", "XGROUP CREATE g2 0"]]
+INVALID_ARGUMENT = re.compile(
+    rb"ERR (syntax|wrong number|unknown subcommand|Unknown command called|value is (not|out of)|[iI]nvalid|Unsupported"
+    rb"|.*(numfields|numFields|FIELDS)|member .* does not exist|could not decode|.* can't be|DB index is out|timeout is)",
+    re.DOTALL,
+)
 
 
 def encodings(exchange: Exchange) -> None:
@@ -43,17 +50,52 @@ def approximate_trimming(exchange: Exchange) -> None:
             exchange.actual += rests[1]
 
 
-def arguments_first(exchange: Exchange) -> None:
-    """Invalid arguments: Ringlane checks them before the key, and Valkey sometimes after it.
+def two_faults(exchange: Exchange) -> None:
+    """A command with invalid arguments and a wrong or missing key: either fault may be reported.
 
-    The error must be one that Valkey gives for the same command, and no type of key may make the command valid.
+    Valkey must give both replies for the same command, depending on the key.
     """
     if is_a("error", exchange.actual) and exchange.actual != exchange.expected:
-        errors = [exchange.elsewhere(fixture) for fixture in FIXTURES]
-        replies = [*errors, exchange.elsewhere([])]
-        if all(is_a("error", error) for error in errors) and exchange.actual in replies:
-            if exchange.actual.value.startswith(b"ERR") and exchange.expected in replies:
+        if INVALID_ARGUMENT.match(exchange.actual.value):
+            replies = [exchange.elsewhere(fixture) for fixture in [*FIXTURES, []]]
+            if exchange.actual in replies and exchange.expected in replies:
                 exchange.actual = exchange.expected
+        elif is_a("error", exchange.expected) and INVALID_ARGUMENT.match(exchange.expected.value):
+            if exchange.actual.value.startswith((b"WRONGTYPE", b"NOGROUP")):
+                exchange.actual = exchange.expected
+
+
+def wording(exchange: Exchange) -> None:
+    """Errors about invalid arguments: the code is the same, but the text may be Redis' or name another fault."""
+    if is_a("error", exchange.expected) and is_a("error", exchange.actual):
+        texts = exchange.expected.value, exchange.actual.value
+        if all(map(INVALID_ARGUMENT.match, texts)) or all(text.startswith(b"NOGROUP") for text in texts):
+            exchange.actual = exchange.expected
+
+
+def long_comparisons(exchange: Exchange) -> None:
+    """LCS: each server has its own limit on the lengths."""
+    replies = exchange.expected, exchange.actual
+    if exchange.name == "LCS" and any(is_a("error", reply) and b" for LCS" in reply.value for reply in replies):
+        exchange.actual = exchange.expected
+
+
+def is_not_compared(words: Command, mode: str) -> bool:
+    """Commands that Valkey accepts by accident, or that Ringlane executes as Redis 7.4 does."""
+    name, capitals = name_of(words), [word.upper() for word in words]
+    if re.fullmatch("HP?(EXPIRE.*|TTL)|HPERSIST|H[GS]ETEX", name):
+        # Valkey ignores the keyword, and accepts deadlines beyond the year 10889.
+        return b"FIELDS" not in capitals or any(re.fullmatch(rb"[0-9]{16,}|9007199254740", word) for word in words)
+    return (
+        (name == "WATCH" and mode == "multi")
+        or (name in ("INCRBYFLOAT", "HINCRBYFLOAT") and bool(re.search(rb"e[0-9]{3}|0x", words[-1])))
+        or (name == "LSET" and b"-9223372036854775808" in words)
+        or (name == "ZRANGE" and b"LIMIT" in capitals and not {b"BYSCORE", b"BYLEX"} & set(capitals))
+        # Valkey returns nothing for `+` if the last entry was deleted.
+        or (name == "XREAD" and b"+" in words)
+        # A value that exceeds a limit rolls back its transaction or script.
+        or (name == "SETRANGE" and mode != "plain" and len(words) > 2 and len(words[2]) > 8)
+    )
 
 
 def product_name(exchange: Exchange) -> None:
@@ -67,4 +109,4 @@ def without_cached_count(words: Command) -> Command:
     return (*words, words[1]) if name_of(words) == "PFCOUNT" and len(words) == 2 else words
 
 
-RULES = [encodings, payloads, radix_trees, approximate_trimming, arguments_first, product_name]
+RULES = [encodings, payloads, radix_trees, approximate_trimming, product_name, wording, two_faults, long_comparisons]

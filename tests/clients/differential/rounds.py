@@ -6,6 +6,7 @@ from random import Random
 
 from .families import templates
 from .grammar import Generator
+from .intended import is_not_compared
 from .resp import OK, Command, Connection, Reply, Tagged, command, name_of
 from .unpredictable import ends_batch
 
@@ -95,6 +96,8 @@ def generate(seed: str, families: list[str], nodes: int, valkey: Connection) -> 
         for _ in range(1 if mode == "plain" else random.randint(1, 5)):
             template = next(opening, "") or random.choice(creating if random.random() < 0.2 else others)
             words = generator.command(template)
+            if is_not_compared(words, mode):
+                continue
             more = keys_of(words, valkey) if nodes > 1 or mode == "lua" else []
             if nodes > 1 and not fits_cluster([*commands, words], keys + more, mode):
                 continue

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::timer::Timer;
 use super::{CHECK_EVERY, ClientRef, Coordinator, Effects};
-use crate::identity::NodeKey;
+use crate::identity::{Boot, NodeKey};
 use crate::link::{Peer, PeerBuffer, PeerFacts};
 use crate::message::NodeMessage;
 use ringlane_ring::NodeIndex;
@@ -75,6 +75,11 @@ impl Coordinator {
             Some(ReachableMember { index: NodeIndex(index), remote })
         });
         Some(members.collect())
+    }
+
+    /// Whether this boot of another node has a link and is not known to be dead.
+    pub fn is_linked(&self, node: NodeKey, boot: Boot) -> bool {
+        self.topology.is_present(node, boot)
     }
 
     fn is_silent(&self, node: NodeKey, now: Instant) -> bool {

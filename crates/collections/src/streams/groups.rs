@@ -140,7 +140,8 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
                 _ => return Err(WRONG_SET_ID),
             }
         }
-        Ok((read, makes_stream))
+        let added = if self.is_empty() { 0 } else { self.history().added };
+        Ok((read.map(|read| read.min(added)), makes_stream))
     }
 
     fn create_group(&mut self) -> Outcome {

@@ -23,7 +23,7 @@ use ringlane_types::{DatabaseMap, ValueType};
 #[derive(Default)]
 pub(super) struct KeyQueues {
     /// The wait queues, by key as clients name it.
-    lists: BlockedClients,
+    pub(super) lists: BlockedClients,
     /// The database mapping at the time these keys were registered with the shard.
     databases: DatabaseMap,
     /// The first key not yet checked since the last `SWAPDB`.

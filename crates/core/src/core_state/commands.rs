@@ -142,6 +142,7 @@ impl CoreState {
                     event_loop: &self.event_loop.home(),
                     thread: self.event_loop.thread(),
                     watchers: self.monitors.count(),
+                    blocking_keys: self.blocked_pops.key_counts(),
                     blocked_clients: self.blocked_pops.len() + self.replica_waits.len(),
                 };
                 CoreReply::Stats(Box::new(self.statistics.report(cx, &sources)))
@@ -189,7 +190,7 @@ impl CoreState {
             }
             CoreQuery::Subscribers(kind, names) => {
                 let pubsub = cx.engine.pubsub();
-                CoreReply::Slice(channel_queries::count_subscribers(pubsub, kind, &names))
+                CoreReply::Subscribers(channel_queries::count_subscribers(pubsub, kind, &names))
             }
             CoreQuery::Channels(query) => {
                 CoreReply::Slice(channel_queries::list(cx.engine.pubsub(), &query))

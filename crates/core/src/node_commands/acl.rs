@@ -1,5 +1,7 @@
 //! The ACL commands, and the counting and logging of denied requests.
 
+use ringlane_protocol::resp::dry_run;
+use ringlane_types::users::User;
 use std::fmt::Display;
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
@@ -54,6 +56,19 @@ fn reply_to_acl(
         {
             return Err("ERR The 'default' user cannot be removed".into());
         }
+        AclQuery::Get(name) => match cx.node.logins().users().describe(name) {
+            Some((user, flags)) => write_user(user, &flags, reply),
+            None => reply.null(),
+        },
+        AclQuery::DryRun(name, words) => {
+            let (logins, shown) = (cx.node.logins(), name[..name.len().min(255)].escape_ascii());
+            let (user, _) =
+                logins.users().describe(name).ok_or(format!("ERR User '{shown}' not found"))?;
+            match dry_run(user.rights(), words)? {
+                Some(why) => reply.bytes(format!("User {shown} {why}").as_bytes()),
+                None => reply.word("OK"),
+            }
+        }
         AclQuery::Password(bits) => {
             let word = |_| format!("{:016x}", cx.node.host.random());
             let digits: String = (0..bits.div_ceil(64)).map(word).collect();
@@ -72,6 +87,23 @@ fn reply_to_acl(
         }
     }
     Ok(())
+}
+
+fn write_user(user: &User, flags: &[&str], reply: &mut DataWriter<'_>) {
+    let rules = user.rights().to_string();
+    reply.map(6);
+    reply.bytes(b"flags");
+    reply.set(flags.len());
+    flags.iter().for_each(|flag| reply.bytes(flag.as_bytes()));
+    for (field, signs) in [("commands", ['+', '-']), ("keys", ['~', '%']), ("channels", ['&'; 2])] {
+        let rules: Vec<_> = rules.split(' ').filter(|rule| rule.starts_with(signs)).collect();
+        reply.bytes(field.as_bytes());
+        reply.bytes(rules.join(" ").as_bytes());
+    }
+    for field in ["passwords", "selectors"] {
+        reply.bytes(field.as_bytes());
+        reply.list(0);
+    }
 }
 
 fn set_user<'r>(

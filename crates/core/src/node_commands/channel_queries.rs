@@ -109,10 +109,15 @@ pub(crate) fn list(pubsub: &PubSub, query: &ChannelsQuery) -> Slice {
     Slice { bytes, count, next: next.map(|next| next as u64) }
 }
 
-/// The number of one core's subscribers to each of these names, as a `u64` each.
-pub(crate) fn count_subscribers(pubsub: &PubSub, kind: ChannelKind, names: &[u8]) -> Slice {
-    let count = |name| (pubsub.subscriber_count(kind, name) as u64).to_le_bytes();
-    Slice { bytes: Arguments(names).flat_map(count).collect(), count: 0, next: None }
+/// The number of one core's subscribers to each of these names.
+pub(crate) fn count_subscribers(pubsub: &PubSub, kind: ChannelKind, names: &[u8]) -> Vec<usize> {
+    Arguments(names).map(|name| pubsub.subscriber_count(kind, name)).collect()
+}
+
+/// Such counts as the slice of a [`SubscribersWalk`].
+pub(super) fn slice_of(counts: &[usize]) -> Slice {
+    let bytes = counts.iter().flat_map(|count| (*count as u64).to_le_bytes()).collect();
+    Slice { bytes, count: 0, next: None }
 }
 
 /// PUBSUB NUMSUB or SHARDNUMSUB.

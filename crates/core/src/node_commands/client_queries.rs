@@ -125,6 +125,9 @@ fn is_meant(
     };
     !(is_requester && filter.skips_requester)
         && (filter.ids.is_empty() || filter.ids.contains(&id))
+        && filter.user.as_ref().is_none_or(|name| {
+            name == connection.session.user().map_or(DEFAULT_USER, |user| &user.name)
+        })
         && age >= filter.age_seconds_min
         && filter.kind.is_none_or(is_kind)
         && is_at(&filter.address, 0)

@@ -22,6 +22,8 @@ use ringlane_types::time::Instant;
 /// Maximum records, and key bytes, that a core scans before it resumes serving.
 const RECORDS_AT_ONCE: u32 = 512;
 const COMPARED_AT_ONCE: usize = 256 << 10;
+/// The same limit for a database with fewer keys than the client asks for.
+const SPARSE_RECORDS_AT_ONCE: usize = 8192;
 /// Records scanned between two checks of the byte limit.
 const RECORDS_COUNTED: usize = 4;
 /// KEYS or SCAN.
@@ -265,9 +267,9 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Opt
         return None;
     }
     let database = engine.databases().stored(query.database);
-    if query.counts_all {
-        let count = engine.shard().database_items()[database.index()] as usize;
-        return Some(Slice { bytes: Vec::new(), count, next: None });
+    let items = engine.shard().database_items()[database.index()] as usize;
+    if query.counts_all || items == 0 {
+        return Some(Slice { bytes: Vec::new(), count: items, next: None });
     }
     let (mut keys, mut count, mut compared) = (Vec::new(), 0, 0);
     // The pattern was validated when it was parsed.
@@ -276,7 +278,10 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Opt
         Some(share) => engine.shard().scan_position(share),
         None => query.position,
     };
-    let (mut left, mut next) = (query.limit as usize, Some(begin));
+    // Programs expect one SCAN to return a few keys at once, however sparse they are in the index.
+    let is_small = items <= query.limit as usize && query.share.is_none();
+    let (mut left, mut next) =
+        (if is_small { SPARSE_RECORDS_AT_ONCE } else { query.limit as usize }, Some(begin));
     while left > 0
         && count < query.keys_max
         && compared < COMPARED_AT_ONCE
@@ -303,19 +308,4 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Opt
         });
     }
     Some(Slice { bytes: keys, count, next })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cursors_name_a_core_and_its_position() {
-        for (core, buckets, bucket) in [(0, 1, 0), (3, 4096, 17), (255, (1 << 28) - 1, 1 << 27)] {
-            let walk = buckets << 31 | bucket;
-            assert_ne!(cursor(core, walk), 0, "0 is the end");
-            assert_eq!(position(cursor(core, walk)), (core, walk));
-        }
-        assert_eq!(position(0), (0, 0));
-    }
 }

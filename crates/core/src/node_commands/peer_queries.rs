@@ -101,7 +101,10 @@ fn slice_for(cx: &CoreContext<'_>, query: &mut Reader<'_>) -> Result<Option<Slic
             let (from, pattern) = (query.u64()? as usize, Some(query.long()?.to_vec()));
             Some(channel_queries::list(pubsub, &ChannelsQuery { kind: kind?, pattern, from }))
         }
-        SUBSCRIBERS => Some(channel_queries::count_subscribers(pubsub, kind?, query.rest())),
+        SUBSCRIBERS => {
+            let counts = channel_queries::count_subscribers(pubsub, kind?, query.rest());
+            Some(channel_queries::slice_of(&counts))
+        }
         _ => None,
     })
 }

@@ -7,6 +7,8 @@ use super::keys::CountWalk;
 use super::route::Scope;
 use super::saves::{plan_shutdown, plan_sync};
 use super::sentinel::plan_sentinel;
+use ringlane_protocol::resp::ClientAction;
+use ringlane_types::users::DEFAULT_USER;
 use std::time::Duration;
 
 use super::acl::plan_acl;
@@ -138,6 +140,24 @@ pub(super) fn plan_welcome(cx: &mut CoreContext<'_>, index: u32, form: ReplyForm
     }
 }
 
+fn plan_clients(
+    node: &SharedNode,
+    action: ClientAction,
+    arguments: Arguments<'_>,
+    requester: i64,
+) -> CommandPlan {
+    let filter = ClientFilter::read(action, arguments).expect("checked by the decoder");
+    let is_known =
+        |name: &[u8]| name == DEFAULT_USER || node.logins().users().describe(name).is_some();
+    match filter.user.as_ref().filter(|name| !is_known(name)) {
+        Some(name) => {
+            let name = name[..name.len().min(128)].escape_ascii();
+            CommandPlan::data(|data| data.error(&format!("ERR No such user '{name}'")))
+        }
+        None => CommandPlan::walk(ClientsWalk::new(action, filter, requester), Scope::Node),
+    }
+}
+
 fn plan_pause(now: Instant, millis: u32, is_for_writes: bool) -> CommandPlan {
     let until = now.after(Duration::from_millis(millis.into()));
     let query = if is_for_writes { CoreQuery::PauseWrites(until) } else { CoreQuery::Pause(until) };
@@ -182,9 +202,7 @@ fn plan_query(
         RespQuery::ClientId => CommandPlan::data(|data| data.integer(client_id(core, token))),
         RespQuery::ClientInfo => CommandPlan::Data(client_info(cx, index)),
         RespQuery::Clients(action, arguments) => {
-            let filter = ClientFilter::read(action, arguments).expect("checked by the decoder");
-            let requester = client_id(core, token);
-            CommandPlan::walk(ClientsWalk::new(action, filter, requester), Scope::Node)
+            plan_clients(cx.node, action, arguments, client_id(core, token))
         }
         RespQuery::Config(patterns) => {
             CommandPlan::Data(resp_queries::reply_to_config(cx.node, patterns, redis_cluster))

@@ -4,6 +4,7 @@
 //! The `node` field of a SCAN cursor holds the position on the route and a tag of the listers. A
 //! scan whose listers have changed starts again, so it repeats keys but misses none.
 
+use ringlane_cluster::membership::Health;
 use std::sync::Arc;
 
 use crate::context::CoreContext;
@@ -125,9 +126,11 @@ fn listing_members(
     let holders = view.roster().members().iter().filter(|it| it.weight > 0).count();
     let copies = holders.min(replication.replicas().into());
     members.retain(|it| view.member(it.index).weight > 0);
-    // Without strict quorums, other nodes stand in for the unreachable ones.
-    let absent = if replication.is_strict() { holders - members.len() } else { 0 };
     let statuses = cx.node.members().unwrap_or_default();
+    // Without strict quorums, other nodes stand in for the dead ones.
+    let dead = statuses.ring_nodes.iter().filter(|it| it.weight > 0 && it.health == Health::Dead);
+    let replaced = if replication.is_strict() { 0 } else { dead.count() };
+    let absent = (holders - members.len()).saturating_sub(replaced);
     let is_bootstrapping = |member: &ReachableMember| {
         let key = view.member(member.index).key;
         statuses.members.iter().any(|status| status.key == key && status.settled == 0)

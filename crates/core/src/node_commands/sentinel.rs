@@ -4,6 +4,7 @@
 //! Every node serves every key, so the *master* is only a recommendation: the healthy member that
 //! has run the longest. A node that returns is the youngest, and so causes no second switch.
 
+use ringlane_metrics::stats::RingNodeView;
 use std::net::SocketAddr;
 
 use super::command_plan::CommandPlan;
@@ -60,16 +61,14 @@ fn healthy_members(cx: &CoreContext<'_>) -> Vec<Instance> {
     };
     let (alive, needed) = alive_and_needed(&view, config.replication);
     // The links report a dead process sooner than gossip does.
-    let linked = cx.engine.coordinator().and_then(|it| it.reachable_members(cx.now));
-    let is_serving = |id: &str| match (*id == *config.node_id, &linked) {
-        (true, _) => !cx.node.is_leaving(),
-        (false, None) => true,
-        (false, Some(linked)) => {
-            linked.iter().any(|it| it.remote.is_some_and(|(key, _)| key == NodeKey::of(id)))
+    let is_serving = |node: &RingNodeView| match *node.id == *config.node_id {
+        true => !cx.node.is_leaving(),
+        false => {
+            cx.engine.coordinator().is_some_and(|it| it.is_linked(NodeKey::of(&node.id), node.boot))
         }
     };
     let mut nodes: Vec<_> = view.ring_nodes.iter().collect();
-    nodes.retain(|node| alive >= needed && node.health != Health::Dead && is_serving(&node.id));
+    nodes.retain(|node| alive >= needed && node.health != Health::Dead && is_serving(node));
     nodes.sort_by_key(|node| (node.boot, &node.id));
     let instances = nodes.into_iter().filter_map(|node| {
         let clients = view.clients_of(node).filter(|it| it.port > 0)?;

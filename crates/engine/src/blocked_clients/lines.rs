@@ -22,6 +22,10 @@ struct Line {
 }
 
 impl Lines {
+    pub(super) fn is_empty(&self) -> bool {
+        self.groups.is_empty()
+    }
+
     /// Whether another consumer is at the head of this group's queue.
     pub(super) fn is_behind(&self, waiter: Waiter, group: u64) -> bool {
         self.by_group.get(&group).is_some_and(|line| line.head != waiter)

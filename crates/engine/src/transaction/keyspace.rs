@@ -18,6 +18,7 @@ use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::limit_errors::UNDECLARED_KEY;
+use ringlane_types::program::StandaloneCore;
 use ringlane_types::program::{CoreView, EventOverride, ProgramContext, Visit};
 use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::transaction::absence;
@@ -225,16 +226,8 @@ impl CoreKeys<'_, '_> {
 }
 
 impl CoreView for CoreKeys<'_, '_> {
-    fn key_count(&self, database: Database) -> u64 {
-        self.participant.storage.shard.database_items()[self.stored(database).index()]
-    }
-
-    fn scan_position(&self, share: u32) -> u64 {
-        self.participant.storage.shard.scan_position(share)
-    }
-
     fn scan_keys(
-        &self,
+        &mut self,
         database: Database,
         (position, count): (u64, usize),
         visit: &mut dyn FnMut(&[u8], ValueType),
@@ -245,6 +238,20 @@ impl CoreView for CoreKeys<'_, '_> {
                 visit(key.bytes, record.value_type);
             }
         })
+    }
+
+    fn standalone(&mut self) -> Option<&mut dyn StandaloneCore> {
+        Some(self)
+    }
+}
+
+impl StandaloneCore for CoreKeys<'_, '_> {
+    fn key_count(&self, database: Database) -> u64 {
+        self.participant.storage.shard.database_items()[self.stored(database).index()]
+    }
+
+    fn scan_position(&self, share: u32) -> u64 {
+        self.participant.storage.shard.scan_position(share)
     }
 
     fn flush(&mut self, databases: Databases) {

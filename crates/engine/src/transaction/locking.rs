@@ -49,7 +49,7 @@ impl Participant<'_> {
                 part.planned.held.push(held as u32);
             }
             if let Some(watched) = part.watched.get(transaction.number) {
-                let (found, _) = self.look_at(&request, now);
+                let found = self.watched_state(&request, *watched, now);
                 if !watched.holds(found, || self.storage.shard.removals_of(request.hash)) {
                     transaction.verdict = Verdict::Changed;
                     return Ok(());
@@ -65,6 +65,23 @@ impl Participant<'_> {
             transaction.number += 1;
         }
         Ok(())
+    }
+
+    /// Returns the state of a watched key, without the changes to a stream's consumer groups.
+    fn watched_state(
+        &mut self,
+        request: &Request<'_>,
+        watched: WatchedState,
+        now: Instant,
+    ) -> WatchedState {
+        match (watched, self.look_at(request, now).0) {
+            (WatchedState::Item(old, _), WatchedState::Item(current, deadline))
+                if self.storage.shard.has_only_group_changes(request.hash, old, current) =>
+            {
+                WatchedState::Item(old, deadline)
+            }
+            (_, found) => found,
+        }
     }
 
     /// Returns the state of a request's key, and the length of its value.

@@ -103,6 +103,8 @@ fn clients(snapshot: &Snapshot<'_>, text: &mut String) {
         connected_clients = snapshot.sum(|core| core.curr_connections),
         maxclients = snapshot.connections_max(),
         blocked_clients = snapshot.sum(|core| core.blocked_clients),
+        total_blocking_keys = snapshot.sum(|core| core.blocking_keys[0]),
+        total_blocking_keys_on_nokey = snapshot.sum(|core| core.blocking_keys[1]),
         pubsub_clients = snapshot.sum(|core| core.subscribers),
         tracking_clients = snapshot.sum(|core| core.trackers),
     }
@@ -234,7 +236,6 @@ fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {
         count.add(&core.counters);
         connections.add(&core.connections);
     }
-    let requests = snapshot.sum(|core| core.local_requests + core.forwarded_requests);
     let kilobytes = |bytes| format!("{:.2}", bytes as f64 / 1024.0);
     let subscribed = |kind: ChannelKind| {
         let all = snapshot.cores.iter().map(|core| &core.subscribed[kind as usize]);
@@ -243,7 +244,7 @@ fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {
     };
     lines! { text:
         total_connections_received = connections.total_connections,
-        total_commands_processed = requests,
+        total_commands_processed = snapshot.commands().outcomes().commands,
         instantaneous_ops_per_sec = snapshot.sum(|core| core.per_second[0]),
         instantaneous_input_kbps = kilobytes(snapshot.sum(|core| core.per_second[1])),
         instantaneous_output_kbps = kilobytes(snapshot.sum(|core| core.per_second[2])),

@@ -125,7 +125,9 @@ pub fn page(snapshot: &Snapshot<'_>) -> Value {
 pub fn write_stats(snapshot: &Snapshot<'_>, reply: &mut DataWriter<'_>) {
     let memory = MemoryUse::of(snapshot);
     let total = memory.used() + memory.connections;
+    let peak = snapshot.sum(|core| core.peak_bytes).max(total);
     let mut counts = vec![
+        ("peak.allocated", peak),
         ("total.allocated", total),
         ("clients.normal", memory.connections),
         ("overhead.db.hashtable.lut", memory.index),
@@ -139,6 +141,7 @@ pub fn write_stats(snapshot: &Snapshot<'_>, reply: &mut DataWriter<'_>) {
         ("allocator-fragmentation.bytes", memory.assigned() - memory.used()),
     ];
     let mut ratios = vec![
+        ("peak.percentage", ratio(100 * total, peak)),
         ("dataset.percentage", ratio(100 * memory.items, total)),
         ("allocator-fragmentation.ratio", ratio(memory.assigned(), memory.used())),
     ];

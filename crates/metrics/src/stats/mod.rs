@@ -150,6 +150,8 @@ pub struct CoreStats {
     pub peak_bytes: u64,
     /// Connections that wait for an element or for replicas.
     pub blocked_clients: u64,
+    /// The keys on which clients are blocked, and those of them on which a group's consumer is.
+    pub blocking_keys: [u64; 2],
     /// The slab classes, at least those with pages.
     pub classes: Vec<ClassStats>,
     /// Open connections.

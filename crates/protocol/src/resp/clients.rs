@@ -20,6 +20,8 @@ pub enum ClientKind {
 pub struct ClientFilter {
     /// The client ids to match; any if empty.
     pub ids: Vec<i64>,
+    /// The name of the user.
+    pub user: Option<Vec<u8>>,
     /// The client type.
     pub kind: Option<ClientKind>,
     /// The client's remote address.
@@ -54,8 +56,7 @@ impl ClientFilter {
                     }
                 }
                 b"TYPE" => filter.kind = Some(kind(value)?),
-                b"USER" if value == b"default" => {}
-                b"USER" => return Err(format!("ERR No such user '{}'", shown(value)).into()),
+                b"USER" => filter.user = Some(value.to_vec()),
                 b"ADDR" => filter.address = Some(value.to_vec()),
                 b"LADDR" => filter.listen_address = Some(value.to_vec()),
                 b"SKIPME" => {

@@ -403,7 +403,7 @@ commands! {
     /// Returns how many other nodes have acknowledged writes.
     Wait b"WAIT" 3 "REPLICAS MILLISECONDS", None, Keys::NONE, Each, ABOVE, IN_MULTI | IN_SCRIPT;
     /// Waits until the write-ahead log has synced the connection's writes.
-    WaitAof b"WAITAOF" 4 "LOCAL REPLICAS MILLISECONDS", None, Keys::NONE, Each, ABOVE;
+    WaitAof b"WAITAOF" 4 "LOCAL REPLICAS MILLISECONDS", None, Keys::NONE, Each, ABOVE, IN_MULTI | IN_SCRIPT;
     /// Stops the node.
     Shutdown b"SHUTDOWN" -1 "[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]", None, Keys::NONE, Each, ADMIN;
     /// Accepts `NO ONE`, since a node is never a replica of another server.
@@ -741,6 +741,10 @@ commands! {
     MemoryStats "MEMORY|STATS" 2 "", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Says what is wrong with the node's memory, and what helps.
     MemoryDoctor "MEMORY|DOCTOR" 2 "", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
+    /// Replies that there are no allocator statistics: see `MEMORY STATS`.
+    MemoryMallocStats "MEMORY|MALLOC-STATS" 2 "", None, Keys::NONE, ABOVE, IN_MULTI | IN_SCRIPT;
+    /// Does nothing, since unused memory is released in the background.
+    MemoryPurge "MEMORY|PURGE" 2 "", None, Keys::NONE, ABOVE, IN_MULTI | IN_SCRIPT;
     /// Describes these subcommands.
     MemoryHelp "MEMORY|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI | IN_SCRIPT;
     /// Returns the channels that have subscribers.
@@ -920,6 +924,10 @@ commands! {
     AclUsers "ACL|USERS" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Lists the users with their rules.
     AclList "ACL|LIST" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
+    /// Returns a user's flags and permissions, without the passwords.
+    AclGetUser "ACL|GETUSER" 3 "NAME", None, Keys::NONE, ADMIN, IN_MULTI;
+    /// Checks whether a user may execute a command.
+    AclDryRun "ACL|DRYRUN" -4 "NAME COMMAND [ARGUMENT...]", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Creates or changes a user.
     AclSetUser "ACL|SETUSER" -3 "NAME [RULE...]", None, Keys::NONE, ADMIN;
     /// Removes users.

@@ -59,6 +59,7 @@ mod transaction;
 mod waiting;
 mod whole_values;
 
+pub use acl::dry_run;
 pub use long_values::ValueOptions;
 pub use maintenance::MovingEndpoint;
 

@@ -152,7 +152,7 @@ fn time_of(command: RespCommand, deadline: Deadline, now: Instant) -> i64 {
         // Rounded, as Redis does.
         RespCommand::Ttl => (left + 500) / 1000,
         RespCommand::PTtl => left,
-        RespCommand::ExpireTime => deadline.as_millis() / 1000,
+        RespCommand::ExpireTime => deadline.as_millis().saturating_add(500) / 1000,
         _ => deadline.as_millis(),
     }) as i64
 }

@@ -4,6 +4,7 @@ use super::RespCommand;
 use super::options::{Refusal, SYNTAX};
 use crate::resp::flags;
 use ringlane_types::call::Arguments;
+use ringlane_types::command::Keyword;
 use ringlane_types::command::{Access, Categories, Keys};
 use ringlane_types::data::DataWriter;
 use ringlane_types::glob::{PATTERN_BYTES_MAX, Pattern};
@@ -200,9 +201,65 @@ fn information(command: RespCommand, reply: &mut DataWriter<'_>) {
     }
     reply.set(spec.categories.names().count());
     spec.categories.names().for_each(|name| reply.word(&format!("@{name}")));
-    (0..2).for_each(|_| reply.list(0));
+    reply.list(0);
+    key_specifications(command, reply);
     reply.list(command.subcommands().count());
     command.subcommands().for_each(|below| information(below, reply));
+}
+
+/// Writes where a command's keys are, for cluster clients.
+fn key_specifications(command: RespCommand, reply: &mut DataWriter<'_>) {
+    let (keys, access) = (command.spec().command.keys, command.spec().command.access_max);
+    let step = if command == RespCommand::MSetEx { 2 } else { 1 };
+    let range =
+        |last, step, limit| ("range", [("lastkey", last), ("keystep", step), ("limit", limit)]);
+    // The keyword or else the index at which the search begins, and how the keys are found.
+    let mut all = Vec::new();
+    if keys.first > 0 {
+        let last = if keys.last < 0 { keys.last } else { keys.last - keys.first };
+        all.push((None, keys.first, range(last, keys.step, 0)));
+    }
+    if keys.counted > 0 {
+        all.push((
+            None,
+            keys.counted,
+            ("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", step)]),
+        ));
+    }
+    match keys.keyword {
+        Some(Keyword::Streams) => all.push((Some("STREAMS"), 1, range(-1, 1, 2))),
+        Some(Keyword::Store) => {
+            all.extend(["STORE", "STOREDIST"].map(|it| (Some(it), 2, range(0, 1, 0))))
+        }
+        None => {}
+    }
+    let words = |reply: &mut DataWriter<'_>, words: &[&str]| {
+        words.iter().for_each(|it| reply.bytes(it.as_bytes()))
+    };
+    reply.list(all.len());
+    for (keyword, index, (kind, fields)) in all {
+        reply.map(3);
+        reply.bytes(b"flags");
+        reply.set(1);
+        reply.word(if access > Access::Read { "RW" } else { "RO" });
+        reply.bytes(b"begin_search");
+        reply.map(2);
+        words(reply, &["type", if keyword.is_some() { "keyword" } else { "index" }, "spec"]);
+        reply.map(1 + usize::from(keyword.is_some()));
+        match keyword {
+            Some(keyword) => words(reply, &["keyword", keyword, "startfrom"]),
+            None => reply.bytes(b"index"),
+        }
+        reply.integer(index.into());
+        reply.bytes(b"find_keys");
+        reply.map(2);
+        words(reply, &["type", kind, "spec"]);
+        reply.map(fields.len());
+        for (name, number) in fields {
+            reply.bytes(name.as_bytes());
+            reply.integer(number.into());
+        }
+    }
 }
 
 fn documentation(command: RespCommand, reply: &mut DataWriter<'_>) {

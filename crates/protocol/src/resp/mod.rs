@@ -37,7 +37,7 @@ pub use clients::{ClientFilter, ClientKind};
 pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
 pub use decode::{
     About, Collected, MovingEndpoint, RawCommand, RawCommandWord, RespDecoder, ValueOptions,
-    Watched, ends_pause,
+    Watched, dry_run, ends_pause,
 };
 pub use encode::{
     OUT_OF_MEMORY, UNLOGGED, encode, encode_admin, encode_data, encode_list_of, encode_no_list,

@@ -17,7 +17,9 @@ use ringlane_types::time::{Deadline, Instant};
 /// The format version of everything needed to read the items in persistent memory: restart
 /// metadata, buckets, headers, labels, deadline codes and collection elements. A release that
 /// changes any of these must raise the version; a test detects such changes.
-pub const MEMORY_FORMAT: u32 = 2;
+///
+/// Memory of version 2 is valid as version 3, which adds the contents of snapshot format 3.
+pub const MEMORY_FORMAT: u32 = 3;
 /// The version of the further state needed to reuse items in place: the summary, the slots of the
 /// TTL wheel, the hashes of elements, the bits of eviction policies.
 const STATE_VERSION: u64 = 1;

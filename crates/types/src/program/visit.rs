@@ -14,19 +14,29 @@ pub struct Visit {
     pub commits: bool,
 }
 
-/// What a visiting program can do with a core. Keys need the lock on the whole node.
+/// What a visiting program can do with a core. On a standalone node, keys need the lock on the
+/// whole node.
 pub trait CoreView {
-    /// The number of keys in a database.
-    fn key_count(&self, database: Database) -> u64;
-    /// A position for `scan_keys`, at `share / 2^32` of the way.
-    fn scan_position(&self, share: u32) -> u64;
     /// Visits a database's keys among about `count` records. Returns the next position.
     fn scan_keys(
-        &self,
+        &mut self,
         database: Database,
         from: (u64, usize),
         visit: &mut dyn FnMut(&[u8], ValueType),
     ) -> Option<u64>;
+
+    /// The core, if it belongs to a standalone node.
+    fn standalone(&mut self) -> Option<&mut dyn StandaloneCore> {
+        None
+    }
+}
+
+/// The rest of a [`CoreView`], on a standalone node.
+pub trait StandaloneCore {
+    /// The number of keys in a database.
+    fn key_count(&self, database: Database) -> u64;
+    /// A position for `scan_keys`, at `share / 2^32` of the way.
+    fn scan_position(&self, share: u32) -> u64;
     /// Removes all keys of these databases.
     fn flush(&mut self, databases: Databases);
     /// Exchanges the keys of two databases.

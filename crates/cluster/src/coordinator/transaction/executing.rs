@@ -15,6 +15,7 @@ use ringlane_types::request::{Get, Operation as Command, ReplyLimit, Request, Re
 use ringlane_types::transaction::{ReplySizeEstimate, Role, TransactionStep, absence, seen_in};
 use ringlane_types::{MemoryPressure, codec};
 
+mod pinned_keys;
 mod programs;
 
 /// A new collection is replicated as commands up to this fraction of a transaction's maximum size.

@@ -325,6 +325,14 @@ fn for_node<'b>(
             let query = RespQuery::AwaitReplicas { replicas: 0, millis };
             Stop::Admin { command: AdminCommand::Resp(query), reply_context }
         }
+        Step::Admin {
+            command: AdminCommand::Resp(RespQuery::AwaitLog { .. }),
+            reply_context,
+            ..
+        } => {
+            let query = RespQuery::AwaitLog { is_local: false, millis: 0 };
+            Stop::Admin { command: AdminCommand::Resp(query), reply_context }
+        }
         Step::Admin { command, reply_context, .. } => Stop::Admin { command, reply_context },
         step => unreachable!("{step:?} was a command for the node"),
     }

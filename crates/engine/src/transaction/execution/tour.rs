@@ -1,6 +1,7 @@
 //! Runs a command about all keys or all subscribers inside a transaction or script, as a *tour*: a
 //! program that visits one core after another.
 
+use ringlane_types::program::StandaloneCore;
 use std::collections::BTreeSet;
 
 use ringlane_protocol::AdminCommand;
@@ -101,6 +102,11 @@ impl Tour {
         Self::new(Task::Receivers(kind, channel.to_vec()), None, cores.into_iter())
     }
 
+    /// Whether the tour lists the keys of `database`, whatever their type.
+    pub(super) fn lists(&self, database: Database) -> bool {
+        matches!(self.task, Task::Keys(listed, None, _) if listed == database)
+    }
+
     /// Whether the tour needs the lock on all keys of the node.
     pub(super) fn uses_keys(&self) -> bool {
         !matches!(self.task, Task::Receivers(..) | Task::Subscribers(..) | Task::Channels(..))
@@ -175,7 +181,7 @@ impl Program for Tour {
         let matches = |name: &[u8]| pattern.as_ref().is_none_or(|pattern| pattern.matches(name));
         let mut next = None;
         match task {
-            Task::Count(database) => *count += core.key_count(*database) as usize,
+            Task::Count(database) => *count += standalone(core).key_count(*database) as usize,
             Task::Keys(database, wanted, left) => {
                 let records = left.map_or(VISIT_RECORDS, |left| left.min(VISIT_RECORDS));
                 next = core.scan_keys(*database, (*position, records), &mut |key, value_type| {
@@ -187,23 +193,26 @@ impl Program for Tour {
                 left.iter_mut().filter(|_| next.is_some()).for_each(|left| *left -= records);
             }
             Task::AnyKey(database, random) => {
-                let from = random.take().map_or(*position, |share| core.scan_position(share));
+                let from =
+                    random.take().map_or(*position, |share| standalone(core).scan_position(share));
                 next = core.scan_keys(*database, (from, VISIT_RECORDS), &mut |key, _| {
                     if std::mem::replace(count, 1) == 0 {
                         DataWriter(bytes).bytes(key);
                     }
                 });
             }
-            Task::Flush(databases) => core.flush(*databases),
-            Task::Swap(databases) => core.swap(*databases),
-            Task::Receivers(kind, channel) => *count += core.receivers(*kind, channel),
+            Task::Flush(databases) => standalone(core).flush(*databases),
+            Task::Swap(databases) => standalone(core).swap(*databases),
+            Task::Receivers(kind, channel) => *count += standalone(core).receivers(*kind, channel),
             Task::Subscribers(kind, names, counts) => {
                 let named = Arguments(names).zip(counts);
-                named.for_each(|(name, count)| *count += core.subscribers(*kind, name));
+                named.for_each(|(name, count)| *count += standalone(core).subscribers(*kind, name));
             }
             Task::Channels(kind, names) => {
                 let add = &mut |name: &[u8]| names.extend(matches(name).then(|| name.to_vec()));
-                next = core.scan_channels(*kind, *position as usize, add).map(|at| at as u64);
+                next = standalone(core)
+                    .scan_channels(*kind, *position as usize, add)
+                    .map(|at| at as u64);
             }
         }
         *position = next.unwrap_or(0);
@@ -213,4 +222,8 @@ impl Program for Tour {
         self.cores.pop();
         4
     }
+}
+
+fn standalone(core: &mut dyn CoreView) -> &mut dyn StandaloneCore {
+    core.standalone().expect("in a cluster a tour only lists keys")
 }

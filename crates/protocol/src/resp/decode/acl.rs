@@ -5,6 +5,7 @@
 //! other protocols.
 
 use super::invocation::wrong_number;
+use crate::resp::options::Refusal;
 use std::sync::Arc;
 
 use super::invocation::Invocation;
@@ -45,6 +46,25 @@ impl RespDecoder {
             ReplyContext::plain(ReplyForm::Resp(RespForm::new(command, self.is_version3())));
         Some(Ok(Step::Admin { consumed, command: AdminCommand::Denied(denial), reply_context }))
     }
+}
+
+/// The reply of ACL DRYRUN: why a user with these rights may not execute `words`, if so.
+///
+/// # Errors
+/// The command is unknown or has the wrong number of arguments.
+pub fn dry_run(rights: &Rights, words: Arguments<'_>) -> Result<Option<String>, Refusal> {
+    let mut rest = words;
+    let name = rest.next().unwrap_or_default();
+    let missing = |_| format!("ERR Command '{}' not found", shown(name));
+    let (command, count) = (super::find(name, &mut rest).map_err(missing)?, words.count());
+    if !command.spec().accepts(count) {
+        return Err(wrong_number(command));
+    }
+    let name = command.spec().command.name.to_lowercase();
+    Ok(check(rights, command, (count, words), Database::FIRST).err().map(|denial| match denial {
+        Denial::Command => format!("has no permissions to run the '{name}' command"),
+        _ => format!("has no permissions to access a {} of the '{name}' command", denial.name()),
+    }))
 }
 
 pub(super) fn check(
@@ -127,6 +147,8 @@ impl<'b> Invocation<'b, '_> {
                 bits @ 1..=4096 => AclQuery::Password(bits as usize),
                 _ => return Err(PASSWORD_BITS.into()),
             },
+            (AclGetUser, Some(name)) => AclQuery::Get(name),
+            (AclDryRun, Some(name)) => AclQuery::DryRun(name, rest),
             (AclUsers, _) => AclQuery::Names,
             (AclList, _) => AclQuery::Rules,
             (AclSetUser, Some(name)) => AclQuery::Set(name, rest),

@@ -40,6 +40,10 @@ impl<'b> Invocation<'b, '_> {
             }
             MemoryStats => self.ask(RespQuery::MemoryStats),
             MemoryDoctor => self.ask(RespQuery::MemoryDoctor),
+            MemoryMallocStats => {
+                self.data(|it| it.bytes(b"Stats not supported for the current allocator"))
+            }
+            MemoryPurge => self.word("OK"),
             RandomKey => self.ask(RespQuery::RandomKey(self.database)),
             Wait => self.ask(read_replica_wait(self.arguments)?),
             WaitAof => self.ask(read_log_wait(self.arguments)?),
@@ -82,7 +86,7 @@ impl<'b> Invocation<'b, '_> {
             }
             FlushDb | FlushAll => return self.flush(),
             AclWhoAmI | AclCat | AclUsers | AclList | AclSetUser | AclDelUser | AclLog
-            | AclGenPass => {
+            | AclGenPass | AclGetUser | AclDryRun => {
                 return self.about_users();
             }
             _ => return self.about_cluster(),

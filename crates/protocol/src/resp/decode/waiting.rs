@@ -19,7 +19,8 @@ fn millis_of(seconds: Option<&[u8]>) -> Result<u64, Refusal> {
         None => text.parse().ok(),
     };
     let seconds = seconds.and_then(|text| read(std::str::from_utf8(text).ok()?));
-    let seconds: f64 = seconds.ok_or("ERR timeout is not a float or out of range")?;
+    let seconds = seconds.filter(|it: &f64| !it.is_nan());
+    let seconds = seconds.ok_or("ERR timeout is not a float or out of range")?;
     if seconds < 0.0 {
         return Err("ERR timeout is negative".into());
     }

@@ -2,6 +2,7 @@
 //! which are state machines that issue single-key requests. Replicas receive the effects of those
 //! requests.
 
+use super::pinned_keys::PinnedKeys;
 use super::{
     Effects, Refusal, ReplicaStore, StepRunner, Steps, Turn, Work, push_reply, refusal_for_loss,
 };
@@ -12,6 +13,7 @@ use ringlane_types::data::{EncodedResp, NextPart};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::limit_errors::abort_reason;
+use ringlane_types::program::{CoreView, Visit};
 use ringlane_types::program::{Program, ProgramCall, ProgramContext};
 use ringlane_types::request::{Operation, ReplyLimit, Request, Response};
 use ringlane_types::transaction::{Role, TransactionStep};
@@ -139,6 +141,23 @@ impl<S: ReplicaStore, O: Effects> Keyspace for TagKeys<'_, '_, '_, '_, S, O> {
 
     fn spend(&mut self, requests: u32) {
         self.work.slice.spend(requests as usize);
+    }
+
+    fn visit(
+        &mut self,
+        _: Visit,
+        look: &mut dyn FnMut(&mut dyn CoreView) -> u32,
+    ) -> Result<(), Halt> {
+        let topology = self.runner.topology;
+        if topology
+            .pending_transfer(topology.point_of(self.work.transaction.keys[0].key.get()), 0)
+            .is_some()
+        {
+            return Err(Halt::Refused(Refusal::Overtaken));
+        }
+        let cost = look(&mut PinnedKeys(self.turn.store, self.turn.now));
+        self.spend(cost);
+        Ok(())
     }
 
     fn execute(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Halt> {

@@ -1,6 +1,7 @@
 //! Executes the commands that a Lua script calls: decodes them as the script's user, issues one
 //! request per key, and encodes the replies as for a client.
 
+use ringlane_types::key::Database;
 use std::mem;
 use std::sync::Arc;
 use std::task::Poll;
@@ -50,6 +51,8 @@ const NO_DATABASE: &str = "NOPERM this user has no permissions for the database"
 pub(crate) struct Runner {
     run: ScriptRun,
     scope: LockScope,
+    /// The database in which the script began.
+    database: Database,
     decoder: RespDecoder,
     scratch: Bump,
     /// The command, and the offset up to which it is decoded. The reply is written to the buffer of
@@ -101,6 +104,7 @@ impl Runner {
         Self {
             run: ScriptRun::new(scripts),
             scope: LockScope::Keys,
+            database: Database::FIRST,
             decoder: RespDecoder::default(),
             scratch: Bump::new(),
             command: Vec::new(),
@@ -137,7 +141,7 @@ impl Runner {
     pub(super) fn begin(&mut self, call: ScriptCall<Arguments<'_>>, foreign: Option<(&[u8], u64)>) {
         self.decoder = RespDecoder::of_script(call.user, call.database);
         (self.is_reply_unchecked, self.limit_error, self.is_aborted) = Default::default();
-        (self.run.cores, self.scope) = (call.cores, call.scope);
+        (self.run.cores, self.scope, self.database) = (call.cores, call.scope, call.database);
         match foreign {
             Some(text) => self.run.begin_foreign(call.command, text, call.arguments, call.version3),
             None => self.run.begin(call.command, call.arguments, call.version3),
@@ -301,10 +305,13 @@ impl Runner {
             } => {
                 DataWriter(out).integer(0);
             }
+            Step::Admin { command: AdminCommand::Resp(RespQuery::AwaitLog { .. }), .. } => {
+                out.extend_from_slice(b"*2\r\n:0\r\n:0\r\n");
+            }
             Step::Transaction { reply_context, .. } | Step::Admin { reply_context, .. } => {
                 self.form = reply_context.form;
                 let Poll::Ready(nested) =
-                    nested_of(&step, &self.decoder, self.scope, (host, self.now))
+                    nested_of(&step, &self.decoder, (self.scope, self.database), (host, self.now))
                 else {
                     return ProgramStep::Worked(u32::MAX);
                 };
@@ -403,7 +410,7 @@ impl Runner {
 fn nested_of(
     step: &Step<'_>,
     decoder: &RespDecoder,
-    scope: LockScope,
+    (scope, home): (LockScope, Database),
     (host, now): (&ScriptHost, Instant),
 ) -> Poll<Result<Box<dyn Program>, Vec<u8>>> {
     let error = |text: &str| Err(format!("-{text}\r\n").into_bytes());
@@ -427,9 +434,13 @@ fn nested_of(
     if let Some(reply) = host.node.as_ref().and_then(|node| node.reply(command, now)) {
         return reply.map(Err);
     }
-    let tour = Tour::of(command, host.pools.len() as u32, host.scripts.next_seed());
+    // In a cluster, the core that runs a script of a pinned database has all of its keys.
+    let is_pinned = scope == LockScope::Keys && host.limits.pinned.contains(home);
+    let cores = if is_pinned { 1 } else { host.pools.len() as u32 };
+    let tour = Tour::of(command, cores, host.scripts.next_seed());
     Poll::Ready(match (tour, scope) {
         (None, _) => error(NOT_ALLOWED),
+        (Some(tour), _) if is_pinned && tour.lists(home) => Ok(Box::new(tour)),
         (Some(_), LockScope::Keys) => error(NOT_IN_CLUSTER),
         (Some(tour), LockScope::Cores) if tour.uses_keys() => Err(UNDECLARED_KEY.to_vec()),
         (Some(tour), _) => Ok(Box::new(tour)),
