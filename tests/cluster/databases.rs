@@ -160,10 +160,11 @@ fn a_pinned_database_is_on_one_node_and_takes_transactions_on_any_keys() {
         assert_eq!(ask(&mut client, &["RENAME", "key1", "other"]), "+OK");
         assert_eq!(ask(&mut client, &["RENAME", "other", "key1"]), "+OK");
         assert!(ask(&mut client, &["MOVE", "key1", "1"]).starts_with("-CROSSSLOT"));
-        sizes.push(ask(&mut client, &["DBSIZE"]));
+        assert_eq!(ask(&mut client, &["DBSIZE"]), format!(":{KEYS}"));
+        sizes.push(client.info("keyspace").contains(&format!(":keys={KEYS},")));
     }
     sizes.sort();
-    assert_eq!(sizes, [":0", ":0", &format!(":{KEYS}")]);
+    assert_eq!(sizes, [false, false, true], "one node has the keys");
 
     let mut other = Node::new("other", Some(&cluster.nodes[0]), &["--pinned-databases", "5"]);
     other.start();

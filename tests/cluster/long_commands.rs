@@ -181,7 +181,7 @@ fn searches_and_removals_have_no_limit() {
 #[test]
 fn long_removals_take_place_or_are_undone_with_their_transaction_or_script() {
     // An unoptimised build on a busy host takes seconds.
-    let flags = [&THREE_COPIES[..], &["--scripts", "on", "--operation-timeout", "60s"]].concat();
+    let flags = [&THREE_COPIES[..], &["-I", "1m", "--operation-timeout", "60s"]].concat();
     let cluster = Cluster::form(3, &flags);
     let mut client = cluster.nodes[0].client();
     fill(&mut client, "ZADD {a}ranking", MANY + 2, |it| format!("{it} m{it}"));

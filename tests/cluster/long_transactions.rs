@@ -150,7 +150,7 @@ fn a_collection_that_expires_under_a_step_is_no_lack_of_memory() {
 
 #[test]
 fn what_needs_too_many_keys_or_too_much_memory_is_undone() {
-    let cluster = form(&[&THREE_COPIES[..], &["--link-queue", "1m"]].concat());
+    let cluster = form(&[&THREE_COPIES[..], &["--link-queue", "1m", "-I", "1m"]].concat());
     let client = &mut cluster.nodes[0].client();
     run(client, "EVAL", "for i = 1, 2000 do redis.call('rpush', KEYS[1], i) end", "1 {u}");
     for rest in [

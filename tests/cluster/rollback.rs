@@ -7,7 +7,7 @@ use crate::THREE_COPIES;
 use crate::scripting::run;
 use crate::transactions::say;
 
-const FLAGS: [&str; 4] = ["--scripts", "on", "--operation-timeout", "60s"];
+const FLAGS: [&str; 6] = ["-I", "1m", "--scripts", "on", "--operation-timeout", "60s"];
 const RESERVE: &str = "return redis.call('ZADD', KEYS[2], 1, redis.call('LPOP', KEYS[1]))";
 
 fn element(number: usize) -> String {

@@ -128,7 +128,7 @@ fn keys_of_several_tags_are_executed_tag_by_tag_where_that_is_allowed() {
 
 #[test]
 fn a_value_of_the_largest_size_reaches_all_nodes_alone_and_in_a_transaction() {
-    let cluster = Cluster::form(4, &THREE_COPIES);
+    let cluster = Cluster::form(4, &[&THREE_COPIES[..], &["-I", "1m"]].concat());
     let (key, value) = ("k".repeat(200), "v".repeat(1 << 20));
     let (set, get) = (format!("SET {key} {value}"), format!("GET {key}"));
     let mut client = cluster.nodes[0].client();
@@ -159,7 +159,7 @@ fn a_watched_key_that_comes_and_goes_through_another_node_has_changed() {
 
 #[test]
 fn mset_and_del_on_one_tag_are_atomic() {
-    let cluster = Cluster::form(4, &[&THREE_COPIES[..], &LONG_TIMEOUTS].concat());
+    let cluster = Cluster::form(4, &[&THREE_COPIES[..], &LONG_TIMEOUTS, &["-I", "1m"]].concat());
     let keys = Vec::from_iter((0..40).map(|number| format!("{{t}}{number}")));
     let work = |mut client: Client, value: usize| {
         let pairs = Vec::from_iter(keys.iter().map(|key| format!("{key} {value}")));
@@ -187,7 +187,7 @@ fn mset_and_del_on_one_tag_are_atomic() {
 #[test]
 fn del_of_more_data_than_a_transaction_holds_deletes_key_by_key() {
     let flags = [&THREE_COPIES[..], &LONG_TIMEOUTS, &["--operation-memory", "16MiB"]].concat();
-    let cluster = Cluster::form(3, &flags);
+    let cluster = Cluster::form(3, &[&flags[..], &["-I", "1m"]].concat());
     let client = &mut cluster.nodes[0].client();
     let keys = Vec::from_iter((0..120).map(|number| format!("{{t}}{number}")));
     for key in &keys {

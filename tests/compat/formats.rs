@@ -190,7 +190,7 @@ fn current_listings(release: &Release) -> Listings {
         ("--fsync always --log-dir", DataDirectory(scratch()), "KILL"),
         ("--memory-dir", DataDirectory::in_memory(), "TERM"),
     ] {
-        let flags = format!("-m 4 --memory-max 4 --scripts on {flag} {}", word(&data.0));
+        let flags = format!("-m 4 --memory-max 4 -I 1m --scripts on {flag} {}", word(&data.0));
         let node = Node::start(&clock, 1, &flags);
         execute(&node.server, &release.input("small.txt"));
         for (key, payload) in dumps::payloads(&node.server) {

@@ -94,6 +94,7 @@ fn read(client: &mut Client, key: &[u8]) -> Vec<(String, String)> {
             note("all entries", ask("XRANGE KEY - +", &[]));
             for group in ask("XINFO GROUPS KEY", &[]).elements() {
                 let name = String::from_utf8_lossy(group.elements()[1].bytes());
+                note(&format!("entries read by {name}"), group.elements()[9].clone());
                 let pending = ask(&format!("XPENDING KEY {name} - + 1000"), &[]);
                 // The third element is the idle time, which grows.
                 let persistent = |it: &Reply| [0, 1, 3].map(|at| it.elements()[at].clone());
@@ -104,7 +105,7 @@ fn read(client: &mut Client, key: &[u8]) -> Vec<(String, String)> {
                 let name = String::from_utf8_lossy(pair[0].bytes());
                 // These two describe the allocation, not the data.
                 if !name.starts_with("radix-tree") {
-                    note(&name, pair[1].clone());
+                    note(&name, without_entries_read(&pair[1]));
                 }
             }
         }
@@ -133,4 +134,14 @@ fn shorten(text: String) -> String {
         return text;
     }
     format!("{}... ({} bytes, XXH3 {:016x})", &text[..60], text.len(), xxh3_64(text.as_bytes()))
+}
+
+/// Release 0.1.0 reported `entries-read` as null, so the count is a separate fact.
+fn without_entries_read(reply: &Reply) -> Reply {
+    let Reply::Array(elements) = reply else { return reply.clone() };
+    let mut elements: Vec<_> = elements.iter().map(without_entries_read).collect();
+    if let Some(at) = elements.iter().position(|it| *it == Reply::Bulk(b"entries-read".into())) {
+        elements[at + 1] = Reply::Line("$-1".into());
+    }
+    Reply::Array(elements)
 }

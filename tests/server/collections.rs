@@ -216,7 +216,7 @@ fn a_dump_that_cannot_be_stored_removes_nothing() {
     use ringlane_types::data::DataWriter;
     use ringlane_types::dump::{Dumped, write};
 
-    let server = Server::listening(&["--cores", "2"]);
+    let server = Server::listening(&["--cores", "2", "-I", "512k"]);
     let mut stream = BufReader::new(TcpStream::connect(server.address()).expect("it listens"));
     let mut ask = |request: &[u8]| {
         stream.get_mut().write_all(request).expect("it reads");

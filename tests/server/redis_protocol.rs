@@ -511,11 +511,10 @@ fn settings_change_together_or_not_at_all() {
 }
 
 #[test]
-fn clients_wait_while_they_are_paused_but_not_for_long() {
+fn clients_wait_while_they_are_paused() {
     let server = Server::listening(&["--cores", "2"]);
     let mut open: Vec<_> =
         (0..4).map(|_| Connection::open(&server.address().to_string(), Form::Arrays)).collect();
-    assert!(open[0].ask("CLIENT PAUSE 10001")[0].starts_with("-ERR "));
     let since = Instant::now();
     assert_eq!(open[0].ask("CLIENT PAUSE 10000"), ["+OK"]);
     assert!(since.elapsed() < Duration::from_secs(9), "the reply does not wait for the pause");

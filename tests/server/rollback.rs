@@ -65,7 +65,7 @@ fn a_long_list_is_returned_before_it_is_deleted() {
 
 #[test]
 fn replies_beyond_the_connection_memory_execute_nothing() {
-    let server = start(&["--connection-memory", "16m", "-m", "64"]);
+    let server = start(&["--connection-memory", "16m", "-m", "64", "-I", "1m"]);
     let client = &mut server.connect();
     push(client, "l", 9000);
     let script = "EVAL return{redis.call('LRANGE',KEYS[1],0,-1),redis.call('DEL',KEYS[1])} 1 l";
@@ -116,7 +116,7 @@ fn contents(client: &mut Client) -> Vec<String> {
 #[test]
 fn a_limit_on_any_core_rolls_back_all_cores_and_the_log() {
     let directory = scratch_dir("rollback-log");
-    let flags = ["--log-dir", directory.to_str().expect("UTF-8"), "--fsync", "always"];
+    let flags = ["--log-dir", directory.to_str().expect("UTF-8"), "--fsync", "always", "-I", "1m"];
     let server = start(&flags);
     let client = &mut server.connect();
     for tag in TAGS {
@@ -151,7 +151,7 @@ fn a_limit_on_any_core_rolls_back_all_cores_and_the_log() {
 
 #[test]
 fn a_script_cannot_catch_a_limit() {
-    let server = start(&[]);
+    let server = start(&["-I", "1m"]);
     let mut subscriber = server.connect();
     run(&mut subscriber, "SUBSCRIBE news");
     let client = &mut server.connect();
@@ -189,7 +189,7 @@ fn ordinary_errors_roll_nothing_back() {
 
 #[test]
 fn a_flush_commits_the_commands_before_it() {
-    let server = start(&[]);
+    let server = start(&["-I", "1m"]);
     let client = &mut server.connect();
     let reply =
         exec(client, "SET a 1; SWAPDB 0 1; FLUSHDB; SET b 1; SWAPDB 1 2; SETBIT c 99999999 1");

@@ -52,13 +52,13 @@ fn nobody_sees_a_script_half_done() {
 }
 
 #[test]
-fn undeclared_keys_are_those_of_the_cores_of_declared_ones() {
+fn a_script_may_use_undeclared_keys_of_any_core() {
     let server = start(&["--pinned-databases", "1"]);
     let client = &mut server.connect();
     let count = "local n = 0 for i = 1, 64 do n = n + (redis.pcall('set', ARGV[1] .. i, 1).ok and 1 or 0) end return n";
     assert_eq!(ask(client, &["EVAL", count, "1", "{tag}", "{tag}"]), ":64");
     assert_eq!(ask(client, &["EVAL", count, "0", "key"]), ":64");
-    assert_ne!(ask(client, &["EVAL", count, "1", "{tag}", "key"]), ":64");
+    assert_eq!(ask(client, &["EVAL", count, "1", "{tag}", "key"]), ":64");
     for command in [
         "'rename', i, KEYS[1]",
         "'copy', i, KEYS[1]",
@@ -67,7 +67,7 @@ fn undeclared_keys_are_those_of_the_cores_of_declared_ones() {
     ] {
         let script = format!("for i = 1, 64 do redis.pcall({command}) end");
         let reported = ask(client, &["EVAL", &script, "1", "{tag}1"]);
-        assert!(reported.contains("not named beforehand"), "{command}: {reported}");
+        assert_eq!(reported, "$-1", "{command}");
     }
     ask(client, &["SELECT", "1"]);
     assert_eq!(ask(client, &["EVAL", count, "1", "any", "key"]), ":64");
@@ -221,17 +221,14 @@ fn each_command_needs_the_rights_of_the_user() {
         "move own 1",
         "copy own own db 1",
         "publish other x",
+        "flushall",
+        "keys *",
     ] {
         assert!(call(command).starts_with("-NOPERM"), "{command}");
     }
-    for command in [
-        "flushall",
-        "config get *",
-        "acl setuser eve allkeys",
-        "eval 1 0",
-        "multi",
-        "subscribe news",
-    ] {
+    for command in
+        ["config get *", "acl setuser eve allkeys", "eval 1 0", "multi", "subscribe news"]
+    {
         assert!(call(command).contains("not allowed from script"), "{command}");
     }
     server.wait_for("the log of refusals", |_| {

@@ -69,7 +69,7 @@ fn a_durable_node_refuses_lower_limits_and_changes_no_file() {
         for limit in LOWER_LIMITS {
             let said = refusal(&[&flags, &limit]);
             assert!(
-                said.contains("which were 16MiB, 1048576 and 16 when the data was written: raise"),
+                said.contains("which were 16MiB, 8388608 and 16 when the data was written: raise"),
                 "{said}"
             );
             assert_eq!(file_sizes(&directory), before);

@@ -391,6 +391,16 @@ mod tests {
                 cpus: vec![0, 1, 4, 5],
                 queues: Queues::for_cores(4),
                 memory_bytes_max: Some(16 << 30),
+                connection_memory_bytes: 256 << 20,
+                scripts: ringlane_config::ScriptConfig {
+                    memory_bytes: 256 << 20,
+                    ..Default::default()
+                },
+                redis_limits: RedisLimits {
+                    value_bytes_max: 128 << 20,
+                    command_bytes_max: 512 << 20,
+                    transaction_bytes_max: 512 << 20,
+                },
                 ..Config::default()
             }
         );

@@ -445,7 +445,7 @@ impl Coordinator {
             Response::Busy
         } else if let Some(version @ ..crate::handshake::VERSION) =
             self.view().map(|it| it.roster().link_version())
-            && version < request.link_version()
+            && version < ringlane_types::transaction::link_version_of(request)
         {
             Response::Data(EncodedResp(ringlane_types::transaction::MIXED_VERSIONS_REPLY))
         } else {

@@ -22,8 +22,9 @@ const BYTES_PER_REQUEST: usize = 512;
 pub(crate) struct BitOp {
     operation: BitOperation,
     target: Vec<u8>,
-    /// The keys that have not been read, in reverse order.
-    sources: Vec<Vec<u8>>,
+    /// The source keys as arguments, and the offset of the first that has not been read.
+    sources: Vec<u8>,
+    next: usize,
     combined: Option<Vec<u8>>,
     result_bytes: usize,
 }
@@ -32,18 +33,24 @@ impl BitOp {
     pub(crate) fn new(ProgramCall { mut arguments, .. }: ProgramCall<'_>) -> Step<Self> {
         let operation = BitOperation::named(word(&mut arguments)?).ok_or(SYNTAX)?;
         let target = word(&mut arguments)?.to_vec();
-        let mut sources: Vec<_> = arguments.map(<[u8]>::to_vec).collect();
-        if operation == BitOperation::Not && sources.len() != 1 {
+        if operation == BitOperation::Not && arguments.take(2).count() != 1 {
             return Err(Stop::refused("ERR BITOP NOT must be called with a single source key."));
         }
-        sources.reverse();
-        Ok(Self { operation, target, sources, combined: None, result_bytes: 0 })
+        Ok(Self {
+            operation,
+            target,
+            sources: arguments.0.to_vec(),
+            next: 0,
+            combined: None,
+            result_bytes: 0,
+        })
     }
 }
 
 impl Work for BitOp {
     fn step(&mut self, requester: &mut Requester) -> Step {
-        if let Some(source) = self.sources.last() {
+        let mut rest = Arguments(&self.sources[self.next..]);
+        if let Some(source) = rest.next() {
             let value = match requester.get(source)? {
                 Reply::Missing => Vec::new(),
                 reply => reply.data()?,
@@ -51,7 +58,7 @@ impl Work for BitOp {
             combine_bits(self.operation, &mut self.combined, &value);
             self.result_bytes = self.result_bytes.max(value.len());
             requester.work += value.len() / BYTES_PER_REQUEST;
-            self.sources.pop();
+            self.next = self.sources.len() - rest.0.len();
             return Ok(());
         }
         match self.result_bytes {

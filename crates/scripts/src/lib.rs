@@ -24,7 +24,6 @@ mod numbers;
 mod registry;
 mod replies;
 mod run;
-mod sharing;
 #[cfg(test)]
 mod tests;
 

@@ -3,7 +3,8 @@
 //!
 //! A short script that its core has already cached reads only one shared counter.
 
-use crate::sharing::Sharing;
+mod sharing;
+
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -57,7 +58,7 @@ pub struct Scripts {
     edition: AtomicU64,
     /// Which changes of the libraries are on the disk.
     pub keeping: LibraryKeeping,
-    pub(crate) sharing: Sharing,
+    pub(crate) sharing: sharing::Sharing,
     /// The approximate memory of all interpreters.
     pub(crate) interpreter_bytes: AtomicUsize,
     numbers: AtomicU64,
@@ -77,7 +78,7 @@ impl Scripts {
             registry: Mutex::default(),
             edition: AtomicU64::new(0),
             keeping: LibraryKeeping::default(),
-            sharing: Sharing::default(),
+            sharing: sharing::Sharing::default(),
             interpreter_bytes: AtomicUsize::new(0),
             numbers: AtomicU64::new(0),
             long: Mutex::default(),

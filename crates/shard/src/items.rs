@@ -45,6 +45,8 @@ pub(crate) mod value;
 
 /// The items of one shard.
 pub(crate) struct Items {
+    /// The chunks of a memory that is only read, for which the slab has no pages.
+    pub(crate) recovered_chunks: Option<Box<inventory::ChunkSet>>,
     slab: Slab,
     index: Index,
     wheel: TtlWheel,
@@ -98,6 +100,7 @@ impl Items {
             chains: ::slab::Slab::new(),
             removed: Vec::new(),
             removed_streams: None,
+            recovered_chunks: None,
             backlogs: Backlogs::default(),
             pins: Pins::new(hash_secret.table_hasher()),
             guard: ItemRef(0),

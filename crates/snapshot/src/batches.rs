@@ -44,9 +44,9 @@ impl SnapshotCompression {
     }
 }
 
-fn opening(id: u64, core: u32) -> Vec<u8> {
+fn opening(format: u32, id: u64, core: u32) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
-    bytes.put_u32(FORMAT_VERSION);
+    bytes.put_u32(format);
     bytes.put_u64(id);
     bytes.put_u32(core);
     bytes
@@ -70,7 +70,7 @@ impl<W: Write> BatchWriter<W> {
         core: u32,
         compression: SnapshotCompression,
     ) -> io::Result<Self> {
-        let opening = opening(id, core);
+        let opening = opening(FORMAT_VERSION, id, core);
         out.write_all(&opening)?;
         let (checksum, bytes) = (xxh3_64(&opening), OPENING_BYTES as u64);
         Ok(Self { out, compression, compressed: Vec::new(), checksum, bytes })
@@ -137,8 +137,8 @@ impl<R: Read> BatchReader<R> {
     pub fn new(mut input: R, id: u64, core: u32, file: &CoreFile) -> Result<Self, SnapshotFault> {
         let mut found = [0; OPENING_BYTES];
         input.read_exact(&mut found)?;
-        check_opening(&mut Reader::new(&found), MAGIC)?;
-        if found[..] != opening(id, core) {
+        let format = check_opening(&mut Reader::new(&found), MAGIC)?;
+        if found[..] != opening(format, id, core) {
             return Err(SnapshotFault::Misplaced);
         }
         Ok(Self {

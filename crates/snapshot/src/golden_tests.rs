@@ -19,10 +19,10 @@ const RECORDS: &str = "
     04 05 0100 7a";
 /// What precedes them in their file, and what follows.
 const BEFORE: &str = "
-    524c534e41502d43 02000000 8877665544332211 00000000 5e00000000000000 5e00000000000000
-    8b9b47d377a3bd10 2373e98980115b44";
+    524c534e41502d43 03000000 8877665544332211 00000000 5e00000000000000 5e00000000000000
+    8b9b47d377a3bd10 dcd6e57210bd8b1a";
 const AFTER: &str = "
-    0000000000000000 0000000000000000 c294d3380580062d d8375c9e46ca9337";
+    0000000000000000 0000000000000000 c294d3380580062d fe07e3f6ca2e9465";
 /// A file with four times these records under LZ4, which any release must read, however it compresses itself.
 const COMPRESSED: &str = "
     524c534e41502d43 02000000 8877665544332211 00000000 5a00000000000000 7801000000000000
@@ -30,7 +30,7 @@ const COMPRESSED: &str = "
     f10868e5cf8b01000003000000020000 006869010501007a041e00110a060033
     0000ff0100000c005011000000080900 01020080f83f010000006d0434000f5e 00ff02606d040501007a
     0000000000000000 0000000000000000 c294d3380580062d b84dbd084183b4d5";
-/// The manifest of the first file; `*N` repeats a word.
+/// The manifest of the first file in format 2, whose layout format 3 keeps; `*N` repeats a word.
 const MANIFEST: &str = "
     524c534e41502d4d 02000000 9f030000 8877665544332211 05302e312e30 0161 0c00000000000000
     cdab000000000000 0100000000000000 0200000000000000 0300000000000000 01 01000000 b600000000000000
@@ -104,9 +104,10 @@ fn a_file_and_its_manifest_have_these_bytes() {
     let file = writer.finish(summary).expect("in memory");
     let [boot, begun, ended] = [1, 2, 3].map(Instant::from_millis);
     let origin = SnapshotOrigin { node: "a".into(), ring: 12, hash_seed: 0xabcd };
-    let (release, files) = ("0.1.0".into(), vec![file]);
+    let (release, files) =
+        ("0.1.0".into(), vec![CoreFile { checksum: 0x3793_ca46_9e5c_37d8, ..file }]);
     let manifest = SnapshotManifest {
-        format: crate::FORMAT_VERSION,
+        format: 2,
         id: ID,
         release,
         origin,

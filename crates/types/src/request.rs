@@ -13,7 +13,6 @@ use crate::data::EncodedResp;
 use crate::hash::KeyHash;
 use crate::key::{Database, Key};
 use crate::time::{Deadline, Instant};
-use crate::transaction::TransactionStep;
 
 pub use crate::consistency::Consistency;
 pub use crate::marks::Marks;
@@ -35,19 +34,6 @@ impl<'b> Request<'b> {
     #[inline]
     pub fn database(&self) -> Database {
         self.hash.database()
-    }
-
-    /// The lowest link version whose nodes accept the request.
-    pub fn link_version(&self) -> u16 {
-        match self.operation {
-            _ if self.key.is_empty() => 18,
-            Operation::Call(Call { function: KeyCommand::Transaction, arguments, .. }) => {
-                let steps = TransactionStep::read_all(arguments.0).flatten();
-                steps.map(|step| step.request.link_version()).max().unwrap_or(17)
-            }
-            Operation::Call(call) => call.function.link_version(),
-            _ => 17,
-        }
     }
 
     /// The key with its database.

@@ -44,6 +44,19 @@ pub const MIXED_VERSIONS: &str =
 pub const MIXED_VERSIONS_REPLY: &[u8] =
     b"-TRYAGAIN this command is available again when all nodes have been upgraded\r\n";
 
+/// The lowest link version whose nodes accept a request.
+pub fn link_version_of(request: &Request<'_>) -> u16 {
+    match request.operation {
+        _ if request.key.is_empty() => 18,
+        Operation::Call(Call { function: KeyCommand::Transaction, arguments, .. }) => {
+            let steps = TransactionStep::read_all(arguments.0).flatten();
+            steps.map(|step| link_version_of(&step.request)).max().unwrap_or(17)
+        }
+        Operation::Call(call) => call.function.link_version(),
+        _ => 17,
+    }
+}
+
 /// The state of a watched key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchedState {

@@ -331,7 +331,7 @@ mod tests {
             assert_eq!(Reader::new(&bytes).key(), Ok(key));
             assert_eq!(Reader::new(&bytes[..length]).key(), Err(CodecError::Truncated));
         }
-        for none in [&[0][..], &[251; 300], &[LONG_KEY, 0, 0, 0], &[LONG_KEY, 16, 1, 0, 7]] {
+        for none in [&[251; 300][..], &[LONG_KEY, 16, 1, 0, 7]] {
             assert_eq!(Reader::new(none).key(), Err(CodecError::Key));
         }
     }

@@ -7,8 +7,9 @@ use ringlane_protocol::resp::RespCommand;
 pub fn difference(command: RespCommand) -> &'static str {
     use RespCommand::*;
     match command {
-        Set => "`IFEQ` is from Valkey 8.1.",
-        Digest => "From Redis 8.4.",
+        Set => "`IFEQ` is from Valkey 8.1, the other conditions from Redis 8.4.",
+        Digest | DelEx | MSetEx => "From Redis 8.4.",
+        HSetEx | HGetEx | HGetDel => "From Redis 8.0.",
         HExpire | HPExpire | HExpireAt | HPExpireAt | HPersist | HTtl | HPTtl | HExpireTime
         | HPExpireTime => "From Redis 7.4.",
         PfAdd => "Uses Redis' format, dense above 3,000 bytes.",
@@ -24,59 +25,41 @@ pub fn difference(command: RespCommand) -> &'static str {
         }
         IncrEx => "From Redis 8.8.",
         IncrByFloat => "Exact; refuses hexadecimal numbers and those above 1.8e308.",
-        MSet => "Atomic only on one tag of a strict cluster.",
-        MSetNx => "At most 1,024 keys inside `MULTI`. A cluster needs one tag, and takes 256 keys.",
-        Lcs => "Values up to about 2,000 bytes.",
+        MSet => "In a cluster, atomic only on one tag with strict quorums.",
         BitCount => "`START` without `END` is from Valkey 8.",
         Save => "Needs `--snapshot-dir`. Blocks only its client.",
         BgSave => "Needs `--snapshot-dir`. [Not point-in-time](../persistence.md#snapshots).",
         BgRewriteAof => "Needs `--log-dir`.",
-        BitField | BitFieldRo => "At most 2,048 operations.",
         Rename | RenameNx | Move => "Needs memory for a copy. A cluster needs one tag.",
-        Copy | BitOp => "A cluster needs one tag.",
-        Dump => {
-            "Ringlane's own format. Strings up to 4 MiB, collections up to about `--max-item-size`."
-        }
+        Copy | BitOp | MSetNx => "A cluster needs one tag.",
+        Dump => "Ringlane's own format.",
         Restore => "Only Ringlane's format. `IDLETIME` and `FREQ` are ignored.",
-        Expire | PExpire | ExpireAt | PExpireAt => {
-            "[Rounded and capped](redis.md#general-differences)."
-        }
         ObjectFreq => "0 to 31 with `--eviction lfu`, 0 to 3 with `s3fifo`, otherwise an error.",
         MemoryStats | ConfigGet | Info => "A subset of Redis' fields.",
         MemoryUsage => "`SAMPLES` is ignored.",
-        DbSize => "Counts this node's keys, including replicas.",
-        Keys => "This node only. Patterns up to 1,024 bytes, replies up to 16 MiB.",
-        Scan => "This node only. Patterns up to 1,024 bytes. Cursors can exceed 2^53.",
+        DbSize => "Can be [an estimate](redis.md#commands-about-the-whole-cluster) in a cluster.",
         FlushDb | FlushAll => "Other clients can briefly see some keys.",
         SwapDb => "Not in a cluster.",
-        Publish | SPublish => "Counts this node's subscribers only.",
-        Subscribe | PSubscribe | SSubscribe => "Names up to 512 bytes.",
         BLPop | BRPop | BZPopMin | BZPopMax => "Tries its keys one at a time.",
         XAdd | XTrim => "`~` trims exactly, up to `LIMIT`.",
-        XDel => "At most 256 ids.",
-        XReadGroup | XAutoClaim => "[At most 64 entries](redis.md#streams).",
-        XClaim => "Takes at most 128 ids and claims at most 64.",
-        XGroupCreate | XGroupSetId => "`ENTRIESREAD` is ignored.",
-        XInfoStream => {
-            "No `radix-tree-*`, `entries-added` or `max-deleted-entry-id`. `FULL` shows about \
-             250 items."
-        }
-        XInfoGroups => "`entries-read` is always null, `lag` never.",
-        XInfoConsumers => "`idle` counts from the last delivery.",
+        XInfoStream => "`radix-tree-*` count blocks.",
         Multi => "A nested `MULTI` discards the transaction.",
         Exec => "A cluster [needs one tag](redis.md#transactions).",
         Watch => "Missing keys are tracked [within limits](redis.md#transactions).",
         Auth | Hello => "Not inside `MULTI`.",
         ClientList | ClientKill => "Covers all protocols.",
-        ClientPause => "At most 10 s, for all protocols. `WRITE` also pauses reads.",
+        ClientPause => "Other protocols are paused entirely, also by `WRITE`.",
         ClientSetName => "At most 250 bytes.",
         ClientSetInfo | ClientNoTouch | ClusterMyShardId => "From Redis 7.2.",
         ClientTracking => {
-            "`REDIRECT` needs the same user and node. Keys above 512 bytes or beyond \
+            "`REDIRECT` needs the same user and node. Keys beyond \
              `--tracking-memory` are invalidated early."
         }
         ReadOnly | ReadWrite | Asking => "Also accepted without a cluster.",
-        CommandInfo | CommandDocs => "No tips, key specifications or argument descriptions.",
+        CommandInfo | CommandDocs => "No tips or argument descriptions.",
+        Sentinel => "See [Failover](../cluster.md#failover-with-sentinel-clients).",
+        Shutdown => "`SAVE` and `NOSAVE` must agree with `--snapshot-dir`.",
+        WaitAof => "Counts no replicas. A cluster needs `--fsync always`.",
         Role => "Lists no replicas.",
         Wait => "Covers [recent writes](../consistency.md#waiting-for-replicas).",
         ClientMaintenance => "From Redis Enterprise; pushes `MOVING` and `SMIGRATED`.",
@@ -86,7 +69,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         }
         ClusterSlots | ClusterShards | ClusterNodes => "Every node appears as a master.",
         ClusterCountKeysInSlot | ClusterGetKeysInSlot => "Scans the node, including replicas.",
-        AclSetUser | AclDelUser => "This node only, until `--auth-file` is reloaded.",
+        AclSetUser | AclDelUser => "This node only, until a restart or reload.",
         AclList => "Omits password hashes.",
         AclLog => "`object` is always the command; no client details.",
         Monitor => "Covers all protocols. Slow readers miss lines.",

@@ -63,7 +63,7 @@ impl Guarded {
         let (users, certificate) =
             (files.write("users.toml", &users.concat()), files.issue("node"));
         let flags = format!(
-            "-m 64 --cpus 0,0 --auth-file {users} --tls-cert {certificate} --tls-port {tls} --admin-tls \
+            "-m 64 -I 1m --cpus 0,0 --auth-file {users} --tls-cert {certificate} --tls-port {tls} --admin-tls \
              --admin 127.0.0.1:{admin} --slowlog-log-slower-than 0"
         );
         let server = Server::listening(&flags.split(' ').collect::<Vec<_>>());

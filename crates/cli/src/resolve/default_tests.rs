@@ -11,7 +11,7 @@ const ALL_SECTIONS: &str = "-p 11211 -s socket --tls-port 1 --tls-cert c --admin
                             --cluster-listen 127.0.0.2:7000";
 
 /// The values of the computed defaults with those sections, on the host of the tests.
-const COMPUTED: [(&str, &str); 14] = [
+const COMPUTED: [(&str, &str); 17] = [
     ("cores", "4"),
     ("cpus", "0-1,4-5"),
     ("pin", "auto"),
@@ -19,7 +19,10 @@ const COMPUTED: [(&str, &str); 14] = [
     ("memory", "1GiB"),
     ("memory-max", "16GiB"),
     ("max-connections", "10000"),
-    ("connection-memory", "64MiB"),
+    ("connection-memory", "256MiB"),
+    ("script-memory", "256MiB"),
+    ("max-item-size", "1MiB"),
+    ("query-buffer", "8MiB"),
     ("tls-key", "c"),
     ("tls-client-auth", "required"),
     ("node-id", "127.0.0.2:7000"),
@@ -61,6 +64,10 @@ fn giving_a_computed_default_changes_nothing() {
         let (mut without, mut with) = without_and_with(name, value, others);
         // Only the getter computes this default.
         for config in [&mut without, &mut with] {
+            // A given size also binds the Redis protocol.
+            if ["max-item-size", "query-buffer"].contains(&name) {
+                config.redis_limits = Default::default();
+            }
             let cluster = config.cluster.as_mut().expect("a cluster");
             cluster.tombstone_bytes_max =
                 Some(cluster.core_tombstone_bytes(config.memory_bytes, 1));

@@ -155,8 +155,8 @@ fn every_message_survives_the_wire() {
 }
 
 #[test]
-fn keys_of_any_length_and_database_go_between_nodes_and_none_but_an_empty_one_is_refused() {
-    for length in [1, 250, 251, 255, 256, 65_535] {
+fn keys_of_any_length_and_database_go_between_nodes() {
+    for length in [0, 1, 250, 251, 255, 256, 65_535] {
         let bytes = vec![b'k'; length];
         let database = Database::from_bits(length as u8);
         let key = Key { database, bytes: &bytes };
@@ -167,11 +167,6 @@ fn keys_of_any_length_and_database_go_between_nodes_and_none_but_an_empty_one_is
         };
         assert_eq!(read, key);
     }
-    let mut bytes = Vec::new();
-    Message::Fetch { operation: OperationId(1), epoch: 2, key: b"k".into() }.write(&mut bytes);
-    let length = bytes.len();
-    bytes[length - 2] = 0;
-    assert!(Message::read(&bytes[4..length - 1]).is_err());
 }
 
 #[test]

@@ -157,7 +157,8 @@ pub(super) fn apply(
         }
         (SCHEDULE, _) => require(value == schedule(config), || IMMUTABLE.into())?,
         (LONGEST_VALUE, bytes) => {
-            require(bytes == Ok(config.value_bytes_max().into()), || IMMUTABLE.into())?;
+            let limits = [config.item_bytes_max, config.value_bytes_max()].map(u64::from);
+            require(bytes.is_ok_and(|it| limits.contains(&it)), || IMMUTABLE.into())?;
         }
         // Replicas are placed by it.
         (ZONE, _) if config.cluster.is_some() => {

@@ -2,6 +2,7 @@
 //! subscribers.
 
 use super::route::Route;
+use crate::context::encoded;
 use ringlane_types::scan_cursor::KeyCursor;
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -16,6 +17,8 @@ use ringlane_types::glob::Pattern;
 
 /// The set of names is partitioned, since rehashing all of it at once would take too long.
 const PARTS: usize = 64;
+/// Maximum names whose subscribers a core counts before it resumes serving.
+const NAMES_AT_ONCE: usize = 1024;
 
 /// PUBSUB CHANNELS, SHARDCHANNELS or NUMPAT.
 pub(super) struct ChannelsWalk {
@@ -120,43 +123,59 @@ pub(super) fn slice_of(counts: &[usize]) -> Slice {
     Slice { bytes, count: 0, next: None }
 }
 
-/// PUBSUB NUMSUB or SHARDNUMSUB.
+/// PUBSUB NUMSUB or SHARDNUMSUB. The pass over the last core writes the reply.
 pub(super) struct SubscribersWalk {
     kind: ChannelKind,
     names: Vec<u8>,
+    /// The offset in `names`, and the index, of the next name for the current core.
+    next: (usize, usize),
     counts: Vec<u64>,
+    cores_left: u32,
 }
 
 impl SubscribersWalk {
     pub(super) fn new(kind: ChannelKind, names: Arguments<'_>) -> Self {
-        Self { kind, names: names.0.to_vec(), counts: vec![0; names.count()] }
+        Self { kind, names: names.0.to_vec(), next: (0, 0), counts: Vec::new(), cores_left: 0 }
     }
 }
 
 impl Walk for SubscribersWalk {
-    fn begin(&mut self, _: &Route) {
-        self.counts.fill(0);
+    fn begin(&mut self, route: &Route) {
+        (self.next, self.counts, self.cores_left) = ((0, 0), Vec::new(), route.core_count());
     }
 
     fn query(&self, _: usize) -> CoreQuery {
-        CoreQuery::Subscribers(self.kind, self.names.clone())
+        let names = &self.names[self.next.0..];
+        let mut rest = Arguments(names);
+        rest.by_ref().take(NAMES_AT_ONCE).for_each(drop);
+        CoreQuery::Subscribers(self.kind, names[..names.len() - rest.0.len()].to_vec())
     }
 
     fn record(&mut self, slice: &mut Slice) {
-        for (all, more) in self.counts.iter_mut().zip(slice.bytes.as_chunks().0) {
-            *all += u64::from_le_bytes(*more);
+        let (found, mut names) =
+            (std::mem::take(&mut slice.bytes), Arguments(&self.names[self.next.0..]));
+        for (more, name) in found.as_chunks().0.iter().zip(names.by_ref()) {
+            self.counts.resize(self.counts.len().max(self.next.1 + 1), 0);
+            self.counts[self.next.1] += u64::from_le_bytes(*more);
+            if self.cores_left == 1 {
+                DataWriter(&mut slice.bytes).bytes(name);
+                DataWriter(&mut slice.bytes).integer(self.counts[self.next.1] as i64);
+            }
+            self.next.1 += 1;
         }
-        slice.bytes.clear();
+        self.next.0 = self.names.len() - names.0.len();
+        slice.next = (!names.0.is_empty()).then_some(0);
+        if slice.next.is_none() {
+            (self.next, self.cores_left) = ((0, 0), self.cores_left - 1);
+        }
     }
 
-    fn reply(&self, _: &Collected, _: Option<KeyCursor>) -> Frame {
-        let mut bytes = Vec::new();
-        let mut reply = DataWriter(&mut bytes);
-        reply.list(2 * self.counts.len());
-        for (name, count) in Arguments(&self.names).zip(&self.counts) {
-            reply.bytes(name);
-            reply.integer(*count as i64);
+    fn reply(&self, _: &Collected, next: Option<KeyCursor>) -> Frame {
+        match next {
+            None => Frame::Around(encoded(|data| data.list(2 * self.counts.len())), b""),
+            Some(_) => Frame::Instead(encoded(|data| {
+                data.error("ERR the channels exceed --connection-memory")
+            })),
         }
-        Frame::Instead(bytes)
     }
 }

@@ -8,13 +8,12 @@
 
 use std::sync::Arc;
 
-use super::{channel_queries, keys};
+use super::{NodeCommands, channel_queries, keys};
 use crate::context::CoreContext;
 use crate::core_message::{ChannelsQuery, CoreQuery, KeySlots, KeysQuery, Slice};
 use crate::links::LinkTable;
 use ringlane_cluster::coordinator::{Listers, PeerTicket};
 use ringlane_cluster::message::NodeMessage;
-use ringlane_engine::cluster::PeerOutbox;
 use ringlane_ring::NodeIndex;
 use ringlane_types::ValueType;
 use ringlane_types::channel::ChannelKind;
@@ -38,8 +37,19 @@ pub(crate) fn reply_to_peer(links: &mut LinkTable, to: PeerTicket, body: &[u8]) 
     }
 }
 
+impl NodeCommands {
+    /// Sends the queries of walks to other nodes. True if there were any.
+    pub(crate) fn send_queries(&mut self, cx: &mut CoreContext<'_>, links: &mut LinkTable) -> bool {
+        let has_queries = !self.unsent.is_empty();
+        for (number, to, query) in self.unsent.drain(..) {
+            cx.engine.query_peer((OF_WALK, number), (to, &write_query(&query)), cx.now, links);
+        }
+        has_queries
+    }
+}
+
 /// Encodes the query of a walk that covers other nodes.
-pub(super) fn write_query(query: &CoreQuery) -> Vec<u8> {
+fn write_query(query: &CoreQuery) -> Vec<u8> {
     let mut out = Vec::new();
     let put_pattern = |out: &mut Vec<u8>, pattern: &Option<Vec<u8>>| {
         out.put_long(pattern.as_deref().unwrap_or(b"*"));

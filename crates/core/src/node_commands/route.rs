@@ -100,6 +100,11 @@ impl Route {
         (self.core < cores).then_some((node, self.core))
     }
 
+    /// The number of cores on the route.
+    pub(super) fn core_count(&self) -> u32 {
+        self.nodes.iter().map(|(_, cores)| cores).sum()
+    }
+
     /// Moves on to the next core.
     pub(super) fn advance(&mut self) {
         self.core += 1;

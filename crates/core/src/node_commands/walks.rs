@@ -11,10 +11,8 @@
 //!
 //! If another node fails or lacks its keys, the walk starts again on a new route.
 
-use super::peer_queries::{OF_WALK, write_query};
 use super::route::{Route, Scope};
 use crate::core_message::KeySlots;
-use crate::links::LinkTable;
 use ringlane_cluster::link::Peer;
 use ringlane_types::scan_cursor::KeyCursor;
 use ringlane_types::time::Instant;
@@ -169,15 +167,6 @@ impl NodeCommands {
         for number in std::mem::take(&mut self.awaiting_route) {
             self.route_walk(cx, number, mesh);
         }
-    }
-
-    /// Sends the queries of walks to other nodes. True if there were any.
-    pub(crate) fn send_queries(&mut self, cx: &mut CoreContext<'_>, links: &mut LinkTable) -> bool {
-        let has_queries = !self.unsent.is_empty();
-        for (number, to, query) in self.unsent.drain(..) {
-            cx.engine.query_peer((OF_WALK, number), (to, &write_query(&query)), cx.now, links);
-        }
-        has_queries
     }
 
     fn walk(&mut self, number: u32) -> &mut WalkInProgress {

@@ -236,6 +236,7 @@ fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {
         count.add(&core.counters);
         connections.add(&core.connections);
     }
+    let commands = snapshot.commands();
     let kilobytes = |bytes| format!("{:.2}", bytes as f64 / 1024.0);
     let subscribed = |kind: ChannelKind| {
         let all = snapshot.cores.iter().map(|core| &core.subscribed[kind as usize]);
@@ -244,7 +245,7 @@ fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {
     };
     lines! { text:
         total_connections_received = connections.total_connections,
-        total_commands_processed = snapshot.commands().outcomes().commands,
+        total_commands_processed = commands.outcomes().commands,
         instantaneous_ops_per_sec = snapshot.sum(|core| core.per_second[0]),
         instantaneous_input_kbps = kilobytes(snapshot.sum(|core| core.per_second[1])),
         instantaneous_output_kbps = kilobytes(snapshot.sum(|core| core.per_second[2])),
@@ -258,7 +259,7 @@ fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {
         pubsub_channels = subscribed(ChannelKind::Channel),
         pubsub_patterns = subscribed(ChannelKind::Pattern),
         pubsubshard_channels = subscribed(ChannelKind::Shard),
-        total_error_replies = snapshot.commands().errors_by_own_codes().map(|it| it.1).sum::<u64>(),
+        total_error_replies = commands.errors_by_own_codes().map(|it| it.1).sum::<u64>(),
         tracking_total_keys = snapshot.sum(|core| core.tracked_keys),
         client_output_buffer_limit_disconnections =
             snapshot.sum(|core| core.messages.subscribers_ended),

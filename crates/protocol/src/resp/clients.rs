@@ -113,6 +113,7 @@ mod tests {
             read(ClientAction::List, "id 1 2 type PubSub USER default MAXAGE 5 skipme yes");
         let expected = ClientFilter {
             ids: vec![1, 2],
+            user: Some(b"default".into()),
             kind: Some(ClientKind::PubSub),
             skips_requester: true,
             age_seconds_min: 5,
@@ -128,9 +129,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_meant_is_refused() {
-        for text in
-            ["ID", "ID 0", "ID x", "TYPE what", "USER who", "SKIPME maybe", "MAXAGE 0", "NAME x"]
-        {
+        for text in ["ID", "ID 0", "ID x", "TYPE what", "SKIPME maybe", "MAXAGE 0", "NAME x"] {
             assert!(read(ClientAction::List, text).is_err(), "{text}");
         }
     }

@@ -145,10 +145,10 @@ fn many_keys_become_a_request_each_with_one_answer() {
 fn a_key_of_impossible_length_spoils_only_its_command_wherever_it_stands() {
     let long = vec![b'k'; 1 << 16];
     for words in [
-        [&b"DEL"[..], b"", b"b", b"c"],
-        [b"MGET", b"a", b"", b"c"],
+        [&b"DEL"[..], &long, b"b", b"c"],
+        [b"MGET", b"a", &long, b"c"],
         [b"EXISTS", b"a", b"b", &long],
-        [b"MSET", b"", b"1", b"c"],
+        [b"MSET", &long, b"1", b"c"],
     ] {
         let mut input = command(&words);
         input.extend(command(&[b"MSET", b"a", b"", b"c", b""]));
@@ -175,7 +175,7 @@ fn nobody_asks_for_the_same_description_a_million_times() {
         &[b"CONFIG", b"GET"],
     ] {
         let ask = |count| only(&[words, &vec![&b"get"[..]; count]].concat());
-        assert!(ask(1000).contains(&format!("{:?}", b"-ERR more than")[1..30]), "{}", ask(1000));
+        assert!(ask(2000).contains(&format!("{:?}", b"-ERR more than")[1..30]), "{}", ask(2000));
         assert!(!ask(100).contains(&format!("{:?}", b"-ERR")[1..15]), "{}", ask(100));
     }
 }

@@ -8,6 +8,7 @@ use super::Allocator;
 use crate::PIECE_HEADER_BYTES;
 use crate::item::{self, HAS_TTL, Head, LARGE, NO_CHAIN, STALE, WON};
 use crate::items::Items;
+use crate::items::long_blocks::ORDINARY_CHUNK_BYTES_MIN;
 use crate::keyspace::Keyspace;
 use crate::observers::Observers;
 use crate::versions::records::LiveRecord;
@@ -141,15 +142,14 @@ impl Allocator {
         items.add_work(searched as u32);
         let class = items.slab().class_of(from);
         if blocks.iter().all(|block| block.id.0 != from.0) {
-            // A part of a long block.
-            let to = items.slab_mut().allocate(class);
+            // A part of a long block. Only its last part is below the largest class.
+            let to = (class..=widest).find_map(|class| items.slab_mut().allocate(class));
             return to.map(|to| self.move_chunk(from, to, head, items, observers)).is_some();
         }
-        // The size of its chunk marks the anchor of a long block.
-        let widest = if items.slab().is_long_block(BlockId(from.0)) { class } else { widest };
         let chunk_bytes = items.slab().chunk_bytes_of(from);
         blocks.into_iter().all(|block| {
-            let bytes = chunk_bytes.min(block.bytes_needed + PIECE_HEADER_BYTES);
+            let bytes = chunk_bytes
+                .min((block.bytes_needed + PIECE_HEADER_BYTES).max(ORDINARY_CHUNK_BYTES_MIN));
             items
                 .allocate_best_fit(bytes, widest)
                 .map(|to| move_block(block, to, head, items, observers))

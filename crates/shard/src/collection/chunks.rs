@@ -84,6 +84,11 @@ impl Chunks<'_> {
     #[cold]
     fn allocate_long(&mut self, bytes: usize) -> Option<ItemRef> {
         let anchor = self.allocate_piece(ANCHOR_BYTES)?;
+        if !self.keys.items.slab().is_long_block(BlockId(anchor.0)) {
+            // Memory is so full that only a large chunk was free.
+            self.free_chunks(BlockId(anchor.0));
+            return None;
+        }
         long_blocks::set_capacity(self.keys.items.memory_mut(), anchor, bytes);
         long_blocks::set_next_part(self.keys.items.memory_mut(), anchor, None);
         let (mut last, mut left) = (anchor, bytes);

@@ -26,6 +26,7 @@ const CHUNKS_AHEAD: usize = 12;
 const CHAINED_BYTES_MIN: usize = 512;
 
 /// A set of chunks: a bit for each.
+#[derive(Clone)]
 pub(crate) struct ChunkSet {
     page_shift: u32,
     /// For each page the size of its chunks, 0 if it has none, and its first bit.
@@ -59,6 +60,11 @@ impl ChunkSet {
         let number = within.checked_div(bytes)?;
         let is_chunk = number * bytes == within && bytes <= (1 << self.page_shift) - within;
         is_chunk.then_some((bytes as usize, first + number as usize))
+    }
+
+    /// The size of a chunk that the inventory has found.
+    pub(super) fn bytes_of(&self, chunk: ItemRef) -> usize {
+        self.find(chunk).expect("the chunk was checked").0
     }
 
     #[inline]

@@ -58,6 +58,26 @@ pub(crate) fn set_used_bytes(memory: &mut [u8], anchor: ItemRef, bytes: u32) {
     write_u32(memory, word_at(anchor, 2), bytes);
 }
 
+/// All bytes of a block, in a memory whose chunks have these sizes.
+fn block_bytes(
+    memory: &[u8],
+    block: BlockId,
+    chunk_bytes: impl Fn(ItemRef) -> usize,
+) -> Cow<'_, [u8]> {
+    let (first, whole) =
+        (ItemRef(block.0), |chunk| &memory[item::offset(chunk)..][..chunk_bytes(chunk)]);
+    if chunk_bytes(first) >= ORDINARY_CHUNK_BYTES_MIN {
+        return Cow::Borrowed(&whole(first)[PIECE_HEADER_BYTES..]);
+    }
+    let capacity = capacity(memory, first);
+    let mut bytes = Vec::with_capacity(capacity);
+    for part in std::iter::successors(next_part(memory, first), |part| next_part(memory, *part)) {
+        let content = &whole(part)[PART_HEADER_BYTES..];
+        bytes.extend_from_slice(&content[..content.len().min(capacity - bytes.len())]);
+    }
+    Cow::Owned(bytes)
+}
+
 impl Slab {
     #[inline]
     pub(crate) fn is_long_block(&self, block: BlockId) -> bool {
@@ -83,18 +103,7 @@ impl Slab {
 
     /// All bytes of a block, which are copied if the block is long.
     pub(crate) fn block_bytes(&self, block: BlockId) -> Cow<'_, [u8]> {
-        let (memory, chunk) = (self.memory(), ItemRef(block.0));
-        if !self.is_long_block(block) {
-            let whole = &memory[item::offset(chunk)..][..self.chunk_bytes_of(chunk)];
-            return Cow::Borrowed(&whole[PIECE_HEADER_BYTES..]);
-        }
-        let capacity = capacity(memory, chunk);
-        let mut bytes = Vec::with_capacity(capacity);
-        for part in self.parts_of(block) {
-            let content = &memory[self.content_of(part)];
-            bytes.extend_from_slice(&content[..content.len().min(capacity - bytes.len())]);
-        }
-        Cow::Owned(bytes)
+        block_bytes(self.memory(), block, |chunk| self.chunk_bytes_of(chunk))
     }
 
     /// Frees all chunks of a block.
@@ -117,10 +126,18 @@ impl Slab {
 }
 
 impl Items {
-    /// Moves the part that `before` links to into the allocated chunk `to`, of the same class.
+    /// Like [`Slab::block_bytes`], also for items that are only read from another process's memory.
+    pub(crate) fn block_bytes(&self, block: BlockId) -> Cow<'_, [u8]> {
+        match &self.recovered_chunks {
+            Some(chunks) => block_bytes(self.memory(), block, |chunk| chunks.bytes_of(chunk)),
+            None => self.slab.block_bytes(block),
+        }
+    }
+
+    /// Moves the part that `before` links to into the allocated chunk `to`, which is at least as large.
     pub(crate) fn move_part(&mut self, before: ItemRef, to: ItemRef) {
         let from = next_part(self.slab.memory(), before).expect("the chunk links to a part");
-        assert_eq!(self.slab.class_of(from), self.slab.class_of(to), "a part fills its chunk");
+        assert!(self.slab.class_of(from) <= self.slab.class_of(to), "a part fills its chunk");
         self.copy_chunk(from, to);
         set_next_part(self.slab.memory_mut(), before, Some(to));
         self.label_moved(to, None);

@@ -45,6 +45,7 @@ impl RecoveredItems {
         items.set_frequency_mask(memory.restart_metadata.get(Word::FrequencyMask) as u32);
         items.adopt_memory(MEMORY_BYTES_MIN, memory.items, memory.restart_metadata);
         let (live, _) = items.inventory().ok_or(MemoryLoss::Damaged)?;
+        items.recovered_chunks = Some(Box::new(live.clone()));
         let remains = Self { items, live };
         let (mut items, mut chained) = (0, 0);
         for head in (0..remains.live.page_count()).flat_map(|page| remains.heads(page)) {

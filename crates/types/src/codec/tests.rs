@@ -400,7 +400,7 @@ fn bytes_behind_a_message_without_a_value_are_an_error() {
 fn keys_out_of_bounds_are_an_error() {
     let mut message = vec![0; PLAIN_GET_HEAD_BYTES];
     message[0] = ask::PLAIN_GET;
-    assert_eq!(decode_request(&message).unwrap_err(), CodecError::Key);
+    assert!(decode_request(&message).is_ok_and(|request| request.key.is_empty()));
     message[1] = MEMCACHED_KEY_BYTES_MAX as u8 + 1;
     message.resize(PLAIN_GET_HEAD_BYTES + MEMCACHED_KEY_BYTES_MAX + 1, b'k');
     assert_eq!(decode_request(&message).unwrap_err(), CodecError::Key);

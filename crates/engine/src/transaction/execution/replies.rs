@@ -140,7 +140,7 @@ impl Engine {
     ) -> ControlFlow<Option<Stop<'b>>> {
         let Execution { purpose, form, commands, position, stage, .. } = execution;
         let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
-        let rest = &commands[*position..];
+        let (rest, is_first) = (&commands[*position..], *position == 0);
         match next_step(session, *form, rest, context) {
             Step::Request { consumed, mut request, reply_context, .. }
                 if transaction.verdict != Verdict::Executed =>
@@ -157,7 +157,8 @@ impl Engine {
                 if let Some(monitor) = self.storage.hooks.monitor() {
                     monitor.transacted(&request, &response);
                 }
-                if *purpose == Purpose::Execute {
+                // The first key of a multi-key command was counted when the command began.
+                if *purpose == Purpose::Execute || *purpose == Purpose::MultiKey && !is_first {
                     self.commands.call(&reply_context.form);
                 }
                 self.commands.end(Failure::of(&reply_context.form, &response));

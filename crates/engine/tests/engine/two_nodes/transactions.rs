@@ -2,6 +2,7 @@
 
 use super::*;
 use ringlane_types::Budget;
+use ringlane_types::transaction::STEPS_MAX;
 
 /// One copy, which is on either node; two that both take every write; two of which one is enough.
 const REPLICATIONS: [(u8, u8, u8); 3] = [(1, 1, 1), (2, 2, 1), (2, 1, 1)];
@@ -168,10 +169,10 @@ fn no_transaction_of_a_cluster_flushes() {
 fn a_tag_that_is_refused_fails_its_commands_only() {
     let mut pair = pair((2, 2, 1));
     pair.nodes[0].engine.split_transactions(true);
-    let many = std::iter::repeat_n("MSET {a}1 1 {a}2 2".to_owned(), 257);
+    let many = std::iter::repeat_n("MSET {a}1 1 {a}2 2".to_owned(), STEPS_MAX / 2 + 1);
     let reported = pair.ask(&transaction(many.chain(["DEL {a}1 b".into(), "SET c 1".into()])));
     assert!(
-        reported.matches("-ERR ").count() == 258 && reported.ends_with("\r\n+OK\r\n"),
+        reported.matches("-ERR ").count() == STEPS_MAX / 2 + 2 && reported.ends_with("\r\n+OK\r\n"),
         "{reported}"
     );
     assert_eq!(pair.say("EXISTS {a}2 c"), ":1\r\n");
@@ -223,15 +224,15 @@ fn too_many_keys_of_one_tag_are_refused_or_read_one_by_one() {
     {
         let mut pair = pair(replication);
         let mut say = |commands: &str| pair.say(&commands.replace('#', &format!("{{{tag}}}")));
-        let sources: String = (0..600).map(|key| format!(" #{key}")).collect();
+        let sources: String = (0..=STEPS_MAX).map(|key| format!(" #{key}")).collect();
         assert_eq!(say("SADD #0 x"), ":1\r\n");
         assert_eq!(say(&format!("SUNION{sources}")), "*1\r\n$1\r\nx\r\n");
         for refused in [
             format!("SUNIONSTORE #new{sources}"),
             format!("MULTI; DEL #0; SUNION{sources}; EXEC"),
-            format!("MULTI; {}EXEC", "RENAME #0 #new; ".repeat(257)),
+            format!("MULTI; {}EXEC", "RENAME #0 #new; ".repeat(STEPS_MAX / 2 + 1)),
         ] {
-            assert!(say(&refused).contains("at most 512 keys"), "{refused:.40}");
+            assert!(say(&refused).contains("at most 16384 keys"), "{refused:.40}");
             assert_eq!(say("EXISTS #0; EXISTS #new"), ":1\r\n:0\r\n");
         }
     }
@@ -244,7 +245,7 @@ fn what_no_message_takes_is_refused_and_leaves_nothing() {
     {
         let mut pair = pair(replication);
         assert_eq!(pair.say(&format!("SET {{{tag}}}0 old")), "+OK\r\n");
-        let many = (0..513).map(|key| format!("SET {{{tag}}}{key} 1"));
+        let many = (0..=STEPS_MAX).map(|key| format!("SET {{{tag}}}{key} 1"));
         let long = (0..30).map(|key| format!("SETRANGE {{{tag}}}{key} 50000 x"));
         let refused = [transaction(many), transaction(long)];
         // Where keys have one copy, no replica is sent what the last one changes.

@@ -9,6 +9,7 @@ use crate::allocator::Allocator;
 use crate::eviction::ChunkState;
 use crate::item::{self, Kind};
 use crate::items::Items;
+use crate::items::long_blocks::ORDINARY_CHUNK_BYTES_MIN;
 use arrayvec::ArrayVec;
 use ringlane_types::time::Instant;
 
@@ -141,7 +142,11 @@ fn plan_spill(class: u8, items: &Items) -> Option<Spill> {
     for widest in class + 1..items.slab().classes.len() as u8 {
         let larger = &items.slab().classes[widest as usize];
         let excess = u64::from(larger.chunk_bytes - owner.chunk_bytes);
-        if wasted + left * excess > items.slab().page_bytes() as u64 / SPILL_WASTE_DIVISOR {
+        // The anchor of a long block is recognised by its small chunk.
+        let is_small = |chunk_bytes: u32| (chunk_bytes as usize) < ORDINARY_CHUNK_BYTES_MIN;
+        if wasted + left * excess > items.slab().page_bytes() as u64 / SPILL_WASTE_DIVISOR
+            || is_small(owner.chunk_bytes) != is_small(larger.chunk_bytes)
+        {
             break;
         }
         let taken = left.min(larger.free_chunks());

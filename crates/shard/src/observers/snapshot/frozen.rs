@@ -134,7 +134,7 @@ pub(crate) fn with_frozen_block(
     let copy = frozen.copies.remove(&block.0);
     match &copy {
         Some(copy) => visit(&copy[..bytes as usize]),
-        None => visit(&items.slab().block_bytes(block)[..bytes as usize]),
+        None => visit(&items.block_bytes(block)[..bytes as usize]),
     }
     frozen.copied_bytes -= copy.map_or(0, |copy| copy.len());
     frozen.blocks.len() > 0

@@ -17,8 +17,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use ringlane_protocol::resp::RespCommand;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
+use super::Scripts;
 use crate::code::{self, Code};
-use crate::node::Scripts;
 
 /// Maximum tombstones. The oldest are forgotten.
 const TOMBSTONES_MAX: usize = 8192;
