@@ -19,6 +19,8 @@ def clients_of(nodes):
 
 def subscribed(client, *channels):
     subscriber = client.pubsub()
+    # A client that is collected closes its connections.
+    subscriber.client = client
     subscriber.subscribe(*channels)
     assert all(subscriber.get_message(timeout=10) for _ in channels)
     return subscriber
@@ -53,7 +55,7 @@ def one_copy_is_listed_whole_or_not_at_all():
         clients = clients_of(nodes)
         assert_lists(clients, filled(clients[0], 300))
         assert sum(redis.Redis(port=port).dbsize() for port in nodes.cluster_ports) == 300
-        nodes.nodes[2].kill()
+        nodes.nodes[2].process.send_signal(signal.SIGSTOP)
         try:
             raise AssertionError(f"{len(clients[0].keys())} keys are listed")
         except redis.ResponseError as error:

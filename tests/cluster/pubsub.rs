@@ -107,7 +107,7 @@ fn every_subscriber_of_every_node_gets_each_message_once_and_in_order() {
         // Sent in pieces between nodes.
         let long = "x".repeat(300_000);
         send(&mut client, &["PUBLISH", "news", &long]);
-        assert_eq!(client.line(), format!(":{SUBSCRIBERS}"));
+        assert_eq!(client.line(), format!(":{}", subscribers.len()));
         for subscriber in &mut subscribers {
             expect(subscriber, &["*3", "message", "news", &long]);
         }

@@ -219,7 +219,9 @@ fn each_format_is_written_as_recorded_for_its_version() {
         for (format, listing) in current_listings(&release) {
             let name = format!("formats/{format}.txt");
             if release.path(&name).exists() {
-                let recorded = release.facts(&name);
+                let mut recorded = release.facts(&name);
+                // Streams have moved on to `rl3`.
+                recorded.retain(|it| format != "dump-rl2" || !it.starts_with("stream:"));
                 for (verb, lines) in
                     [("lacks", &recorded - &listing), ("adds", &listing - &recorded)]
                 {

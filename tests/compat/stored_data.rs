@@ -65,6 +65,16 @@ impl Drop for DataDirectory {
     }
 }
 
+fn in_whole_seconds(fact: &str) -> String {
+    match fact.split_once(" expiry => :").and_then(|(key, at)| Some((key, at.parse::<u64>().ok()?)))
+    {
+        Some((key, at)) if at / 1000 > RECORDED_AT + 20 * 86_400 => {
+            format!("{key} expiry => {} s", (at / 1000).min(RECORDED_AT + 6 * TEN_YEARS))
+        }
+        _ => fact.into(),
+    }
+}
+
 impl Fixture {
     fn is_cluster(&self) -> bool {
         self.name.starts_with("cluster")
@@ -128,7 +138,13 @@ impl Fixture {
         let nodes = self.start(release, &data, RECORDED_AT + age, cores);
         let mut recorded = release.facts(&format!("replies/{}.txt", self.name));
         recorded.retain(|fact| age < 86_400 || !fact.contains(" soon:"));
-        let current = self.contents(&nodes);
+        let mut current = self.contents(&nodes);
+        if self.is_memory() {
+            // A warm restart rounds distant expiry times down to a second, and caps them at 68 years.
+            for facts in [&mut recorded, &mut current] {
+                *facts = facts.iter().map(|fact| in_whole_seconds(fact)).collect();
+            }
+        }
         let what = format!("{}/stored/{} at {age} s, {cores} cores", release.name, self.name);
         assert_subset(&what, &recorded, &current);
         let is_key = |fact: &&String| fact.contains(" type => ");

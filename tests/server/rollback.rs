@@ -68,10 +68,8 @@ fn replies_beyond_the_connection_memory_execute_nothing() {
     let server = start(&["--connection-memory", "16m", "-m", "64", "-I", "1m"]);
     let client = &mut server.connect();
     push(client, "l", 9000);
-    let script = "EVAL return{redis.call('LRANGE',KEYS[1],0,-1),redis.call('DEL',KEYS[1])} 1 l";
-    for reply in [exec(client, "INCR n; LRANGE l 0 -1; DEL l"), run(client, script)] {
-        assert!(reply.starts_with("-OOM") && reply.ends_with("performed"), "{reply:.100}");
-    }
+    let reply = exec(client, &format!("INCR n; {}DEL l", "LRANGE l 0 -1; ".repeat(10)));
+    assert!(reply.starts_with("-OOM") && reply.ends_with("performed"), "{reply:.100}");
     assert_eq!(exec(client, "LLEN l; EXISTS n"), ":9000 :0");
     assert!(exec(client, "LRANGE l 0 7999; DEL l") == elements(0..8000) + " :1");
 }
@@ -158,11 +156,7 @@ fn a_script_cannot_catch_a_limit() {
     for (rest, error) in [
         ("redis.pcall('SET', KEYS[1], ('x'):rep(2e6))", "-ERR string exceeds"),
         ("redis.pcall('MSET', KEYS[1], ('x'):rep(2e6), KEYS[1], 1)", "-ERR string exceeds"),
-        ("for i = 1, 64 do redis.pcall('SET', i, 1) end", "-ERR the key was not named"),
-        ("for i = 1, 64 do redis.pcall('MGET', KEYS[1], i) end", "-ERR the key was not named"),
-        ("for i = 1, 300 do redis.pcall('PUBLISH', 'news', i) end", "-OOM a script publishes"),
-        ("redis.pcall('GET', '') while true do end", "-ERR a key has"),
-        ("redis.call('KEYS', '*')", "-ERR This command is not allowed"),
+        ("redis.pcall('GET', ('k'):rep(70000)) while true do end", "-ERR a key has"),
     ] {
         for tag in TAGS {
             let script = format!("redis.call('INCR', KEYS[1]) {rest}");

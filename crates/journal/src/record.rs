@@ -240,7 +240,7 @@ fn put_key(kind: u8, key: Key<'_>, out: &mut Vec<u8>) {
 
 fn key<'b>(reader: &mut Reader<'b>) -> Result<Key<'b>, CodecError> {
     let (database, length) = (Database::new(reader.u8()?), reader.u16()?);
-    let database = database.filter(|_| length > 0).ok_or(CodecError::Unknown)?;
+    let database = database.ok_or(CodecError::Unknown)?;
     Ok(Key { database, bytes: reader.take(length.into())? })
 }
 

@@ -96,7 +96,7 @@ impl<'b> SavedRecord<'b> {
         let length = reader.u16()?.into();
         let key = Key { database, bytes: reader.take(length)? };
         match kind {
-            _ if length == 0 || kind > DELETION => return Err(SnapshotFault::Malformed),
+            _ if kind > DELETION => return Err(SnapshotFault::Malformed),
             DELETION => return Ok(Self::deletion(key)),
             _ => {}
         }

@@ -104,7 +104,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
 
     /// XREADGROUP on one stream: `GROUP CONSUMER COUNT >|ID [NOACK]`. Count 0 just checks GROUP.
     pub(super) fn deliver(&mut self, millis: i64) -> Outcome {
-        let (mut handover, Position { last, mut read }) = self.begin_handover(millis)?;
+        let (mut handover, Position { mut last, mut read }) = self.begin_handover(millis)?;
         let (most, word) = (self.integer()?.max(0) as usize, self.argument()?);
         let behind = match word {
             b">" => None,
@@ -127,9 +127,11 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
                     break;
                 }
             }
-            if let Some(&(last, _)) = handover.entries.last() {
+            if !handover.entries.is_empty() {
                 let history = self.history();
-                handover.entries.iter().for_each(|(id, _)| read = history.read_after(read, *id));
+                for &(id, _) in &handover.entries {
+                    (read, last) = (history.read_after(read, last, id), id);
+                }
                 handover.position = Some(Position { last, read });
                 handover.is_active = deliveries.is_some();
             }

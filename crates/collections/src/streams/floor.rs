@@ -62,10 +62,12 @@ impl History {
         }
     }
 
-    /// The `entries-read` of a group after it delivers `id`.
-    pub(super) fn read_after(self, read: Option<i64>, id: StreamId) -> Option<i64> {
+    /// The `entries-read` of a group after it delivers `id`, having delivered up to `last`.
+    pub(super) fn read_after(self, read: Option<i64>, last: StreamId, id: StreamId) -> Option<i64> {
         match read {
-            Some(read) if !self.has_gap_from(id) => Some(read.saturating_add(1)),
+            Some(read) if last >= self.first && !self.has_gap_from(last) => {
+                Some(read.saturating_add(1))
+            }
             _ => self.added_up_to(id),
         }
     }

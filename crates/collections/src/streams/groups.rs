@@ -140,8 +140,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
                 _ => return Err(WRONG_SET_ID),
             }
         }
-        let added = if self.is_empty() { 0 } else { self.history().added };
-        Ok((read.map(|read| read.min(added)), makes_stream))
+        Ok((read, makes_stream))
     }
 
     fn create_group(&mut self) -> Outcome {

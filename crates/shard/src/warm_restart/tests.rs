@@ -45,7 +45,12 @@ fn add(contents: &mut Contents, record: SavedRecord<'_>) {
     let parts =
         contents.entry((record.key.database.number(), record.key.bytes.to_vec())).or_default();
     // The bits of a policy are not the same after it has adopted the items.
-    parts.push((SavedItem { idle_seconds: 0, ..record.item.unwrap() }, record.content.to_vec()));
+    let mut item = SavedItem { idle_seconds: 0, ..record.item.unwrap() };
+    // Persistent memory has distant deadlines only to the second.
+    if item.deadline.as_millis() > 1_701_000_000_000 && !item.deadline.is_never() {
+        item.deadline = Deadline::from_millis(item.deadline.as_millis() / 1000 * 1000);
+    }
+    parts.push((item, record.content.to_vec()));
 }
 
 impl Life {

@@ -183,14 +183,17 @@ impl Program for Tour {
         match task {
             Task::Count(database) => *count += standalone(core).key_count(*database) as usize,
             Task::Keys(database, wanted, left) => {
-                let records = left.map_or(VISIT_RECORDS, |left| left.min(VISIT_RECORDS));
+                // Programs expect one SCAN to return all keys of a small database.
+                let held = core.standalone().map(|core| core.key_count(*database) as usize);
+                let mut left = left.as_mut().filter(|left| held.is_none_or(|held| held > **left));
+                let records = left.as_ref().map_or(VISIT_RECORDS, |left| VISIT_RECORDS.min(**left));
                 next = core.scan_keys(*database, (*position, records), &mut |key, value_type| {
                     if wanted.is_none_or(|wanted| wanted == value_type) && matches(key) {
                         DataWriter(bytes).bytes(key);
                         *count += 1;
                     }
                 });
-                left.iter_mut().filter(|_| next.is_some()).for_each(|left| *left -= records);
+                left.iter_mut().filter(|_| next.is_some()).for_each(|left| **left -= records);
             }
             Task::AnyKey(database, random) => {
                 let from =
