@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlane_harness::cluster::{Cluster, Node};
-use ringlane_harness::{Client, wait_for};
+use ringlane_harness::{Client, resp, wait_for};
 
-use crate::THREE_COPIES;
 use crate::restarts::{Disks, strict};
 use crate::transactions::{Ending, say};
+use crate::{LONG_TIMEOUTS, THREE_COPIES};
 
 const KINDS: [&str; 4] = ["list", "set", "hash", "zset"];
 
@@ -97,6 +97,17 @@ fn all_replicas_hold_the_same_and_none_is_sent_a_large_collection() {
         KINDS.iter().for_each(|kind| _ = ask(&mut clients[2], &format!("DEL {{{name}}}{kind}")));
         await_copies(&cluster, name, &contents(&mut clients[0], "never"));
     }
+}
+
+#[test]
+fn an_element_of_many_times_the_link_queue_is_copied_once_to_each_replica() {
+    let cluster = Cluster::form(3, &[&THREE_COPIES[..], &LONG_TIMEOUTS, &["-m", "1024"]].concat());
+    let element = "x".repeat(48 << 20);
+    let mut client = cluster.nodes[0].client();
+    client.send(&resp::command(&["RPUSH", "list", &element]));
+    assert_eq!(client.line(), ":1");
+    wait_for("both copies", || copied(&cluster) >= 2);
+    assert_eq!(copied(&cluster), 2);
 }
 
 #[test]

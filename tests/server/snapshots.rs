@@ -206,6 +206,18 @@ fn of_a_faulty_snapshot_nothing_is_served_and_the_one_before_is_loaded() {
 }
 
 #[test]
+fn strings_beyond_memcacheds_item_size_survive_a_restart() {
+    let directory = scratch("long-strings");
+    let server = start(&directory, &["--eviction", "none"]);
+    for key in 0..6 {
+        converse(&server, &[(&format!("SETRANGE {key} 4999999 x"), ":5000000")]);
+    }
+    stop(server);
+    let server = start(&directory, &["--eviction", "none"]);
+    (0..6).for_each(|key| converse(&server, &[(&format!("STRLEN {key}"), ":5000000")]));
+}
+
+#[test]
 fn a_node_that_stops_ends_the_long_command_that_it_has_begun() {
     let directory = scratch("half-changed");
     let server = start(&directory, &["--connection-memory", "512MiB"]);

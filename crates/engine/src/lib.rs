@@ -244,6 +244,7 @@ impl Session {
 
     /// Whether an atomic command on several keys has begun to execute key by key.
     #[cold]
+    #[inline(never)]
     fn is_amid_split(&self) -> bool {
         self.redis_decoder().is_some_and(RespDecoder::is_amid_split)
     }

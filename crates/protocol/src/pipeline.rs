@@ -311,7 +311,6 @@ impl Pipeline {
         self.loose.has_writes()
     }
 
-    #[inline]
     fn conflicts_before(&self, position: usize, order: Order) -> bool {
         let earlier = || self.slots.range(..position).rev();
         let is_sent = |slot: &Slot| matches!(slot.state, State::Waiting { .. });

@@ -29,11 +29,7 @@ pub(crate) fn whole(number: f64) -> Option<i64> {
     (number as i64 as f64 == number && number < i64::MAX as f64).then_some(number as i64)
 }
 
-/// The shortest text that reads back as this number.
+/// Formats a number as Redis formats a double: the shortest text that parses to the same number.
 pub(crate) fn exact(number: f64) -> String {
-    if !number.is_finite() || number == 0.0 || (1e-6..1e19).contains(&number.abs()) {
-        return number.to_string().to_lowercase();
-    }
-    let text = format!("{number:e}");
-    if text.contains("e-") { text } else { text.replace('e', "e+") }
+    if number.is_nan() { "nan".to_owned() } else { ringlane_collections::written_score(number) }
 }

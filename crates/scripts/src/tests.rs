@@ -93,6 +93,7 @@ fn values_become_answers_and_answers_values() {
             "return {redis.call('x', 2^53), redis.call('x', 0.1), redis.call('x', 1e21)}",
             "*3 $16 9007199254740992 $3 0.1 $5 1e+21",
         ),
+        ("return redis.call('x', 0.00002914929333286)", "$17 2.914929333286e-5"),
         ("return {pcall(redis.call, 'x', '-NO way\\r\\n')}", "*2 _ $6 NO way"),
         ("return redis.pcall('x', '-NO way\\r\\n').err", "$6 NO way"),
     ] {

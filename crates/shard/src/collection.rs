@@ -201,9 +201,7 @@ impl Shard {
         let has_changed = self.run_slice(call, head, &mut collection, &mut long, now);
         let mut has_elements = collection.count() > 0;
         let is_kept = self.return_collection(request, found, collection, has_changed, now);
-        if call.function.is_about_groups() {
-            self.end_group_call(request, call, head.filter(|_| has_changed));
-        }
+        self.end_group_call(request, call, head.filter(|_| has_changed));
         self.expiry.timed_call.clear();
         if long.is_timed && (has_changed || long.has_changed) && !long.progress.is_paused() {
             has_elements = self.end_timed_call(request, (call, &long), now);
@@ -247,8 +245,12 @@ impl Shard {
         Response::ReplyTooLarge { value_bytes, request: &[] }
     }
 
-    /// Completes a command about consumer groups, which has `changed` the stream with this head.
+    /// Completes a command if it is about consumer groups. `changed` is the stream's former head.
+    #[inline]
     fn end_group_call(&mut self, request: &Request<'_>, call: &Call<'_>, changed: Option<Head>) {
+        if !call.function.is_about_groups() {
+            return;
+        }
         ringlane_collections::name_missing_group(call, request.key, &mut self.scratch.reply);
         if let Some(old) = changed
             && let Some((_, new)) = self.items.find_any(request.key, request.hash)

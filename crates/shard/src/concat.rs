@@ -11,6 +11,14 @@ use ringlane_types::request::{ItemRef, Request, Response, Staged, Store, StoreMo
 use ringlane_types::time::Instant;
 
 impl Shard {
+    /// Whether a joined value is within the item size limit of the request's protocol.
+    fn joined_fits(&self, request: &Request<'_>, store: &Store<'_>, value_bytes: usize) -> bool {
+        // Only Redis' APPEND both creates a missing key and keeps the old value if it is refused.
+        let is_redis = store.vivify.is_some() && !store.refusal_removes;
+        self.items.fits(request.key.len(), value_bytes as u64)
+            && (is_redis || value_bytes <= self.items.memcached_bytes_max as usize)
+    }
+
     /// Appends or prepends `content` to the live item `old`. Returns `Err`, with the item
     /// unchanged, if out of memory.
     pub(crate) fn concat(
@@ -25,11 +33,7 @@ impl Shard {
         let flags = old.flags(memory);
         let old_bytes = old.value_bytes(memory);
         let value_bytes = old_bytes + content.len();
-        // Only Redis' APPEND both creates a missing key and keeps the old value if it is refused.
-        let is_redis = store.vivify.is_some() && !store.refusal_removes;
-        if !self.items.fits(request.key.len(), value_bytes as u64)
-            || !is_redis && value_bytes > self.items.memcached_bytes_max as usize
-        {
+        if !self.joined_fits(request, store, value_bytes) {
             self.items.drop_content(content, &mut self.observers);
             return Ok(Response::NotStored);
         }

@@ -75,12 +75,13 @@ impl Shard {
         false
     }
 
-    /// Returns the read's response for a missing key, by executing it on the empty key, which never
-    /// has an item.
+    /// Returns the read's response for a missing key, by executing it on another key with the same
+    /// hash, which has no item.
     #[cold]
     #[inline(never)]
     pub(super) fn miss_concealed(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
-        self.execute(&Request { key: &[], ..*request }, now)
+        let key: &[u8] = if request.key == b"\0" { b"\x01" } else { b"\0" };
+        self.execute(&Request { key, ..*request }, now)
     }
 
     /// Loads a record if it is a tombstone or a token, or has expired. False if it is a value or a part of one.
@@ -224,7 +225,9 @@ impl Shard {
                 self.load_string(request, saved, content, now)?
             }
             ValueType::String => {
-                let append = Store { mode: StoreMode::Append, ..Store::set(content) };
+                // As Redis' APPEND, to which memcached's lower item size limit does not apply.
+                let (mode, vivify) = (StoreMode::Append, Some(saved.deadline));
+                let append = Store { mode, vivify, refusal_removes: false, ..Store::set(content) };
                 self.add_part(request, Operation::Store(append), now)?
             }
             value_type => {

@@ -10,7 +10,8 @@ FIXTURES = [["SET 1"], ["RPUSH 1"], ["SADD 1"], ["HSET a 1"], ["ZADD 1 a"], [f"Z
 FIXTURES += [["XADD 1-1 a 1"], ["XADD 1-1 a 1", "XGROUP CREATE g1 0", "XGROUP CREATE g2 0"]]
 INVALID_ARGUMENT = re.compile(
     rb"ERR (syntax|wrong number|unknown subcommand|Unknown command called|value is (not|out of)|[iI]nvalid|Unsupported"
-    rb"|.*(numfields|numFields|FIELDS)|member .* does not exist|could not decode|.* can't be|DB index is out|timeout is)",
+    rb"|.*(numfields|numFields|FIELDS)|member .* does not exist|could not decode|.* can't be|DB index is out|timeout is"
+    rb"|need numeric|COUNT must be|unsupported unit)",
     re.DOTALL,
 )
 
@@ -69,7 +70,8 @@ def wording(exchange: Exchange) -> None:
     """Errors about invalid arguments: the code is the same, but the text may be Redis' or name another fault."""
     if is_a("error", exchange.expected) and is_a("error", exchange.actual):
         texts = exchange.expected.value, exchange.actual.value
-        if all(map(INVALID_ARGUMENT.match, texts)) or all(text.startswith(b"NOGROUP") for text in texts):
+        is_slot_first = texts[1].startswith(b"CROSSSLOT") and INVALID_ARGUMENT.match(texts[0])
+        if is_slot_first or all(map(INVALID_ARGUMENT.match, texts)) or all(text.startswith(b"NOGROUP") for text in texts):
             exchange.actual = exchange.expected
 
 
@@ -91,6 +93,8 @@ def is_not_compared(words: Command, mode: str) -> bool:
         or (name in ("INCRBYFLOAT", "HINCRBYFLOAT") and bool(re.search(rb"e[0-9]{3}|0x", words[-1])))
         or (name == "LSET" and b"-9223372036854775808" in words)
         or (name == "ZRANGE" and b"LIMIT" in capitals and not {b"BYSCORE", b"BYLEX"} & set(capitals))
+        # The last digit of a stored distance depends on the C library.
+        or (name.startswith("GEO") and b"STOREDIST" in capitals)
         # Valkey returns nothing for `+` if the last entry was deleted.
         or (name == "XREAD" and b"+" in words)
         # A value that exceeds a limit rolls back its transaction or script.

@@ -18,6 +18,8 @@ SPANNING = {"MGET", "MSET", "DEL", "UNLINK", "EXISTS", "TOUCH", "SINTER", "SUNIO
 SPANNING |= {"ZINTER", "ZDIFF", "ZINTERCARD", "PFCOUNT", "LCS", "XREAD", "BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"}
 # A cluster has no SWAPDB, and its WATCH may report more changes than Valkey's.
 STANDALONE = {"SWAPDB", "WATCH"}
+# These commands ask every node, so a cluster refuses them in a script or before a write in a transaction.
+CLUSTER_WIDE = {"DBSIZE", "SCAN", "KEYS", "RANDOMKEY", "FLUSHDB", "FLUSHALL"}
 
 # ARGV holds the protocol, then each command after its length. The table around a reply keeps a nil in its place.
 SCRIPT = """
@@ -76,6 +78,9 @@ def fits_cluster(commands: list[Command], keys: list[bytes], mode: str) -> bool:
     name = name_of(commands[-1])
     patterns = [word for words in commands if name_of(words).startswith("SORT") for word in words if b"*" in word]
     tags = {re.sub(rb"(?s)^(\{t\}).*", rb"\1", key) for key in keys + patterns}
+    # A cluster ignores an empty key in KEYS, which clients pass as a filler.
+    if (mode != "plain" and name in CLUSTER_WIDE) or (mode == "lua" and b"" in keys):
+        return False
     return name not in STANDALONE and (len(tags) <= 1 or (mode == "plain" and name in SPANNING))
 
 

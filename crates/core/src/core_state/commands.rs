@@ -1,6 +1,7 @@
 //! Dispatches commands about the whole node, such as INFO, and the queries of other cores, to the
 //! components of this core that execute them.
 
+use ringlane_metrics::stats::CoreStats;
 use std::time::Duration;
 
 use super::{COMMAND_REQUESTS, CoreState};
@@ -136,17 +137,7 @@ impl CoreState {
         let now = cx.now;
         match query {
             CoreQuery::FollowSettings => CoreReply::Done,
-            CoreQuery::Stats => {
-                let sources = StatsSources {
-                    stopwatch: self.request_timer.stopwatch(),
-                    event_loop: &self.event_loop.home(),
-                    thread: self.event_loop.thread(),
-                    watchers: self.monitors.count(),
-                    blocking_keys: self.blocked_pops.key_counts(),
-                    blocked_clients: self.blocked_pops.len() + self.replica_waits.len(),
-                };
-                CoreReply::Stats(Box::new(self.statistics.report(cx, &sources)))
-            }
+            CoreQuery::Stats => CoreReply::Stats(Box::new(self.report_stats())),
             CoreQuery::Connections { from } => {
                 let (connections, next) =
                     list_connections(cx.clients, now, self.statistics.listeners(), from);
@@ -205,6 +196,19 @@ impl CoreState {
             }
             CoreQuery::Items(query) => list_items(cx.engine, now, query),
         }
+    }
+
+    fn report_stats(&mut self) -> CoreStats {
+        let sources = StatsSources {
+            stopwatch: self.request_timer.stopwatch(),
+            event_loop: &self.event_loop.home(),
+            thread: self.event_loop.thread(),
+            watchers: self.monitors.count(),
+            blocking_keys: self.blocked_pops.key_counts(),
+            blocked_clients: self.blocked_pops.len() + self.replica_waits.len(),
+        };
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.statistics.report(cx, &sources)
     }
 
     /// Publishes this core's statistics, if scripts have asked for them lately.

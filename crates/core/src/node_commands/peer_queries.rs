@@ -104,7 +104,7 @@ fn slice_for(cx: &CoreContext<'_>, query: &mut Reader<'_>) -> Result<Option<Slic
         ChannelKind::ALL.into_iter().find(|it| *it as u8 == second).ok_or(CodecError::Unknown);
     Ok(match tag {
         KEYS => {
-            let database = Database::new(second.into()).ok_or(CodecError::Unknown)?;
+            let database = Database::new(second).ok_or(CodecError::Unknown)?;
             keys::list_keys(cx.engine, cx.now, &read_keys_query(database, query)?)
         }
         CHANNELS => {

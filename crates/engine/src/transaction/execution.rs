@@ -413,17 +413,15 @@ impl Engine {
                             self.write_replies(&mut execution, session, context, out, outbox)
                         }
                     };
-                    match stop {
-                        Some(stop) => break stop,
-                        None => {
-                            if execution.form.command.runs_script() {
-                                outbox.convoy().into_iter().for_each(Convoy::record_finished);
-                            }
-                            session.upcoming = InputState::Request;
-                            resp(&mut session.decoder).record_replied(execution.form.command);
-                            return None;
-                        }
+                    if let Some(stop) = stop {
+                        break stop;
                     }
+                    if execution.form.command.runs_script() {
+                        outbox.convoy().into_iter().for_each(Convoy::record_finished);
+                    }
+                    session.upcoming = InputState::Request;
+                    resp(&mut session.decoder).record_replied(execution.form.command);
+                    return None;
                 }
             }
         };

@@ -17,6 +17,9 @@ use ringlane_types::time::Instant;
 const EXPORTS_MAX: usize = 8;
 /// Maximum number of deltas per reply, so that replaying them takes only part of a turn.
 const DELTAS_MAX: usize = 256;
+/// A longer reply, which holds one long element, is not added to a full link. Its transfer can take
+/// so long that the request is repeated, and copies of the reply would accumulate.
+const QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// The requesting peer and its ticket.
 type Requester = (Peer, u64);
@@ -32,6 +35,7 @@ pub(super) struct Export {
     /// The number of pieces so far, and the last piece, which may be requested again.
     pieces: u32,
     content: Vec<u8>,
+    is_last: bool,
     asked_at: Instant,
 }
 
@@ -151,7 +155,17 @@ impl CatchUps {
             && let Some(number) = turn.store.begin_export(key, turn.now)
         {
             let (key, content, asked_at) = (key.into(), Vec::new(), turn.now);
-            running.push(Export { requester, key, number, record, pieces: 0, content, asked_at });
+            let (pieces, is_last) = (0, false);
+            running.push(Export {
+                requester,
+                key,
+                number,
+                record,
+                pieces,
+                content,
+                is_last,
+                asked_at,
+            });
             shared.timers.bring_forward(Timer::CatchUps, turn.now.after(PATIENCE));
             self.send_piece(self.exports.len() - 1, 0, shared, turn);
         }
@@ -166,7 +180,7 @@ impl CatchUps {
         turn: &mut Turn<'_, S, O>,
     ) {
         let export = &mut self.exports[at];
-        let ((to, ticket), mut is_last) = (export.requester, false);
+        let (to, ticket) = export.requester;
         if piece == export.pieces {
             export.content.clear();
             let bytes = 2 * shared.settings.long_bytes;
@@ -175,12 +189,16 @@ impl CatchUps {
                 self.exports.swap_remove(at);
                 return send_records((to, ticket), true, b"", turn);
             };
-            (export.pieces, is_last) = (piece + 1, !has_more);
+            (export.pieces, export.is_last) = (piece + 1, !has_more);
         } else if piece != export.pieces - 1 {
             return;
         }
         export.asked_at = turn.now;
         shared.replica.keep_history(turn.now.after(PATIENCE));
+        if export.content.len() > QUEUED_BYTES_MAX && !turn.effects.takes_long_reply(to) {
+            return;
+        }
+        let is_last = export.is_last;
         if let Some(out) = turn.effects.buffer_for(to) {
             let (content, record) = (&export.content[..], export.record.get());
             CollectionMessage::Piece { ticket, piece, is_last, content, record }.write(out);
@@ -208,7 +226,9 @@ fn send_records<S, O: Effects>(
     records: &[u8],
     turn: &mut Turn<'_, S, O>,
 ) {
-    if let Some(out) = turn.effects.buffer_for(to) {
+    if (records.len() <= QUEUED_BYTES_MAX || turn.effects.takes_long_reply(to))
+        && let Some(out) = turn.effects.buffer_for(to)
+    {
         CollectionMessage::Records { ticket, has_more, records }.write(out);
     }
 }

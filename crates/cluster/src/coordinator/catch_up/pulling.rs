@@ -17,6 +17,8 @@ use ringlane_types::key::KeyBuf;
 
 /// The shorter timeout for a source that has sent no piece yet.
 const FIRST_PATIENCE: Duration = Duration::from_secs(1);
+/// The timeout while a long message is in transit on the source's link, which may be the reply.
+const TRANSFER_PATIENCE: Duration = Duration::from_secs(60);
 /// The pause before a collection that did not fit in memory is fetched again.
 const REST: Duration = Duration::from_secs(10);
 
@@ -227,8 +229,10 @@ impl CatchUps {
         let now = turn.now;
         let is_lost = |it: &mut CatchUp| {
             let patience = if it.piece == 0 { FIRST_PATIENCE } else { PATIENCE };
-            !shared.topology.peers.is_present(it.lead.source.node)
-                || now.since(it.heard_at) > patience
+            let peers = &shared.topology.peers;
+            let is_moving = peers.is_moving(it.lead.source, now.before(patience));
+            !peers.is_present(it.lead.source.node)
+                || now.since(it.heard_at) > if is_moving { TRANSFER_PATIENCE } else { patience }
         };
         let lost = self.running.extract_if(.., is_lost);
         lost.filter_map(|it| it.import).for_each(|import| turn.store.abandon(import));

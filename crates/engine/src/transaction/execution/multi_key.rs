@@ -22,6 +22,7 @@ pub(super) const ATOMIC_REPLY_BYTES_MAX: usize = 8 << 20;
 impl Engine {
     /// Whether a command with `count` arguments is atomic if it executes key by key now. If so,
     /// the connection's decoder splits it next.
+    #[inline(never)]
     pub(crate) fn splits_multi_key(
         &mut self,
         session: &mut Session,

@@ -128,6 +128,21 @@ impl Engine {
         Some(Stop::QuantumUsed)
     }
 
+    /// Writes the reply to a queued command that the decoder has executed itself.
+    fn reply_immediately(
+        &mut self,
+        session: &mut Session,
+        command: &[u8],
+        reply: ImmediateReply<'_>,
+        out: &mut impl BoundedOutput,
+    ) {
+        if let ImmediateReply::Bytes(bytes) = reply {
+            session.spend(quantum::of_reply(command.len(), bytes.len()));
+            self.commands.replied(&session.decoder, command, bytes);
+            session.reply(out, |out| out.bytes(bytes));
+        }
+    }
+
     /// Writes the reply to the next command of EXEC. Breaks after the last command, or with the
     /// reason for stopping.
     fn reply_collected<'b>(
@@ -166,11 +181,7 @@ impl Engine {
             }
             Step::Reply { consumed, reply, .. } => {
                 *position += consumed;
-                if let ImmediateReply::Bytes(bytes) = reply {
-                    session.spend(quantum::of_reply(consumed, bytes.len()));
-                    self.commands.replied(&session.decoder, &rest[..consumed], bytes);
-                    session.reply(out, |out| out.bytes(bytes));
-                }
+                self.reply_immediately(session, &rest[..consumed], reply, out);
             }
             Step::Channel { consumed, command, reply_context } => {
                 let now = context.now;
@@ -186,9 +197,7 @@ impl Engine {
                 command: TransactionCommand::Script(..),
                 reply_context,
             } => {
-                let ReplyForm::Resp(form) = reply_context.form else {
-                    unreachable!("it is of Redis")
-                };
+                let ReplyForm::Resp(form) = reply_context.form else { unreachable!("not RESP") };
                 *position += consumed;
                 self.commands.call(&reply_context.form);
                 let reply = transaction.next_program_reply();
@@ -197,16 +206,16 @@ impl Engine {
             step @ (Step::Transaction { consumed, reply_context, .. }
             | Step::Admin { consumed, reply_context, .. }) => {
                 let dependent = self.planner().dependent(&step, session.decoder.database());
-                if let Dependent::Later { .. } = dependent {
-                    if !session.pipeline.is_empty() {
-                        return ControlFlow::Break(Some(Stop::HeldBack));
-                    }
-                    *position += consumed;
+                let is_later = matches!(dependent, Dependent::Later { .. });
+                if is_later && !session.pipeline.is_empty() {
+                    return ControlFlow::Break(Some(Stop::HeldBack));
+                }
+                *position += consumed;
+                if is_later {
                     self.commands.call(&reply_context.form);
                     let stop = for_node(session, *form, &rest[..consumed], context);
                     return ControlFlow::Break(Some(stop));
                 }
-                *position += consumed;
                 session.spend(quantum::of_words(consumed));
                 let asked = (resp(&mut session.decoder).database(), &mut **transaction);
                 self.reply_to_dependent((dependent, &reply_context), asked, session, context, out);

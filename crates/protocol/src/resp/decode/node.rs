@@ -12,8 +12,17 @@ use crate::resp::{RespCommand, RespQuery, SaveQuery, Scan, SlowLogQuery, StallQu
 use crate::watch::WatchFilter;
 use ringlane_types::ValueType;
 use ringlane_types::call::{self, Arguments};
+use ringlane_types::data::DataWriter;
 use ringlane_types::glob::{PATTERN_BYTES_MAX, PLACES_MAX, Pattern, is_too_deep};
 use ringlane_types::key::{Database, Databases};
+
+/// Writes the reply to ROLE: a primary without replicas.
+fn write_role(reply: &mut DataWriter<'_>) {
+    reply.list(3);
+    reply.bytes(b"master");
+    reply.integer(0);
+    reply.list(0);
+}
 
 impl<'b> Invocation<'b, '_> {
     /// Passes a command without keys on to the node.
@@ -51,12 +60,7 @@ impl<'b> Invocation<'b, '_> {
             ReplicaOf | SlaveOf | Lolwut => return self.about_server(),
             SentinelAddress | SentinelMasters | SentinelMaster | SentinelReplicas
             | SentinelSlaves | SentinelSentinels => self.about_sentinel(),
-            Role => self.data(|reply| {
-                reply.list(3);
-                reply.bytes(b"master");
-                reply.integer(0);
-                reply.list(0);
-            }),
+            Role => self.data(write_role),
             LatencyLatest | LatencyHistory | LatencyReset | LatencyDoctor => {
                 return self.about_stalls();
             }

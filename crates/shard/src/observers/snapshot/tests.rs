@@ -294,6 +294,21 @@ fn a_busy_collection_is_written_once_as_it_was_and_in_short_slices() {
 }
 
 #[test]
+fn a_loaded_empty_key_is_hidden_like_any_other() {
+    let (mut old, mut new) = (shard(8, Eviction::Lru, 14), shard(8, Eviction::Lru, 15));
+    set(&mut old, "", b"saved");
+    new.hide_loaded(NOW);
+    records(&save(&mut old, |_| {})).for_each(|record| {
+        let mut batch = Vec::new();
+        record.put(&mut batch);
+        new.load_records(&batch, NOW, |_| {});
+    });
+    assert_eq!(get(&mut new, ""), None);
+    new.reveal_loaded();
+    assert_eq!(get(&mut new, ""), Some(b"saved".to_vec()));
+}
+
+#[test]
 fn while_it_loads_a_shard_shows_only_what_clients_wrote_and_that_stays() {
     let mut old = shard(8, Eviction::Lru, 14);
     let keys: Vec<_> = (0..400).map(|number| format!("key {number}")).collect();

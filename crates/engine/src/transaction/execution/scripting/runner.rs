@@ -252,6 +252,8 @@ impl Runner {
 
     /// Takes the next step of the command.
     fn decode<'p>(&'p mut self, host: &'p ScriptHost) -> ProgramStep<'p> {
+        use AdminCommand::Resp;
+        use RespQuery::{AwaitLog, AwaitReplicas};
         let (limits, hash_secret) = (&host.limits, &host.secret);
         let context = Context { limits, now: self.now, hash_secret, scratch: &self.scratch };
         let (rest, database) = (&self.command[self.position..], self.decoder.database());
@@ -300,14 +302,8 @@ impl Runner {
                     self.denied = rest.to_vec();
                 }
             }
-            Step::Admin {
-                command: AdminCommand::Resp(RespQuery::AwaitReplicas { .. }), ..
-            } => {
-                DataWriter(out).integer(0);
-            }
-            Step::Admin { command: AdminCommand::Resp(RespQuery::AwaitLog { .. }), .. } => {
-                out.extend_from_slice(b"*2\r\n:0\r\n:0\r\n");
-            }
+            Step::Admin { command: Resp(AwaitReplicas { .. }), .. } => DataWriter(out).integer(0),
+            Step::Admin { command: Resp(AwaitLog { .. }), .. } => out.extend(b"*2\r\n:0\r\n:0\r\n"),
             Step::Transaction { reply_context, .. } | Step::Admin { reply_context, .. } => {
                 self.form = reply_context.form;
                 let Poll::Ready(nested) =
