@@ -107,6 +107,7 @@ pub(super) fn begin(
     let (mapped, used, batches) = match judged {
         Some((mut old, MemoryUse::InPlace)) => {
             old.header.mark.run += 1;
+            old.header.terms = fresh.terms;
             old.forsake_if_useless(needs_all, fresh.secret);
             old.renew_header(is_elsewhere || config.cluster.is_some());
             (old, Some(MemoryUse::InPlace), Vec::new())

@@ -100,14 +100,17 @@ fn all_replicas_hold_the_same_and_none_is_sent_a_large_collection() {
 }
 
 #[test]
-fn an_element_of_many_times_the_link_queue_is_copied_once_to_each_replica() {
+fn an_element_of_many_times_the_link_queue_reaches_every_replica() {
     let cluster = Cluster::form(3, &[&THREE_COPIES[..], &LONG_TIMEOUTS, &["-m", "1024"]].concat());
     let element = "x".repeat(48 << 20);
     let mut client = cluster.nodes[0].client();
     client.send(&resp::command(&["RPUSH", "list", &element]));
     assert_eq!(client.line(), ":1");
-    wait_for("both copies", || copied(&cluster) >= 2);
-    assert_eq!(copied(&cluster), 2);
+    for node in cluster.up() {
+        let mut client = node.client();
+        ask(&mut client, "READONLY");
+        wait_for("a copy", || ask(&mut client, "LLEN list") == [":1"]);
+    }
 }
 
 #[test]

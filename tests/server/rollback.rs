@@ -68,7 +68,7 @@ fn replies_beyond_the_connection_memory_execute_nothing() {
     let server = start(&["--connection-memory", "16m", "-m", "64", "-I", "1m"]);
     let client = &mut server.connect();
     push(client, "l", 9000);
-    let reply = exec(client, &format!("INCR n; {}DEL l", "LRANGE l 0 -1; ".repeat(10)));
+    let reply = exec(client, &format!("INCR n; {}DEL l", "LRANGE l 0 -1; ".repeat(20)));
     assert!(reply.starts_with("-OOM") && reply.ends_with("performed"), "{reply:.100}");
     assert_eq!(exec(client, "LLEN l; EXISTS n"), ":9000 :0");
     assert!(exec(client, "LRANGE l 0 7999; DEL l") == elements(0..8000) + " :1");

@@ -238,7 +238,10 @@ impl MemoryHeader {
     ) -> Result<MemoryUse, MemoryRefusal> {
         let age = given.now.since(given.seen);
         // Expiry and access times are relative to a base that must not be in the future.
-        let stays = self.terms == *terms && given.seen <= given.now;
+        let is_recent = given.seen <= given.now;
+        // A higher item size limit does not change the layout.
+        let item_bytes_max = self.terms.item_bytes_max.max(terms.item_bytes_max);
+        let stays = is_recent && MemoryTerms { item_bytes_max, ..self.terms.clone() } == *terms;
         if self.terms.node_id != terms.node_id {
             Err(MemoryRefusal::OtherNode)
         } else if given
@@ -316,6 +319,9 @@ mod tests {
                 old.judge(&MemoryTerms { layout: 0, ..old.terms.clone() }, &USUAL),
                 from_start
             );
+            let limited = |item_bytes_max| MemoryTerms { item_bytes_max, ..old.terms.clone() };
+            assert_eq!(old.judge(&limited(8), &USUAL), Ok(MemoryUse::InPlace));
+            assert_eq!(old.judge(&limited(6), &USUAL), from_start);
             let earlier =
                 MemoryCircumstances { now: NOW.before(Duration::from_millis(1)), ..USUAL };
             assert_eq!(old.judge(&old.terms, &earlier), from_start);

@@ -177,8 +177,10 @@ impl Coordinator {
         let Turn { now, store, effects } = turn;
         let record = self.replica.attempts().replicate(task.key.get(), *store, *now);
         let held = record.map_or(Version::NONE, |record| record.version);
-        let is_large = record.is_some_and(|record| record.is_large());
-        let delta = is_large.then(|| self.replica.history().get(task.key.get(), write.version));
+        // Most checks send nothing, and a delta may be as long as the longest value.
+        let sends = write.replicas.iter().any(|replica| replica.state == State::Unasked);
+        let sends_delta = sends && record.is_some_and(|record| record.is_large());
+        let delta = sends_delta.then(|| self.replica.history().get(task.key.get(), write.version));
         let delta = delta.flatten().map(|delta| RecordBuf::copied(&delta));
         let payload = match (&task.transaction, &delta) {
             (Some(transaction), _) => Some(Payload::Transaction(transaction)),
