@@ -74,7 +74,7 @@ PROGRAMS = {
     "rails": Program("rails_cache.rb"),
     "haproxy": Program("haproxy_check.py", modules=("redis",)),
     "redis-lock": Program("redis_lock_threads.py", modules=("redis_lock",)),
-    "walrus": Program("walrus_streams.py", modules=("walrus",)),
+    "walrus": Program("walrus_streams.py", modules=("walrus",), is_pinned=True),
     "flask-session": Program("flask_sessions.py", modules=("flask_session", "cachelib", "redis")),
     "sentinel": Program("sentinel_failover.py", modules=("redis",), packages=("ioredis",), kills_a_node=True),
 }

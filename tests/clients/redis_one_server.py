@@ -1,5 +1,6 @@
 """A cluster looks like one Redis server on its main port, and Sentinel clients survive a dead node."""
 
+import os
 import signal
 import threading
 
@@ -15,6 +16,12 @@ LIBRARY = "#!lua name=lib\nredis.register_function('version', function() return 
 
 def clients_of(nodes):
     return [redis.Redis(port=node.port, socket_timeout=30) for node in nodes.nodes]
+
+
+def stop(node):
+    node.process.send_signal(signal.SIGSTOP)
+    # The threads of a process stop one by one, after the signal has been sent.
+    os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WNOWAIT)
 
 
 def subscribed(client, *channels):
@@ -55,7 +62,7 @@ def one_copy_is_listed_whole_or_not_at_all():
         clients = clients_of(nodes)
         assert_lists(clients, filled(clients[0], 300))
         assert sum(redis.Redis(port=port).dbsize() for port in nodes.cluster_ports) == 300
-        nodes.nodes[2].process.send_signal(signal.SIGSTOP)
+        stop(nodes.nodes[2])
         try:
             raise AssertionError(f"{len(clients[0].keys())} keys are listed")
         except redis.ResponseError as error:
@@ -89,7 +96,7 @@ def subscribers_of_all_nodes_count():
             assert sorted(client.pubsub_channels("only*")) == [b"only0", b"only1", b"only2"]
             assert client.pubsub_numpat() == 1
         assert redis.Redis(port=nodes.cluster_ports[0]).publish("all", 1) == 1, "cluster mode counts one node"
-        nodes.nodes[2].process.send_signal(signal.SIGSTOP)
+        stop(nodes.nodes[2])
         assert clients[0].publish("all", 1) == 2 and clients[0].pubsub_numsub("all") == [(b"all", 2)]
 
 

@@ -43,6 +43,19 @@ fn a_publisher_waits_for_a_full_link_and_each_message_crosses_it_once() {
 }
 
 #[test]
+fn the_messages_of_a_client_keep_their_order_across_channels() {
+    let cluster = Cluster::form(2, &["--cpus", "{cpu},{cpu}"]);
+    let (mut publisher, mut subscriber) = (cluster.nodes[0].client(), cluster.nodes[1].client());
+    send(&mut subscriber, &["PSUBSCRIBE", "*"]);
+    expect(&mut subscriber, &["*3", "psubscribe", "*", ":1"]);
+    let channels = Vec::from_iter((0..MESSAGES).map(|number| format!("room{number}")));
+    publisher.send(&Vec::from_iter(channels.iter().flat_map(|it| command(&["PUBLISH", it, "m"]))));
+    for channel in &channels {
+        expect(&mut subscriber, &["*4", "pmessage", "*", channel, "m"]);
+    }
+}
+
+#[test]
 fn what_fits_the_query_buffer_crosses_a_link_with_a_shorter_queue() {
     let cluster = Cluster::form(2, &["--link-queue", "1MiB"]);
     let (mut publisher, mut subscriber) = (cluster.nodes[0].client(), cluster.nodes[1].client());

@@ -48,7 +48,7 @@ impl Coordinator {
     /// its link queue is full.
     pub fn would_drop(&self, channel: &[u8], bytes: usize, effects: &mut impl Effects) -> bool {
         self.topology.linked().any(|(node, facts)| {
-            let to = Peer { node, core: facts.core_of(channel) };
+            let to = self.recipient_of_messages(node, facts);
             self.topology.is_present(node, facts.boot)
                 && matches!(effects.request_buffer(to, channel.len() + bytes), PeerBuffer::Full)
         })

@@ -113,7 +113,7 @@ impl Coordinator {
     /// Sends a message once to each other node, for that node's subscribers. `requesters` is empty,
     /// or has an entry for each [counting node](Self::counting_nodes) that gets its count.
     ///
-    /// The channel name selects the receiving core, so the messages of a channel stay in order,
+    /// All messages of this core take the same link to a node, so a client's messages stay in order,
     /// except that shorter messages overtake a message long enough to be sent in pieces
     /// ([`LONG_BYTES`](crate::flow::LONG_BYTES)). A node whose link queue is full misses the
     /// message.
@@ -125,7 +125,7 @@ impl Coordinator {
         effects: &mut impl Effects,
     ) {
         let is_shard = kind == ChannelKind::Shard;
-        let peer = |(node, facts): (_, &PeerFacts)| Peer { node, core: facts.core_of(channel) };
+        let peer = |(node, facts)| self.recipient_of_messages(node, facts);
         for to in self.topology.linked().map(peer).collect::<Vec<_>>() {
             let requester = self.counts_subscribers(to.node, now).then(|| requesters.next());
             match (effects.request_buffer(to, channel.len() + message.len()), requester.flatten()) {
@@ -145,6 +145,11 @@ impl Coordinator {
                 }
             }
         }
+    }
+
+    /// The core of `node` that receives what this core's clients publish.
+    pub(super) fn recipient_of_messages(&self, node: NodeKey, facts: &PeerFacts) -> Peer {
+        Peer { node, core: self.settings.core % facts.core_count }
     }
 
     fn open_query(&mut self, requester: ClientRef, to: Peer, now: Instant) -> u64 {
