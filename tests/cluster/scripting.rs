@@ -61,3 +61,23 @@ fn any_node_runs_scripts_and_all_replicas_hold_their_effects() {
         assert_eq!(say(client, &["EXISTS undone"]), [":0"]);
     }
 }
+
+#[test]
+fn a_paused_script_causes_no_refusal_of_long_requests() {
+    let cluster = Cluster::form(3, &THREE_COPIES);
+    let node = cluster.up().next().expect("three are up");
+    let slow = "for i = 1, 300000 do end return redis.call('incr', KEYS[1])";
+    let padding = "x".repeat(8 << 10);
+    std::thread::scope(|scope| {
+        for mut client in (0..4).map(|_| node.client()) {
+            let arguments = format!("1 counter {padding}");
+            scope.spawn(move || {
+                for _ in 0..10 {
+                    let reply = run(&mut client, "EVAL", slow, &arguments).remove(0);
+                    assert!(reply.starts_with(':'), "{reply}");
+                }
+            });
+        }
+    });
+    assert_eq!(say(&mut node.client(), &["GET counter"]), ["40"]);
+}

@@ -44,9 +44,10 @@ pub(super) struct Steps {
 }
 
 impl Steps {
-    /// The bytes that the steps hold or may hold.
+    /// The bytes of the replies. A program's memory has its own limit, and does not count against
+    /// other operations.
     pub(super) fn bytes(&self) -> usize {
-        self.replies.len() + self.program.as_ref().map_or(0, |it| it.capacity)
+        self.replies.len()
     }
 
     /// Aborts the transaction with the error of a command that has met a limit.

@@ -29,8 +29,6 @@ const NO_SCRIPTS: &[u8] =
 pub(super) struct StepProgram {
     program: Box<dyn Program>,
     executor: Executor,
-    /// The bytes that the program may hold.
-    pub(super) capacity: usize,
 }
 
 /// The key and the ticket of a long search or removal that has no response yet.
@@ -226,9 +224,7 @@ impl StepRunner<'_> {
         turn: &mut Turn<'_, S, O>,
     ) -> Result<bool, Refusal> {
         let context = self.context(turn);
-        let Some(mut running) =
-            steps.program.take().or_else(|| start(step, context.capacity, turn))
-        else {
+        let Some(mut running) = steps.program.take().or_else(|| start(step, turn)) else {
             push_reply(&mut steps.replies, &Response::Data(EncodedResp(NO_SCRIPTS)));
             return Ok(true);
         };
@@ -264,11 +260,7 @@ impl StepRunner<'_> {
 }
 
 /// Starts the program of a step. Returns `None` for a script on a node that runs none.
-fn start<S, O: Effects>(
-    step: &Request<'_>,
-    capacity: usize,
-    turn: &mut Turn<'_, S, O>,
-) -> Option<StepProgram> {
+fn start<S, O: Effects>(step: &Request<'_>, turn: &mut Turn<'_, S, O>) -> Option<StepProgram> {
     let program = match (ProgramCall::of_step(&step.operation), step.operation) {
         (Some(call), _) => ringlane_programs::start(call, step.database()),
         (None, Operation::Call(script)) => {
@@ -276,7 +268,7 @@ fn start<S, O: Effects>(
         }
         (None, other) => unreachable!("{other:?} is not a program"),
     };
-    Some(StepProgram { program, executor: Executor::new(step.database()), capacity })
+    Some(StepProgram { program, executor: Executor::new(step.database()) })
 }
 
 /// Returns the ticket that an encoded response carries instead of a result.
