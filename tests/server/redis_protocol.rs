@@ -582,3 +582,15 @@ fn what_is_switched_off_is_refused() {
         assert_eq!(within[2][1..], reply);
     }
 }
+
+#[test]
+fn mget_takes_keys_of_all_cores_while_each_holds_long_values() {
+    let server = Server::listening(&["--cpus", "0,0", "--pin", "off"]);
+    let mut connection = Connection::open(&server.address().to_string(), Form::Arrays);
+    for key in 0..16 {
+        assert_eq!(connection.ask(&format!("SETRANGE long{key} 99999 x")), [":100000"]);
+    }
+    let mut client = server.connect();
+    let replies = crate::scripting::ask(&mut client, &["MGET", "a", "b", "c", "d", "e", "f", "g"]);
+    assert_eq!(replies, ["$-1"; 7].join(" "));
+}

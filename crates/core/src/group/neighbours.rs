@@ -23,7 +23,7 @@ impl Neighbours for OtherMembers<'_> {
     fn shard(&self, core: u32) -> Option<&Shard> {
         let member = match (core as usize).checked_sub(self.below.len() + 1) {
             Some(place) => &self.above[place],
-            None => &self.below[core as usize],
+            None => self.below.get(core as usize)?,
         };
         Some(member.as_ref()?.core.engine().shard())
     }
@@ -31,7 +31,7 @@ impl Neighbours for OtherMembers<'_> {
     fn engine(&mut self, core: u32, writes: bool) -> Option<&mut Engine> {
         let member = match (core as usize).checked_sub(self.below.len() + 1) {
             Some(place) => &mut self.above[place],
-            None => &mut self.below[core as usize],
+            None => self.below.get_mut(core as usize)?,
         };
         let neighbour = &mut member.as_mut()?.core;
         // A read needs no turn of its core, unless the clock was set back since the last one.
