@@ -238,10 +238,10 @@ impl MemoryHeader {
     ) -> Result<MemoryUse, MemoryRefusal> {
         let age = given.now.since(given.seen);
         // Expiry and access times are relative to a base that must not be in the future.
-        let is_recent = given.seen <= given.now;
+        let is_base_past = given.seen <= given.now;
         // A higher item size limit does not change the layout.
         let item_bytes_max = self.terms.item_bytes_max.max(terms.item_bytes_max);
-        let stays = is_recent && MemoryTerms { item_bytes_max, ..self.terms.clone() } == *terms;
+        let stays = is_base_past && MemoryTerms { item_bytes_max, ..self.terms.clone() } == *terms;
         if self.terms.node_id != terms.node_id {
             Err(MemoryRefusal::OtherNode)
         } else if given

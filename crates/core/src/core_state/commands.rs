@@ -213,10 +213,9 @@ impl CoreState {
 
     /// Publishes this core's statistics, if scripts have asked for them lately.
     pub(crate) fn publish_stats_for_scripts(&mut self) {
-        if self.view.node().script_stats.are_wanted(self.view.now())
-            && let CoreReply::Stats(stats) = self.reply_to_query(CoreQuery::Stats)
-        {
-            self.view.node().script_stats.publish(self.engine.config().core, *stats);
+        if self.view.node().script_stats.are_wanted(self.view.now()) {
+            let stats = self.report_stats();
+            self.view.node().script_stats.publish(self.engine.config().core, stats);
         }
     }
 

@@ -195,11 +195,8 @@ impl CatchUps {
         }
         export.asked_at = turn.now;
         shared.replica.keep_history(turn.now.after(PATIENCE));
-        if export.content.len() > QUEUED_BYTES_MAX && !turn.effects.takes_long_reply(to) {
-            return;
-        }
         let is_last = export.is_last;
-        if let Some(out) = turn.effects.buffer_for(to) {
+        if let Some(out) = buffer_for_reply(to, export.content.len(), turn.effects) {
             let (content, record) = (&export.content[..], export.record.get());
             CollectionMessage::Piece { ticket, piece, is_last, content, record }.write(out);
         }
@@ -226,9 +223,12 @@ fn send_records<S, O: Effects>(
     records: &[u8],
     turn: &mut Turn<'_, S, O>,
 ) {
-    if (records.len() <= QUEUED_BYTES_MAX || turn.effects.takes_long_reply(to))
-        && let Some(out) = turn.effects.buffer_for(to)
-    {
+    if let Some(out) = buffer_for_reply(to, records.len(), turn.effects) {
         CollectionMessage::Records { ticket, has_more, records }.write(out);
     }
+}
+
+/// The link's buffer, if it takes a reply of this many `bytes`.
+fn buffer_for_reply(to: Peer, bytes: usize, effects: &mut impl Effects) -> Option<&mut Vec<u8>> {
+    (bytes <= QUEUED_BYTES_MAX || effects.takes_long_reply(to)).then(|| effects.buffer_for(to))?
 }
