@@ -458,7 +458,7 @@ pub fn encode_admin(reply_context: &ReplyContext<'_>, reply: AdminReply, out: &m
     match reply_context.form {
         ReplyForm::Compact(form) => compact::encode_admin(form, reply, out),
         ReplyForm::MemcachedBinary(form) => memcached_binary::encode_admin(form, reply, out),
-        ReplyForm::Resp(_) => resp::encode_admin(reply, out),
+        ReplyForm::Resp(form) => resp::encode_admin(form.command, reply, out),
         ReplyForm::Http(form) => http::encode_admin(form, reply, out),
         ReplyForm::Text(_) | ReplyForm::Meta(_) => text::encode_admin(reply_context, reply, out),
     }

@@ -11,6 +11,7 @@ use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::limit_errors;
 use ringlane_types::request::{Hit, Response};
 use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::users::Denial;
 
 /// The error for a lack of memory.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
@@ -307,12 +308,21 @@ pub(crate) fn encode_gathered(form: RespForm, gathered: &Gathered, out: &mut imp
     }
 }
 
+/// The reason for a denial of `command`, as the rest of a sentence about the user.
+pub(super) fn denial_text(denial: Denial, command: RespCommand) -> String {
+    let name = command.spec().command.name.to_lowercase();
+    match denial {
+        Denial::Command => format!("has no permissions to run the '{name}' command"),
+        _ => format!("has no permissions to access a {} of the '{name}' command", denial.name()),
+    }
+}
+
 /// Writes the outcome of a node command that returns no data.
-pub fn encode_admin(reply: AdminReply, out: &mut impl Output) {
+pub fn encode_admin(command: RespCommand, reply: AdminReply, out: &mut impl Output) {
     match reply {
         AdminReply::Done | AdminReply::StatsReset | AdminReply::LoggedIn => out.bytes(b"+OK\r\n"),
         AdminReply::Forbidden(denial) => {
-            error(&format!("NOPERM this user has no permissions for the {}", denial.name()), out);
+            error(&format!("NOPERM this user {}", denial_text(denial, command)), out);
         }
         AdminReply::Loading => error(LOADING, out),
         AdminReply::Unlogged => error(UNLOGGED, out),

@@ -219,6 +219,12 @@ fn key_specifications(command: RespCommand, reply: &mut DataWriter<'_>) {
         let last = if keys.last < 0 { keys.last } else { keys.last - keys.first };
         all.push((None, keys.first, range(last, keys.step, 0)));
     }
+    // Clients route by the name of a shard channel as by a key.
+    match command {
+        RespCommand::SPublish => all.push((None, 1, range(0, 1, 0))),
+        RespCommand::SSubscribe | RespCommand::SUnsubscribe => all.push((None, 1, range(-1, 1, 0))),
+        _ => {}
+    }
     if keys.counted > 0 {
         all.push((
             None,
@@ -241,7 +247,11 @@ fn key_specifications(command: RespCommand, reply: &mut DataWriter<'_>) {
         reply.map(3);
         reply.bytes(b"flags");
         reply.set(1);
-        reply.word(if access > Access::Read { "RW" } else { "RO" });
+        reply.word(match access {
+            _ if keys == Keys::NONE => "not_key",
+            Access::Write | Access::Overwrite => "RW",
+            Access::Read | Access::None => "RO",
+        });
         reply.bytes(b"begin_search");
         reply.map(2);
         words(reply, &["type", if keyword.is_some() { "keyword" } else { "index" }, "spec"]);

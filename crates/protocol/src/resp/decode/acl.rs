@@ -5,6 +5,7 @@
 //! other protocols.
 
 use super::invocation::wrong_number;
+use crate::resp::encode::denial_text;
 use crate::resp::options::Refusal;
 use std::sync::Arc;
 
@@ -60,11 +61,8 @@ pub fn dry_run(rights: &Rights, words: Arguments<'_>) -> Result<Option<String>, 
     if !command.spec().accepts(count) {
         return Err(wrong_number(command));
     }
-    let name = command.spec().command.name.to_lowercase();
-    Ok(check(rights, command, (count, words), Database::FIRST).err().map(|denial| match denial {
-        Denial::Command => format!("has no permissions to run the '{name}' command"),
-        _ => format!("has no permissions to access a {} of the '{name}' command", denial.name()),
-    }))
+    let denial = check(rights, command, (count, words), Database::FIRST).err();
+    Ok(denial.map(|denial| denial_text(denial, command)))
 }
 
 pub(super) fn check(
