@@ -93,8 +93,7 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         BitOp => &[
             (LONG, "BITOP XOR new million million"),
             (LONG, "BITOP NOT new million"),
-            // The keys of such a command are planned in one turn, however many they are.
-            (1, "BITOP OR new {members}"),
+            (1, "BITOP OR new {names}"),
             (1, "BITOP AND new {millions}"),
         ],
         IncrEx => &[(FLOOD, "INCREX counter EX 10"), (LONG, "INCREX {key} EX 10")],

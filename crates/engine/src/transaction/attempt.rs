@@ -43,6 +43,7 @@ impl Planner<'_> {
             WaitAttempt::Program(call, database) => {
                 // No blocking command needs the time.
                 self.plan_call(&mut transaction, call, (database, Default::default()));
+                while self.claim_next_keys(&mut transaction) > 0 {}
                 transaction.leave_program_alone();
             }
         }

@@ -37,6 +37,8 @@ use ringlane_types::transaction::{MIXED_VERSIONS, ReplySizeEstimate};
 /// Maximum keys of a program that starts in its connection's turn, and its budget in requests.
 const KEYS_AT_ONCE: usize = 16;
 const REQUESTS_AT_ONCE: u32 = 128;
+/// Maximum keys that one step of planning claims.
+pub(super) const CLAIMS_AT_ONCE: usize = 256;
 
 /// The programs of a transaction.
 #[derive(Debug, Default)]
@@ -51,6 +53,9 @@ pub(super) struct Programs {
     may_fan_out: bool,
     /// The cores whose next responses belong to programs that a coordinator has run.
     coordinated: VecDeque<u32>,
+    /// The keys of the last program that are not claimed yet, each after its database and length,
+    /// and the offset of the first.
+    unclaimed: (Vec<u8>, usize),
 }
 
 /// A program, and the context in which its requests execute.
@@ -76,7 +81,7 @@ struct Claim {
 impl Programs {
     pub(super) fn bytes(&self) -> usize {
         let claims = self.running.iter().map(|it| size_of::<Running>() + it.needs.own_bytes);
-        self.replies.bytes() + claims.sum::<usize>()
+        self.replies.bytes() + self.unclaimed.0.len() + claims.sum::<usize>()
     }
 
     /// Whether the program with this number may write.
@@ -248,25 +253,25 @@ impl Planner<'_> {
         transaction.push(core, request);
     }
 
-    /// Adds a program that names `keys` and starts in `database`, after all other commands.
+    /// Adds a program that names `keys` and starts in `database`, after all other commands. Beyond
+    /// [`CLAIMS_AT_ONCE`], the keys are left to [`Planner::claim_next_keys`].
     pub(super) fn plan_program<'k>(
         &self,
         transaction: &mut Transaction,
         (program, needs): (Box<dyn Program>, ProgramNeeds),
-        keys: impl Iterator<Item = Key<'k>>,
+        mut keys: impl Iterator<Item = Key<'k>>,
         database: Database,
     ) {
         let databases = transaction.begin_stage().databases;
-        let claim = |key: Key<'_>| {
-            let (hash, bytes) = (databases.stored_hash(self.router.hash(key)), key.bytes);
-            let request = Request { key: bytes, hash, operation: Operation::Get(Get::INSPECT) };
-            let part = transaction.part(self.router.owner(&request));
-            let number = part.requests.count();
-            part.planned.claims.push(number);
-            part.requests.push_request(&request);
-            Claim { core: part.core, number, hash }
-        };
-        let claims: Vec<Claim> = keys.map(claim).collect();
+        let first = keys.by_ref().take(CLAIMS_AT_ONCE);
+        let claims: Vec<_> = first.map(|key| self.claim(transaction, key, &databases)).collect();
+        let (unclaimed, _) = &mut transaction.programs().unclaimed;
+        assert!(unclaimed.is_empty(), "the previous program has all its claims");
+        for key in keys {
+            unclaimed.push(key.database.number());
+            unclaimed.extend((key.bytes.len() as u32).to_le_bytes());
+            unclaimed.extend_from_slice(key.bytes);
+        }
         if needs.reach == LockScope::Node {
             transaction.push_for_all(None, self.router.config().core_count);
         } else if claims.is_empty() {
@@ -278,6 +283,40 @@ impl Planner<'_> {
         let (program, executor) = (Some(program), Executor::new(database));
         plan.programs.running.push(Running { program, executor, needs, claims, databases });
         transaction.begin_stage();
+    }
+
+    /// Claims further keys of the last program. Returns their number, 0 if none was left.
+    pub(super) fn claim_next_keys(&self, transaction: &mut Transaction) -> usize {
+        let Some(plan) = &mut transaction.plan else { return 0 };
+        let (bytes, offset) = std::mem::take(&mut plan.programs.unclaimed);
+        let Some(&Running { databases, .. }) = plan.programs.running.last() else { return 0 };
+        let (mut rest, mut count) = (&bytes[offset..], 0);
+        while count < CLAIMS_AT_ONCE
+            && let Some((&[database, ref length @ ..], behind)) = rest.split_first_chunk::<5>()
+        {
+            let bytes;
+            (bytes, rest) = behind.split_at(u32::from_le_bytes(*length) as usize);
+            let key = Key { database: Database::new(database).expect(OWN), bytes };
+            let claim = self.claim(transaction, key, &databases);
+            transaction.programs().running.last_mut().expect("it was there").claims.push(claim);
+            count += 1;
+        }
+        if !rest.is_empty() {
+            let offset = bytes.len() - rest.len();
+            transaction.programs().unclaimed = (bytes, offset);
+        }
+        count
+    }
+
+    /// Adds the request that locks `key` for a program.
+    fn claim(&self, transaction: &mut Transaction, key: Key<'_>, databases: &DatabaseMap) -> Claim {
+        let hash = databases.stored_hash(self.router.hash(key));
+        let request = Request { key: key.bytes, hash, operation: Operation::Get(Get::INSPECT) };
+        let part = transaction.part(self.router.owner(&request));
+        let number = part.requests.count();
+        part.planned.claims.push(number);
+        part.requests.push_request(&request);
+        Claim { core: part.core, number, hash }
     }
 }
 

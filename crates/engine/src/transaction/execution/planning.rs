@@ -26,6 +26,13 @@ impl Planner<'_> {
         planned: &mut u64,
     ) -> bool {
         while !session.quantum.is_spent() {
+            let Stage::Planning(transaction) = &mut execution.stage else {
+                unreachable!("it has begun")
+            };
+            if let claimed @ 1.. = self.claim_next_keys(transaction) {
+                session.spend(claimed as u32);
+                continue;
+            }
             let before = execution.bytes();
             if !execution.has_conditions {
                 execution.has_conditions = !self.plan_condition(execution, context);
