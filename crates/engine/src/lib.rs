@@ -108,7 +108,7 @@ pub trait Outbox: PeerOutbox {
     /// the limit of [`Outbox::is_full`].
     fn send(&mut self, core: u32, sequence: u32, consistency: Consistency, request: &Request<'_>);
 
-    /// The shard of core `core`, if this thread runs that core too.
+    /// The shard of core `core`, if that is another core which this thread runs.
     #[inline]
     fn neighbour_shard(&self, _core: u32) -> Option<&Shard> {
         None
@@ -466,6 +466,8 @@ impl Engine {
     /// If there are more than [`WATCHERS_MAX`].
     pub fn set_watchers(&mut self, filters: &[Arc<WatchFilter>]) {
         self.storage.hooks.set_watchers(filters);
+        let is_monitored = filters.iter().any(|it| it.has(Stream::Commands));
+        self.scripts.iter().for_each(|host| host.set_monitored(is_monitored));
         self.storage.shard.track_evictions(filters.iter().any(|it| it.has(Stream::Evictions)));
         self.record_adjustments();
     }

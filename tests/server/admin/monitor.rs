@@ -122,3 +122,17 @@ fn unknown_words_and_a_watcher_too_many_are_refused() {
     let _watchers: Vec<_> = (0..16).map(|_| watch(&node, b"watch deletions\r\n")).collect();
     assert_eq!(client.ask("watch"), "WATCHER_TOO_MANY log watcher limit reached");
 }
+
+#[test]
+fn the_commands_of_a_script_follow_the_script() {
+    let node = Node::start();
+    let (_monitor, mut lines) = watch(&node, &resp::command(&["MONITOR"]));
+    let script = "redis.call('SET', 'a', 1) redis.call('SELECT', 2) return redis.call('GET', 'b')";
+    let mut client = node.server.connect();
+    client.send(&resp::command(&["EVAL", script, "0"]));
+    assert!(lines.next().expect("a line").contains(r#""EVAL""#));
+    for end in [r#"[0 lua] "SET" "a" "1""#, r#"[0 lua] "SELECT" "2""#, r#"[2 lua] "GET" "b""#] {
+        let line = lines.next().expect("a line");
+        assert!(line.ends_with(end), "{line}");
+    }
+}

@@ -12,6 +12,13 @@ use ringlane_protocol::{AdminCommand, Decoder, ImmediateReply, ReplyForm};
 use ringlane_types::command::Categories;
 use ringlane_types::key::{Database, Key};
 
+/// The origin of a command.
+#[derive(Clone, Copy)]
+enum Caller {
+    Client,
+    Script,
+}
+
 impl ResponseHooks {
     /// Reports the requests of a batch before it is adjusted. `input` starts with the batch.
     #[cold]
@@ -63,7 +70,18 @@ impl ResponseHooks {
             && matches!(from, Decoder::Resp(_))
             && !matches!(reply, ImmediateReply::Bytes([b'-', ..]))
         {
-            monitor.monitor_raw_command(from.database(), input, None);
+            monitor.monitor_raw_command(from.database(), input, None, Caller::Client);
+        }
+    }
+
+    /// Reports the commands that a script has called, each after the number of its database.
+    #[inline]
+    pub(crate) fn monitor_script_calls(&mut self, mut calls: &[u8]) {
+        while let [database, input @ ..] = calls
+            && let (Some(monitor), Some(database)) = (self.monitor(), Database::new(*database))
+        {
+            monitor.monitor_raw_command(database, input, None, Caller::Script);
+            calls = RawCommand::behind(input);
         }
     }
 }
@@ -81,7 +99,8 @@ impl Monitor {
                 }
                 ReplyForm::Resp(form) => {
                     input = if is_amid { RawCommand::behind(input) } else { input };
-                    self.monitor_raw_command(request.database(), input, Some(form.command));
+                    let (database, command) = (request.database(), Some(form.command));
+                    self.monitor_raw_command(database, input, command, Caller::Client);
                 }
                 form => self.monitor_other(&form, request.full_key()),
             }
@@ -101,7 +120,9 @@ impl Monitor {
         let is_on_keys =
             || !key.is_empty() || form.command().categories.contain(Categories::KEYSPACE);
         match form {
-            ReplyForm::Resp(form) => self.monitor_raw_command(database, input, Some(form.command)),
+            ReplyForm::Resp(form) => {
+                self.monitor_raw_command(database, input, Some(form.command), Caller::Client)
+            }
             _ if is_on_keys() => self.monitor_other(form, Key { database, bytes: key }),
             _ => {}
         }
@@ -115,6 +136,7 @@ impl Monitor {
         database: Database,
         input: &[u8],
         expected: Option<RespCommand>,
+        caller: Caller,
     ) {
         let Some(slot) = self.current else { return };
         if !self.taps.iter().any(|tap| tap.filter.has(Stream::Commands)) {
@@ -133,7 +155,11 @@ impl Monitor {
                     .is_none_or(|it| raw_command.keys().any(|key| it.matches(key)))
         });
         if chosen != 0 {
-            self.line.command(self.micros, database, &client(&self.clients, slot).address);
+            let address = match caller {
+                Caller::Client => &client(&self.clients, slot).address,
+                Caller::Script => "lua",
+            };
+            self.line.command(self.micros, database, address);
             raw_command.visit(|word| self.line.word(word));
             self.line.end_command();
             self.report(chosen);

@@ -5,6 +5,7 @@
 //! with it, but runs only on its pool's core, which does not leave its thread meanwhile. The
 //! sibling module `scripts` decides where a script runs.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 
@@ -24,7 +25,7 @@ mod runner;
 mod step;
 mod wide_scripts;
 
-pub(crate) use runner::{Runner, needs_node, published_and_reply};
+pub(crate) use runner::{Runner, calls_and_result, needs_node, published_and_reply};
 
 /// Idle interpreters kept per core: one for scripts, and one for a library loaded concurrently.
 const IDLE_MAX: usize = 2;
@@ -37,6 +38,8 @@ pub struct ScriptHost {
     pools: Box<[Pool]>,
     node: Option<Box<dyn NodeFacts>>,
     pub(super) wide: wide_scripts::WideScripts,
+    /// Whether a client uses MONITOR, so that scripts record their commands.
+    is_monitored: AtomicBool,
 }
 
 /// What scripts can learn about their node, beyond its keys and subscribers.
@@ -81,12 +84,17 @@ impl ScriptHost {
         core_count: usize,
     ) -> Self {
         let pools = (0..core_count).map(|_| Pool::default()).collect();
-        Self { scripts, limits, secret, pools, node: None, wide: Default::default() }
+        let (wide, is_monitored) = Default::default();
+        Self { scripts, limits, secret, pools, node: None, wide, is_monitored }
     }
 
     /// Lets scripts call INFO and other commands about the node.
     pub fn with_node(self, node: Box<dyn NodeFacts>) -> Self {
         Self { node: Some(node), ..self }
+    }
+
+    pub(crate) fn set_monitored(&self, is_monitored: bool) {
+        self.is_monitored.store(is_monitored, Ordering::Relaxed);
     }
 
     /// One bit for each core that a busy script holds.

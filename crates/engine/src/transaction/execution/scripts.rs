@@ -9,6 +9,8 @@
 //!
 //! In a cluster nothing is locked: a script is a step that the coordinator of its keys runs.
 
+use super::super::program::CLAIMS_AT_ONCE;
+use super::scripting::calls_and_result;
 use std::sync::Arc;
 
 use super::inline_script::{InlineCall, InlineCores, Obstacle};
@@ -238,6 +240,8 @@ impl Engine {
             || self.storage.shard.is_followed()
             || command.script_keys(arguments).next().is_none()
                 && !self.router.pinned().contains(database)
+            || arguments.0.len() > CLAIMS_AT_ONCE
+                && command.script_keys(arguments).nth(CLAIMS_AT_ONCE).is_some()
             || host.wide.contains({ arguments }.next().unwrap_or_default());
         if is_wide { LockScope::Node } else { LockScope::Cores }
     }
@@ -253,7 +257,9 @@ impl Engine {
     ) {
         let (mut messages, response) = match *response {
             Response::Data(data) => {
-                let (messages, reply) = published_and_reply(data);
+                let (calls, result) = calls_and_result(data);
+                self.storage.hooks.monitor_script_calls(calls);
+                let (messages, reply) = published_and_reply(result);
                 session.spend(quantum::of_input(data.0.len()));
                 (messages, Response::Data(reply))
             }

@@ -4,6 +4,7 @@
 use ringlane_types::key::Database;
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -34,6 +35,11 @@ use ringlane_types::time::Instant;
 /// Prefix of a reply that carries published messages. The messages' length follows, then the
 /// messages as commands.
 const WITH_MESSAGES: u8 = b'>';
+/// Prefix of a result that carries the script's commands for MONITOR. Their length follows, then
+/// each command after the number of its database.
+const WITH_CALLS: u8 = b'<';
+/// Maximum bytes of a script's commands that MONITOR shows.
+const CALLS_BYTES_MAX: usize = 256 << 10;
 /// The result of a script that has been rolled back because it needs the whole node.
 const NEEDS_NODE: &[u8] = b"!";
 /// Size of a reply that always fits.
@@ -73,6 +79,8 @@ pub(crate) struct Runner {
     is_nested_done: bool,
     /// The messages that the script has published so far.
     messages: Vec<u8>,
+    /// The commands that the script has called while a client uses MONITOR.
+    calls: Vec<u8>,
     /// The first command denied to the script's user, for ACL LOG.
     denied: Vec<u8>,
     /// The reply to an admitted command has not been checked for a limit error yet.
@@ -87,11 +95,27 @@ pub(crate) struct Runner {
 /// Splits a script's result into its PUBLISH commands, followed by the first denied command if any,
 /// and its reply.
 pub(crate) fn published_and_reply(data: EncodedResp<'_>) -> (&[u8], EncodedResp<'_>) {
+    split_section(WITH_MESSAGES, data)
+}
+
+/// Splits a script's result into the commands for MONITOR and the rest.
+pub(crate) fn calls_and_result(data: EncodedResp<'_>) -> (&[u8], EncodedResp<'_>) {
+    split_section(WITH_CALLS, data)
+}
+
+fn split_section(prefix: u8, data: EncodedResp<'_>) -> (&[u8], EncodedResp<'_>) {
     let split = || {
-        let (length, rest) = data.0.strip_prefix(&[WITH_MESSAGES])?.split_first_chunk()?;
+        let (length, rest) = data.0.strip_prefix(&[prefix])?.split_first_chunk()?;
         rest.split_at_checked(u32::from_le_bytes(*length) as usize)
     };
-    split().map_or((b"", data), |(messages, reply)| (messages, EncodedResp(reply)))
+    split().map_or((b"", data), |(section, rest)| (section, EncodedResp(rest)))
+}
+
+/// Puts a `section` before a script's `result`, unless the section is empty.
+fn prepend_section(prefix: u8, section: &[u8], result: &mut Vec<u8>) {
+    if !section.is_empty() {
+        *result = [&[prefix][..], &(section.len() as u32).to_le_bytes(), section, result].concat();
+    }
 }
 
 /// Whether a script's result says that it must run again, with the whole node locked.
@@ -117,6 +141,7 @@ impl Runner {
             nested: None,
             is_nested_done: false,
             messages: Vec::new(),
+            calls: Vec::new(),
             denied: Vec::new(),
             is_reply_unchecked: false,
             limit_error: Vec::new(),
@@ -165,7 +190,7 @@ impl Runner {
             (self.command, self.scratch, self.position) = Default::default();
         }
         // A coordinator may abandon a finished script before taking these.
-        (self.messages, self.denied, self.watch_at) = Default::default();
+        (self.messages, self.calls, self.denied, self.watch_at) = Default::default();
         self.run.is_done()
     }
 
@@ -202,7 +227,7 @@ impl Runner {
                 return ProgramStep::Worked(u32::MAX);
             }
             match step {
-                ScriptStep::Call => self.take_command(),
+                ScriptStep::Call => self.take_command(host),
                 ScriptStep::Check => self.check(),
                 ScriptStep::Pause => return ProgramStep::Worked(u32::MAX),
                 ScriptStep::Done if work == 0 => {
@@ -225,7 +250,7 @@ impl Runner {
         self.position = self.command.len();
     }
 
-    fn take_command(&mut self) {
+    fn take_command(&mut self, host: &ScriptHost) {
         mem::swap(&mut self.command, &mut self.run.buffer);
         self.run.buffer.clear();
         self.scratch.reset();
@@ -237,6 +262,15 @@ impl Runner {
             if writes || is_message { self.run.begin_write(command) } else { Ok(()) }
         });
         self.is_reply_unchecked = admitted.is_ok();
+        // In a cluster, the script may run on another node than its client's.
+        if host.is_monitored.load(Ordering::Relaxed)
+            && admitted.is_ok()
+            && self.scope > LockScope::Keys
+            && self.calls.len() + self.command.len() < CALLS_BYTES_MAX
+        {
+            self.calls.push(self.decoder.database().number());
+            self.calls.extend_from_slice(&self.command);
+        }
         admitted.unwrap_or_else(|error| self.refuse(error));
     }
 
@@ -393,11 +427,8 @@ impl Runner {
             return ProgramStep::Done(Response::Data(EncodedResp(&self.run.buffer)));
         }
         self.messages.extend(mem::take(&mut self.denied));
-        if !self.messages.is_empty() {
-            let length = (self.messages.len() as u32).to_le_bytes();
-            self.run.buffer =
-                [&[WITH_MESSAGES][..], &length, &self.messages, &self.run.buffer].concat();
-        }
+        prepend_section(WITH_MESSAGES, &self.messages, &mut self.run.buffer);
+        prepend_section(WITH_CALLS, &self.calls, &mut self.run.buffer);
         ProgramStep::Done(Response::Data(EncodedResp(&self.run.buffer)))
     }
 }
