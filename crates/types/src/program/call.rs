@@ -299,8 +299,14 @@ impl<'b> ProgramCall<'b> {
         let stores_in_batches = !self.kind.takes() && !matches!(self.kind, PfMerge | Copy | BitOp);
         let target = self.target().filter(|_| stores_in_batches)?;
         let is_read = self.sources().any(|it| it == target) || self.patterns().next().is_some();
-        let kept = &target[..target.len().min(KEY_BYTES_MAX - STAGING_SUFFIX.len())];
-        is_read.then(|| [kept, STAGING_SUFFIX].concat())
+        is_read.then(|| {
+            // A cluster needs the target's tag, and a key without braces is its own tag.
+            let is_bare = hash_tag(target).len() == target.len();
+            let mut key = if is_bare { [b"{", target, b"}"].concat() } else { target.to_vec() };
+            key.truncate(KEY_BYTES_MAX - STAGING_SUFFIX.len());
+            key.extend_from_slice(STAGING_SUFFIX);
+            key
+        })
     }
 
     /// Returns the values of the named options of SORT, GEORADIUS or COPY.
@@ -361,6 +367,14 @@ mod tests {
         ] {
             let found = with(kind, words, |call| call.keys().collect::<Vec<_>>().join(&b' '));
             assert_eq!(found, keys.as_bytes(), "{kind:?} {words}");
+        }
+    }
+
+    #[test]
+    fn a_staging_key_has_the_tag_of_its_target() {
+        for (words, tag) in [("a a", "a"), ("{t}a {t}a", "t"), ("a{ a{", "a{")] {
+            let staging = with(SUnionStore, words, |call| call.staging()).unwrap();
+            assert_eq!(hash_tag(&staging), tag.as_bytes(), "{words}");
         }
     }
 
