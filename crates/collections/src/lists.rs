@@ -159,6 +159,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     /// LREM.
     pub(crate) fn remove_equal(&mut self) -> Outcome {
         let (count, value) = (self.integer()?, self.argument()?);
+        if count == i64::MIN {
+            return Err(OUT_OF_RANGE);
+        }
         let most = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
         if self.context.pace != Pace::IfShort && !self.context.is_bounded {
             return self.remove_while_searching(value, most, count < 0);

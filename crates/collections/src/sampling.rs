@@ -51,7 +51,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         if wanted == i64::MIN {
             return Err(OUT_OF_RANGE);
         }
-        if wanted < -i64::MAX / 2 {
+        if wanted < -i64::MAX / 2 || with_more && wanted > i64::MAX / 2 {
             return Err("ERR value is out of range");
         }
         let count = wanted.unsigned_abs() as usize;
@@ -137,6 +137,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let (mut pattern, mut count, mut with_more) = (None, 10, value_type != ValueType::Set);
         while let Some(option) = self.option() {
             match &option[..] {
+                b"COUNT" if self.arguments.0.is_empty() => return Err(SYNTAX),
                 b"MATCH" => {
                     let text = self.argument()?;
                     pattern = Some(Pattern::new(text).ok_or(limit_errors::COMPLEX_PATTERN)?);

@@ -94,6 +94,7 @@ fn lists_answer_as_in_redis() {
         (LPos, "a RANK -1 COUNT 0", "*1 :3"),
         (RPush, "a a", ":8"),
         (LPos, "a COUNT 2", "*2 :3 :6"),
+        (LRem, "-9223372036854775808 a", &format!("-{}", crate::command_context::OUT_OF_RANGE)),
         (LRem, "-2 a", ":2"),
         (LRange, "0 -1", "*6 y X new a b c"),
         (LTrim, "1 -2", "+OK"),
@@ -126,6 +127,9 @@ fn hashes_and_sets_answer_as_in_redis() {
         (HExists, "b", ":1"),
         (HDel, "b c x", ":2"),
         (HRandField, "5 WITHVALUES", "*2 *2 a -4 *2 new 0.3"),
+        (HRandField, "4611686018427387904 WITHVALUES", "-ERR value is out of range"),
+        (HRandField, "4611686018427387904", "*2 a new"),
+        (HScan, "0 COUNT", "-ERR syntax error"),
         (HScan, "0 MATCH n*", "*2 0 *2 new 0.3"),
         (HScan, "0 NOVALUES", "*2 0 *2 a new"),
     ]);

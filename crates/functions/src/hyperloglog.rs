@@ -89,6 +89,7 @@ pub(super) fn add(
     let mut set = Vec::new();
     match &value {
         Some(value) if is_dense(value)? => return Ok(add_to_dense(elements, value, new, reply)),
+        Some(_) if elements.0.is_empty() => {}
         Some(value) => visit(value, |register| set.push(register))?,
         None => {}
     }

@@ -63,6 +63,12 @@ fn bits_beyond_512_mib_have_offsets_where_values_may_be_that_long() {
 }
 
 #[test]
+fn pfadd_without_elements_checks_only_the_header() {
+    let cases = [("", ":0"), ("a", "-INVALIDOBJ Corrupted HLL object detected")];
+    replies(KeyCommand::PfAdd, Some("HYLL\x01-----------junk"), &cases);
+}
+
+#[test]
 fn set_keeps_its_conditions_and_returns_what_was_there() {
     let old = Some(("old", SOON));
     let kept = Some(("old".to_owned(), SOON));

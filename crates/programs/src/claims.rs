@@ -12,6 +12,8 @@ use ringlane_types::stream_id::StreamId;
 const EXAMINED_TIMES: usize = 10;
 /// The most pending entries that a shard examines in one request.
 const EXAMINED_AT_ONCE: usize = 128;
+/// Five such requests are the fewest that examine a multiple of [`EXAMINED_TIMES`] entries.
+const EXAMINED_EVENLY: usize = 5 * EXAMINED_AT_ONCE;
 
 /// `KEY GROUP CONSUMER MIN-IDLE-TIME`, the common arguments of both commands.
 fn read_head(arguments: &mut Arguments<'_>) -> Step<[Vec<u8>; 4]> {
@@ -70,6 +72,8 @@ pub(crate) struct AutoClaim {
     only_ids: bool,
     count: usize,
     examined: usize,
+    /// Whether a request has ended early, so that `examined` is only a lower bound.
+    is_estimate: bool,
     claimed: JoinedList,
     vanished: JoinedList,
 }
@@ -92,20 +96,38 @@ impl AutoClaim {
             }
         }
         let (claimed, vanished) = Default::default();
-        Ok(Self { head, cursor, only_ids, count, examined: 0, claimed, vanished })
+        Ok(Self {
+            head,
+            cursor,
+            only_ids,
+            count,
+            examined: 0,
+            is_estimate: false,
+            claimed,
+            vanished,
+        })
     }
 
     fn found(&self) -> usize {
         self.claimed.count + self.vanished.count
+    }
+
+    /// The count of the next request, chosen so that the scan ends at the same entry as in Redis.
+    fn next_count(&self) -> usize {
+        let unexamined = EXAMINED_TIMES * self.count - self.examined;
+        let is_near_end = unexamined < EXAMINED_EVENLY && unexamined.is_multiple_of(EXAMINED_TIMES);
+        let most = match is_near_end && !self.is_estimate {
+            true => EXAMINED_AT_ONCE / EXAMINED_TIMES,
+            false => DELIVERY_ENTRIES,
+        };
+        (self.count - self.found()).min(most).min(unexamined.div_ceil(EXAMINED_TIMES))
     }
 }
 
 impl Work for AutoClaim {
     fn step(&mut self, requester: &mut Requester) -> Step {
         let ([key, group, consumer, idle], before) = (&self.head, self.found());
-        let unexamined = EXAMINED_TIMES * self.count - self.examined;
-        let count = (self.count - before).min(DELIVERY_ENTRIES);
-        let count = count.min(unexamined.div_ceil(EXAMINED_TIMES));
+        let count = self.next_count();
         let delivery = deliver(requester, (key, KeyCommand::XAutoClaim), |words| {
             words.push(group).push(consumer).push(idle).push(&self.cursor).push("COUNT");
             words.number(count);
@@ -120,10 +142,11 @@ impl Work for AutoClaim {
         let is_full = self.claimed.join(&mut reply)?.is_full;
         self.vanished.join(&mut reply)?;
         // A request that ends early does not report how many entries it has passed over.
-        self.examined += match self.found() - before {
-            found if found == count || is_full => found,
-            _ => EXAMINED_AT_ONCE.min(EXAMINED_TIMES * count),
-        };
+        let found = self.found() - before;
+        let is_early = found == count || is_full;
+        self.is_estimate |= is_early;
+        self.examined +=
+            if is_early { found } else { EXAMINED_AT_ONCE.min(EXAMINED_TIMES * count) };
         let has_more = self.found() < self.count && self.examined < EXAMINED_TIMES * self.count;
         let has_space = self.claimed.bytes.len() < requester.context.reply_bytes_max / 2;
         if has_more && has_space && self.cursor != b"0-0" {

@@ -13,7 +13,7 @@ const REGISTERS_WORK: usize = 256;
 /// The union of HyperLogLogs.
 #[derive(Debug)]
 pub(crate) struct Merge {
-    /// The keys that are still to be read, including the target.
+    /// The keys that are still to be read, including the target. The next one is last.
     keys: Vec<Vec<u8>>,
     target: Option<Vec<u8>>,
     union: HyperLogLog,
@@ -21,7 +21,8 @@ pub(crate) struct Merge {
 
 impl Merge {
     pub(crate) fn new(call: ProgramCall<'_>) -> Self {
-        let keys = call.keys().map(<[u8]>::to_vec).collect();
+        let mut keys: Vec<_> = call.keys().map(<[u8]>::to_vec).collect();
+        keys.reverse();
         Self { keys, target: call.target().map(<[u8]>::to_vec), union: HyperLogLog::default() }
     }
 }

@@ -182,6 +182,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             (b"FULL", Some(b"COUNT")) => usize::try_from(self.integer()?).unwrap_or(10),
             _ => return Err(SYNTAX),
         };
+        if !self.arguments.0.is_empty() {
+            return Err(SYNTAX);
+        }
         self.describe_fully(if most == 0 { usize::MAX } else { most })
     }
 

@@ -68,6 +68,18 @@ fn an_entry_that_is_named_twice_is_idle_once() {
 }
 
 #[test]
+fn nothing_follows_the_count_of_a_full_description() {
+    stream().replies(&[(XInfoStream, "1 FULL COUNT 1 more", "-ERR syntax error")]);
+}
+
+#[test]
+fn a_group_before_the_first_entry_lags_by_the_length() {
+    let mut bench = stream();
+    bench.replies(&[(XGroupSetId, "2 group 1", "+OK"), (XDel, "1 2", ":2")]);
+    assert!(bench.ask(XInfoGroups, "3").ends_with("lag :198"));
+}
+
+#[test]
 fn a_forged_name_is_not_multiplied() {
     let id = "\0".repeat(16);
     let row = |words: &[&str]| {

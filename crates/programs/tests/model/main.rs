@@ -123,7 +123,7 @@ proptest! {
         prop_assert_eq!(bench.run(Sort, &format!("{words} STORE {target}")), [expected.len().to_string()]);
         let stored: Vec<_> = expected.iter().map(|value| value.replace("nil", "")).collect();
         prop_assert_eq!(bench.call(LRange, target, "0 -1"), stored);
-        prop_assert_eq!(bench.call(LLen, &format!("{target}\0staging"), ""), ["0"]);
+        prop_assert_eq!(bench.call(LLen, &format!("{{{target}}}\0staging"), ""), ["0"]);
     }
 
     #[test]
@@ -213,4 +213,24 @@ fn an_intersection_costs_as_much_as_its_smallest_set() {
     assert_eq!(bench.requests, 4);
     assert_eq!(bench.run(SInterCard, "2 large large LIMIT 3"), ["3"]);
     assert_eq!(bench.requests, 4);
+}
+
+#[test]
+fn xautoclaim_examines_ten_entries_for_each_of_its_count() {
+    let mut bench = bench();
+    (1..=2100).for_each(|id| _ = bench.call(XAdd, "s", &format!("1 {id} field value")));
+    bench.call(XGroupCreate, "s", "1 g 0");
+    bench.run(ProgramKind::XReadGroup, "GROUP g first STREAMS s >");
+    for count in [1, 13, 50, 64, 100, 200] {
+        let reply = bench.run(ProgramKind::XAutoClaim, &format!("s g other 1000 - COUNT {count}"));
+        assert_eq!(reply, [format!("{}-0", 10 * count + 1)]);
+    }
+}
+
+#[test]
+fn pfmerge_reports_the_first_invalid_key() {
+    let mut bench = bench();
+    bench.call(KeyCommand::Set, "text", "1");
+    bench.call(KeyCommand::Set, "corrupt", "HYLL\x01-----------junk");
+    assert!(bench.run(PfMerge, "text corrupt")[0].starts_with("WRONGTYPE"));
 }

@@ -158,6 +158,12 @@ fn a_key_of_impossible_length_spoils_only_its_command_wherever_it_stands() {
 }
 
 #[test]
+fn a_timeout_must_end_within_the_range_of_the_clock() {
+    let step = only(&[b"XREAD", b"BLOCK", b"9223372036854775807", b"STREAMS", b"s", b"0"]);
+    assert_eq!(step, reply("-ERR timeout is out of range"));
+}
+
+#[test]
 fn what_a_connection_keeps_of_its_client_is_short() {
     for words in [&[&b"CLIENT"[..], b"SETNAME"][..], &[b"HELLO", b"3", b"SETNAME"]] {
         let ask = |bytes| only(&[words, &[&vec![b'n'; bytes][..]]].concat());

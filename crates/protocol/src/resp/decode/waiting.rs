@@ -6,6 +6,8 @@ use crate::resp::{PopQuery, ProgramQuery, RespCommand, RespQuery};
 use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::program::{ProgramCall, ProgramKind, StreamReading};
 
+const LONG_TIMEOUT: &str = "ERR timeout is out of range";
+
 /// Splits off the last word.
 fn split_last(all: Arguments<'_>) -> (Arguments<'_>, Option<&[u8]>) {
     let mut rest = all;
@@ -26,7 +28,7 @@ fn millis_of(seconds: Option<&[u8]>) -> Result<u64, Refusal> {
     }
     let millis = seconds * 1000.0;
     if !millis.is_finite() || millis > i64::MAX as f64 {
-        return Err("ERR timeout is out of range".into());
+        return Err(LONG_TIMEOUT.into());
     }
     Ok(millis.ceil() as u64)
 }
@@ -74,6 +76,9 @@ impl<'b> Invocation<'b, '_> {
             _ => {
                 let call = self.command.program(all).expect("it reads streams");
                 let millis = StreamReading::of(all)?.millis;
+                if millis.is_some_and(|it| it > i64::MAX as u64 - self.context.now.as_millis()) {
+                    return Err(LONG_TIMEOUT.into());
+                }
                 return millis.map_or_else(|| self.run(call), |millis| waiting(call, millis));
             }
         };
