@@ -111,10 +111,16 @@ def normal(reply: Reply, exchange: Exchange) -> Reply:
         # Valkey keeps the sign of a zero score in only one of its encodings.
         if name.startswith(("Z", "BZ")) and reply in (b"-0", Tagged("double", b"-0")):
             return b"0" if reply == b"-0" else Tagged("double", b"0")
+        # Valkey sometimes writes 17 digits where 16 stand for the same double.
+        if is_a("double", reply) and exchange.in_script and len(reply.value) > 16:
+            return Tagged("double", repr(float(reply.value)).encode())
         # C leaves the conversion of 2^63 from a Lua number to an integer to the platform.
         return MAX if exchange.in_script and reply == MIN else reply
 
     if isinstance(reply, list):
+        # In Valkey, `*` matches the empty name and `**` does not.
+        if name.endswith(("SCAN", "KEYS")) and b"**" in exchange.words:
+            reply = [entry for entry in reply if (entry[0] if isinstance(entry, list) else entry) != b""]
         if name in UNORDERED or (name in GEO_SEARCHES and not exchange.has(b"ASC", b"DESC")):
             reply = sorted(reply, key=repr)
         elif name == "HGETALL":

@@ -2,8 +2,9 @@
 
 import re
 
-from .compare import Exchange, change_fields
-from .resp import OK, Command, Tagged, is_a, name_of
+from .compare import Exchange, change_fields, pairs, rebuild
+from .resp import OK, Command, Reply, Tagged, is_a, name_of
+from .words import DEADLINES_MS
 
 # Keys of each type, with and without the places and groups of words.py, as commands with the key left out.
 FIXTURES = [["SET 1"], ["RPUSH 1"], ["SADD 1"], ["HSET a 1"], ["ZADD 1 a"], [f"ZADD 1 p{n}" for n in range(10)]]
@@ -11,7 +12,7 @@ FIXTURES += [["XADD 1-1 a 1"], ["XADD 1-1 a 1", "XGROUP CREATE g1 0", "XGROUP CR
 INVALID_ARGUMENT = re.compile(
     rb"ERR (syntax|wrong number|unknown subcommand|Unknown command called|value is (not|out of)|[iI]nvalid|Unsupported"
     rb"|.*(numfields|numFields|FIELDS)|member .* does not exist|could not decode|.* can't be|DB index is out|timeout is"
-    rb"|need numeric|COUNT must be|unsupported unit)",
+    rb"|need numeric|COUNT must be|unsupported unit|.* cannot be negative|If you want both)",
     re.DOTALL,
 )
 
@@ -52,18 +53,26 @@ def approximate_trimming(exchange: Exchange) -> None:
 
 
 def two_faults(exchange: Exchange) -> None:
-    """A command with invalid arguments and a wrong or missing key: either fault may be reported.
+    """A command with invalid arguments and a second fault, such as a wrong or missing key: either may be reported.
 
-    Valkey must give both replies for the same command, depending on the key.
+    Valkey must give both replies for the same command, depending on the key, or refuse it whatever the key holds.
     """
-    if is_a("error", exchange.actual) and exchange.actual != exchange.expected:
-        if INVALID_ARGUMENT.match(exchange.actual.value):
-            replies = [exchange.elsewhere(fixture) for fixture in [*FIXTURES, []]]
-            if exchange.actual in replies and exchange.expected in replies:
-                exchange.actual = exchange.expected
-        elif is_a("error", exchange.expected) and INVALID_ARGUMENT.match(exchange.expected.value):
-            if exchange.actual.value.startswith((b"WRONGTYPE", b"NOGROUP")):
-                exchange.actual = exchange.expected
+    expected, actual = exchange.expected, exchange.actual
+    if not is_a("error", actual) or actual == expected:
+        return
+    is_about_key = actual.value.startswith((b"WRONGTYPE", b"NOGROUP"))
+    if is_about_key and is_a("error", expected) and INVALID_ARGUMENT.match(expected.value):
+        exchange.actual = expected
+    elif is_about_key and is_a("error", expected) and expected.value.startswith((b"WRONGTYPE", b"NOGROUP")):
+        # Each of several streams may have its own fault.
+        keys = exchange.valkey.call("COMMAND", "GETKEYS", *exchange.words) if exchange.name == "XREADGROUP" else []
+        if len(set(keys)) > 1:
+            exchange.actual = expected
+    elif is_about_key or INVALID_ARGUMENT.match(actual.value):
+        replies = [exchange.elsewhere(fixture) for fixture in [*FIXTURES, []]]
+        is_always_refused = is_a("error", expected) and all(reply == expected for reply in replies)
+        if is_always_refused or (not is_about_key and actual in replies and expected in replies):
+            exchange.actual = expected
 
 
 def wording(exchange: Exchange) -> None:
@@ -82,6 +91,55 @@ def long_comparisons(exchange: Exchange) -> None:
         exchange.actual = exchange.expected
 
 
+def rounded_deadlines(exchange: Exchange) -> None:
+    """HEXPIRETIME: Redis 7.4 rounds up, and Valkey to the nearest second."""
+    expected, actual = exchange.expected, exchange.actual
+    if exchange.name == "HEXPIRETIME" and isinstance(expected, list) and isinstance(actual, list):
+        rounded_up = {(deadline + 500) // 1000: (deadline + 999) // 1000 for deadline in DEADLINES_MS}
+        if len(expected) == len(actual):
+            exchange.expected = [up if rounded_up.get(near) == up else near for near, up in zip(expected, actual)]
+
+
+def known_lag(exchange: Exchange) -> None:
+    """XINFO: a group before all entries and deletions lags by the stream's length in Redis 7.4. Valkey may say nil."""
+    if exchange.name not in ("XINFO GROUPS", "XINFO STREAM") or is_a("error", exchange.expected):
+        return
+
+    def fields(reply: Reply) -> dict[bytes, Reply]:
+        entries = reply.value if is_a("map", reply) else pairs(reply) if isinstance(reply, list) else []
+        return {entry[0]: entry[1] for entry in entries if len(entry) == 2 and isinstance(entry[0], bytes)}
+
+    def numbers(entry_id: bytes) -> list[int]:
+        return [int(number) for number in entry_id.split(b"-")]
+
+    def with_lag(part: Reply) -> Reply:
+        group = fields(part)
+        if not {b"name", b"last-delivered-id"} <= group.keys() or group.get(b"lag") is not None:
+            return part
+        stream = fields(exchange.valkey.call("XINFO", "STREAM", exchange.words[2]))
+        behind = max(numbers(group[b"last-delivered-id"]), numbers(stream[b"max-deleted-entry-id"]))
+        if behind >= numbers(stream[b"recorded-first-entry-id"]):
+            return part
+        group[b"lag"] = stream[b"length"]
+        entries = [list(entry) for entry in group.items()]
+        return Tagged("map", entries) if is_a("map", part) else [word for entry in entries for word in entry]
+
+    exchange.expected = rebuild(exchange.expected, with_lag)
+
+
+def padded_weights(exchange: Exchange) -> None:
+    """SORT: Redis 7.4 accepts white space before a number. Valkey does not, so both servers drop a stored result."""
+    words, is_refused = exchange.words, is_a("error", exchange.expected) and not is_a("error", exchange.actual)
+    if exchange.name.startswith("SORT") and is_refused and b"converted into double" in exchange.expected.value:
+        values = {option.upper(): value for option, value in zip(words[2:], words[3:])}
+        weights = exchange.valkey.call("SORT_RO", words[1], "BY", "nosort", "GET", values.get(b"BY", b"#"))
+        if any(re.match(rb"\s+\d", weight or b"") for weight in weights):
+            exchange.expected = exchange.actual
+            if b"STORE" in values:
+                exchange.valkey.call("DEL", values[b"STORE"])
+                exchange.subject.call("DEL", values[b"STORE"])
+
+
 def is_not_compared(words: Command, mode: str) -> bool:
     """Commands that Valkey accepts by accident, or that Ringlane executes as Redis 7.4 does."""
     name, capitals = name_of(words), [word.upper() for word in words]
@@ -91,7 +149,10 @@ def is_not_compared(words: Command, mode: str) -> bool:
     return (
         (name == "WATCH" and mode == "multi")
         or (name in ("INCRBYFLOAT", "HINCRBYFLOAT") and bool(re.search(rb"e[0-9]{3}|0x", words[-1])))
-        or (name == "LSET" and b"-9223372036854775808" in words)
+        # Valkey ignores the keyword, words after the consumer, and the upper half of the index.
+        or (name == "HGETDEL" and b"FIELDS" not in capitals)
+        or (name == "XPENDING" and len(words) > 7 and capitals[3] != b"IDLE")
+        or (name == "LSET" and len(words) > 2 and bool(re.fullmatch(rb"-?[0-9]{10,}", words[2])))
         or (name == "ZRANGE" and b"LIMIT" in capitals and not {b"BYSCORE", b"BYLEX"} & set(capitals))
         # The last digit of a stored distance depends on the C library.
         or (name.startswith("GEO") and b"STOREDIST" in capitals)
@@ -114,3 +175,4 @@ def without_cached_count(words: Command) -> Command:
 
 
 RULES = [encodings, payloads, radix_trees, approximate_trimming, product_name, wording, two_faults, long_comparisons]
+RULES += [rounded_deadlines, known_lag, padded_weights]

@@ -112,11 +112,13 @@ def add_float(exchange: Exchange) -> None:
 
 
 def any_selection(exchange: Exchange) -> None:
-    """`COUNT n ANY` returns any n matches, and `BY nosort` the members of a set in any order."""
+    """`COUNT n ANY` returns any n matches, and a `BY` pattern without `*` the members of a set in any order."""
     if exchange.name in GEO_SEARCHES:
         applies = exchange.has(b"ANY")
     else:
-        applies = exchange.has(b"NOSORT") and exchange.valkey.call("TYPE", exchange.words[1]).value == b"set"
+        words = exchange.words
+        is_unsorted = any(option.upper() == b"BY" and b"*" not in value for option, value in zip(words[2:], words[3:]))
+        applies = is_unsorted and exchange.valkey.call("TYPE", words[1]).value == b"set"
     expected, actual = exchange.expected, exchange.actual
     if applies and isinstance(expected, list) and isinstance(actual, list) and len(expected) == len(actual):
         exchange.actual = expected
@@ -134,7 +136,7 @@ RULES: dict[str, Callable[[Exchange], None]] = {
 
 def ends_batch(words: Command) -> bool:
     """Whether a rule here or in intended.py needs the state just after the command."""
-    return name_of(words) in RULES or name_of(words) == "DUMP" or b"~" in words
+    return name_of(words) in RULES or name_of(words) in ("DUMP", "XINFO GROUPS", "XINFO STREAM") or b"~" in words
 
 
 def with_subjects_id(words: Command, actual: Reply) -> Command:
