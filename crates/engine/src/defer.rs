@@ -45,7 +45,7 @@ impl Engine {
     /// Adds a request that another core or node serves to the pipeline, and sets its reply limit if
     /// the response may hold a value. The returned number identifies the request to
     /// [`Pipeline::complete`].
-    #[inline]
+    #[inline(never)]
     pub(super) fn wait(
         &self,
         request: &mut Request<'_>,

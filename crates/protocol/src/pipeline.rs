@@ -302,7 +302,7 @@ impl Pipeline {
     /// Whether a request with this `order` must be deferred because it conflicts with one here.
     #[inline]
     pub fn conflicts(&self, order: Order) -> bool {
-        (!self.loose.is_empty() || self.has_writes()) && self.conflicts_before(self.len(), order)
+        self.loose.may_conflict(order) && self.conflicts_before(self.len(), order)
     }
 
     /// Whether a write of the connection has yet to complete.
@@ -311,10 +311,11 @@ impl Pipeline {
         self.loose.has_writes()
     }
 
+    #[inline(never)]
     fn conflicts_before(&self, position: usize, order: Order) -> bool {
         let earlier = || self.slots.range(..position).rev();
         let is_sent = |slot: &Slot| matches!(slot.state, State::Waiting { .. });
-        self.loose.may_conflict(order) && earlier().any(|slot| slot.order.conflicts(order))
+        earlier().any(|slot| slot.order.conflicts(order))
             || order.announces() && order.awaits_writes(earlier().map(|it| (it.order, is_sent(it))))
     }
 
@@ -325,7 +326,7 @@ impl Pipeline {
 
     /// Like `reserve`, for a read with the reply limit `allowed`, which has an `order` if the limit
     /// may cause it to return unexecuted; or for any request that later requests could overtake.
-    #[inline]
+    #[inline(always)]
     pub fn reserve_allowed(
         &mut self,
         reply_context: &ReplyContext<'_>,
@@ -421,7 +422,8 @@ impl Pipeline {
 
     /// Whether the deferred request at `position` must wait for an earlier request.
     pub fn is_behind(&self, position: usize) -> bool {
-        self.conflicts_before(position, self.slots[position].order)
+        let order = self.slots[position].order;
+        self.loose.may_conflict(order) && self.conflicts_before(position, order)
     }
 
     /// Whether a reply of `bytes` bytes for the request at `position` fits within `bytes_max`. The

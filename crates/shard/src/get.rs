@@ -40,7 +40,10 @@ impl Shard {
         if is_special(get) {
             return self.get_special(request, get, &{ head }, now);
         }
-        Response::Hit(self.items.hit_in(class, request.key.len(), &head, now))
+        let Some(deadline) = self.items.near_deadline_of(&head) else {
+            return self.reply_hit(request, get, &{ head }, now);
+        };
+        Response::Hit(self.items.hit_until(deadline, (class, request.key.len()), &head, now))
     }
 
     /// Returns the response to a read whose value exceeds the reply limit. Nothing is changed or
@@ -87,6 +90,7 @@ impl Shard {
     }
 
     /// Returns the response to a hit that is already counted.
+    #[inline(never)]
     fn reply_hit(
         &mut self,
         request: &Request<'_>,

@@ -165,8 +165,35 @@ impl Items {
     /// Like `hit`, with a known `class` and key length.
     #[inline(always)]
     pub(super) fn hit_in(&self, class: u8, key_bytes: usize, head: &Head, now: Instant) -> Hit<'_> {
+        self.hit_until(self.deadline_of(head), (class, key_bytes), head, now)
+    }
+
+    /// The deadline for which the code in the item's TTL block stands.
+    #[inline(always)]
+    pub(super) fn coded_deadline_of(&self, head: &Head) -> Deadline {
+        self.wheel.deadline(head.deadline_code(self.slab.memory()))
+    }
+
+    /// The item's deadline, unless that is distant. This makes no call, so a plain read keeps its
+    /// values in registers.
+    #[inline(always)]
+    pub(super) fn near_deadline_of(&self, head: &Head) -> Option<Deadline> {
+        match head.has(HAS_TTL) {
+            true => self.wheel.near_deadline_of(head, self.slab.memory()),
+            false => Some(Deadline::NEVER),
+        }
+    }
+
+    /// Like `hit_in`, with a known `deadline`.
+    #[inline(always)]
+    pub(super) fn hit_until(
+        &self,
+        deadline: Deadline,
+        (class, key_bytes): (u8, usize),
+        head: &Head,
+        now: Instant,
+    ) -> Hit<'_> {
         let memory = self.slab.memory();
-        let deadline = self.deadline_of(head);
         let key_at = head.key_offset();
         let value_at = key_at + key_bytes;
         let value_bytes = head.value_bytes(memory) as u32;

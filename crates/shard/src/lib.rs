@@ -308,8 +308,12 @@ impl Shard {
         if !self.items.flush().is_present(&head) || head.is_typed() {
             return Err(Absent::Unresolved);
         }
-        if head.has(HAS_TTL) && self.items.deadline_of(&head).is_past(now) {
-            return Err(self.retire(request.hash, entry, &{ head }, RemovalReason::Expired));
+        if head.has(HAS_TTL) && self.items.coded_deadline_of(&head).is_past(now) {
+            // A distant deadline may be later than its code.
+            return Err(match self.items.near_deadline_of(&head) {
+                Some(_) => self.retire(request.hash, entry, &{ head }, RemovalReason::Expired),
+                None => Absent::Unresolved,
+            });
         }
         Ok((entry, head))
     }

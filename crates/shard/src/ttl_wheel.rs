@@ -90,6 +90,13 @@ impl TtlWheel {
         if deadline::is_coarse(code) { slab.distant_deadline(head.item, coded) } else { coded }
     }
 
+    /// The deadline of an item that has a TTL block, unless its code is coarse.
+    #[inline(always)]
+    pub(super) fn near_deadline_of(&self, head: &item::Head, memory: &[u8]) -> Option<Deadline> {
+        let code = head.deadline_code(memory);
+        (!deadline::is_coarse(code)).then(|| self.deadline(code))
+    }
+
     /// The code for `deadline`. An idle wheel is first advanced to `now`.
     #[inline]
     pub(super) fn code(&mut self, deadline: Deadline, now: Instant) -> u32 {

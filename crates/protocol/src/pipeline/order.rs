@@ -13,51 +13,64 @@ use ringlane_types::request::{Operation, Request};
 /// The data from which a later request determines whether it may overtake this request. The default
 /// describes a request that no other waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Order {
-    /// Some bits of the key's hash.
-    tag: u32,
-    is_loose: bool,
-    announces: bool,
-    /// Whether executing the request may change the item.
-    changes: bool,
-}
+pub struct Order(u32);
+
+/// The low bits of an [`Order`]. The others are bits of the key's hash, its *tag*.
+const LOOSE: u32 = 1;
+const CHANGES: u32 = 2;
+const ANNOUNCES: u32 = 4;
+const FLAGS: u32 = LOOSE | CHANGES | ANNOUNCES;
 
 impl Order {
     /// The order of a request, while it is loose.
     #[inline]
     pub fn of(request: &Request<'_>) -> Self {
+        if !request.operation.may_change() {
+            return Self::of_key(request.hash, false);
+        }
         let announces =
             matches!(request.operation, Operation::Call(call) if call.function.announces());
-        Self { announces, ..Self::of_key(request.hash, request.operation.may_change()) }
+        Self(Self::of_key(request.hash, true).0 | if announces { ANNOUNCES } else { 0 })
     }
 
     /// The order of the same request once no later request for its key can overtake it.
     #[inline]
     pub fn fixed(self) -> Self {
-        Self { is_loose: false, ..self }
+        Self(self.0 & !LOOSE)
     }
 
     /// The order of a request for the key with this hash; `changes` is set for a write.
     #[inline]
     pub(super) fn of_key(hash: KeyHash, changes: bool) -> Self {
-        Self { tag: (hash.to_bits() >> 16) as u32, is_loose: true, announces: false, changes }
+        Self((hash.to_bits() >> 16) as u32 & !FLAGS | LOOSE | if changes { CHANGES } else { 0 })
+    }
+
+    #[inline]
+    fn tag(self) -> u32 {
+        self.0 >> FLAGS.count_ones()
     }
 
     /// Whether the request is loose.
     #[inline]
     pub(super) fn is_loose(self) -> bool {
-        self.is_loose
+        self.0 & LOOSE != 0
+    }
+
+    /// Whether executing the request may change the item.
+    #[inline]
+    fn changes(self) -> bool {
+        self.0 & CHANGES != 0
     }
 
     /// Whether the `later` request must wait for this one, which is for the same key.
     #[inline]
     pub(super) fn conflicts(self, later: Order) -> bool {
-        self.is_loose && self.tag == later.tag && (self.changes || later.changes)
+        self.is_loose() && self.tag() == later.tag() && (self.changes() || later.changes())
     }
 
     #[inline]
     pub(super) fn announces(self) -> bool {
-        self.announces
+        self.0 & ANNOUNCES != 0
     }
 
     /// Whether this announcement must wait for one of the `earlier` requests, which
@@ -65,15 +78,15 @@ impl Order {
     #[inline]
     pub(super) fn awaits_writes(self, earlier: impl Iterator<Item = (Order, bool)>) -> bool {
         // An announcement that is in flight has waited for all writes before it.
-        let mut writes = earlier.filter(|(order, _)| order.changes);
+        let mut writes = earlier.filter(|(order, _)| order.changes());
         writes
-            .find(|(order, is_sent)| order.tag != self.tag || order.announces && *is_sent)
-            .is_some_and(|(order, _)| order.tag != self.tag)
+            .find(|(order, is_sent)| order.tag() != self.tag() || order.announces() && *is_sent)
+            .is_some_and(|(order, _)| order.tag() != self.tag())
     }
 
     #[inline]
     fn filter_bit(self) -> u64 {
-        1 << (self.tag >> 1 & 63)
+        1 << (self.tag() & 63)
     }
 }
 
@@ -103,21 +116,23 @@ impl Loose {
         self.writes > 0
     }
 
-    /// Whether a loose request may conflict with `order`. If not, the slots need not be scanned.
+    /// Whether a request may conflict with `order`. If not, the slots need not be scanned.
     #[inline]
     pub(super) fn may_conflict(&self, order: Order) -> bool {
-        let filter = if order.changes { self.filter } else { self.changing_filter };
-        filter & order.filter_bit() != 0
+        self.writes > 0 && (order.announces() || self.changing_filter & order.filter_bit() != 0)
+            || order.changes() && self.filter & order.filter_bit() != 0
     }
 
     /// Adds a request.
     #[inline]
     pub(super) fn add(&mut self, order: Order) {
-        self.writes += u16::from(order.changes);
         if order.is_loose() {
             self.count += 1;
             self.filter |= order.filter_bit();
-            if order.changes {
+        }
+        if order.changes() {
+            self.writes += 1;
+            if order.is_loose() {
                 self.changing += 1;
                 self.changing_filter |= order.filter_bit();
             }
@@ -127,12 +142,14 @@ impl Loose {
     /// Removes a request.
     #[inline]
     pub(super) fn remove(&mut self, order: Order) {
-        self.writes -= u16::from(order.changes);
-        if order.is_loose() {
-            self.changing -= u16::from(order.changes);
+        if order.changes() {
+            self.writes -= 1;
+            self.changing -= u16::from(order.is_loose());
             if self.changing == 0 {
                 self.changing_filter = 0;
             }
+        }
+        if order.is_loose() {
             self.count -= 1;
             if self.count == 0 {
                 self.filter = 0;
