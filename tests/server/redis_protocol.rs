@@ -594,3 +594,15 @@ fn mget_takes_keys_of_all_cores_while_each_holds_long_values() {
     let replies = crate::scripting::ask(&mut client, &["MGET", "a", "b", "c", "d", "e", "f", "g"]);
     assert_eq!(replies, ["$-1"; 7].join(" "));
 }
+
+#[test]
+fn watch_notices_a_key_that_is_set_and_swapped_away() {
+    let server = Server::listening(&["--cores", "2"]);
+    let client = &mut server.connect();
+    for (commands, outcome) in [("SET a 1,SWAPDB 0 1", "*-1"), ("SWAPDB 2 3", "+PONG")] {
+        for command in ["WATCH a"].into_iter().chain(commands.split(',')).chain(["MULTI", "PING"]) {
+            crate::scripting::ask(client, &Vec::from_iter(command.split(' ')));
+        }
+        assert_eq!(crate::scripting::ask(client, &["EXEC"]), outcome);
+    }
+}

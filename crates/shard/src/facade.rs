@@ -485,6 +485,11 @@ impl Shard {
         self.observers.watch_absence(hash, now, &self.items)
     }
 
+    /// Raises the counts of [`Shard::watch_absence`] in databases that are swapped.
+    pub fn count_swap(&mut self, databases: impl Iterator<Item = Database>) {
+        self.observers.count_swap(databases);
+    }
+
     /// The count started by [`Shard::watch_absence`]; 0 if it was dropped.
     pub fn removals_of(&self, hash: KeyHash) -> u64 {
         self.observers.removals_of(hash)

@@ -1,6 +1,7 @@
 """The intended differences from Valkey, each with its reason. A defect does not belong here."""
 
 import re
+from collections.abc import Callable, Sequence
 
 from .compare import Exchange, change_fields, pairs, rebuild
 from .resp import OK, Command, Reply, Tagged, is_a, name_of
@@ -158,6 +159,8 @@ def is_not_compared(words: Command, mode: str) -> bool:
         or (name.startswith("GEO") and b"STOREDIST" in capitals)
         # Valkey returns nothing for `+` if the last entry was deleted.
         or (name == "XREAD" and b"+" in words)
+        # Valkey takes the greatest ID for `>`.
+        or (name == "XREADGROUP" and b"18446744073709551615-18446744073709551615" in words)
         # A value that exceeds a limit rolls back its transaction or script.
         or (name == "SETRANGE" and mode != "plain" and len(words) > 2 and len(words[2]) > 8)
     )
@@ -167,6 +170,12 @@ def product_name(exchange: Exchange) -> None:
     """Errors: Ringlane does not call its commands Valkey commands."""
     if is_a("error", exchange.expected) and exchange.actual != exchange.expected:
         exchange.expected = Tagged("error", exchange.expected.value.replace(b"This Valkey command", b"This command"))
+
+
+def after_swap(commands: Sequence[Command], call: Callable[[str], object]) -> None:
+    """SWAPDB: Ringlane counts it as a change of a watched key even if that is missing in both databases."""
+    if any(name_of(words) == "SWAPDB" for words in commands):
+        call("UNWATCH")
 
 
 def without_cached_count(words: Command) -> Command:

@@ -70,6 +70,8 @@ class Table:
         actuals = send(for_valkey if self.is_valkey else batch, subject)
         mirrored = tuple(map(unpredictable.with_subjects_id, for_valkey.commands, actuals))
         expecteds = send(replace(batch, commands=mirrored), valkey)
+        for connection in (valkey, subject):
+            intended.after_swap(batch.commands, connection.call)
         slack_ms = (time.monotonic() - self.started) * 1000 + CLOCK_STEP_MS
         found = []
         for words, expected, actual in zip(batch.commands, expecteds, actuals):

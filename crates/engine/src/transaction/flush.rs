@@ -137,6 +137,8 @@ impl Participant<'_> {
     pub(super) fn rearrange_databases(&mut self, order: &DatabaseMap) {
         if !order.is_identity() {
             let mut databases = *self.router.databases();
+            let swapped = Databases::ALL.iter().filter(|it| order.stored(*it) != *it);
+            self.storage.shard.count_swap(swapped.map(|it| databases.stored(it)));
             databases.rearrange(order);
             self.router.set_databases(databases);
             self.has_swapped = true;

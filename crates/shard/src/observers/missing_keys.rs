@@ -9,6 +9,7 @@
 //! Rejected alternative: counters shared between keys. Under eviction they would abort transactions
 //! whose keys no client has touched.
 
+use ringlane_types::key::Database;
 use std::collections::HashMap;
 use std::mem;
 use std::time::Duration;
@@ -30,9 +31,16 @@ pub(crate) struct WatchedMissingKeys {
     young: HashMap<KeyHash, u64, RandomState>,
     old: HashMap<KeyHash, u64, RandomState>,
     young_until: Instant,
+    /// For each database, a number that every SWAPDB of it raises above those of all databases.
+    swaps: [u32; Database::COUNT_MAX],
 }
 
 impl WatchedMissingKeys {
+    /// The mark of a key with this many `removals`. A swap of its database raises it, too.
+    fn mark(&self, hash: KeyHash, removals: u64) -> u64 {
+        (u64::from(self.swaps[hash.database().index()]) << 32) + removals
+    }
+
     fn begin_generation(&mut self, now: Instant) {
         mem::swap(&mut self.young, &mut self.old);
         self.young.clear();
@@ -44,19 +52,31 @@ impl Observers {
     pub(crate) fn watch_absence(&mut self, hash: KeyHash, now: Instant, items: &Items) -> u64 {
         let table = || HashMap::with_hasher(items.hash_secret().table_hasher());
         let young_until = now.after(GENERATION_SPAN);
-        let new = || Box::new(WatchedMissingKeys { young: table(), old: table(), young_until });
+        let swaps = Default::default();
+        let new =
+            || Box::new(WatchedMissingKeys { young: table(), old: table(), young_until, swaps });
         let missing_keys = self.missing_keys.get_or_insert_with(new);
         self.is_watched = true;
         let known = missing_keys.young.remove(&hash).or_else(|| missing_keys.old.remove(&hash));
         if missing_keys.young.len() >= GENERATION_KEYS_MAX {
             missing_keys.begin_generation(now);
         }
-        *missing_keys.young.entry(hash).or_insert(known.unwrap_or(0))
+        let removals = *missing_keys.young.entry(hash).or_insert(known.unwrap_or(0));
+        missing_keys.mark(hash, removals)
     }
 
     pub(crate) fn removals_of(&self, hash: KeyHash) -> u64 {
         let Some(missing_keys) = &self.missing_keys else { return 0 };
-        missing_keys.young.get(&hash).or_else(|| missing_keys.old.get(&hash)).copied().unwrap_or(0)
+        let removals = missing_keys.young.get(&hash).or_else(|| missing_keys.old.get(&hash));
+        missing_keys.mark(hash, removals.copied().unwrap_or(0))
+    }
+
+    /// Counts a swap of these databases as a change of all their missing keys.
+    pub(crate) fn count_swap(&mut self, databases: impl Iterator<Item = Database>) {
+        if let Some(WatchedMissingKeys { swaps, .. }) = self.missing_keys.as_deref_mut() {
+            let next = swaps.iter().max().map_or(0, |last| last.saturating_add(1));
+            databases.for_each(|database| swaps[database.index()] = next);
+        }
     }
 
     /// Counts an item's removal, if its key is watched.
