@@ -81,3 +81,11 @@ fn a_paused_script_causes_no_refusal_of_long_requests() {
     });
     assert_eq!(say(&mut node.client(), &["GET counter"]), ["40"]);
 }
+
+#[test]
+fn a_command_without_valid_keys_fails_alone_in_a_transaction() {
+    let cluster = Cluster::form(3, &THREE_COPIES);
+    let client = &mut cluster.up().next().expect("three are up").client();
+    let replies = say(client, &["MULTI", "ZDIFF 1.5 a b", "INCR a", "EXEC"]);
+    assert!(replies[0].starts_with("-ERR") && replies[1] == ":1", "{replies:?}");
+}

@@ -35,9 +35,7 @@ Text after the first sentence describes a difference from Redis 7. The
 ";
 
 const UNSUPPORTED_TAIL: &str = "
-Subcommands without a row are also unsupported, such as `ACL GETUSER`, `ACL GENPASS`,
-`COMMAND GETKEYSANDFLAGS` and `MEMORY PURGE`. So are `SENTINEL`, module commands, and the later
-additions `WAITAOF`, `MSETEX`, `DELEX`, `HGETEX`, `HSETEX`, `HGETDEL` and `COMMANDLOG`.
+Subcommands without a row are also unsupported, as are module commands and `COMMANDLOG`.
 ";
 
 /// The sections of Redis commands. A command belongs to the first one whose category it has.

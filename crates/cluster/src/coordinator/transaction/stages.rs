@@ -32,7 +32,8 @@ const GRACE_PART: u32 = 16;
 const PROMPT_RERUNS_MAX: u8 = 2;
 
 const OTHER_TAG: &[u8] =
-    b"-CROSSSLOT in a cluster all keys of a command have one {tag}: nothing was performed\r\n";
+    b"-CROSSSLOT give all keys of a command one {tag}, or use a database of --pinned-databases: \
+      nothing was performed\r\n";
 const TOO_SLOW: &[u8] =
     b"-ERR it takes longer than --operation-timeout allows: nothing was performed\r\n";
 

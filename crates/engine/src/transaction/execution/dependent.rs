@@ -25,7 +25,8 @@ const NOT_IN_CLUSTER: &str =
 #[derive(Clone, Copy)]
 pub(super) enum Dependent<'b> {
     Program(ProgramCall<'b>),
-    /// LCS on two hash tags of a split transaction. Each tag's part reads its key, and the program
+    /// In a cluster, a program without keys, or LCS on two hash tags of a split transaction.
+    /// Each tag's part reads its key, and the program
     /// runs on those responses when its reply is due.
     SplitRead(ProgramCall<'b>),
     Flush(Databases),
@@ -54,10 +55,12 @@ impl Planner<'_> {
     pub(super) fn dependent<'b>(&self, step: &Step<'b>, database: Database) -> Dependent<'b> {
         use RespQuery::*;
         if let Some(call) = step.nested_program() {
-            let is_split = call.kind == ProgramKind::Lcs
-                && self.rules.splits_by_tag
-                && self.coordinator.is_some()
-                && self.sole_tag(call, database).is_none();
+            // A program without keys only returns an error.
+            let is_split = self.coordinator.is_some()
+                && (call.keys().next().is_none()
+                    || call.kind == ProgramKind::Lcs
+                        && self.rules.splits_by_tag
+                        && self.sole_tag(call, database).is_none());
             return if is_split { Dependent::SplitRead(call) } else { Dependent::Program(call) };
         }
         match *step {
