@@ -3,7 +3,7 @@
 use ringlane_types::call::integer;
 use ringlane_types::data::DataWriter;
 
-/// Whole numbers below this are written without an exponent.
+/// Whole numbers up to this are written without an exponent.
 const WHOLE_MAX: f64 = (1u64 << 62) as f64;
 
 /// Formats a score as Redis does: the shortest text that parses to the same number.
@@ -14,7 +14,7 @@ pub fn written(score: f64) -> String {
     if score == 0.0 && score.is_sign_negative() {
         return "-0".to_owned();
     }
-    if score.fract() == 0.0 && score.abs() < WHOLE_MAX {
+    if score.fract() == 0.0 && score.abs() <= WHOLE_MAX {
         return itoa::Buffer::new().format(score as i64).to_owned();
     }
     let text = format!("{:e}", score.abs());
@@ -43,7 +43,7 @@ pub fn written(score: f64) -> String {
 /// Replies with a score. Most scores are integers, which need no allocation.
 #[inline]
 pub(crate) fn reply_score(reply: &mut DataWriter<'_>, score: f64) {
-    if score != 0.0 && score.abs() < WHOLE_MAX && score == (score as i64) as f64 {
+    if score != 0.0 && score.abs() <= WHOLE_MAX && score == (score as i64) as f64 {
         reply.double(itoa::Buffer::new().format(score as i64));
     } else {
         reply.double(&written(score));
@@ -80,6 +80,7 @@ mod tests {
             (0.1 + 0.2, "0.30000000000000004"),
             (1e8, "100000000"),
             (1e15, "1000000000000000"),
+            (4611686018427387904.0, "4611686018427387904"),
             (1e20, "1e+20"),
             (1.25e21, "1.25e+21"),
             (1.7e-5, "0.000017"),
