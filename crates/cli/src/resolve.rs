@@ -23,6 +23,7 @@ use super::CliError;
 use super::settings::Settings;
 
 mod cluster;
+mod control_group;
 #[cfg(test)]
 mod default_tests;
 mod tls;
@@ -64,6 +65,7 @@ fn complete(
         config.memory_bytes = MEMORY_BYTES.min(host.memory_bytes / 4) >> 20 << 20;
     }
     config.cpus = cpus(&inputs, host, &config, &mut notes)?;
+    control_group::fit_memory(&mut config, host, &mut notes);
     if !settings.has("pin") {
         config.pinning = default_pinning(&inputs, host);
     }
@@ -72,17 +74,7 @@ fn complete(
             config.pinning != Pinning::On || config.cpu_count() < config.core_count();
     }
     config.queues.mesh_ring_bytes = Queues::for_cores(config.core_count()).mesh_ring_bytes;
-    if !settings.has("connection-memory") {
-        let for_cores = CORE_CONNECTION_MEMORY_BYTES * config.core_count() as u64;
-        config.connection_memory_bytes =
-            CONNECTION_MEMORY_BYTES.max(for_cores).max(config.memory_bytes / 4);
-    }
-    let (has_item_size, has_buffer) = (settings.has("max-item-size"), settings.has("query-buffer"));
-    config.redis_limits = RedisLimits::for_memory(&config, has_item_size, has_buffer);
-    if !settings.has("script-memory") {
-        let bytes = (config.memory_bytes / 4).min(SCRIPT_MEMORY_BYTES_MAX);
-        config.scripts.memory_bytes = config.scripts.memory_bytes.max(bytes);
-    }
+    default_budgets(settings, &mut config, host);
     config.memory_bytes_max = memory_max(&config, host)?;
     if inputs.disable_evictions {
         config.eviction = no_eviction(settings, &config)?;
@@ -95,6 +87,7 @@ fn complete(
     }
     check_persistence(settings, &inputs, &config)?;
     cluster::complete(settings, &inputs, &mut config)?;
+    fit_links(&mut config, host, &mut notes);
     if !settings.has("max-connections") {
         fit_connections(&mut config, host, &mut notes);
     }
@@ -102,6 +95,27 @@ fn complete(
     notes.extend(config.cluster.as_ref().and_then(cluster::note));
     notes.extend(open_to_all(&config, inputs.allow_anonymous)?);
     Ok(Resolution { config, notes })
+}
+
+/// Derives the budgets outside `--memory`, and the limits that follow from them.
+fn default_budgets(settings: &Settings, config: &mut Config, host: &HostFacts) {
+    let half_spare = control_group::spare_bytes(config, host) / 2;
+    let for_cores = CORE_CONNECTION_MEMORY_BYTES * config.core_count() as u64;
+    if !settings.has("connection-memory") {
+        let bytes = CONNECTION_MEMORY_BYTES.max(config.memory_bytes / 4).min(half_spare);
+        let for_items = CONNECTION_MEMORY_BYTES.min(8 * u64::from(config.item_bytes_max));
+        config.connection_memory_bytes = bytes.max(for_cores).max(for_items);
+    }
+    let (has_item_size, has_buffer) = (settings.has("max-item-size"), settings.has("query-buffer"));
+    config.redis_limits = RedisLimits::for_memory(config, has_item_size, has_buffer);
+    if !settings.has("script-memory") {
+        let bytes = (config.memory_bytes / 4).min(SCRIPT_MEMORY_BYTES_MAX);
+        config.scripts.memory_bytes = config
+            .scripts
+            .memory_bytes
+            .max(bytes)
+            .min(half_spare.max(CORE_CONNECTION_MEMORY_BYTES));
+    }
 }
 
 /// The defaults with the sections that `inputs` enable, and every given setting that has a field.
@@ -159,7 +173,7 @@ fn memory_max(config: &Config, host: &HostFacts) -> Result<Option<u64>, CliError
         None if config.lock_memory || config.warm.is_some() || host.counts_addresses => Ok(None),
         None => {
             let bytes = config.memory_bytes;
-            let most = bytes.saturating_mul(MEMORY_GROWTH).min(host.memory_bytes >> 20 << 20);
+            let most = bytes.saturating_mul(MEMORY_GROWTH).min(control_group::item_bytes_max(config, host));
             Ok(Some(most).filter(|&most| most > bytes))
         }
     }
@@ -337,6 +351,19 @@ fn log_level(verbose: u8) -> LogLevel {
     }
 }
 
+/// Sets aside at most a quarter of the file limit for links.
+fn fit_links(config: &mut Config, host: &HostFacts, notes: &mut Vec<String>) {
+    let possible = host.files_max / 4 / config.core_count() as u64;
+    if let Some(cluster) = config.cluster.as_mut().filter(|it| possible < it.links_per_core) {
+        cluster.links_per_core = possible;
+        notes.push(format!(
+            "the open file limit of {} suffices for {possible} cores on other nodes; raise it with \
+             `ulimit -Hn` for a larger cluster",
+            host.files_max
+        ));
+    }
+}
+
 /// Lowers the default number of connections to what the file limit allows.
 fn fit_connections(config: &mut Config, host: &HostFacts, notes: &mut Vec<String>) {
     let other_files = descriptors::files_needed(config) - config.connections_max as u64;
@@ -368,6 +395,14 @@ mod tests {
             memlock_bytes_max: 8 << 20,
             kernel: "6.1.0".into(),
         }
+    }
+
+    #[test]
+    fn a_cluster_node_with_four_cores_fits_a_thousand_files() {
+        let host = HostFacts { files_max: 1024, ..host() };
+        let resolved = resolve(settings("--cluster-listen 127.0.0.1:7000"), &host).expect("valid");
+        assert!(descriptors::files_needed(&resolved.config) <= 1024);
+        assert!(resolved.config.connections_max > 500, "{:?}", resolved.notes);
     }
 
     fn settings(line: &str) -> Settings {

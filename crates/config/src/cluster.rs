@@ -148,6 +148,8 @@ pub struct ClusterConfig {
     /// Bytes of requests for other nodes, in flight or waiting, all cores together; beyond, long
     /// ones are refused.
     pub operation_bytes_max: u64,
+    /// The file descriptors that each core sets aside for links to cores of other nodes.
+    pub links_per_core: u64,
     /// Bytes per second that the node receives for newly assigned ranges, all cores together.
     pub rebalance_bytes_per_second: u64,
     /// Longest wait of a stopping node for others to copy its items.
@@ -229,6 +231,7 @@ impl ClusterConfig {
             link_queue_bytes_max: 8 * MIB,
             link_bytes_max: 64 * MIB,
             operation_bytes_max: 128 * MIB,
+            links_per_core: crate::descriptors::LINKS_PER_CORE,
             rebalance_bytes_per_second: 32 * MIB,
             leave_timeout: Duration::from_secs(3),
             hot_keys: HotKeyConfig::default(),

@@ -16,12 +16,12 @@ pub fn files_needed(config: &Config) -> u64 {
 pub fn files_besides_connections(core_count: usize, config: &Config) -> u64 {
     let listeners = config.listen_addresses(0).count() as u64 + 1;
     let admin = config.admin.map_or(0, |_| admin_files(config.auth_file.is_some()));
-    let links = config.cluster.as_ref().map_or(0, |_| LINKS_PER_CORE);
+    let links = config.cluster.as_ref().map_or(0, |cluster| cluster.links_per_core);
     64 + admin + core_count as u64 * (24 + listeners + links)
 }
 
 /// Number of links to cores of other nodes budgeted per core: 32 nodes of eight cores.
-const LINKS_PER_CORE: u64 = 256;
+pub const LINKS_PER_CORE: u64 = 256;
 
 /// Descriptors of the admin port. A connection has a second descriptor through which other tasks
 /// close it, and one more may be closing. A logged-in user also holds an internal connection;

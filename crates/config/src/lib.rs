@@ -21,6 +21,7 @@ pub mod describe;
 #[doc(hidden)]
 pub mod descriptors;
 mod hosts;
+mod io_back_end;
 mod journal;
 pub mod listener;
 pub mod live;
@@ -45,6 +46,7 @@ mod warm;
 
 pub use address_limits::AddressLimits;
 pub use cluster::ClusterConfig;
+pub use io_back_end::IoBackEnd;
 pub use journal::{Fsync, JournalConfig};
 pub use listener::{ListenerKind, ListenerReach, TransportKind};
 pub use logging::{LogFormat, LogLevel};
@@ -131,6 +133,8 @@ pub struct Config {
     pub cpus: Vec<usize>,
     /// Whether the cores are bound to those CPUs.
     pub pinning: Pinning,
+    /// The kernel's interface for the cores' sockets. A running node has replaced `Auto`.
+    pub io: IoBackEnd,
     /// Whether the cores share as few threads as the load needs.
     pub consolidate: bool,
     /// Memory in bytes for items and index, all cores together.
@@ -357,6 +361,7 @@ impl Default for Config {
             backlog: 1024,
             cpus: vec![0],
             pinning: Pinning::Auto,
+            io: IoBackEnd::Auto,
             consolidate: true,
             memory_bytes: MEMORY_BYTES,
             memory_bytes_max: None,

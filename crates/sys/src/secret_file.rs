@@ -3,7 +3,9 @@
 //! Read access to such a file is enough to act as a node or a user, and write access decides which
 //! nodes and users are accepted. So the file is refused, as ssh refuses a private key, unless it
 //! belongs to the node's user or to root and is closed to others. A file owned by root may be
-//! group-readable, which gives access to a node without root privileges.
+//! group-readable, which gives access to a node without root privileges. A file on a read-only
+//! mount is accepted unless others may write it: Kubernetes and Docker mount secrets so, with mode
+//! 0444 or 0644, into one container.
 //!
 //! Only regular files are accepted: a pipe can block its reader forever.
 
@@ -14,6 +16,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::fs::StatVfsMountFlags;
 use zeroize::Zeroizing;
 
 /// Shortest and longest key in bytes.
@@ -38,7 +41,10 @@ pub fn stamp(path: &Path) -> Option<Stamp> {
 pub fn read(path: &Path, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
     let (file, there) = open(path)?;
     let me = rustix::process::geteuid().as_raw();
-    if let Some(exposed) = exposure(there.mode(), there.uid(), me) {
+    let is_mounted = there.mode() & 0o022 == 0
+        && rustix::fs::fstatvfs(&file)
+            .is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY));
+    if let Some(exposed) = exposure(there.mode(), there.uid(), me).filter(|_| !is_mounted) {
         return Err(exposed.sentence(&path.display().to_string(), me));
     }
     contents(file, &there, bytes_max)

@@ -25,7 +25,7 @@ use crate::values::{
     EvictionName, LargeNumber, LogName, MemorySize, Micros, OnOrOff, PositiveNumber, Seconds,
     UnitDuration, by_name, ranges,
 };
-use crate::{Fsync, LogFormat, LogLevel, Pinning, SnapshotSchedule};
+use crate::{Fsync, IoBackEnd, LogFormat, LogLevel, Pinning, SnapshotSchedule};
 
 mod parsers;
 
@@ -188,6 +188,13 @@ pub static PINNING: Syntax<Pinning> = text(
     "auto|on|off",
     |text, _| by_name(&Pinning::NAMES, text, "is not a mode: use one of"),
     |mode| name_of(&Pinning::NAMES, mode),
+);
+
+/// The values of `--io`.
+pub static IO_BACK_END: Syntax<IoBackEnd> = text(
+    "auto|uring|epoll",
+    |text, _| by_name(&IoBackEnd::NAMES, text, "is not a mode: use one of"),
+    |mode| name_of(&IoBackEnd::NAMES, mode),
 );
 pub static DATABASES: Syntax<Databases> = text(
     "LIST",

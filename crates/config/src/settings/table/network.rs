@@ -94,6 +94,10 @@ pub(super) static ROWS: &[Setting] = &[
             "`off` if each core is pinned to a CPU of its own by `--pin on`, otherwise `on`",
         )
         .line("consolidation"),
+    setting("io", Cores, field!(io, IO_BACK_END))
+        .help("The kernel interface for sockets. `auto` takes io_uring if permitted, or else epoll")
+        .default("auto")
+        .line("I/O"),
 ];
 
 const ALLOWED_HOSTS: Storage =
