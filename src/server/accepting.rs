@@ -8,7 +8,7 @@ use log::Level;
 use super::listener::Listener;
 use super::node::Node;
 use ringlane_config::{CORES_MAX, ListenerKind, ListenerReach};
-use ringlane_sys::net_ring::NetRing;
+use ringlane_sys::net::Net;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
@@ -43,20 +43,20 @@ impl Acceptors {
         listener.number * CORES_MAX as u32 + self.core as u32
     }
 
-    fn arm(&mut self, place: usize, net: &mut NetRing) {
+    fn arm(&mut self, place: usize, net: &mut Net) {
         if !self.is_suspended && !std::mem::replace(&mut self.armed[place], true) {
             net.accept(self.listeners[place].fd(), self.number(&self.listeners[place]));
         }
     }
 
     /// Starts to accept.
-    pub(super) fn start(&mut self, net: &mut NetRing) {
+    pub(super) fn start(&mut self, net: &mut Net) {
         self.is_suspended = false;
         (0..self.listeners.len()).for_each(|place| self.arm(place, net));
     }
 
     /// Cancels the accepts. New connections wait in the listeners' queues.
-    pub(super) fn suspend(&mut self, net: &mut NetRing) {
+    pub(super) fn suspend(&mut self, net: &mut Net) {
         self.is_suspended = true;
         self.listeners.iter().for_each(|listener| net.cancel_accept(self.number(listener)));
     }
@@ -77,7 +77,7 @@ impl Acceptors {
         &mut self,
         number: u32,
         error: Option<io::Error>,
-        net: &mut NetRing,
+        net: &mut Net,
         node: &Node,
     ) {
         let place = number as usize / CORES_MAX;
@@ -95,7 +95,7 @@ impl Acceptors {
 
     /// Rearms listeners that could not accept, after a pause: doing so at once would spin as long
     /// as no descriptor is available.
-    pub(super) fn resume(&mut self, net: &mut NetRing, now: Instant) {
+    pub(super) fn resume(&mut self, net: &mut Net, now: Instant) {
         if now.distance(self.paused_at) >= ACCEPT_PAUSE {
             (0..self.listeners.len()).for_each(|place| self.arm(place, net));
         }

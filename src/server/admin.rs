@@ -3,28 +3,28 @@
 //! [`reports`] has the JSON endpoints, [`console`] the web page that displays them, and
 //! [`steering`] the cluster administration commands.
 //!
-//! The control executor serves the port through glommio's own sockets, so that a scrape never
+//! The control executor serves the port through sockets of its own, so that a scrape never
 //! delays a client, and queries the cores for their statistics (see [`super::control_mesh`]). The
 //! number of connections, the size of a request and the time for each step are bounded.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::net::Shutdown;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::server::tasks;
+use crate::server::tasks::{TcpListener, TcpStream};
 use futures_lite::future::or;
-use glommio::net::{TcpListener, TcpStream};
 use log::Level;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use super::cluster::driver::ClusterDriver;
 use super::control_mesh::{ControlMesh, CoreReport, StatsRequest};
-use super::executor::take_turns;
-use super::glommio_fd;
 use super::node::Node;
+use crate::server::tasks::{take_turns, within};
 use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_admin::steering::SteeringRequest;
 use ringlane_config::Config;
@@ -103,8 +103,8 @@ async fn accept(listener: TcpListener, admin: &Rc<Admin>) {
     loop {
         take_turns().await;
         match listener.accept().await {
-            Ok(stream) => {
-                glommio::spawn_local(admin.clone().connection(stream)).detach();
+            Ok((stream, _)) => {
+                tasks::spawn(admin.clone().connection(stream)).detach();
             }
             Err(error) => {
                 let node = &admin.node;
@@ -114,7 +114,7 @@ async fn accept(listener: TcpListener, admin: &Rc<Admin>) {
                     0,
                     format_args!("pausing before accepting more admin connections: {error}"),
                 );
-                glommio::timer::sleep(ACCEPT_PAUSE).await;
+                tasks::sleep(ACCEPT_PAUSE).await;
             }
         }
     }
@@ -143,9 +143,9 @@ struct Served {
 impl Admin {
     async fn connection(self: Rc<Self>, stream: TcpStream) {
         // A connection that could not be evicted later is not served.
-        let Ok(socket) = glommio_fd::duplicate(&stream).map(Rc::new) else { return };
+        let Ok(socket) = stream.as_fd().try_clone_to_owned().map(Rc::new) else { return };
         self.admit(socket.clone());
-        let _ = stream.set_nodelay(true);
+        let _ = stream.get_ref().set_nodelay(true);
         let is_encrypted = self.node.config.tls.as_ref().is_some_and(|tls| tls.on_admin_port);
         let tls = self.node.tls.as_deref().filter(|_| is_encrypted).map(Tls::accept);
         let mut stream = AdminStream { socket: stream, tls, names: Vec::new() };
@@ -153,7 +153,7 @@ impl Admin {
         within(PATIENCE, stream.finish()).await;
         // Free the slot before the client sees the close, so that it can reconnect at once.
         self.served.borrow_mut().retain(|served| !Rc::ptr_eq(&served.socket, &socket));
-        stream.close().await;
+        stream.close();
     }
 
     /// Admits a connection; beyond the limit, closes the one that has been idle for longest.
@@ -189,8 +189,8 @@ impl Admin {
     /// Serves requests until the client or an error ends the connection.
     async fn requests(&self, stream: &mut AdminStream, socket: &Rc<OwnedFd>) {
         let mut input = Vec::new();
-        let Ok(address) = stream.socket.peer_addr().map(|peer| peer.ip()) else { return };
-        let is_local = steering::is_local(&stream.socket);
+        let Ok(address) = stream.socket.get_ref().peer_addr().map(|peer| peer.ip()) else { return };
+        let is_local = steering::is_local(stream.socket.get_ref());
         loop {
             let (bytes, used, keep_alive) = match read_request(stream, &mut input).await {
                 Ok(None) => return,
@@ -497,13 +497,4 @@ fn whole_request(input: &[u8]) -> Result<Option<(HttpRequest<'_>, &[u8])>, HttpS
 /// Sends all bytes; false if the client does not receive them.
 async fn send(stream: &mut AdminStream, bytes: &[u8]) -> bool {
     matches!(within(PATIENCE, stream.send(bytes)).await, Some(Ok(())))
-}
-
-/// The result of `step`, or `None` if it takes longer than `limit`.
-async fn within<T>(limit: Duration, step: impl Future<Output = T>) -> Option<T> {
-    or(async { Some(step.await) }, async {
-        glommio::timer::sleep(limit).await;
-        None
-    })
-    .await
 }

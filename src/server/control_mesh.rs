@@ -10,13 +10,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_lock::Mutex;
 use event_listener::Event;
 use futures_lite::future::or;
-use glommio::sync::Semaphore;
 
 use super::core_message::{ClientsQuery, CoreEvent, CoreMessage, CoreQuery, CoreReply, Slice};
 use super::mesh::MessageLane;
 use super::node::Node;
+use crate::server::tasks;
 use ringlane_engine::{BigKeysReport, PrefixCounters};
 use ringlane_metrics::stats::{ConnectionStats, CoreStats};
 use ringlane_protocol::resp::ClientAction;
@@ -36,7 +37,7 @@ pub(super) struct ControlMesh {
     events: RefCell<VecDeque<CoreEvent>>,
     collection: RefCell<Collection>,
     /// Statistics are collected for one task at a time.
-    collecting: Semaphore,
+    collecting: Mutex<()>,
     news: Event,
 }
 
@@ -89,7 +90,7 @@ impl ControlMesh {
             lanes: RefCell::new(lanes),
             events: RefCell::default(),
             collection: RefCell::default(),
-            collecting: Semaphore::new(1),
+            collecting: Mutex::new(()),
             news: Event::new(),
         }
     }
@@ -161,7 +162,7 @@ impl ControlMesh {
     /// # Errors
     /// The first core that does not reply in time.
     pub(super) async fn collect(&self, request: StatsRequest) -> Result<Vec<CoreReport>, usize> {
-        let _turn = self.collecting.acquire_permit(1).await.expect("it is never closed");
+        let _turn = self.collecting.lock().await;
         let mut queries = vec![match request {
             StatsRequest::BigKeys(asked) => CoreQuery::Survey(asked),
             StatsRequest::Prefixes => CoreQuery::Prefixes,
@@ -181,7 +182,7 @@ impl ControlMesh {
         }
         let has_all = || self.collection.borrow().awaited.iter().all(|awaited| *awaited == 0);
         let timeout = async {
-            glommio::timer::sleep(TIMEOUT).await;
+            tasks::sleep(TIMEOUT).await;
         };
         or(self.until(has_all), timeout).await;
         let collection = &mut *self.collection.borrow_mut();

@@ -62,7 +62,7 @@ impl Server {
     fn stop(self) {
         self.cores.node.stop();
         for core in self.cores.handles {
-            core.join().expect("no core panics");
+            core.join();
         }
         assert_eq!(self.cores.node.connections.load(Ordering::Relaxed), 0, "all connections end");
     }

@@ -10,21 +10,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use io_uring::{IoUring, Probe, opcode};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
 
+use super::back_end;
+pub use super::back_end::MEMLOCK_BYTES_MIN;
 use super::pid_file::{self, PidFileError};
 use super::unix_socket::{Occupant, occupant};
 use ringlane_config::describe::ranges;
 pub use ringlane_config::descriptors::{files_besides_connections, files_needed};
 use ringlane_config::size::Size;
-use ringlane_config::{Config, UnixSocket};
+use ringlane_config::{Config, IoBackEnd, UnixSocket};
 use ringlane_sys::host::{self, HostFacts};
 
-/// Lockable memory in bytes that the executors require.
-pub const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
 /// Longest path of a unix socket in bytes: the kernel's 108 less the terminating NUL.
 const UNIX_PATH_BYTES_MAX: usize = 107;
 /// Longest total wait at startup for addresses, unix socket and pid file of a previous process. A
@@ -48,7 +47,9 @@ impl fmt::Display for Problem {
 /// open files and locked memory as needed. Empty if the server can start.
 pub fn run(config: &Config, host: &HostFacts) -> Vec<Problem> {
     let mut problems = Vec::new();
-    problems.extend(ring(host));
+    if config.io == IoBackEnd::Uring {
+        problems.extend(back_end::uring_obstacle(config).map(Problem));
+    }
     problems.extend(memlock(config));
     problems.extend(files(config));
     problems.extend(cpus(config, host));
@@ -64,105 +65,12 @@ pub fn run(config: &Config, host: &HostFacts) -> Vec<Problem> {
 pub(super) fn raise_limits(config: &Config) {
     host::raise_file_limit(files_needed(config));
     let items = if config.lock_memory { config.memory_bytes } else { 0 };
-    host::raise_memlock_limit((MEMLOCK_BYTES_MIN + items).next_multiple_of(1 << 20));
-}
-
-/// Whether io_uring is available with every operation that the net ring uses.
-fn ring(host: &HostFacts) -> Option<Problem> {
-    let built = IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(8);
-    match built {
-        Ok(ring) => missing_operation(&ring).map(|name| {
-            Problem(format!(
-                "io_uring of kernel {} lacks the operation {name}: use Linux 6.1 or newer",
-                host.kernel
-            ))
-        }),
-        Err(error) => Some(Problem(ring_refusal(&error, host, &Restrictions::read()))),
-    }
-}
-
-fn missing_operation(ring: &IoUring) -> Option<&'static str> {
-    let mut probe = Probe::new();
-    if ring.submitter().register_probe(&mut probe).is_err() {
-        return Some("PROBE");
-    }
-    let needed = [
-        ("ACCEPT", opcode::AcceptMulti::CODE),
-        ("RECV", opcode::RecvMulti::CODE),
-        ("SEND", opcode::Send::CODE),
-        ("SENDMSG", opcode::SendMsg::CODE),
-        ("READ", opcode::Read::CODE),
-        ("ASYNC_CANCEL", opcode::AsyncCancel::CODE),
-        ("CLOSE", opcode::Close::CODE),
-        ("TIMEOUT", opcode::Timeout::CODE),
-        ("MSG_RING", opcode::MsgRingData::CODE),
-    ];
-    needed.into_iter().find(|&(_, code)| !probe.is_supported(code)).map(|(name, _)| name)
-}
-
-/// What may deny io_uring to this process.
-#[derive(Debug, Default)]
-struct Restrictions {
-    /// `kernel.io_uring_disabled`: 0 allows all processes, 1 only privileged ones, 2 none.
-    disabled: Option<u8>,
-    /// Whether a seccomp filter is in force.
-    filtered: bool,
-}
-
-impl Restrictions {
-    fn read() -> Self {
-        let disabled = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok();
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        Self {
-            disabled: disabled.and_then(|text| text.trim().parse().ok()),
-            filtered: status.lines().any(|line| line.split_whitespace().eq(["Seccomp:", "2"])),
-        }
-    }
-}
-
-fn ring_refusal(error: &io::Error, host: &HostFacts, restrictions: &Restrictions) -> String {
-    let kernel = &host.kernel;
-    match error.raw_os_error().map(Errno::from_raw_os_error) {
-        Some(Errno::NOSYS) if restrictions.filtered => "io_uring is hidden by a seccomp filter: \
-             allow io_uring_setup, io_uring_enter and io_uring_register in the container's profile"
-            .into(),
-        Some(Errno::NOSYS) => {
-            format!("kernel {kernel} has no io_uring: use Linux 6.1 or newer with CONFIG_IO_URING")
-        }
-        Some(Errno::INVAL) => {
-            format!("io_uring of kernel {kernel} lacks DEFER_TASKRUN: use Linux 6.1 or newer")
-        }
-        Some(Errno::PERM | Errno::ACCESS) => match restrictions.disabled {
-            Some(2) => {
-                "io_uring is disabled on this host: run `sysctl kernel.io_uring_disabled=0`".into()
-            }
-            Some(1) => "io_uring is reserved for privileged processes on this host: run `sysctl \
-                 kernel.io_uring_disabled=0` or add the user to the group of \
-                 kernel.io_uring_group"
-                .into(),
-            _ if restrictions.filtered => "io_uring is forbidden by a seccomp filter: allow \
-                 io_uring_setup, io_uring_enter and io_uring_register in the container's profile"
-                .into(),
-            _ => "io_uring is forbidden to this process: allow it in the host's security module \
-                 (SELinux, AppArmor)"
-                .into(),
-        },
-        Some(Errno::NOMEM) => format!(
-            "kernel {kernel} has no memory for io_uring: raise the locked memory limit, for \
-             example with `ulimit -l unlimited`"
-        ),
-        Some(Errno::MFILE | Errno::NFILE) => {
-            "no file descriptor is left for io_uring: raise the open file limit with `ulimit -n`"
-                .into()
-        }
-        _ => format!(
-            "io_uring cannot be set up on kernel {kernel} ({error}): use Linux 6.1 or newer"
-        ),
-    }
+    host::raise_memlock_limit((back_end::locked_bytes(config) + items).next_multiple_of(1 << 20));
 }
 
 fn memlock(config: &Config) -> Option<Problem> {
-    let with_items = (MEMLOCK_BYTES_MIN + config.memory_bytes).next_multiple_of(1 << 20);
+    let with_items =
+        (back_end::locked_bytes(config) + config.memory_bytes).next_multiple_of(1 << 20);
     if config.lock_memory && !host::may_lock_any_memory() {
         let allowed = host::raise_memlock_limit(with_items);
         if allowed < with_items {
@@ -174,15 +82,7 @@ fn memlock(config: &Config) -> Option<Problem> {
             )));
         }
     }
-    let allowed = host::raise_memlock_limit(MEMLOCK_BYTES_MIN);
-    (allowed < MEMLOCK_BYTES_MIN).then(|| {
-        Problem(format!(
-            "only {} of memory may be locked but io_uring needs {}: run `ulimit -l 512` or set \
-             LimitMEMLOCK=infinity in the systemd unit",
-            Size(allowed),
-            Size(MEMLOCK_BYTES_MIN)
-        ))
-    })
+    None
 }
 
 fn files(config: &Config) -> Option<Problem> {
@@ -395,10 +295,6 @@ mod tests {
         }
     }
 
-    fn refusal(errno: Errno, restrictions: Restrictions) -> String {
-        ring_refusal(&io::Error::from_raw_os_error(errno.raw_os_error()), &facts(), &restrictions)
-    }
-
     #[test]
     fn a_pid_file_needs_a_directory_and_to_be_a_file() {
         let reported = |path: &str| {
@@ -414,21 +310,6 @@ mod tests {
         let said = format!("the pid file {shown} exists and is not a file: name a file");
         assert_eq!(reported(&shown.to_string()), Some(said));
         assert_eq!(reported(&format!("{shown}/ringlane-not-there.pid")), None);
-    }
-
-    #[test]
-    fn each_way_to_lack_io_uring_has_its_own_fix() {
-        let free = Restrictions::default;
-        assert!(refusal(Errno::NOSYS, free()).contains("kernel 5.15.0 has no io_uring"));
-        assert!(refusal(Errno::INVAL, free()).contains("6.1 or newer"));
-        let filtered = || Restrictions { filtered: true, ..free() };
-        assert!(refusal(Errno::PERM, filtered()).contains("seccomp"));
-        assert!(refusal(Errno::NOSYS, filtered()).contains("seccomp"));
-        let disabled = |value| Restrictions { disabled: Some(value), filtered: true };
-        assert!(refusal(Errno::PERM, disabled(2)).contains("sysctl kernel.io_uring_disabled=0"));
-        assert!(refusal(Errno::PERM, disabled(1)).contains("io_uring_group"));
-        assert!(refusal(Errno::PERM, free()).contains("SELinux"));
-        assert!(refusal(Errno::NOMEM, free()).contains("ulimit -l"));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use ringlane_tls::Tls;
 
 use super::log_writer::{self, LogWriter};
 use super::signals::Signals;
-use super::{ServerError, preflight};
+use super::{ServerError, back_end, preflight};
 
 /// Prints an error as one line in `format`, and returns the exit code for `outcome`.
 pub fn exit_code(outcome: Result<(), Box<dyn Error>>, format: LogFormat) -> ExitCode {
@@ -69,10 +69,12 @@ fn run(
 /// If a node with these settings could not start on this host.
 pub fn check(config: &Config, notes: &[String], host: &HostFacts) -> Result<(), Box<dyn Error>> {
     print(&format!("ringlane {} would run with\n", env!("CARGO_PKG_VERSION")));
-    print(&describe(config));
     let unchanged = drop_privileges(config)?;
+    let config = &mut config.clone();
+    let fallback = back_end::choose(config);
+    print(&describe(config));
     let rdb = config.snapshots.as_ref().and_then(|it| rdb_advice(&it.directory));
-    for note in notes.iter().chain(&unchanged).chain(&rdb) {
+    for note in notes.iter().chain(&unchanged).chain(&fallback).chain(&rdb) {
         print(&format!("note: {}\n", printable(note)));
     }
     if let Some(tls) = &config.tls {

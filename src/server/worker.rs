@@ -1,7 +1,7 @@
-//! A thread's event loop on io_uring: runs one iteration (*turn*) of its cores after another, and
+//! A thread's event loop: runs one iteration (*turn*) of its cores after another, and
 //! sleeps when they are idle.
 //!
-//! The operations of a turn are submitted with one system call, which also waits for the next
+//! With io_uring, the operations of a turn are submitted with one system call, which also waits for the next
 //! completions.
 
 use std::mem;
@@ -17,7 +17,8 @@ use super::wakeup_coalescing::{Effort, WakeupCoalescing};
 use ringlane_core::{Core, CoreGroup};
 use ringlane_engine::Engine;
 use ringlane_io::{CoreSet, Inboxes};
-use ringlane_sys::net_ring::{NetEvent, NetRing};
+use ringlane_sys::net::Net;
+use ringlane_sys::net_ring::NetEvent;
 use ringlane_sys::prefault::Prefaulter;
 
 mod idling;
@@ -43,7 +44,7 @@ pub(super) struct CoreEdge {
 /// A thread's cores with their back end.
 pub(super) struct Worker {
     /// Dropped first, because its drop waits until the kernel has released the cores' memory.
-    net: NetRing,
+    net: Net,
     group: CoreGroup,
     /// By core number.
     edges: Box<[Option<Box<CoreEdge>>]>,
@@ -68,7 +69,7 @@ impl Worker {
     /// The worker of the home thread of core `thread`, without any core.
     pub(super) fn new(
         thread: usize,
-        net: NetRing,
+        net: Net,
         affinity: Box<Affinity>,
         node: Arc<Node>,
         inboxes: Arc<Inboxes<MovingCore>>,
@@ -96,10 +97,10 @@ impl Worker {
     /// Runs, at first with the thread's own core, until the node shuts down and everything due has
     /// been sent. Returns what that core needs for its last snapshot.
     ///
-    /// It never yields to its executor, which has no other task and might not resume it: see
+    /// It never yields to a glommio executor, which has no other task and might not resume it: see
     /// [`super::executor`].
     pub(super) fn run(mut self, core: Core, edge: CoreEdge) -> (Engine, Option<CoreSnapshots>) {
-        self.node.doorbells[self.thread].set_ring(self.net.fd());
+        self.node.doorbells[self.thread].set_ring(self.net.address());
         self.adopt(Box::new(core), Box::new(edge));
         let (core, edge) = loop {
             // The measurement costs a system call or two, so it runs only with debug logging.
@@ -196,11 +197,8 @@ impl Worker {
     }
 
     fn submit(&mut self) {
-        let wanted = self.net.queue.has_submissions()
-            || self.net.queue.is_flagged()
-            || self.net.queue.has_work();
-        if wanted && let Err(error) = self.net.queue.submit() {
-            panic!("io_uring_enter failed for good: {error}");
+        if let Err(error) = self.net.submit() {
+            panic!("the kernel refuses the core's I/O: {error}");
         }
     }
 }

@@ -11,8 +11,8 @@ use ringlane_harness::{loopback, require, wait_for};
 const WITH_HOSTS: &str = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
 
 /// A hosts file without a host; `None` where a process cannot have one of its own.
-fn hosts_file() -> Option<PathBuf> {
-    let path = std::env::temp_dir().join(format!("ringlane-hosts-{}", std::process::id()));
+fn hosts_file(name: &str) -> Option<PathBuf> {
+    let path = std::env::temp_dir().join(format!("ringlane-{name}-{}", std::process::id()));
     fs::write(&path, "").expect("a temporary file");
     let mut tried = Command::new("unshare");
     tried.args(["-m", "sh", "-c", WITH_HOSTS]).arg(&path).arg("true");
@@ -23,7 +23,7 @@ fn hosts_file() -> Option<PathBuf> {
 
 #[test]
 fn nodes_wait_for_their_own_names_and_for_those_of_listed_members() {
-    let Some(hosts) = hosts_file() else { return };
+    let Some(hosts) = hosts_file("hosts") else { return };
     let prefix = ["unshare", "-m", "sh", "-c", WITH_HOSTS, hosts.to_str().expect("a plain path")];
     let ips = [loopback(), loopback()];
     let names = [0, 1].map(|number| format!("node-{number}.ringlane.test:{CLUSTER_PORT}"));
@@ -49,5 +49,35 @@ fn nodes_wait_for_their_own_names_and_for_those_of_listed_members() {
     cluster.nodes[0].client().store("key", b"value");
     assert_eq!(cluster.nodes[1].client().fetch("key").as_deref(), Some(&b"value"[..]));
     assert!(cluster.nodes[0].view().contains_key("member:n1:state"));
+    fs::remove_file(hosts).expect("it is still there");
+}
+
+#[test]
+fn a_strict_cluster_forms_despite_a_stale_name_and_addresses_of_the_other_family() {
+    let Some(hosts) = hosts_file("stale-hosts") else { return };
+    let prefix = ["unshare", "-m", "sh", "-c", WITH_HOSTS, hosts.to_str().expect("a plain path")];
+    let publish = |ips: &[_]| {
+        let lines = ips
+            .iter()
+            .enumerate()
+            .map(|(at, ip)| format!("{ip} node-{at}.ringlane.test\n{ip} all.ringlane.test\n"));
+        let text = lines.collect::<String>() + "::1 all.ringlane.test\n";
+        fs::write(&hosts, text).expect("it was written before");
+    };
+    let ips = [loopback(), loopback(), loopback()];
+    publish(&[ips[0], ips[1], loopback()]);
+    let join = format!("all.ringlane.test:{CLUSTER_PORT}");
+    let mut nodes: Vec<Node> = Vec::new();
+    for (number, ip) in ips.into_iter().enumerate() {
+        let name = format!("node-{number}.ringlane.test:{CLUSTER_PORT}");
+        let flags = [&["--join", &join, "--cluster-advertise", &name], &crate::THREE_COPIES[..]];
+        nodes.push(Node::new_at(ip, &prefix, &format!("n{number}"), None, &flags.concat()));
+    }
+    nodes.iter_mut().for_each(Node::start);
+    wait_for("a word about the name", || nodes[2].log().contains("this node's address instead of"));
+    publish(&ips);
+    let cluster = Cluster::joined(nodes);
+    cluster.nodes[2].client().store("key", b"value");
+    assert_eq!(cluster.nodes[0].client().fetch("key").as_deref(), Some(&b"value"[..]));
     fs::remove_file(hosts).expect("it is still there");
 }

@@ -62,7 +62,7 @@ const IMPURE: [(&str, &str); 22] = [
 ];
 
 /// Files that may hold unsafe code: each opens its fence with `#![allow(unsafe_code)]`.
-const UNSAFE_ALLOWED: [&str; 20] = [
+const UNSAFE_ALLOWED: [&str; 21] = [
     "crates/scripts/src/lua/exit.rs",
     "crates/scripts/src/lua/fiber.rs",
     "crates/scripts/src/lua/meter.rs",
@@ -72,7 +72,8 @@ const UNSAFE_ALLOWED: [&str; 20] = [
     "crates/sys/src/mapping.rs",
     "loadgen/src/net.rs",
     "crates/shard/src/prefetch.rs",
-    "src/server/glommio_fd.rs",
+    "crates/sys/src/net.rs",
+    "crates/sys/src/net_poll.rs",
     "crates/sys/src/prefault.rs",
     "src/server/worker/moving.rs",
     "src/server/worker/ring_io.rs",

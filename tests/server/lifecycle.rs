@@ -227,9 +227,9 @@ fn a_process_ends_although_nobody_reads_what_it_says() {
 fn no_thread_sleeps_for_good_whenever_it_loses_its_cpu() {
     let admin = format!("127.0.0.1:{}", free_port());
     let server = Server::start(&["-t", "1", "-m", "16", "--admin", &admin]);
-    // Every thread stands still for 120 ms behind each call to a ring.
-    let delay =
-        ["-f", "-e", "trace=io_uring_enter", "-e", "inject=io_uring_enter:delay_exit=120000"];
+    // Every thread stands still for 120 ms behind each wait for I/O.
+    let inject = "inject=io_uring_enter,epoll_pwait:delay_exit=120000";
+    let delay = ["-f", "-e", "trace=io_uring_enter,epoll_pwait", "-e", inject];
     let Some(_strace) = strace::attach(&[server.pid()], &delay) else { return };
     let mut client = server.connect();
     let mut pages = Client::new(std::net::TcpStream::connect(&admin).expect("it listens"));

@@ -4,7 +4,7 @@
 //! core.
 //!
 //! The failure is injected from outside, so the server needs no hook to fail on purpose: strace
-//! makes the kernel reject one core's `io_uring_enter`.
+//! makes the kernel reject one core's wait for I/O.
 
 use std::net::{SocketAddr, TcpStream};
 use std::process::Stdio;
@@ -27,7 +27,12 @@ fn start(stderr: Stdio) -> (Process, SocketAddr) {
 fn fail_a_core(server: &Process) -> Option<Process> {
     // A server listens before its cores have started.
     wait_for("the thread of the second core", || !server.threads("core-1").is_empty());
-    let fault = ["-e", "trace=io_uring_enter", "-e", "inject=io_uring_enter:error=EBADF"];
+    let fault = [
+        "-e",
+        "trace=io_uring_enter,epoll_pwait",
+        "-e",
+        "inject=io_uring_enter,epoll_pwait:error=EBADF",
+    ];
     strace::attach(&server.threads("core-1"), &fault)
 }
 
@@ -38,7 +43,10 @@ fn a_core_that_fails_ends_the_process_with_a_message_and_code_101() {
     let Some(_strace) = fail_a_core(&server) else { return };
     assert_eq!(server.wait().code(), Some(101));
     let log = server.log();
-    assert!(log.contains("thread 'core-1") && log.contains("io_uring"), "the thread and the cause");
+    assert!(
+        log.contains("thread 'core-1") && log.contains("Bad file descriptor"),
+        "the thread and the cause"
+    );
     assert!(log.contains("a core failed; the process exits"), "the consequence");
     // The kernel tears down a process's rings, and with them its listeners, after it has exited.
     wait_for("the listener to close", || TcpStream::connect(address).is_err());

@@ -269,7 +269,7 @@ fn a_core_that_has_panicked_between_two_changes_keeps_its_items() {
     let home = Home::new("panic");
     let server = home.start(&["-t", "1"]);
     fill(&server, 0..100, 10);
-    let fault = ["-e", "inject=io_uring_enter:error=EBADF"];
+    let fault = ["-e", "inject=io_uring_enter,epoll_pwait:error=EBADF"];
     let Some(_strace) = strace::attach(&server.threads("core-0"), &fault) else { return };
     assert_eq!(server.ended().code(), Some(101));
     assert!(has_items(&home.start(&["-t", "1"]), 0..100, 10));

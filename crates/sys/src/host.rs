@@ -55,9 +55,19 @@ impl HostFacts {
                 || fs::read("/proc/sys/vm/overcommit_memory").is_ok_and(|mode| mode == b"2\n"),
             files_max: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
             memlock_bytes_max: getrlimit(Resource::Memlock).maximum.unwrap_or(u64::MAX),
-            kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
+            kernel: kernel_release(),
         }
     }
+}
+
+/// The kernel's release, such as `6.1.0-18-amd64`.
+pub fn kernel_release() -> String {
+    rustix::system::uname().release().to_string_lossy().into_owned()
+}
+
+/// The size of the kernel's pages: 4 KiB, or on aarch64 also 16 or 64 KiB.
+pub fn page_bytes() -> usize {
+    rustix::param::page_size()
 }
 
 /// CPUs that the process may run on, ascending. Never empty.
@@ -78,6 +88,11 @@ pub fn raise_file_limit(needed: u64) -> u64 {
 /// resulting limit.
 pub fn raise_memlock_limit(needed: u64) -> u64 {
     raise(Resource::Memlock, needed)
+}
+
+/// Raises the soft limit of locked memory to the hard limit, and returns that.
+pub fn raise_memlock_limit_fully() -> u64 {
+    raise(Resource::Memlock, getrlimit(Resource::Memlock).maximum.unwrap_or(u64::MAX))
 }
 
 /// Whether this process may lock memory beyond any limit.
@@ -128,7 +143,9 @@ impl Groups {
 
     /// The lowest memory limit from the process's group up to the root.
     fn memory_limit_bytes(&self) -> Option<u64> {
-        let unified = self.unified.iter().filter_map(|group| number(&group.join("memory.max")));
+        // Beyond `memory.high` the kernel throttles the process, which for a cache is as bad.
+        let files = |group: &PathBuf| ["memory.max", "memory.high"].map(|name| group.join(name));
+        let unified = self.unified.iter().flat_map(files).filter_map(|file| number(&file));
         let memory =
             self.memory.iter().filter_map(|group| number(&group.join("memory.limit_in_bytes")));
         unified.chain(memory).min()
@@ -246,6 +263,19 @@ mod tests {
         assert!(facts.memory_bytes > 1 << 20);
         assert!(facts.files_max > 0);
         assert!(!facts.kernel.is_empty());
+    }
+
+    #[test]
+    fn the_lower_of_the_hard_and_the_throttling_limit_counts() {
+        let group = std::env::temp_dir().join(format!("ringlane-cgroup-{}", std::process::id()));
+        fs::create_dir_all(&group).expect("a directory");
+        let groups = Groups { unified: vec![group.clone()], memory: vec![], cpu: vec![] };
+        for (max, high, limit) in [("max", "300", 300), ("200", "max", 200), ("200", "100", 100)] {
+            fs::write(group.join("memory.max"), max).expect("a file");
+            fs::write(group.join("memory.high"), high).expect("a file");
+            assert_eq!(groups.memory_limit_bytes(), Some(limit));
+        }
+        fs::remove_dir_all(group).expect("it is ours");
     }
 
     #[test]

@@ -12,6 +12,8 @@ pub mod doorbell;
 pub mod host;
 pub mod log_directory;
 pub mod mapping;
+pub mod net;
+pub mod net_poll;
 pub mod net_ring;
 pub mod prefault;
 pub mod process;

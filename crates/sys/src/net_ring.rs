@@ -32,7 +32,7 @@ use io_uring::{IoUring, cqueue, opcode, squeue};
 
 mod buffers;
 mod event;
-mod in_flight;
+pub(crate) mod in_flight;
 mod queue;
 mod user_data;
 
@@ -49,7 +49,7 @@ use user_data::{Kind, UserData};
 const BUFFER_GROUP: u16 = 0;
 
 /// Maximum pieces of one send; the rest goes with the next.
-const SEND_PIECES_MAX: usize = 64;
+pub(crate) const SEND_PIECES_MAX: usize = 64;
 
 /// The pieces of `output` in order, from byte `offset` on, up to the limits of one send.
 fn pieces(output: &SendBuffer, offset: usize) -> Vec<libc::iovec> {

@@ -16,6 +16,7 @@ use std::sync::mpsc::{self, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use crate::host::page_bytes;
 use crate::process;
 use ringlane_io::loans;
 use ringlane_shard::Shard;
@@ -25,8 +26,6 @@ use ringlane_types::time::Instant;
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// Minimum of memory kept ready beyond what the shard has used.
 const READY_BYTES: usize = 1 << 20;
-/// The unit of the kernel's calls.
-const PAGE_BYTES: usize = 4096;
 /// A shard that has not grown for this long is assumed to have stopped growing.
 const GROWTH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -95,7 +94,7 @@ impl Prefaulter {
     /// Prepares for `memory`, none of it used yet; the shard uses it from its beginning.
     pub fn new(memory: &mut [u8], prefault_sender: PrefaultSender) -> Self {
         let start = memory.as_ptr().addr();
-        let ready = start.next_multiple_of(PAGE_BYTES);
+        let ready = start.next_multiple_of(page_bytes());
         let end = start + memory.len();
         let done = Arc::new(AtomicUsize::new(ready));
         let (allowed, grown_at) = (memory.len(), Instant::default());
@@ -140,7 +139,8 @@ impl Prefaulter {
             // What the shard had used has been given back already, but not what was ready beyond it.
             let ahead = self.used - touched..(self.ready - self.start).max(self.used) - touched;
             discard(&mut shard.untouched_mut()[ahead], self.is_shared);
-            (self.used, self.ready) = (touched, (self.start + touched) / PAGE_BYTES * PAGE_BYTES);
+            (self.used, self.ready) =
+                (touched, (self.start + touched) / page_bytes() * page_bytes());
             self.done.store(self.ready, Ordering::Relaxed);
         }
         shard.has_surplus()
@@ -200,7 +200,7 @@ impl Prefaulter {
         let wanted = wanted.min(self.start + self.allowed);
         if wanted > self.ready {
             let request = PrefaultRequest::Touch {
-                range: self.ready / PAGE_BYTES * PAGE_BYTES..wanted,
+                range: self.ready / page_bytes() * page_bytes()..wanted,
                 is_shared: self.is_shared,
                 done: self.done.clone(),
             };
@@ -256,7 +256,7 @@ pub fn use_batch_scheduling() {
 /// Touches the whole pages of a range of this process's memory, which may be unmapped or reused by
 /// now.
 fn populate(range: &Range<usize>) {
-    let end = range.end / PAGE_BYTES * PAGE_BYTES;
+    let end = range.end / page_bytes() * page_bytes();
     let Some(bytes) = end.checked_sub(range.start) else { return };
     let start = std::ptr::without_provenance_mut(range.start);
     // SAFETY: populating changes no contents, whatever is mapped there by now. An error of the
@@ -271,7 +271,7 @@ fn make_huge(range: &Range<usize>) {
     const MADV_COLLAPSE: i32 = 25;
     if range.len() == HUGE_PAGE_BYTES {
         // The kernel does not collapse a range that has no pages.
-        populate(&(range.start..range.start + PAGE_BYTES));
+        populate(&(range.start..range.start + page_bytes()));
         let start = std::ptr::without_provenance_mut(range.start);
         // SAFETY: the call changes no contents, whatever is mapped there by now; nor does an error.
         unsafe { libc::madvise(start, HUGE_PAGE_BYTES, MADV_COLLAPSE) };
@@ -297,9 +297,9 @@ pub fn discard_shared(memory: &mut [u8]) {
 /// zeroes from now on, and are allocated again when touched.
 fn discard(memory: &mut [u8], is_shared: bool) {
     let advice = if is_shared { libc::MADV_REMOVE } else { libc::MADV_DONTNEED };
-    let skip = memory.as_ptr().align_offset(PAGE_BYTES).min(memory.len());
+    let skip = memory.as_ptr().align_offset(page_bytes()).min(memory.len());
     let pages = &mut memory[skip..];
-    let bytes = pages.len() / PAGE_BYTES * PAGE_BYTES;
+    let bytes = pages.len() / page_bytes() * page_bytes();
     // SAFETY: the range is mutably borrowed, so the compiler guarantees that no one else accesses
     // it while it becomes zeroes, a valid value of any byte. The kernel does not use it either:
     // receives and sends go to and from items, and there is no item in the memory that a shard lends
@@ -313,13 +313,13 @@ mod tests {
 
     /// How many pages of `memory` the kernel has given this process.
     fn resident(memory: &[u8]) -> usize {
-        let start = memory.as_ptr().addr().next_multiple_of(PAGE_BYTES);
-        let count = (memory.as_ptr().addr() + memory.len() - start) / PAGE_BYTES;
+        let start = memory.as_ptr().addr().next_multiple_of(page_bytes());
+        let count = (memory.as_ptr().addr() + memory.len() - start) / page_bytes();
         let mut pages = vec![0u8; count];
         // SAFETY: the call writes one byte for each page of a range that `memory` holds.
         let outcome = unsafe {
             let start = std::ptr::without_provenance_mut(start);
-            libc::mincore(start, count * PAGE_BYTES, pages.as_mut_ptr())
+            libc::mincore(start, count * page_bytes(), pages.as_mut_ptr())
         };
         assert_eq!(outcome, 0);
         pages.iter().filter(|page| **page & 1 == 1).count()
@@ -328,19 +328,19 @@ mod tests {
     #[test]
     fn held_memory_is_there_at_once_and_stays() {
         // Less than io_uring must be allowed to lock.
-        let mut memory = vec![0u8; 64 * PAGE_BYTES];
+        let mut memory = vec![0u8; 64 * page_bytes()];
         let (prefault_sender, ranges) = mpsc::channel();
         let mut prefaulter = Prefaulter::new(&mut memory, prefault_sender);
         prefaulter.lock_all().expect("so little may be locked");
         // The memory begins and ends within pages.
-        assert!(resident(&memory) >= memory.len() / PAGE_BYTES - 1);
+        assert!(resident(&memory) >= memory.len() / page_bytes() - 1);
         let begin = Instant::from_millis(1_700_000_000_000);
-        prefaulter.record_used(PAGE_BYTES, begin);
+        prefaulter.record_used(page_bytes(), begin);
         prefaulter.record_used(memory.len(), begin);
         let end = memory.len();
         prefaulter.trim(&mut memory[end..], begin.after(GROWTH_TIMEOUT));
         assert!(ranges.try_recv().is_err(), "nothing is left to make ready");
-        assert!(resident(&memory) >= memory.len() / PAGE_BYTES - 1);
+        assert!(resident(&memory) >= memory.len() / page_bytes() - 1);
     }
 
     #[test]
@@ -357,7 +357,7 @@ mod tests {
         let Prefaulter { prefault_sender, used, ready, done, .. } = prefaulter;
         drop(prefault_sender);
         thread.join().expect("no panic");
-        let pages = resident(&memory) * PAGE_BYTES;
+        let pages = resident(&memory) * page_bytes();
         assert!((11 * MIB..15 * MIB).contains(&pages), "{pages} bytes");
 
         let (prefault_sender, _) = mpsc::channel();
@@ -376,8 +376,8 @@ mod tests {
             done,
         };
         prefaulter.trim(&mut memory[10 * MIB..], begin.after(GROWTH_TIMEOUT));
-        let pages = resident(&memory) * PAGE_BYTES;
-        assert!((10 * MIB - PAGE_BYTES..12 * MIB).contains(&pages), "{pages} bytes");
+        let pages = resident(&memory) * page_bytes();
+        assert!((10 * MIB - page_bytes()..12 * MIB).contains(&pages), "{pages} bytes");
     }
 
     #[test]

@@ -76,8 +76,7 @@ pub fn bytes_moved(socket: BorrowedFd<'_>) -> Option<Moved> {
 /// Asks the kernel to back `memory` with huge pages where possible. Lookups access it randomly, and
 /// each 4 KiB page would need a TLB entry.
 pub fn prefer_huge_pages(memory: &mut [u8]) {
-    const PAGE: usize = 4096;
-    let skip = memory.as_ptr().align_offset(PAGE);
+    let skip = memory.as_ptr().align_offset(crate::host::page_bytes());
     let Some(bytes) = memory.len().checked_sub(skip) else { return };
     // SAFETY: the range lies in `memory`, and this advice changes neither contents nor access. A
     // kernel that does not know it or does not want to says so, which changes nothing.

@@ -3,6 +3,7 @@
 
 use super::Admin;
 use crate::server::control_mesh::StatsRequest;
+use crate::server::tasks;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_metrics::stats::{Snapshot, history};
 
@@ -10,7 +11,7 @@ impl Admin {
     /// Takes a sample every few seconds, forever.
     pub(super) async fn keep_history(&self) {
         loop {
-            glommio::timer::sleep(history::PERIOD).await;
+            tasks::sleep(history::PERIOD).await;
             let record = |snapshot: &Snapshot<'_>| self.history.borrow_mut().record(snapshot);
             // A core that is loading or stopping does not report, which leaves a gap.
             if let Ok(usage) = self.with_snapshot(StatsRequest::Totals, record).await

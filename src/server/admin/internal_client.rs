@@ -8,13 +8,12 @@
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::Ordering;
 
+use async_io::Async;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
-use glommio::net::TcpStream;
 
 use super::reports::bad_request;
 use super::{Admin, PATIENCE, within};
 use crate::server::core_message::CoreMessage;
-use crate::server::glommio_fd;
 use ringlane_admin::http::{HttpResponse, HttpStatus};
 use ringlane_protocol::resp::{RedisReply, RespValue, Unread};
 use ringlane_types::data::DataWriter;
@@ -24,7 +23,7 @@ use ringlane_types::users::User;
 const REPLY_BYTES_MAX: usize = 256 << 10;
 
 /// A connection to a core, logged in as a user. Dropping it closes it.
-pub(super) struct InternalClient(TcpStream);
+pub(super) struct InternalClient(Async<UnixStream>);
 
 impl Admin {
     /// Opens a connection for `user`, which is `None` on a node without users. The connection
@@ -37,13 +36,14 @@ impl Admin {
         user: Option<&User>,
     ) -> Result<InternalClient, HttpResponse> {
         let (node, kind) = (&self.node, self.node.config.unix_kind());
-        let pair = UnixStream::pair().ok().filter(|_| node.admit(kind));
+        let pair = UnixStream::pair().and_then(|(near, far)| Ok((Async::new(near)?, far)));
+        let pair = pair.ok().filter(|_| node.admit(kind));
         let (near, far) = pair.ok_or_else(|| unavailable("the node has too many connections"))?;
         let core = node.least_loaded_core(0);
         node.cores[core].connections.fetch_add(1, Ordering::Relaxed);
         let name = user.map(|user| user.name.clone());
         self.mesh.send(core, CoreMessage::Errand(far.into(), kind, name));
-        Ok(InternalClient(glommio_fd::stream(near.into())))
+        Ok(InternalClient(near))
     }
 
     /// Parses a database number.

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::Admin;
 use super::login::Visitor;
 use super::reports::json_response;
+use crate::server::tasks;
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_protocol::MemcachedCommand;
 use ringlane_protocol::resp::RespCommand;
@@ -53,7 +54,7 @@ impl Admin {
             }
             let ticket = snapshots.request();
             while snapshots.outcome(ticket).is_none() {
-                glommio::timer::sleep(LOOK_EVERY).await;
+                tasks::sleep(LOOK_EVERY).await;
             }
             if let Some(Err(why)) = snapshots.outcome(ticket) {
                 return Err(HttpResponse::text(HttpStatus::Unavailable, &why));

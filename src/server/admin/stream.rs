@@ -3,10 +3,10 @@
 use std::io;
 use std::net::Shutdown;
 
+use crate::server::tasks::TcpStream;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
-use glommio::net::TcpStream;
 
-use crate::server::executor::take_turns;
+use crate::server::tasks::take_turns;
 use ringlane_io::layer::{Layer, LayerEvent, ReceiveOutcome, Steps};
 use ringlane_tls::TlsSession;
 
@@ -55,7 +55,7 @@ impl AdminStream {
     }
 
     /// Shuts down the sending side and closes the connection.
-    pub(super) async fn close(self) {
-        let _ = self.socket.shutdown(Shutdown::Write).await;
+    pub(super) fn close(self) {
+        let _ = self.socket.get_ref().shutdown(Shutdown::Write);
     }
 }

@@ -13,14 +13,15 @@ use std::collections::hash_map::Entry;
 use std::fmt;
 use std::io;
 use std::mem;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_lite::future::or;
-use glommio::channels::local_channel::{self, LocalReceiver, LocalSender};
-use glommio::net::{TcpListener, TcpStream};
+use crate::server::tasks;
+use crate::server::tasks::{TcpListener, TcpStream};
+use async_channel::{Receiver, Sender};
+use async_io::Async;
 use log::Level;
 use socket2::Socket;
 
@@ -29,9 +30,8 @@ use super::node_links::NodeLink;
 use super::sockets::ClusterSockets;
 use crate::server::control_mesh::ControlMesh;
 use crate::server::core_message::{CoreCommand, CoreEvent, CoreMessage};
-use crate::server::executor::take_turns;
-use crate::server::glommio_fd;
 use crate::server::node::Node;
+use crate::server::tasks::take_turns;
 use ringlane_cluster::dialler::{Dial, Dialler, LinkId};
 use ringlane_cluster::handshake::{Caller, HandshakeError, HandshakeRefusal, Party};
 use ringlane_cluster::identity::NodeKey;
@@ -69,7 +69,7 @@ pub(crate) struct ClusterDriver {
     gossip: Socket,
     state: RefCell<State>,
     /// Wakes the task that waits for the nearest deadline.
-    deadline_moved_sender: LocalSender<()>,
+    deadline_moved_sender: Sender<()>,
     dialling: Cell<u32>,
     /// Incoming handshakes in progress, by host.
     replying: RefCell<HashMap<IpAddr, u32>>,
@@ -109,7 +109,7 @@ impl ClusterDriver {
             .take()
             .into_iter()
             .for_each(|recovery_metadata| manager.restore(recovery_metadata));
-        let (deadline_moved_sender, deadline_moves) = local_channel::new_bounded(1);
+        let (deadline_moved_sender, deadline_moves) = async_channel::bounded(1);
         let driver = Rc::new(Self {
             node,
             mesh,
@@ -130,13 +130,13 @@ impl ClusterDriver {
             queue_bytes_max: config.link_queue_bytes_max as usize,
             handed_over: Cell::new(false),
         });
-        glommio::spawn_local(driver.clone().receive_gossip(sockets.gossip)).detach();
-        let listener = glommio_fd::listener(sockets.listener);
-        glommio::spawn_local(driver.clone().accept_links(listener)).detach();
-        glommio::spawn_local(driver.clone().run_deadlines(deadline_moves)).detach();
+        tasks::spawn(driver.clone().receive_gossip(Async::new(sockets.gossip.into())?)).detach();
+        let listener = TcpListener::new(sockets.listener.into())?;
+        tasks::spawn(driver.clone().accept_links(listener)).detach();
+        tasks::spawn(driver.clone().run_deadlines(deadline_moves)).detach();
         driver.event(ManagerEvent::Start);
         if !config.join_names().is_empty() {
-            glommio::spawn_local(names::resolve(driver.clone())).detach();
+            tasks::spawn(names::resolve(driver.clone())).detach();
         }
         Ok(driver)
     }
@@ -164,7 +164,7 @@ impl ClusterDriver {
         if mem::replace(&mut self.state.borrow_mut().leaving, true) {
             return;
         }
-        glommio::spawn_local(leaving::leave(self.clone())).detach();
+        tasks::spawn(leaving::leave(self.clone())).detach();
     }
 
     /// Returns the host names used to discover peers, and whether this node is in a cluster.
@@ -283,8 +283,7 @@ impl ClusterDriver {
         let _ = self.deadline_moved_sender.try_send(());
     }
 
-    async fn receive_gossip(self: Rc<Self>, socket: Socket) {
-        let socket = glommio_fd::udp_socket(socket);
+    async fn receive_gossip(self: Rc<Self>, socket: Async<UdpSocket>) {
         let mut buffer = [0; DATAGRAM_BYTES_MAX];
         loop {
             match socket.recv_from(&mut buffer).await {
@@ -302,7 +301,7 @@ impl ClusterDriver {
                         0,
                         format_args!("pausing before receiving more gossip: {error}"),
                     );
-                    glommio::timer::sleep(PAUSE).await;
+                    tasks::sleep(PAUSE).await;
                 }
             }
         }
@@ -312,11 +311,9 @@ impl ClusterDriver {
         loop {
             take_turns().await;
             match listener.accept().await {
-                Ok(stream) => {
-                    // A connection that is already closed has no address.
-                    let Ok(from) = stream.peer_addr() else { continue };
+                Ok((stream, from)) => {
                     if self.begin_reply(from.ip()) {
-                        glommio::spawn_local(self.clone().reply(stream, from.ip())).detach();
+                        tasks::spawn(self.clone().reply(stream, from.ip())).detach();
                     }
                 }
                 Err(error) => {
@@ -326,7 +323,7 @@ impl ClusterDriver {
                         0,
                         format_args!("pausing before accepting more links: {error}"),
                     );
-                    glommio::timer::sleep(PAUSE).await;
+                    tasks::sleep(PAUSE).await;
                 }
             }
         }
@@ -375,7 +372,7 @@ impl ClusterDriver {
     }
 
     /// Ticks the cluster manager and dials peers when their deadlines are due.
-    async fn run_deadlines(self: Rc<Self>, deadline_moves: LocalReceiver<()>) {
+    async fn run_deadlines(self: Rc<Self>, deadline_moves: Receiver<()>) {
         loop {
             self.publish_members();
             let now = self.node.clock.now();
@@ -388,13 +385,7 @@ impl ClusterDriver {
             let wait =
                 deadline.map_or(DEADLINE_POLL_MAX, |at| at.since(now)).min(DEADLINE_POLL_MAX);
             if !wait.is_zero() {
-                let timer = async {
-                    glommio::timer::sleep(wait).await;
-                };
-                let deadline_moved = async {
-                    deadline_moves.recv().await;
-                };
-                or(timer, deadline_moved).await;
+                tasks::within(wait, deadline_moves.recv()).await;
             }
             let now = self.node.clock.now();
             let due = self.state.borrow().manager.next_deadline().is_some_and(|at| at <= now);
@@ -409,7 +400,7 @@ impl ClusterDriver {
     /// link, and they end soon.
     fn probe_listener(self: &Rc<Self>, node: NodeKey, address: SocketAddr) {
         let driver = self.clone();
-        glommio::spawn_local(async move {
+        tasks::spawn(async move {
             if handshake_io::is_connection_refused(address).await {
                 driver.event(ManagerEvent::ConnectionRefused { node, address });
             }
@@ -430,7 +421,7 @@ impl ClusterDriver {
                 driver.dialling.set(driver.dialling.get() - 1);
                 driver.dialled(&dial, &party, outcome);
             };
-            glommio::spawn_local(task).detach();
+            tasks::spawn(task).detach();
         }
     }
 

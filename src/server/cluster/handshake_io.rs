@@ -7,12 +7,11 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_lite::future::or;
+use crate::server::tasks;
+use crate::server::tasks::TcpStream;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
-use glommio::net::TcpStream;
 
 use super::sockets;
-use crate::server::glommio_fd;
 use ringlane_cluster::dialler::{Dial, LinkId};
 use ringlane_cluster::handshake::{
     Caller, Ephemeral, HEAD_BYTES, Handshake, HandshakeError, HandshakeRefusal, HandshakeStep,
@@ -84,17 +83,15 @@ pub(crate) async fn dial(
     let LinkId { core, peer } = dial.link;
     let handshake = Handshake::dial(party, core, peer, pass, ephemeral()?, &mut opening);
     with_timeout(async {
-        let connected = TcpStream::connect_timeout(dial.address, HANDSHAKE_TIMEOUT).await;
-        let mut stream = connected.map_err(io::Error::from)?;
-        exchange(&mut stream, handshake, opening, |_| true).await
+        exchange(TcpStream::connect(dial.address).await?, handshake, opening, |_| true).await
     })
     .await
 }
 
 /// Whether the host refuses connections to `address`. A timeout does not count as a refusal.
 pub(crate) async fn is_connection_refused(address: SocketAddr) -> bool {
-    let connected = TcpStream::connect_timeout(address, HANDSHAKE_TIMEOUT).await;
-    connected.is_err_and(|error| EstablishError::Connection(error.into()).is_refusal())
+    let connected = tasks::within(HANDSHAKE_TIMEOUT, TcpStream::connect(address)).await;
+    matches!(connected, Some(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// The other side of [`dial`], for an accepted connection. Callers rejected by `admits` are
@@ -104,25 +101,21 @@ pub(crate) async fn is_connection_refused(address: SocketAddr) -> bool {
 /// If the other side is slow or gone, or one side refuses the other.
 pub(crate) async fn reply(
     party: Arc<Party>,
-    mut stream: TcpStream,
+    stream: TcpStream,
     admits: impl Fn(Caller) -> bool,
 ) -> Result<Established, EstablishError> {
     let handshake = Handshake::accept(party, ephemeral()?);
-    with_timeout(exchange(&mut stream, handshake, Vec::new(), admits)).await
+    with_timeout(exchange(stream, handshake, Vec::new(), admits)).await
 }
 
 async fn with_timeout(
     meeting: impl Future<Output = Result<Established, EstablishError>>,
 ) -> Result<Established, EstablishError> {
-    let limit = async {
-        glommio::timer::sleep(HANDSHAKE_TIMEOUT).await;
-        Err(EstablishError::TimedOut)
-    };
-    or(meeting, limit).await
+    tasks::within(HANDSHAKE_TIMEOUT, meeting).await.unwrap_or(Err(EstablishError::TimedOut))
 }
 
 async fn exchange(
-    stream: &mut TcpStream,
+    mut stream: TcpStream,
     mut handshake: Handshake,
     mut out: Vec<u8>,
     admits: impl Fn(Caller) -> bool,
@@ -147,7 +140,10 @@ async fn exchange(
             Ok(HandshakeStep::Await | HandshakeStep::Called(_)) => {}
             Ok(HandshakeStep::Done(session)) => {
                 stream.write_all(&out).await?;
-                let socket = glommio_fd::duplicate(stream)?;
+                let socket = stream.into_inner()?;
+                // With a non-blocking socket, io_uring would not wait for the rest of a send.
+                socket.set_nonblocking(false)?;
+                let socket = socket.into();
                 sockets::prepare(&socket)?;
                 return Ok((socket, session));
             }

@@ -1,7 +1,7 @@
 //! TCP connections between the cluster managers (the membership logic) of two nodes, for messages
 //! that address a whole node rather than one of its cores.
 //!
-//! These links carry little traffic, so each is a pair of plain tasks over a glommio socket: one
+//! These links carry little traffic, so each is a pair of plain tasks: one
 //! task reads, the other writes from a bounded queue. A message is dropped if there is no link or
 //! the queue is full; senders expect such losses.
 
@@ -10,13 +10,13 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
+use crate::server::tasks;
+use crate::server::tasks::Task;
+use crate::server::tasks::TcpStream;
+use async_channel::{Receiver, Sender};
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
-use glommio::Task;
-use glommio::channels::local_channel::{self, LocalReceiver, LocalSender};
-use glommio::net::TcpStream;
 
-use crate::server::executor::take_turns;
-use crate::server::glommio_fd;
+use crate::server::tasks::take_turns;
 use ringlane_cluster::frame::{Opened, Opener, Sealer};
 use ringlane_cluster::handshake::LinkSession;
 use ringlane_cluster::identity::{Boot, NodeKey};
@@ -30,7 +30,7 @@ const READ_BYTES: usize = 16 << 10;
 pub(super) struct NodeLink {
     /// The peer's boot (incarnation).
     pub boot: Boot,
-    frames: LocalSender<Vec<u8>>,
+    frames: Sender<Vec<u8>>,
     waiting_bytes: Rc<Cell<usize>>,
     waiting_bytes_max: usize,
     body_bytes_max: usize,
@@ -43,7 +43,7 @@ impl NodeLink {
     /// no longer usable.
     ///
     /// # Errors
-    /// If the process has no descriptors left.
+    /// If the kernel refuses to watch the socket.
     pub(super) fn start(
         socket: OwnedFd,
         session: LinkSession,
@@ -53,16 +53,16 @@ impl NodeLink {
         lost: impl Fn() + 'static,
     ) -> io::Result<Self> {
         let LinkSession { peer, facts, sealer, opener, frame_bytes_max, .. } = session;
-        let reader = glommio_fd::stream(socket.try_clone()?);
-        let writer = glommio_fd::stream(socket);
-        let (frames, queue) = local_channel::new_bounded(FRAMES_MAX);
+        let reader = Rc::new(TcpStream::new(socket.into())?);
+        let writer = reader.clone();
+        let (frames, queue) = async_channel::bounded(FRAMES_MAX);
         let waiting_bytes = Rc::new(Cell::new(0));
         let lost = Rc::new(lost);
         let reading = {
             let lost = lost.clone();
             async move {
                 let deliver = |body: &[u8]| deliver(peer.node, body);
-                let why = read(reader, opener, body_bytes_max, deliver).await;
+                let why = read(&reader, opener, body_bytes_max, deliver).await;
                 log::debug!(kind = "link"; "closing the link to node {:016x}: {why}", peer.node.0);
                 lost();
             }
@@ -70,7 +70,7 @@ impl NodeLink {
         let writing = {
             let waiting_bytes = waiting_bytes.clone();
             async move {
-                write(writer, queue, &waiting_bytes).await;
+                write(&writer, queue, &waiting_bytes).await;
                 lost();
             }
         };
@@ -81,7 +81,7 @@ impl NodeLink {
             waiting_bytes_max,
             body_bytes_max: frame_bytes_max as usize,
             sealer,
-            _tasks: [glommio::spawn_local(reading), glommio::spawn_local(writing)],
+            _tasks: [tasks::spawn(reading), tasks::spawn(writing)],
         })
     }
 
@@ -109,7 +109,7 @@ impl NodeLink {
 
 /// Reads frames until the link ends, and returns the reason.
 async fn read(
-    mut stream: TcpStream,
+    mut stream: &TcpStream,
     mut opener: Opener,
     body_bytes_max: usize,
     deliver: impl Fn(&[u8]),
@@ -143,8 +143,8 @@ async fn read(
     }
 }
 
-async fn write(mut stream: TcpStream, queue: LocalReceiver<Vec<u8>>, waiting_bytes: &Cell<usize>) {
-    while let Some(frame) = queue.recv().await {
+async fn write(mut stream: &TcpStream, queue: Receiver<Vec<u8>>, waiting_bytes: &Cell<usize>) {
+    while let Ok(frame) = queue.recv().await {
         let written = stream.write_all(&frame).await;
         waiting_bytes.set(waiting_bytes.get() - frame.len());
         if written.is_err() {

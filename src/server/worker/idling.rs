@@ -10,18 +10,18 @@ impl Worker {
     /// Submits the turn's queued operations and waits for work, polling if that is likely to pay
     /// off.
     pub(super) fn wait_for_work(&mut self) {
-        if self.net.queue.has_work() {
+        if self.net.has_work() {
             return self.submit();
         }
         match self.group.idle_plan() {
             IdlePlan::Defer(time) => {
                 self.sleep(WaitLimit::Until(time));
-                if !self.net.queue.has_work() && !self.group.has_work() {
+                if !self.net.has_work() && !self.group.has_work() {
                     self.group.end_deferrals();
                 }
             }
-            IdlePlan::Poll(limit) if !self.net.queue.taskrun_flag_unreliable() => {
-                if self.net.queue.has_submissions() {
+            IdlePlan::Poll(limit) if self.net.can_spin() => {
+                if self.net.has_submissions() {
                     // Remaining deferred work is done before the next request arrives, not after it.
                     self.submit();
                 } else if !self.poll(limit) {
@@ -43,7 +43,7 @@ impl Worker {
         let mut arrived = false;
         while !arrived && polled < limit {
             for _ in 0..16 {
-                arrived = self.net.queue.has_work() || self.group.has_work();
+                arrived = self.net.has_work() || self.group.has_work();
                 if arrived {
                     self.submit();
                     break;
@@ -65,14 +65,11 @@ impl Worker {
         let doorbell = &self.node.doorbells[self.thread];
         doorbell.begin_sleep();
         // Check for messages published before the other core could see that this one sleeps.
-        let outcome = if self.group.has_work() {
-            self.net.queue.submit()
-        } else {
-            self.net.queue.wait(patience)
-        };
+        let outcome =
+            if self.group.has_work() { self.net.submit() } else { self.net.wait(patience) };
         doorbell.end_sleep();
         if let Err(error) = outcome {
-            panic!("io_uring_enter failed for good: {error}");
+            panic!("the kernel refuses the core's I/O: {error}");
         }
         since
     }

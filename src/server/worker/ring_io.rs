@@ -1,4 +1,4 @@
-//! Translates between a thread's cores and its io_uring: requests become submissions, and completions become
+//! Translates between a thread's cores and its back end: requests become submissions, and completions become
 //! events.
 
 #![allow(unsafe_code)]
@@ -9,7 +9,7 @@ use ringlane_io::{IoEvent, IoRequest, ReceiveEnd};
 use ringlane_sys::net_ring::NetEvent;
 
 impl Worker {
-    /// Queues the cores' requests on the ring, without submitting them.
+    /// Queues the cores' requests with the back end.
     #[inline]
     pub(super) fn queue_requests(&mut self) {
         let net = &mut self.net;

@@ -4,6 +4,7 @@
 //! omitted. The version is the Redis release whose commands Ringlane follows; Ringlane's own
 //! version is a separate field.
 
+use ringlane_config::IoBackEnd;
 use ringlane_types::channel::ChannelKind;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -85,6 +86,7 @@ fn server(snapshot: &Snapshot<'_>, text: &mut String) {
         redis_mode = mode_name(snapshot.redis_cluster),
         os = std::env::consts::OS,
         arch_bits = usize::BITS,
+        multiplexing_api = if snapshot.config.io == IoBackEnd::Epoll { "epoll" } else { "io_uring" },
         process_id = snapshot.process.pid,
         run_id = super::slot_map::redis_id(&format!("run {}", snapshot.boot.0)),
         tcp_port = snapshot.config.port,

@@ -8,8 +8,8 @@
 
 use super::{CLASS_FREE, LINE_BYTES, Slab, UNUSED_PAGE};
 
-/// The kernel reclaims whole pages of this size, and slab pages are not aligned to them.
-const KERNEL_PAGE_BYTES: usize = 4096;
+/// The kernel reclaims whole pages of up to this size, and slab pages are not aligned to them.
+const KERNEL_PAGE_BYTES: usize = if cfg!(target_arch = "x86_64") { 4 << 10 } else { 64 << 10 };
 
 impl Slab {
     /// The highest limit, in pages.

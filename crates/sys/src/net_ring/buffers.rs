@@ -31,7 +31,8 @@ pub(super) struct BufferRing {
 impl BufferRing {
     pub(super) fn new(ring: &IoUring, count: u16, bytes: u32) -> io::Result<Self> {
         assert!(count.is_power_of_two() && bytes > 0, "buffer ring sizes come from valid config");
-        let page = 4096;
+        // The kernel takes the ring only at the start of a page, and pages have up to 64 KiB.
+        let page = 64 << 10;
         let layout = Layout::from_size_align(count as usize * size_of::<BufRingEntry>(), page)
             .expect("at most 512 KiB");
         let memory_layout =

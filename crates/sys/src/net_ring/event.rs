@@ -66,6 +66,6 @@ pub enum NetEvent {
 /// A filled buffer of the buffer ring.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Received {
-    pub(super) id: u16,
-    pub(super) bytes: u32,
+    pub(crate) id: u16,
+    pub(crate) bytes: u32,
 }

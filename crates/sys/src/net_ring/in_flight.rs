@@ -145,7 +145,7 @@ impl Continuation {
 }
 
 /// Interprets `result`, the kernel's result of a send from byte `offset` of `bytes` bytes.
-pub(super) fn send_outcome(result: i32, offset: usize, bytes: usize) -> SendOutcome {
+pub(crate) fn send_outcome(result: i32, offset: usize, bytes: usize) -> SendOutcome {
     match result {
         // Interrupted, cancelled or without socket buffer before this send transferred a byte. The
         // bytes of earlier sends remain sent.

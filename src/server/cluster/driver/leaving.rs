@@ -9,6 +9,7 @@ use futures_lite::future::or;
 
 use super::ClusterDriver;
 use crate::server::control_mesh::StatsRequest;
+use crate::server::tasks;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_config::ClusterConfig;
 use ringlane_shard::Gauges;
@@ -69,8 +70,7 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
             log::info!(kind = "stop"; "leaving: {}", copied(before, now));
         }
         let pause = async {
-            glommio::timer::sleep(limit.saturating_sub(limited_since.elapsed()).min(COUNT_EVERY))
-                .await;
+            tasks::sleep(limit.saturating_sub(limited_since.elapsed()).min(COUNT_EVERY)).await;
         };
         or(driver.mesh.until(is_over), pause).await;
     }
@@ -85,7 +85,7 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     log::log!(level, kind = "stop"; "{text}, after {:.1} s", begun.elapsed().as_secs_f64());
     if driver.node.is_draining() && !driver.node.is_hurried() {
         driver.publish_members();
-        glommio::timer::sleep(SHOWN_FOR).await;
+        tasks::sleep(SHOWN_FOR).await;
     }
     stop(&driver).await;
 }
@@ -102,7 +102,7 @@ async fn wait_until_released(driver: &ClusterDriver, limit: Duration) -> bool {
             log_at += REPORT_EVERY;
             log::info!(kind = "stop"; "leaving: other nodes still need this node's data; a second signal skips the wait");
         }
-        glommio::timer::sleep(RELEASE_POLL).await;
+        tasks::sleep(RELEASE_POLL).await;
     }
     !log_at.is_zero()
 }
@@ -113,11 +113,11 @@ async fn stop(driver: &Rc<ClusterDriver>) {
     node.set_owes_goodbye(true);
     node.stop();
     while node.connections.load(Ordering::Relaxed) > 0 && node.stopping_for() < CLOSING_MAX {
-        glommio::timer::sleep(CLOSING_STEP).await;
+        tasks::sleep(CLOSING_STEP).await;
     }
     driver.event(ManagerEvent::Shutdown);
     // Let the datagrams leave before the links break.
-    glommio::timer::sleep(CLOSING_STEP).await;
+    tasks::sleep(CLOSING_STEP).await;
     node.set_owes_goodbye(false);
 }
 

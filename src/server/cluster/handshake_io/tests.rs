@@ -2,9 +2,8 @@
 //! peers.
 use std::net::SocketAddr;
 
+use crate::server::tasks::TcpListener;
 use futures_lite::future::zip;
-use glommio::LocalExecutorBuilder;
-use glommio::net::TcpListener;
 
 use super::*;
 use ringlane_cluster::handshake::VERSION;
@@ -36,15 +35,6 @@ fn ids() -> [&'static str; 2] {
     if NodeKey::of("a") < NodeKey::of("b") { ["a", "b"] } else { ["b", "a"] }
 }
 
-fn on_executor<T: Send + 'static>(test: impl AsyncFnOnce() -> T + Send + 'static) -> T {
-    LocalExecutorBuilder::default()
-        .io_memory(64 << 10)
-        .spawn(move || async move { test().await })
-        .expect("an executor")
-        .join()
-        .expect("the test does not panic")
-}
-
 fn a_dial(address: SocketAddr) -> Dial {
     let peer = Peer { node: NodeKey::of(ids()[1]), core: 1 };
     Dial { link: LinkId { core: 0, peer }, address, serial: 1 }
@@ -55,23 +45,24 @@ async fn meet(
     dialler: Arc<Party>,
     acceptor: Arc<Party>,
 ) -> (Result<Established, EstablishError>, Result<Established, EstablishError>) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("its address");
+    let listener = TcpListener::bind(([127, 0, 0, 1], 0)).expect("a free port");
+    let address = listener.get_ref().local_addr().expect("its address");
     zip(dial(dialler, &a_dial(address), 0), async {
-        reply(acceptor, listener.accept().await.expect("a connection"), |_| true).await
+        reply(acceptor, listener.accept().await.expect("a connection").0, |_| true).await
     })
     .await
 }
 
 #[test]
 fn two_nodes_with_the_same_key_meet_and_their_connection_carries_on() {
-    on_executor(async || {
+    tasks::run(async {
         for key in [None, Some(&b"secret"[..])] {
             let [a, b] = ids().map(|id| party(id, "test", key));
             let (dialled, replied) = meet(a, b).await;
             let ((ours, session), (theirs, _)) = (dialled.expect("met"), replied.expect("met"));
             assert_eq!(&*session.id, ids()[1]);
-            let (mut ours, mut theirs) = (glommio_fd::stream(ours), glommio_fd::stream(theirs));
+            let [mut ours, mut theirs] =
+                [ours, theirs].map(|it| TcpStream::new(it.into()).expect("a socket"));
             ours.write_all(b"frames").await.expect("written");
             let mut read = [0; 6];
             theirs.read_exact(&mut read).await.expect("read");
@@ -82,7 +73,7 @@ fn two_nodes_with_the_same_key_meet_and_their_connection_carries_on() {
 
 #[test]
 fn nodes_that_do_not_belong_together_part_and_both_know_why() {
-    on_executor(async || {
+    tasks::run(async {
         let [a, b] = ids();
         let (one, two) = (Some(&b"one"[..]), Some(&b"two"[..]));
         for (dialler, acceptor, reason) in [
@@ -108,15 +99,15 @@ fn nodes_that_do_not_belong_together_part_and_both_know_why() {
 
 #[test]
 fn a_recorded_dialler_gets_nowhere() {
-    on_executor(async || {
+    tasks::run(async {
         let [a, b] = ids().map(|id| party(id, "test", Some(b"secret")));
         // Record what a dialler says, by standing between the two.
-        let front = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let back = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let fronted = front.local_addr().expect("its address");
-        let behind = back.local_addr().expect("its address");
+        let front = TcpListener::bind(([127, 0, 0, 1], 0)).expect("a free port");
+        let back = TcpListener::bind(([127, 0, 0, 1], 0)).expect("a free port");
+        let fronted = front.get_ref().local_addr().expect("its address");
+        let behind = back.get_ref().local_addr().expect("its address");
         let between = async {
-            let mut dialler = front.accept().await.expect("a connection");
+            let mut dialler = front.accept().await.expect("a connection").0;
             let mut acceptor = TcpStream::connect(behind).await.expect("connected");
             let mut recorded = Vec::new();
             for from_dialler in [true, false, true] {
@@ -134,7 +125,7 @@ fn a_recorded_dialler_gets_nowhere() {
             recorded
         };
         let accepting = async {
-            let stream = back.accept().await.expect("a connection");
+            let stream = back.accept().await.expect("a connection").0;
             reply(b.clone(), stream, |_| true).await
         };
         let to_front = a_dial(fronted);
@@ -151,7 +142,7 @@ fn a_recorded_dialler_gets_nowhere() {
             let _ = stream.read_to_end(&mut replies).await;
         };
         let accepting = async {
-            let stream = back.accept().await.expect("a connection");
+            let stream = back.accept().await.expect("a connection").0;
             reply(b.clone(), stream, |_| true).await
         };
         let ((), replied) = zip(replaying, accepting).await;
@@ -167,10 +158,10 @@ fn a_recorded_dialler_gets_nowhere() {
 
 #[test]
 fn a_silent_or_foreign_peer_is_given_up() {
-    on_executor(async || {
+    tasks::run(async {
         let [a, b] = ids().map(|id| party(id, "test", None));
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = listener.local_addr().expect("its address");
+        let listener = TcpListener::bind(([127, 0, 0, 1], 0)).expect("a free port");
+        let address = listener.get_ref().local_addr().expect("its address");
         let silent = zip(dial(a, &a_dial(address), 0), listener.accept()).await;
         assert!(matches!(silent.0, Err(EstablishError::TimedOut)), "{silent:?}");
         let foreign = async {
@@ -180,7 +171,7 @@ fn a_silent_or_foreign_peer_is_given_up() {
             let _ = stream.read_to_end(&mut reply).await;
         };
         let replying = async {
-            let stream = listener.accept().await.expect("a connection");
+            let stream = listener.accept().await.expect("a connection").0;
             reply(b, stream, |_| true).await
         };
         let ((), replied) = zip(foreign, replying).await;
