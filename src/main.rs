@@ -18,6 +18,10 @@ fn main() -> ExitCode {
             program::print(&text);
             Ok(())
         }
+        Ok(Command::Version) => {
+            program::print(&ringlane_cli::version::text(ringlane_commit::commit_record!()));
+            Ok(())
+        }
         Ok(Command::Exit(code)) => return code,
         Err(error) => Err(error.into()),
     };

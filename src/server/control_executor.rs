@@ -4,11 +4,14 @@
 //! cores, so that `/health` reports until the end that the node is stopping.
 
 use std::cell::OnceCell;
+use std::fs::File;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 
-use glommio::{ExecutorJoinHandle, Placement};
+use async_io::Async;
+use futures_lite::AsyncReadExt;
 use socket2::Socket;
 
 use super::cluster::driver::{ClusterDriver, names};
@@ -16,43 +19,43 @@ use super::cluster::sockets::ClusterSockets;
 use super::control_mesh::ControlMesh;
 use super::mesh::MessageLane;
 use super::node::Node;
-use super::{admin, executor, glommio_fd, preflight};
+use super::tasks::{self, TcpListener};
+use super::{admin, preflight, service_manager};
 use ringlane_sys::process;
 
 /// Starts the control executor, which runs until [`ringlane_core::SharedNode::end`].
 ///
 /// # Errors
-/// If the kernel refuses its rings or its thread.
+/// If the kernel refuses its descriptors or its thread.
 pub(super) fn start(
     node: Arc<Node>,
     lanes: Vec<MessageLane>,
     admin: Option<Socket>,
     others: Option<ClusterSockets>,
     hash_seed: u64,
-) -> io::Result<ExecutorJoinHandle<()>> {
-    executor::builder("control", Placement::Unbound)
-        .spawn(move || run(node, lanes, admin, others, hash_seed))
-        .map_err(|error| io::Error::other(error.to_string()))
+) -> io::Result<JoinHandle<()>> {
+    let bell = Async::new(File::from(node.control_bell().eventfd().try_clone_to_owned()?))?;
+    let admin = admin.map(|socket| TcpListener::new(socket.into())).transpose()?;
+    let run = move || tasks::run(run(node, (lanes, bell), admin, others, hash_seed));
+    thread::Builder::new().name("control".into()).spawn(run)
 }
 
 async fn run(
     node: Arc<Node>,
-    lanes: Vec<MessageLane>,
-    admin: Option<Socket>,
+    (lanes, mut bell): (Vec<MessageLane>, Async<File>),
+    admin: Option<TcpListener>,
     others: Option<ClusterSockets>,
     hash_seed: u64,
 ) {
     let mesh = Rc::new(ControlMesh::new(node.clone(), lanes));
+    let reports = tasks::spawn(service_manager::report_until_stop(node.clone(), mesh.clone()));
     let cluster = Rc::new(OnceCell::new());
-    let pages = (admin.is_some() || others.is_some()).then(|| {
-        let listener = admin.map(glommio_fd::listener);
-        let pages = admin::serve(listener, node.clone(), mesh.clone(), cluster.clone());
-        glommio::spawn_local(pages)
-    });
+    let pages = (admin.is_some() || others.is_some())
+        .then(|| tasks::spawn(admin::serve(admin, node.clone(), mesh.clone(), cluster.clone())));
     if let Some(sockets) = others {
         let started = start_cluster(node.clone(), mesh.clone(), sockets, hash_seed);
         let cluster = cluster.clone();
-        glommio::spawn_local(async move {
+        tasks::spawn(async move {
             if let Some(driver) = started.await {
                 // The node may have been asked to leave in the meantime.
                 driver.on_wake();
@@ -61,25 +64,24 @@ async fn run(
         })
         .detach();
     }
-    if let Ok(eventfd) = node.control_bell().eventfd().try_clone_to_owned() {
-        let bell = glommio_fd::eventfd_file(eventfd);
-        let mut reserved = node.config.connections_max;
-        while !node.has_ended() {
-            let _ = bell.read_at(0, 8).await;
-            // Grow the descriptor table here, because that takes longer than a core may block.
-            let settings = node.settings();
-            if settings.connections_max > reserved {
-                reserved = settings.connections_max;
-                let files = preflight::files_needed(&settings);
-                process::reserve_descriptors(node.control_bell().eventfd(), files);
-            }
-            mesh.receive();
-            if let Some(cluster) = cluster.get() {
-                cluster.on_wake();
-            }
+    let mut reserved = node.config.connections_max;
+    while !node.has_ended() {
+        let _ = bell.read(&mut [0; 8]).await;
+        // Grow the descriptor table here, because that takes longer than a core may block.
+        let settings = node.settings();
+        if settings.connections_max > reserved {
+            reserved = settings.connections_max;
+            let files = preflight::files_needed(&settings);
+            process::reserve_descriptors(node.control_bell().eventfd(), files);
         }
-        let _ = bell.close().await;
+        mesh.receive();
+        if let Some(cluster) = cluster.get() {
+            cluster.on_wake();
+        }
+        tasks::take_turns().await;
     }
+    mesh.notify();
+    reports.await;
     if let Some(pages) = pages {
         pages.cancel().await;
     }
@@ -95,7 +97,11 @@ async fn start_cluster(
     let config = node.config.cluster.as_ref().expect("its sockets are open");
     let is_loaded = || node.recovered.is_finished(node.config.core_count());
     mesh.until(|| is_loaded() || node.is_leaving()).await;
-    let address = if is_loaded() { names::own_address(&node, &mesh, config).await } else { None };
+    let address = if is_loaded() {
+        names::own_address(&node, &mesh, config, &sockets.gossip).await
+    } else {
+        None
+    };
     let Some(advertised) = address else {
         // No other node knows this node, so there is no cluster to leave.
         node.stop();

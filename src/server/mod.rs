@@ -10,8 +10,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc;
 
-use glommio::{ExecutorJoinHandle, GlommioError, Placement};
-
 use ringlane_config::{Config, LogFormat};
 use ringlane_core::Core;
 use ringlane_engine::{LoadingState, ScriptHost};
@@ -23,12 +21,12 @@ use ringlane_types::hash::HashSecret;
 
 mod accepting;
 mod admin;
+mod back_end;
 mod cluster;
 mod consolidation;
 mod control_executor;
 mod control_mesh;
 mod executor;
-mod glommio_fd;
 mod journal;
 #[cfg(test)]
 mod layer_tests;
@@ -49,9 +47,11 @@ mod reloading;
 #[cfg(test)]
 mod scratch;
 mod scripts;
+mod service_manager;
 pub mod signals;
 pub mod snapshots;
 mod stored_data;
+mod tasks;
 mod unix_socket;
 mod wakeup_coalescing;
 mod warm;
@@ -77,10 +77,10 @@ pub mod users_file {
 
 use accepting::Acceptors;
 use doorbell::Doorbell;
+use executor::CoreThread;
 use listener::Listener;
 use log_writer::LogWriter;
 use mesh::{Mesh, MessageLane};
-use net_ring::{NetRing, NetRingConfig};
 use node::Node;
 use pid_file::PidFileError;
 use pinning::Affinity;
@@ -89,9 +89,6 @@ use snapshots::{CoreSnapshots, SnapshotWriter};
 use tls::Tls;
 use warm::{Beginning, CoreMemory, WarmMemory};
 use worker::{CoreEdge, MovingCore, Worker};
-
-/// Submission queue entries of a net ring.
-const NET_RING_ENTRIES: u32 = 1024;
 
 /// Why the server could not start or had to stop.
 #[derive(Debug)]
@@ -190,7 +187,10 @@ impl std::error::Error for ServerError {}
 ///
 /// # Errors
 /// If it cannot start. Once it runs, a failing core ends the process.
-pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), ServerError> {
+pub fn run(mut config: Config, signals: Signals, log: &LogWriter) -> Result<(), ServerError> {
+    if let Some(note) = back_end::choose(&mut config) {
+        log::info!(kind = "start"; "{note}");
+    }
     end_process_on_panic(log.clone(), config.log_format);
     process::keep_long_buffers_apart();
     if config.has_secrets() {
@@ -219,10 +219,9 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
         node.stop();
     } else if !node.is_stopping() {
         announce(&node);
+        service_manager::report_ready();
     }
-    for handle in handles {
-        let _ = handle.join();
-    }
+    handles.into_iter().for_each(CoreThread::join);
     // A node that is stopped while it loads saves nothing.
     let saves = matches!(keeping, Ok(Some(_)));
     let kept = keeping.and_then(|it| it.map_or(Ok(()), |it| it.join().expect("panics end it all")));
@@ -245,7 +244,7 @@ pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), Serv
 /// The cores of a node.
 struct StartedCores {
     node: Arc<Node>,
-    handles: Vec<ExecutorJoinHandle<()>>,
+    handles: Vec<CoreThread>,
     /// The control executor's lanes to the cores.
     lanes: Vec<MessageLane>,
     /// The snapshot writer, if the node takes snapshots. The cores wait for it.
@@ -303,8 +302,8 @@ fn start_cores(
         };
         let (snapshots, memory) = (snapshots.next(), memories.next());
         let started = started.clone();
-        let handle = executor::builder(&format!("core-{core}"), Placement::Unbound)
-            .spawn(move || async move { run_core(parts, snapshots, memory, started) })
+        let run = move || run_core(parts, snapshots, memory, started);
+        let handle = CoreThread::start(format!("core-{core}"), node.config.io, run)
             .map_err(|error| ServerError::Core { cpu, reason: thread_refusal(&error) })?;
         handles.push(handle);
     }
@@ -360,16 +359,7 @@ fn run_core(
     if node.stored.refusal().is_some() {
         return;
     }
-    let ring = NetRingConfig {
-        entries: NET_RING_ENTRIES,
-        buffer_count: config.queues.receive_buffers,
-        buffer_bytes: config.queues.receive_buffer_bytes,
-    };
-    let net = node.doorbells[core]
-        .eventfd()
-        .try_clone_to_owned()
-        .and_then(|wakeup| NetRing::new(ring, wakeup));
-    let net = match net {
+    let net = match back_end::open(&node, core) {
         Ok(net) => net,
         Err(error) => {
             let _ = started.send((core, Err(error)));
@@ -394,14 +384,14 @@ fn run_core(
 }
 
 /// Why a core's thread could not be started, with the fix if there is one.
-fn thread_refusal(error: &GlommioError<()>) -> String {
-    match error {
-        GlommioError::IoError(io) if io.kind() == io::ErrorKind::WouldBlock => {
+fn thread_refusal(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::WouldBlock => {
             "the thread limit is reached: raise it with `ulimit -u` or TasksMax of the systemd \
              unit, or use fewer --cores"
                 .into()
         }
-        error => error.to_string(),
+        _ => error.to_string(),
     }
 }
 

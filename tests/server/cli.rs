@@ -258,7 +258,10 @@ fn help_and_version_succeed() {
     let version = ringlane(&["-V"]);
     assert!(version.status.success());
     let text = String::from_utf8_lossy(&version.stdout).into_owned();
-    assert_eq!(text.trim(), concat!("ringlane ", env!("CARGO_PKG_VERSION")));
+    let commit = text.trim().strip_prefix(concat!("ringlane ", env!("CARGO_PKG_VERSION")));
+    let commit = commit.expect("the version").trim_matches([' ', '(', ')']);
+    assert!(commit.chars().all(|digit| digit.is_ascii_hexdigit()), "{text}");
+    assert!(commit.len() == 12 || !ringlane_harness::repository().join(".git").exists(), "{text}");
 }
 
 #[test]

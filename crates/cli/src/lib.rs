@@ -1,9 +1,9 @@
 //! Parses the command line into settings, and merges them with the configuration file and
 //! host-dependent defaults.
 //!
-//! Flags and the configuration file fill the same [`Settings`]; flags take precedence. Every error
-//! is one sentence that names the value and the fix, so clap's own multi-line messages with usage
-//! text are rewritten here.
+//! Flags, environment variables and the configuration file fill the same [`Settings`], in this order
+//! of precedence. Every error is one sentence that names the value and the fix, so clap's own
+//! multi-line messages with usage text are rewritten here.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
@@ -20,9 +20,12 @@ use ringlane_sys::host::HostFacts;
 mod client;
 mod cluster_commands;
 mod dialling;
+mod environment;
 mod file;
 mod hash_password;
+mod health;
 mod key_file;
+mod man_pages;
 mod memcached;
 mod node_commands;
 mod redis;
@@ -32,6 +35,7 @@ pub mod settings;
 mod short_help;
 mod snapshots;
 mod transfer;
+pub mod version;
 
 use memcached::{MemcachedFlags, REFUSED};
 pub use reread::ConfigFile;
@@ -45,8 +49,10 @@ pub enum Command {
     Serve(Resolution, Option<Box<ConfigFile>>),
     /// Show what the server would run with, and what the host lacks.
     Check(Resolution, HostFacts),
-    /// Print this and exit: help or version.
+    /// Print this and exit.
     Print(String),
+    /// Print the version and exit. Only the binary knows its commit.
+    Version,
     /// Exit: all has been done and printed.
     Exit(ExitCode),
 }
@@ -70,7 +76,8 @@ impl std::error::Error for CliError {}
     about = "A distributed in-memory cache server for the Redis and memcached protocols.",
     after_help = format!(
         "These settings can change at runtime, through the admin port or (except for the quorums) \
-         SIGHUP and CONFIG SET: {}. All others need a restart.",
+         SIGHUP and CONFIG SET: {}. All others need a restart. Each flag also has an environment \
+         variable, such as RINGLANE_MAX_CONNECTIONS for --max-connections.",
         ringlane_config::live::names()
     ),
     args_conflicts_with_subcommands = true,
@@ -106,6 +113,13 @@ enum CliCommand {
     HashPassword,
     #[command(flatten)]
     Operate(node_commands::NodeOperation),
+    /// Check a running node through its admin port; exit code 1 if the check fails.
+    Health(health::HealthArguments),
+    /// Write the manual pages into a directory.
+    Man {
+        /// The directory, such as /usr/local/share/man/man1
+        directory: PathBuf,
+    },
     /// Print a shell completion script.
     Completions {
         /// The shell
@@ -142,6 +156,11 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         }
         Some(CliCommand::Operate(operation)) => return operation.execute().map(Command::Exit),
         Some(CliCommand::Completions { shell }) => return Ok(Command::Print(completions(shell))),
+        Some(CliCommand::Health(probe)) => return health::check(&probe).map(Command::Print),
+        Some(CliCommand::Man { directory }) => {
+            let written = man_pages::write(Cli::command(), &directory);
+            return written.map(|()| Command::Exit(ExitCode::SUCCESS));
+        }
         Some(CliCommand::Snapshot(command)) => return snapshots::run(&command).map(Command::Print),
         Some(CliCommand::Warm(arguments)) => {
             return transfer::warming::warm(&arguments).map(Command::Print).map_err(CliError);
@@ -151,7 +170,7 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         }
     };
     let host = HostFacts::gather();
-    let (settings, note, file) = merged(flags)?;
+    let (settings, note, file) = merged(flags, &|name| std::env::var_os(name))?;
     let mut resolution = resolve::resolve(settings, &host)?;
     resolution.notes.extend(note);
     Ok(if checking { Command::Check(resolution, host) } else { Command::Serve(resolution, file) })
@@ -160,10 +179,12 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
 /// The settings of flags and file, a note on flags that have no effect, and the file.
 type Merged = (Settings, Option<String>, Option<Box<ConfigFile>>);
 
-fn merged(mut flags: Flags) -> Result<Merged, CliError> {
+fn merged(mut flags: Flags, variables: environment::Variables<'_>) -> Result<Merged, CliError> {
     flags.settings = flags.redis.apply(flags.settings);
     let note = flags.memcached.apply(&mut flags.settings);
-    let Some(path) = flags.config else { return Ok((flags.settings, note, None)) };
+    flags.settings = flags.settings.or(environment::read(variables)?);
+    let path = flags.config.or_else(|| environment::config_file(variables));
+    let Some(path) = path else { return Ok((flags.settings, note, None)) };
     let settings = flags.settings.clone().or(file::read(&path)?);
     let file = ConfigFile::new(path, flags.settings, settings.clone());
     Ok((settings, note, Some(Box::new(file))))
@@ -223,9 +244,8 @@ fn refusal(error: &clap::Error, arguments: &[OsString]) -> Result<Command, CliEr
         ErrorKind::DisplayHelp if command == "ringlane" && has_word("-h") => {
             return Ok(Command::Print(short_help::TEXT.into()));
         }
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
-            return Ok(Command::Print(error.render().to_string()));
-        }
+        ErrorKind::DisplayHelp => return Ok(Command::Print(error.render().to_string())),
+        ErrorKind::DisplayVersion => return Ok(Command::Version),
         ErrorKind::UnknownArgument if flag.starts_with('-') => {
             unknown_flag(flag, &text(ContextKind::SuggestedArg), &command)
         }
@@ -292,7 +312,7 @@ mod tests {
                 Some(CliCommand::Serve(flags) | CliCommand::Check(flags)) => flags,
                 None => cli.flags,
                 Some(_) => panic!("a query has no settings"),
-            })
+            }, &|_| None)
             .map(|(settings, ..)| settings),
             Err(error) => Err(refusal(&error, &words).expect_err("a refusal")),
         }
@@ -391,10 +411,11 @@ mod tests {
 
     #[test]
     fn help_and_version_are_printed() {
-        for (flag, word) in [("-h", "--memory"), ("--help", "--memory"), ("-V", "ringlane")] {
+        for (flag, word) in [("-h", "--memory"), ("--help", "--memory")] {
             let printed = read(["ringlane", flag].map(OsString::from)).expect(flag);
             assert!(matches!(printed, Command::Print(text) if text.contains(word)), "{flag}");
         }
+        assert!(matches!(read(["ringlane", "-V"].map(OsString::from)), Ok(Command::Version)));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
 
+use crate::server::service_manager;
 use ringlane_config::MemoryPlace;
 use ringlane_sys::directory_lock::nearest_writable;
 use ringlane_sys::mapping::{self, MemoryFile};
@@ -39,11 +40,7 @@ impl Holder {
     /// A sentence that says why it cannot be used.
     pub(super) fn take(place: &MemoryPlace) -> Result<Self, String> {
         let MemoryPlace::Directory(path) = place else {
-            let address = std::env::var("NOTIFY_SOCKET").ok().and_then(|name| {
-                SockAddr::unix(name.strip_prefix('@').map_or(name.clone(), |it| format!("\0{it}")))
-                    .ok()
-            });
-            return address.map(Self::Systemd).ok_or_else(|| {
+            return service_manager::address().map(Self::Systemd).ok_or_else(|| {
                 "--memory-fd-store needs systemd: set FileDescriptorStoreMax=1 in the unit, or use --memory-dir".into()
             });
         };
