@@ -148,3 +148,12 @@ fn the_manual_starts_containers_with_what_they_need() {
         }
     }
 }
+
+#[test]
+fn the_chart_and_the_manual_name_the_current_version() {
+    let (root, version) = (Path::new(env!("CARGO_MANIFEST_DIR")), env!("CARGO_PKG_VERSION"));
+    let chart = read(tuning("helm/Chart.yaml"));
+    assert!(chart.contains(&format!("\nappVersion: {version}\n")), "{chart}");
+    assert!(read(root.join("docs/deploy.md")).contains(&format!("ringlane:{version}")));
+    assert!(read(root.join("docs/install.md")).contains(&format!("ringlane_{version}-1_")));
+}
