@@ -16,7 +16,10 @@ use super::executor::thread_waker;
 use super::node::Node;
 use ringlane_config::Fsync;
 use ringlane_core::shared_journal::{POISON, SharedJournal};
-use ringlane_journal::{JournalDisk, JournalIntake, JournalRecovery, JournalWriter, SegmentOrigin};
+use ringlane_journal::{
+    FORMAT_VERSION, FORMAT_VERSION_MIN, JournalDisk, JournalIntake, JournalRecovery, JournalWriter,
+    SegmentOrigin,
+};
 use ringlane_sys::log_directory::JournalDirectory;
 use ringlane_sys::random::random_seed;
 use ringlane_sys::snapshot_directory::{SnapshotDirectory, is_out_of_space};
@@ -195,6 +198,7 @@ impl JournalHandle {
         let patience = if fsync == Fsync::Always { Duration::ZERO } else { WRITE_EVERY };
         while !self.node.has_ended() {
             let mut writing = self.writing();
+            self.renew_format(&mut writing);
             let (whole, is_taken) = (writing.writer.whole(), self.take(&mut writing).is_ok());
             let is_stuck =
                 is_taken && !writing.writer.is_whole() && writing.writer.whole() == whole;
@@ -211,6 +215,20 @@ impl JournalHandle {
             }
             self.rewrite_if_due(&mut writing);
             self.await_work(writing);
+        }
+    }
+
+    /// Begins a segment of the current format once the cluster's upgrade is finalized.
+    fn renew_format(&self, Writing { writer, .. }: &mut Writing) {
+        // When the node stops, the last segment must be that of the final snapshot.
+        if writer.format() < FORMAT_VERSION
+            && writer.is_whole()
+            && !self.shared.is_failing()
+            && !self.node.is_stopping()
+            && self.node.writes_current_formats()
+        {
+            // The old segment stays in use after an error, and the next write reports a faulty disk.
+            let _ = writer.rotate(0, origin(&self.node));
         }
     }
 
@@ -367,5 +385,6 @@ impl JournalHandle {
 }
 
 fn origin(node: &Node) -> SegmentOrigin {
-    SegmentOrigin { salt: random_seed(), now: node.clock.now() }
+    let format = if node.writes_current_formats() { FORMAT_VERSION } else { FORMAT_VERSION_MIN };
+    SegmentOrigin { salt: random_seed(), now: node.clock.now(), format }
 }

@@ -64,6 +64,14 @@ impl Node {
         }
     }
 
+    /// Whether snapshots and the log get the current formats. Until a cluster's upgrade is
+    /// finalized they get those of the previous release, and the coordinators refuse the requests
+    /// that need the current ones.
+    pub(super) fn writes_current_formats(&self) -> bool {
+        self.config.cluster.is_none()
+            || self.recovered.is_finalized(self.members().and_then(|view| view.link_version))
+    }
+
     /// The statistics of the process, including those that need disk access, for which no core may wait.
     pub(super) fn process_stats(&self) -> ProcessStats {
         let set_aside_bytes = self.stored.sets().iter().map(|set| set.bytes).sum();

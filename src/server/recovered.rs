@@ -8,6 +8,7 @@
 
 use std::sync::{Mutex, MutexGuard};
 
+use ringlane_cluster::link;
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_engine::Engine;
 use ringlane_types::time::Instant;
@@ -27,6 +28,16 @@ struct State {
     /// The recovery metadata of persistent memory whose records were lost.
     lost: Option<RecoveryMetadata>,
     cores_done: usize,
+    /// The highest link version that the data or a roster has had; 0 if neither is known.
+    link_version: u16,
+}
+
+impl State {
+    fn raise_link_version(&mut self, agreed: Option<u16>) -> u16 {
+        let loaded = self.recovery_metadata.as_ref().map(|it| it.link_version);
+        self.link_version = self.link_version.max(loaded.max(agreed).unwrap_or(0));
+        self.link_version
+    }
 }
 
 impl Recovered {
@@ -80,7 +91,7 @@ impl Recovered {
     /// unusable.
     pub(super) fn finish(&self, engine: &mut Engine, now: Instant) {
         let mut state = self.state();
-        let State { recovery_metadata, fault, is_partial, lost, cores_done } = &mut *state;
+        let State { recovery_metadata, fault, is_partial, lost, cores_done, .. } = &mut *state;
         if let Some(lost) = lost.take() {
             *is_partial = true;
             // Without any records, the node still knows its cluster and whom to wait for.
@@ -123,7 +134,15 @@ impl Recovered {
 
     /// Takes the recovery metadata of the cores' data, once the cores have finished loading.
     pub(super) fn take(&self) -> Option<RecoveryMetadata> {
-        self.state().recovery_metadata.take()
+        let mut state = self.state();
+        state.raise_link_version(None);
+        state.recovery_metadata.take()
+    }
+
+    /// Whether the loaded data, or a roster such as the one with the `agreed` link version, has
+    /// shown that the cluster's upgrade is finalized.
+    pub(super) fn is_finalized(&self, agreed: Option<u16>) -> bool {
+        self.state().raise_link_version(agreed) >= link::VERSION
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -41,6 +41,7 @@ mod stops;
 mod tombstones;
 mod topology;
 mod transactions;
+mod upgrades;
 mod wait;
 mod write_ahead_log;
 

@@ -56,6 +56,19 @@ impl Node {
         nodes
     }
 
+    /// Finalizes the upgrade of a settled cluster.
+    pub fn finalize(nodes: &[Self], clock: &ShiftedClock, key_file: &Path) {
+        let mut command = ringlane_by(&clock.prefix());
+        command.args(["cluster", "finalize", "--yes", "--admin", &nodes[0].admin]);
+        let output = command.arg("--cluster-key-file").arg(key_file).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        for node in nodes {
+            node.server.wait_for("the new link version", |server| {
+                server.connect().stats_of("cluster")["upgrade_finalized"] == "1"
+            });
+        }
+    }
+
     /// All cores share one CPU, so one CPU is enough. `flags` are separated by spaces, and their
     /// relative paths start at the repository.
     fn spawn(clock: &ShiftedClock, cores: usize, flags: &str) -> Self {

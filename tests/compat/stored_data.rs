@@ -97,7 +97,13 @@ impl Fixture {
         let key = scratch().join("key");
         write_new(&key, release.text("input/cluster.key").as_bytes());
         let cluster = format!("--cluster-key-file {} --leave-timeout 0", word(&key));
-        Node::cluster(&clock, |id| format!("-m 10 --memory-max 10 {cluster} {flags}/{id}"))
+        let nodes =
+            Node::cluster(&clock, |id| format!("-m 10 --memory-max 10 {cluster} {flags}/{id}"));
+        // This data uses link version 18, but is older than the field that records it.
+        if release.name == "snapshot-3" {
+            Node::finalize(&nodes, &clock, &key);
+        }
+        nodes
     }
 
     fn contents(&self, nodes: &[Node]) -> Facts {

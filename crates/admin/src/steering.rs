@@ -1,5 +1,5 @@
-//! Cluster administration requests on the admin port (drain, forget, promote, reweight, key
-//! rotation) and their authentication.
+//! Cluster administration requests on the admin port (drain, finalize, forget, promote, reweight,
+//! key rotation) and their authentication.
 //!
 //! A request such as `POST /cluster/forget/n3?force` names a command, the target node and options.
 //! If the cluster has a key, the request carries a MAC under that key over the time and the whole
@@ -23,6 +23,8 @@ const PREFIX: &str = "/cluster/";
 pub enum SteeringCommand {
     /// Hand its items over, then end its process.
     Drain,
+    /// Have its cluster end a rolling upgrade, which then cannot be rolled back.
+    Finalize,
     /// Take it off the roster although it has not been dead for long.
     Forget,
     /// Make it the first replica of all its keys, until it is restarted or another one is promoted.
@@ -49,6 +51,7 @@ impl SteeringRequest {
     pub fn target(&self) -> String {
         let (name, argument) = match self.command {
             SteeringCommand::Drain => ("drain", None),
+            SteeringCommand::Finalize => ("finalize", None),
             SteeringCommand::Forget => ("forget", None),
             SteeringCommand::Promote => ("promote", None),
             SteeringCommand::Reweight(weight) => ("reweight", Some(format!("weight={weight}"))),
@@ -78,6 +81,7 @@ impl SteeringRequest {
         }
         let command = match (name, weight, key) {
             ("drain", None, None) => SteeringCommand::Drain,
+            ("finalize", None, None) => SteeringCommand::Finalize,
             ("forget", None, None) => SteeringCommand::Forget,
             ("promote", None, None) => SteeringCommand::Promote,
             ("reweight", Some(weight), None) => SteeringCommand::Reweight(weight),
@@ -174,6 +178,7 @@ mod tests {
     fn a_request_is_a_path_and_back() {
         for (request, target) in [
             (request(SteeringCommand::Drain, "n3", false), "/cluster/drain/n3"),
+            (request(SteeringCommand::Finalize, "n3", false), "/cluster/finalize/n3"),
             (
                 request(SteeringCommand::Forget, "10.0.0.7:7000", true),
                 "/cluster/forget/10.0.0.7:7000?force",

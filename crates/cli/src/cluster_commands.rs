@@ -67,6 +67,8 @@ pub enum Inquiry {
     },
     /// Switch all nodes to the key that is now in their key files, without a restart
     RotateKey(rotation::Rotation),
+    /// End a rolling upgrade: enable the new features and formats, and give up the rollback
+    Finalize(steering::Order),
 }
 
 /// Which node to query, and the output format.
@@ -106,6 +108,7 @@ pub fn inquire(inquiry: Inquiry) -> Result<String, CliError> {
         Inquiry::Hotkeys(target) => hot_keys::inquire(&target),
         Inquiry::Watch { target, every } => watching::watch(&target, every.0),
         Inquiry::Drain(order) => steering::drain(&order),
+        Inquiry::Finalize(order) => steering::finalize(&order),
         Inquiry::Forget(order) => steering::forget(&order),
         Inquiry::Promote(order) => steering::promote(&order),
         Inquiry::Reweight { order, weight } => steering::reweight(&order, weight),
@@ -172,7 +175,7 @@ impl Cluster {
         }
         let _ = writeln!(
             text,
-            "cluster {}, seen from {}: epoch {}, {} replicas, write quorum {}, read quorum {}\n",
+            "cluster {}, seen from {}: epoch {}, {} replicas, write quorum {}, read quorum {}",
             stat("cluster_name"),
             stat("node_id"),
             stat("epoch"),
@@ -180,6 +183,8 @@ impl Cluster {
             stat("write_quorum"),
             stat("read_quorum"),
         );
+        text.extend(self.upgrade_line());
+        text.push('\n');
         if !stat("awaits").is_empty() {
             let _ = writeln!(text, "no cluster yet: {}\n", stat("awaits"));
         }
@@ -188,8 +193,8 @@ impl Cluster {
         let last = if has_zones { "breaker    zone" } else { "breaker" };
         let _ = writeln!(
             text,
-            "{:widest$}  {:7}  {:21}  {:>6}  {:>6}  {:>7}  {last}",
-            "node", "state", "address", "weight", "share", "settled"
+            "{:widest$}  {:7}  {:21}  {:>6}  {:>6}  {:>7}  {:>7}  {last}",
+            "node", "state", "address", "weight", "share", "settled", "version"
         );
         for (id, member) in &self.members {
             let of = |name: &str| member.get(name).map_or("-", String::as_str);
@@ -203,9 +208,10 @@ impl Cluster {
             let last = if has_zones { format!("{breaker:9}  {zone}") } else { breaker.into() };
             let _ = writeln!(
                 text,
-                "{id:widest$}  {state:7}  {:21}  {weight:>6}  {share:>5.1}%  {:>7}  {last}",
+                "{id:widest$}  {state:7}  {:21}  {weight:>6}  {share:>5.1}%  {:>7}  {:>7}  {last}",
                 of("address"),
                 of("settled"),
+                of("link_version"),
             );
         }
         for (id, member) in &self.members {
@@ -216,6 +222,16 @@ impl Cluster {
             }
         }
         text
+    }
+
+    /// The agreed link version and the state of the upgrade, if the node reports them.
+    fn upgrade_line(&self) -> Option<String> {
+        let state = match self.stat("upgrade_finalized") {
+            "" => return None,
+            "0" => "upgrade not finalized, a rollback is possible",
+            _ => "upgrade finalized",
+        };
+        Some(format!("link version {}: {state}\n", self.stat("link_version")))
     }
 
     fn json(&self) -> String {

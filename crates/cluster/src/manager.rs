@@ -148,6 +148,8 @@ pub struct ClusterManager {
     gone: Vec<(NodeKey, Boot)>,
     /// The rank that this node requests; 0 until it is promoted.
     rank: u64,
+    /// The digest of the roster under which the operator has asked to finalize an upgrade.
+    finalizing: Option<u64>,
     standing: Standing,
     /// Deletions that arrived before this may be lost, on some core.
     tombstone_horizon: Instant,
@@ -199,6 +201,7 @@ impl ClusterManager {
             ended: false,
             gone: Vec::new(),
             rank: 0,
+            finalizing: None,
             standing: Standing::New,
             tombstone_horizon: Instant::default(),
             replicated: Reports::default(),
@@ -275,6 +278,7 @@ impl ClusterManager {
             }
             ManagerEvent::SetQuorums(write, read) => self.set_quorums(write, read, now, effects),
             ManagerEvent::Promote => self.promote(now, effects),
+            ManagerEvent::Finalize => self.finalize(now, effects),
             ManagerEvent::Hot(point) => {
                 self.hot_here.record([point.0], now);
                 self.hot_anywhere.record([point.0], now);

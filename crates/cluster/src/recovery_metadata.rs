@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::flushed::Flushed;
+use super::link::VERSION_MIN;
 use super::quorum::Replication;
 use super::version::{CLOCKS_DIFFER_MAX, Version};
 use ringlane_types::time::Instant;
@@ -38,6 +39,8 @@ pub struct RecoveryMetadata {
     pub flushed: Flushed,
     /// The newest version that the node had issued or seen.
     pub newest: Version,
+    /// The link version of the cluster's roster, with which a full restart continues.
+    pub link_version: u16,
 }
 
 /// The tombstones that data lacks.
@@ -79,6 +82,7 @@ impl RecoveryMetadata {
         self.horizon = self.horizon.max(other.horizon);
         self.flushed.add(&other.flushed);
         self.newest = self.newest.max(other.newest);
+        self.link_version = self.link_version.max(other.link_version);
         (self.lineage == other.lineage).then_some(self)
     }
 
@@ -106,9 +110,13 @@ impl RecoveryMetadata {
         out.put_short(self.node.as_bytes());
         out.put_u16(self.members.len() as u16);
         self.members.iter().for_each(|id| out.put_short(id.as_bytes()));
+        // Version 17 has no such field.
+        if self.link_version > VERSION_MIN {
+            out.put_u16(self.link_version);
+        }
     }
 
-    /// Reads what [`RecoveryMetadata::write`] has written.
+    /// Reads what [`RecoveryMetadata::write`] has written. Nothing may follow it.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let lineage = reader.u64()?;
         let [current_until, horizon] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
@@ -116,7 +124,11 @@ impl RecoveryMetadata {
         let node = str::from_utf8(reader.short()?).map_err(|_| CodecError::Unknown)?.into();
         let members = (0..reader.u16()?).map(|_| reader.text().map(Arc::from));
         let members = members.collect::<Result<_, _>>()?;
-        Ok(Self { lineage, node, members, current_until, horizon, flushed, newest })
+        let link_version = if reader.left() == 0 { VERSION_MIN } else { reader.u16()? };
+        if link_version < VERSION_MIN {
+            return Err(CodecError::Unknown);
+        }
+        Ok(Self { lineage, node, members, current_until, horizon, flushed, newest, link_version })
     }
 }
 
@@ -143,6 +155,7 @@ pub(crate) mod tests {
             horizon,
             flushed: Flushed::of(Databases::ALL, Version::at(horizon)),
             newest: Version::at(current_until),
+            link_version: crate::link::VERSION,
         }
     }
 
@@ -172,8 +185,9 @@ pub(crate) mod tests {
 
     #[test]
     fn it_survives_its_bytes() {
-        for node in ["a", ""] {
+        for (node, link_version) in [("a", 17), ("a", 18), ("", 18)] {
             let (data, mut bytes) = (recovery_metadata(node, &["a", "größe"], 10, 90), Vec::new());
+            let data = RecoveryMetadata { link_version, ..data };
             data.write(&mut bytes);
             assert_eq!(RecoveryMetadata::read(&mut Reader::new(&bytes)), Ok(data));
         }

@@ -62,6 +62,7 @@ fn view(
     let ring_members = view.roster().members().iter();
     ClusterView {
         epoch: view.epoch(),
+        link_version: Some(view.roster().link_version()),
         shares: members.iter().map(|member| share(member.key, member.boot)).collect(),
         ring_nodes: ring_members
             .map(|member| ring_node_view(member, &members, facts(member.key)))

@@ -12,7 +12,7 @@
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::process::ExitStatusExt;
-use std::process::ExitStatus;
+use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use crate::{Client, PATIENCE, Process, loopback, ringlane_by, wait_for};
@@ -30,6 +30,8 @@ const FAST_PROBES: [&str; 2] = ["--probe-period", "250ms"];
 pub struct Node {
     /// Its id.
     pub id: String,
+    /// The binary of another release, which the next start runs without a prefix.
+    pub release: Option<String>,
     ip: Ipv4Addr,
     prefix: Vec<String>,
     flags: Vec<String>,
@@ -73,6 +75,7 @@ impl Node {
         let prefix = prefix.iter().map(|word| (*word).to_owned()).collect();
         Self {
             id: id.into(),
+            release: None,
             ip,
             prefix,
             flags,
@@ -98,14 +101,17 @@ impl Node {
                 || TcpStream::connect_timeout(&self.address(), Duration::from_secs(1)).is_err();
             wait_for("the port of the last process to close", is_closed);
         }
-        let mut command = ringlane_by(&self.prefix);
+        let (mut command, thread_flags) = match &self.release {
+            Some(binary) => (Command::new(binary), &[][..]),
+            None => (ringlane_by(&self.prefix), crate::cpu::thread_flags(&self.flags)),
+        };
         command
             .args(["-l", &self.ip.to_string(), "-p", &CLIENT_PORT.to_string()])
             .args(["--allow-anonymous", "--node-id", &self.id])
             .args(["--admin", &self.admin_address()])
             .args(["--cluster-listen", &format!("{}:{CLUSTER_PORT}", self.ip)])
             .args(&self.flags)
-            .args(crate::cpu::thread_flags(&self.flags));
+            .args(thread_flags);
         if !self.flags.iter().any(|flag| flag == "--log") {
             command.args(["--log", "info"]);
         }

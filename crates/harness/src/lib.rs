@@ -10,6 +10,7 @@
 //! | variable | effect |
 //! |---|---|
 //! | `RINGLANE_BINARY` | The server to test, instead of the one that Cargo built. |
+//! | `RINGLANE_PREVIOUS` | The server of the previous release, for the upgrade tests. |
 //! | `RINGLANE_REQUIRE=all` | A missing requirement fails the test. |
 //! | `RINGLANE_FIGURES=shown` | Limits on time and memory are not checked (sanitizer builds). |
 //!

@@ -42,7 +42,9 @@ pub use writer::{JournalWriter, SegmentOrigin};
 
 /// The version of the format that is written. Version 2 has the layout of version 1, which is read
 /// too, and adds the contents of snapshot format 3 and commands such as HSETEX and XSETID.
-const FORMAT_VERSION: u32 = 2;
+pub const FORMAT_VERSION: u32 = 2;
+/// The oldest version that is read. A cluster node writes it until its upgrade is finalized.
+pub const FORMAT_VERSION_MIN: u32 = 1;
 
 /// Storage for numbered segments. Only synced data survives a power cut.
 pub trait JournalDisk {

@@ -18,7 +18,7 @@ use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, SliceWriter, Writer};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::{FORMAT_VERSION, JournalFault};
+use crate::{FORMAT_VERSION, FORMAT_VERSION_MIN, JournalFault};
 
 const MAGIC: &[u8; 8] = b"RLJOURNL";
 const BATCH_MAGIC: &[u8; 4] = b"RLJB";
@@ -31,6 +31,7 @@ const SEARCHED_BYTES: u64 = 1 << 20;
 /// A segment's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Opening {
+    pub(crate) format: u32,
     pub(crate) number: u64,
     pub(crate) salt: u64,
     /// The snapshot that covers all earlier segments; 0 for none.
@@ -54,7 +55,7 @@ struct Head {
 impl Opening {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
-        out.put_u32(FORMAT_VERSION);
+        out.put_u32(self.format);
         let created = self.created.as_millis();
         for field in [self.number, self.salt, self.snapshot, created, self.previous_bytes] {
             out.put_u64(field);
@@ -73,16 +74,19 @@ impl Opening {
         input.take(OPENING_BYTES).read_to_end(&mut bytes)?;
         let damaged = JournalFault::Damaged { segment: number, at: 0 };
         Ok(match Self::decode(&bytes) {
-            Ok((1..=FORMAT_VERSION, opening)) if opening.number == number => Ok(opening),
-            Ok((1..=FORMAT_VERSION, _)) | Err(_) => Err(damaged),
-            Ok((format, _)) => Err(JournalFault::OtherFormat { segment: number, format }),
+            Ok(Self { format, .. }) if !(FORMAT_VERSION_MIN..=FORMAT_VERSION).contains(&format) => {
+                Err(JournalFault::OtherFormat { segment: number, format })
+            }
+            Ok(opening) if opening.number == number => Ok(opening),
+            _ => Err(damaged),
         })
     }
 
-    fn decode(bytes: &[u8]) -> Result<(u32, Self), CodecError> {
+    fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
         let (magic, format) = (reader.array()?, reader.u32()?);
         let opening = Self {
+            format,
             number: reader.u64()?,
             salt: reader.u64()?,
             snapshot: reader.u64()?,
@@ -91,7 +95,7 @@ impl Opening {
             is_start: reader.u8()? != 0,
         };
         let is_sound = reader.u64()? == xxh3_64(&bytes[..bytes.len() - 8]) && magic == *MAGIC;
-        if is_sound { Ok((format, opening)) } else { Err(CodecError::Unknown) }
+        if is_sound { Ok(opening) } else { Err(CodecError::Unknown) }
     }
 
     /// Fills in the header of a batch at `offset`, when the segment is synced up to `synced`.

@@ -25,6 +25,8 @@ pub struct SegmentOrigin {
     pub salt: u64,
     /// The creation time.
     pub now: Instant,
+    /// The version of the format.
+    pub format: u32,
 }
 
 /// Appends to the newest segment.
@@ -61,6 +63,7 @@ impl<D: JournalDisk> JournalWriter<D> {
     /// found. The first successful write creates the segment.
     pub fn new(disk: D, recovery: &JournalRecovery, origin: SegmentOrigin) -> Self {
         let opening = Opening {
+            format: origin.format,
             number: recovery.last.map_or(1, |last| last.saturating_add(1)),
             salt: origin.salt,
             snapshot: recovery.unmarked_snapshot,
@@ -138,6 +141,11 @@ impl<D: JournalDisk> JournalWriter<D> {
         self.whole
     }
 
+    /// The format version of the newest segment.
+    pub fn format(&self) -> u32 {
+        self.opening.format
+    }
+
     /// Whether the added records end outside any transaction.
     pub fn is_whole(&self) -> bool {
         self.open == 0
@@ -189,11 +197,13 @@ impl<D: JournalDisk> JournalWriter<D> {
         self.synced
     }
 
-    /// Syncs the segment and starts a new one for an imminent snapshot. Records after the old
-    /// segment's last whole position are void. After an error the old segment stays in use.
+    /// Syncs the segment and starts a new one for an imminent snapshot, or for none if
+    /// `snapshot` is 0. Records after the old segment's last whole position are void. After an
+    /// error the old segment stays in use.
     pub fn rotate(&mut self, snapshot: u64, origin: SegmentOrigin) -> io::Result<()> {
         self.sync()?;
         let opening = Opening {
+            format: origin.format,
             number: self.opening.number.saturating_add(1),
             salt: origin.salt,
             snapshot,

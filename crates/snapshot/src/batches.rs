@@ -64,13 +64,19 @@ pub struct BatchWriter<W> {
 
 impl<W: Write> BatchWriter<W> {
     /// Begins the file of `core` in the snapshot `id`.
-    pub fn new(
+    pub fn new(out: W, id: u64, core: u32, compression: SnapshotCompression) -> io::Result<Self> {
+        Self::with_format(FORMAT_VERSION, out, id, core, compression)
+    }
+
+    /// Like [`Self::new`], for records that are valid in this version of the format.
+    pub fn with_format(
+        format: u32,
         mut out: W,
         id: u64,
         core: u32,
         compression: SnapshotCompression,
     ) -> io::Result<Self> {
-        let opening = opening(FORMAT_VERSION, id, core);
+        let opening = opening(format, id, core);
         out.write_all(&opening)?;
         let (checksum, bytes) = (xxh3_64(&opening), OPENING_BYTES as u64);
         Ok(Self { out, compression, compressed: Vec::new(), checksum, bytes })

@@ -42,8 +42,8 @@ pub use selection::{LoadSelection, LoadVerdict};
 /// The version of the format that is written. Version 3 has the layout of version 2, and adds the
 /// empty key, elements above 512 KiB and the counters of streams.
 pub const FORMAT_VERSION: u32 = 3;
-/// The oldest version that is read.
-const FORMAT_VERSION_MIN: u32 = 2;
+/// The oldest version that is read. A cluster node writes it until its upgrade is finalized.
+pub const FORMAT_VERSION_MIN: u32 = 2;
 
 /// Why a file cannot be used. Its text continues a sentence that begins with the file's name.
 #[derive(Clone, Debug, PartialEq, Eq)]

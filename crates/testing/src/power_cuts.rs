@@ -14,8 +14,8 @@ use crate::node::NOW;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_engine::Transaction;
 use ringlane_journal::{
-    JournalBase, JournalDisk, JournalIntake, JournalLane, JournalQueue, JournalRecovery,
-    JournalTurn, JournalWriter, SegmentOrigin,
+    FORMAT_VERSION, JournalBase, JournalDisk, JournalIntake, JournalLane, JournalQueue,
+    JournalRecovery, JournalTurn, JournalWriter, SegmentOrigin,
 };
 use ringlane_types::Budget;
 use ringlane_types::key::{Database, Databases};
@@ -133,8 +133,12 @@ impl Life {
         let memory_bytes = if seed.is_multiple_of(16) { SCARCE_BYTES } else { AMPLE_BYTES };
         let mut cores = Cores::new(1 + chance.below(3) as u32, memory_bytes, seed);
         let recovery = cores.recover(&disk, None, NOW);
-        let process =
-            Process::begin(cores, &disk, &recovery, SegmentOrigin { salt: seed, now: NOW });
+        let process = Process::begin(
+            cores,
+            &disk,
+            &recovery,
+            SegmentOrigin { salt: seed, now: NOW, format: FORMAT_VERSION },
+        );
         let (snapshots, tally) = Default::default();
         Self { seed, chance, now: NOW, fault, disk, snapshots, process, tally }
     }
@@ -365,7 +369,7 @@ impl Life {
     }
 
     fn origin(&self) -> SegmentOrigin {
-        SegmentOrigin { salt: self.chance.0, now: self.now }
+        SegmentOrigin { salt: self.chance.0, now: self.now, format: FORMAT_VERSION }
     }
 }
 
@@ -375,7 +379,7 @@ impl Life {
 /// If the product does, or leaves a shard that breaks its invariants.
 pub fn start_from_any(bytes: &[u8]) {
     let sealed = FaultyDisk::default();
-    let origin = SegmentOrigin { salt: 0, now: NOW };
+    let origin = SegmentOrigin { salt: 0, now: NOW, format: FORMAT_VERSION };
     let mut writer = JournalWriter::start(sealed.clone(), &JournalRecovery::default(), origin)
         .expect("it is sound");
     let (queue, mut intake) = JournalQueue::new(RING_BYTES);

@@ -38,11 +38,11 @@ pub const TOO_LONG: &[u8] =
 
 /// The error for a multi-key command that old and new nodes would execute differently.
 pub const MIXED_VERSIONS: &str =
-    "TRYAGAIN this command is available again when all nodes have been upgraded";
+    "TRYAGAIN this command is available after `ringlane cluster finalize`";
 
 /// [`MIXED_VERSIONS`] as a reply.
 pub const MIXED_VERSIONS_REPLY: &[u8] =
-    b"-TRYAGAIN this command is available again when all nodes have been upgraded\r\n";
+    b"-TRYAGAIN this command is available after `ringlane cluster finalize`\r\n";
 
 /// The lowest link version whose nodes accept a request.
 pub fn link_version_of(request: &Request<'_>) -> u16 {

@@ -7,8 +7,7 @@
 //! requests wherever a page wants.
 
 use std::net::IpAddr;
-
-use glommio::net::TcpStream;
+use std::net::TcpStream;
 
 use super::Admin;
 use super::login::Visitor;

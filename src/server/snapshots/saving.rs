@@ -12,7 +12,9 @@ use super::core::{Handover, Order, emptied};
 use super::{LOOK_EVERY, SnapshotWriter, pending_flush, shared};
 use crate::server::node::Node;
 use ringlane_config::size::Size;
-use ringlane_snapshot::{BatchWriter, CoreFile, SnapshotManifest, SnapshotOrigin};
+use ringlane_snapshot::{
+    BatchWriter, CoreFile, FORMAT_VERSION, FORMAT_VERSION_MIN, SnapshotManifest, SnapshotOrigin,
+};
 use ringlane_sys::direct_file::DirectWriter;
 use ringlane_sys::random::random_seed;
 use ringlane_sys::snapshot_directory::{self as directory};
@@ -77,16 +79,20 @@ impl SnapshotWriter {
         changes: &mut u64,
     ) -> Result<SnapshotManifest, Unsaved> {
         let (id, begun, path) = (random_seed(), node.clock.now(), self.directory.begin()?);
+        let format =
+            || if node.writes_current_formats() { FORMAT_VERSION } else { FORMAT_VERSION_MIN };
         let open = |core: usize| {
             let file = directory::create(&path.join(directory::core_file(core)))?;
-            BatchWriter::new(DirectWriter::new(file), id, core as u32, self.config.compression)
+            let file = DirectWriter::new(file);
+            BatchWriter::with_format(format(), file, id, core as u32, self.config.compression)
         };
         let mut writers = (0..self.orders.len()).map(open).collect::<io::Result<Vec<_>>>()?;
         self.mark_snapshot(id, is_final)?;
         let files = self.collect(node, &mut writers, is_final, changes)?;
         self.cover_snapshot(is_final)?;
         let manifest = SnapshotManifest {
-            format: ringlane_snapshot::FORMAT_VERSION,
+            // Higher than that of the files if the upgrade was finalized meanwhile.
+            format: format(),
             id,
             release: env!("CARGO_PKG_VERSION").into(),
             origin: SnapshotOrigin {

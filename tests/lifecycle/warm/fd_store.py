@@ -1,4 +1,7 @@
-"""Plays systemd's part of the file descriptor store: fd_store.py SERVER PORT."""
+"""Plays systemd's part of the file descriptor store: fd_store.py SERVER PORT [PREVIOUS].
+
+PREVIOUS, an earlier release, runs the first process.
+"""
 
 import os
 import socket
@@ -23,16 +26,16 @@ def take_notifications():
         fields = dict(line.split("=") for line in text.decode().splitlines())
         if "FDSTOREREMOVE" in fields:
             store.pop(fields["FDNAME"], None)
-        else:
+        elif "FDSTORE" in fields:
             assert fields["FDSTORE"] == "1" and not store, "FileDescriptorStoreMax is 1"
             store[fields["FDNAME"]] = descriptors[0]
 
 
-def has_item(*flags):
+def has_item(*flags, program=binary):
     """Starts a node, adds an item, and kills the node. Tells whether the item was there."""
     environment = dict(os.environ, NOTIFY_SOCKET="@" + name)
     environment.update(LISTEN_FDS=str(len(store)), LISTEN_FDNAMES=":".join(store))
-    command = ["sh", "-c", 'LISTEN_PID=$$ exec "$@" 3<&0 </dev/null', "sh", binary]
+    command = ["sh", "-c", 'LISTEN_PID=$$ exec "$@" 3<&0 </dev/null', "sh", program]
     command += ["-l", "127.0.0.1", "-p", str(port), "-t", "1", "-m", "8", *flags]
     passed = next(iter(store.values()), subprocess.DEVNULL)
     server = subprocess.Popen(command, env=environment, stdin=passed)
@@ -53,7 +56,7 @@ def has_item(*flags):
 
 
 keep = "--memory-fd-store"
-assert not has_item(keep)
+assert not has_item(keep, program=sys.argv[3] if len(sys.argv) > 3 else binary)
 assert has_item(keep), "in place"
 assert has_item(keep, "-m", "12"), "stored anew"
 assert has_item(keep, "-m", "12"), "the new memory has replaced the old one"

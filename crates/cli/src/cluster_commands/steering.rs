@@ -1,5 +1,5 @@
-//! Cluster administration commands (`forget`, `promote`, `reweight`, `drain`), with their
-//! confirmation prompts and progress output.
+//! Cluster administration commands (`forget`, `promote`, `reweight`, `drain`, `finalize`), with
+//! their confirmation prompts and progress output.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::{Duration, SystemTime};
@@ -24,7 +24,17 @@ pub struct NodeOrder {
     /// The node id, as `ringlane cluster status` shows it
     #[arg(value_name = "NODE")]
     node: String,
-    /// Admin address of the node; for `forget`, of any other node
+    #[command(flatten)]
+    common: Order,
+    /// Proceed even if items may be lost or requests may fail
+    #[arg(long)]
+    force: bool,
+}
+
+/// Where to send a command.
+#[derive(Args, Debug)]
+pub struct Order {
+    /// Admin address of the node; for `forget` and `finalize`, of any live member
     #[arg(long, value_name = "ADDR:PORT")]
     admin: String,
     #[command(flatten)]
@@ -35,21 +45,33 @@ pub struct NodeOrder {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Proceed even if items may be lost or requests may fail
-    #[arg(long)]
-    force: bool,
 }
 
 impl NodeOrder {
     fn port(&self) -> Port<'_> {
+        self.common.port()
+    }
+
+    fn give(&self, command: SteeringCommand) -> Result<String, CliError> {
+        self.common.give(command, Some(&self.node), self.force)
+    }
+}
+
+impl Order {
+    fn port(&self) -> Port<'_> {
         Port::Admin(&self.admin, &self.dialling)
     }
 
-    /// Gives the command; what the node says.
-    fn give(&self, command: SteeringCommand) -> Result<String, CliError> {
+    /// Gives the command about `node`, or else about the node that is asked. Returns its reply.
+    fn give(
+        &self,
+        command: SteeringCommand,
+        node: Option<&str>,
+        is_forced: bool,
+    ) -> Result<String, CliError> {
         let port = self.port();
         let asked = Cluster::ask(port)?.stat("node_id").to_owned();
-        let request = SteeringRequest { command, node: self.node.clone(), is_forced: self.force };
+        let request = SteeringRequest { command, node: node.unwrap_or(&asked).into(), is_forced };
         let proof = self.cluster_key_file.as_ref().map(|file| proof(&request, &file.key, &asked));
         port.command(&request.target(), proof)
     }
@@ -83,10 +105,15 @@ pub(super) fn proof(request: &SteeringRequest, key: &AuthKey, asked: &str) -> St
 
 pub(super) fn forget(order: &NodeOrder) -> Result<String, CliError> {
     let node = &order.node;
-    order.confirm(&format!(
+    order.common.confirm(&format!(
         "Forget {node}? Other nodes take over its keys, and items with no other replica are lost."
     ))?;
     order.give(SteeringCommand::Forget)
+}
+
+pub(super) fn finalize(order: &Order) -> Result<String, CliError> {
+    order.confirm("Finalize the upgrade? It cannot be rolled back afterwards.")?;
+    order.give(SteeringCommand::Finalize, None, false)
 }
 
 pub(super) fn promote(order: &NodeOrder) -> Result<String, CliError> {
@@ -100,7 +127,7 @@ pub(super) fn reweight(order: &NodeOrder, weight: u32) -> Result<String, CliErro
 /// Has the node drained and follows it until it has handed everything over.
 pub(super) fn drain(order: &NodeOrder) -> Result<String, CliError> {
     let node = &order.node;
-    order.confirm(&format!(
+    order.common.confirm(&format!(
         "Drain {node}? Its process exits once other nodes have copied its items."
     ))?;
     let begun = Cluster::ask(order.port())?;

@@ -43,14 +43,21 @@ pub enum SteeringRefusal {
     },
     /// A leaving node waits until every other member has its items, and this member is dead.
     WaitsFor(Arc<str>),
+    /// This member is dead or restarting, so its release is unknown.
+    Absent(Arc<str>),
+    /// This node runs an older release.
+    NotUpgraded(Arc<str>),
+    /// Members are still copying their items.
+    Rebalancing,
 }
 
 impl SteeringRefusal {
     /// Whether `--force` overrides the refusal.
     pub fn yields_to_force(&self) -> bool {
-        !matches!(
+        use SteeringRefusal::*;
+        matches!(
             self,
-            SteeringRefusal::NoCluster | SteeringRefusal::NotAMember | SteeringRefusal::IsAlive
+            MayHoldOnlyCopies | NoMajority { .. } | IsLast | TooFewLeft { .. } | WaitsFor(_)
         )
     }
 }
@@ -79,6 +86,15 @@ impl fmt::Display for SteeringRefusal {
                 f,
                 "it would have to wait until {id}, which is dead, has its items: forget {id} first"
             ),
+            SteeringRefusal::Absent(id) => {
+                write!(f, "{id} is not alive: wait until it has joined, or forget it")
+            }
+            SteeringRefusal::NotUpgraded(id) => {
+                write!(f, "{id} runs an older release: upgrade it first")
+            }
+            SteeringRefusal::Rebalancing => {
+                f.write_str("items are still moving: try again when all members have settled")
+            }
         }
     }
 }

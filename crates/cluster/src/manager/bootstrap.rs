@@ -153,9 +153,12 @@ impl ClusterManager {
         assert!(self.consensus.roster().is_none() && !self.leaving, "a member founds no cluster");
         let (member, random) = (self.own_entry(), self.seed.random());
         log(effects, false, member.key.0, format!("bootstrapping a cluster as {}", member.id));
+        let mut link_version = self.common_link_version();
         let roster = match self.heritage(now) {
             None => Roster::initial(member, random),
             Some(heritage) => {
+                // A full restart does not finalize an upgrade.
+                link_version = link_version.min(heritage.link_version);
                 self.freshness.horizon = self.freshness.horizon.max(heritage.horizon);
                 self.flush(&heritage.flushed, effects);
                 let own =
@@ -168,7 +171,7 @@ impl ClusterManager {
                 )
             }
         };
-        let roster = roster.at_link_version(self.common_link_version());
+        let roster = roster.at_link_version(link_version);
         self.agree(ConsensusEvent::FoundCluster(roster), now, effects);
     }
 

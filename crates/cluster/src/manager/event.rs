@@ -71,6 +71,8 @@ pub enum ManagerEvent<'b> {
     SetWeight(u32),
     /// This node is to be the first replica of all its keys, until it is restarted or another one is promoted.
     Promote,
+    /// The operator ends a rolling upgrade: the roster is to record the highest link version.
+    Finalize,
     /// The key at this ring point is hot on a core. Repeated every second while it stays hot.
     Hot(Point),
     /// A core's most requested keys. Repeated every second while any key is hot.
@@ -187,6 +189,8 @@ pub struct MemberStatus {
     pub health: Health,
     /// How far its system clock is ahead of the cluster time; `None` until it has reported that.
     pub clock_skew_millis: Option<i64>,
+    /// The highest link version that it speaks; `None` if it is dead.
+    pub link_version: Option<u16>,
     /// Its weight, if it is in the roster.
     pub weight: Option<u32>,
     /// The epoch of its roster, as last reported; 0 if it never was.

@@ -65,6 +65,7 @@ impl ClusterManager {
             horizon: Instant::default(),
             flushed,
             newest: Version::NONE,
+            link_version: roster.link_version(),
         });
         if is_rebalanced {
             recovery_metadata.members.clear();
@@ -77,6 +78,7 @@ impl ClusterManager {
             recovery_metadata.current_until.max(current.unwrap_or_default());
         recovery_metadata.horizon = recovery_metadata.horizon.max(self.freshness.horizon);
         recovery_metadata.flushed = flushed;
+        recovery_metadata.link_version = roster.link_version();
         let recovery_metadata = Arc::new(recovery_metadata.clone());
         effects.push(ManagerEffect::Notice(ManagerNotice::FreshnessWatermark(recovery_metadata)));
     }

@@ -31,6 +31,8 @@ pub(super) struct Heritage {
     pub lineage: u64,
     pub horizon: Instant,
     pub flushed: Flushed,
+    /// The highest link version that the cluster is known to have reached.
+    pub link_version: u16,
     /// The nodes whose data is usable.
     pub founders: Vec<RosterMember>,
     /// The former members whose data is absent or unusable.
@@ -48,6 +50,7 @@ impl Heritage {
         let rank = |data: &&RecoveryMetadata| Reverse((count(data.lineage), data.current_until));
         let newest = brought.iter().map(|(_, data)| *data).min_by_key(rank)?;
         brought.retain(|(_, data)| data.lineage == newest.lineage);
+        let link_version = brought.iter().map(|(_, data)| data.link_version).max()?;
         let witnesses = brought.iter().map(|(member, _)| member.key).collect();
         let mut memberships = Vec::from_iter(brought.iter().map(|(_, data)| data.members.clone()));
         memberships.dedup();
@@ -70,6 +73,7 @@ impl Heritage {
             lineage: newest.lineage,
             horizon,
             flushed,
+            link_version,
             founders,
             lacking,
             witnesses,

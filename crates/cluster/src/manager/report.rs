@@ -78,10 +78,12 @@ impl ClusterManager {
             .map(|(identity, health)| {
                 let status = self.rebalancing.status(identity.key).unwrap_or_default();
                 let Status { epoch, settled, heard } = status;
-                let Identity { id, key, boot, link, .. } = identity;
+                let Identity { id, key, boot, link, gossip, .. } = identity;
                 MemberStatus {
                     weight: weight(key, boot),
                     clock_skew_millis: self.clock_skew_millis(key),
+                    link_version: (health != Health::Dead)
+                        .then(|| self.membership.link_version_at(gossip)),
                     id,
                     key,
                     boot,
@@ -96,6 +98,7 @@ impl ClusterManager {
         members.push(MemberStatus {
             weight: weight(me.key, me.boot),
             clock_skew_millis: self.clock_skew_millis(me.key),
+            link_version: Some(self.settings.membership.link_version),
             epoch: roster.map_or(0, |roster| roster.epoch),
             settled: self.rebalancing.own_settled(),
             id: me.id,

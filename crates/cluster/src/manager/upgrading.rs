@@ -1,12 +1,14 @@
 //! Rolling upgrades: raises the cluster's agreed version of the inter-node protocol (the *link
-//! version*) once every node speaks a higher one.
+//! version*) when the operator *finalizes* the upgrade.
 //!
-//! The version never falls, because replicas may hold state that older messages cannot express.
+//! Until then nodes of the previous release may join, so the upgrade can be rolled back. The version
+//! never falls, because replicas may hold state that older messages cannot express.
 
 use core::net::SocketAddr;
 
-use super::ClusterManager;
+use super::{ClusterManager, ManagerEffect, SteeringRefusal};
 use crate::roster::{RosterChange, RosterMember};
+use ringlane_types::time::Instant;
 
 impl ClusterManager {
     /// The highest link version that this node shares with the node at a gossip address.
@@ -26,12 +28,45 @@ impl ClusterManager {
         self.roster().is_none_or(|roster| version >= roster.link_version())
     }
 
-    /// The request to raise the link version, if all members are alive, settled and speak it.
-    pub(super) fn upgrade(&self) -> Option<RosterChange> {
+    /// Whether the roster records the highest link version of this node.
+    pub fn is_finalized(&self) -> bool {
+        self.roster().is_some_and(|it| it.link_version() >= self.settings.membership.link_version)
+    }
+
+    /// Checks that all members are alive and settled, and that every node speaks this node's link
+    /// version.
+    ///
+    /// # Errors
+    /// The reason for the refusal.
+    pub fn check_finalize(&self) -> Result<(), SteeringRefusal> {
+        let roster = self.roster().filter(|_| self.is_in_roster());
+        let members = roster.ok_or(SteeringRefusal::NoCluster)?.members();
         let highest = self.settings.membership.link_version;
-        let roster = self.roster().filter(|roster| roster.link_version() < highest)?;
-        let version = self.common_link_version();
-        (roster.members().iter().all(|it| self.is_present(it)) && self.is_rebalanced())
+        let mut nodes = self.living().map(|known| &known.identity);
+        if let Some(member) = members.iter().find(|it| !self.is_present(it)) {
+            Err(SteeringRefusal::Absent(member.id.clone()))
+        } else if let Some(old) = nodes.find(|it| self.link_version_with(it.gossip) < highest) {
+            Err(SteeringRefusal::NotUpgraded(old.id.clone()))
+        } else if !self.is_rebalanced() {
+            Err(SteeringRefusal::Rebalancing)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Requests the highest link version. The request ends with the current roster, so that it
+    /// cannot overtake a rollback that begins later.
+    pub(super) fn finalize(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        let roster = self.roster().filter(|_| self.check_finalize().is_ok());
+        self.finalizing = roster.map(|roster| roster.digest());
+        self.round(now, effects);
+    }
+
+    /// The request to raise the link version, while the operator's request is valid.
+    pub(super) fn upgrade(&self) -> Option<RosterChange> {
+        let roster = self.roster().filter(|roster| self.finalizing == Some(roster.digest()))?;
+        let version = self.settings.membership.link_version;
+        (!self.is_finalized() && self.check_finalize().is_ok())
             .then_some(RosterChange::Upgrade { epoch: roster.epoch, version })
     }
 }

@@ -9,7 +9,7 @@ use super::cluster_stats::{CoreClusterStats, STATS};
 use super::{CoreStats, Emit, Snapshot};
 use ringlane_cluster::breaker::BreakerState;
 use ringlane_cluster::identity::{Boot, NodeKey};
-use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
+use ringlane_cluster::link::{self, ClientEndpoint, PeerFacts};
 use ringlane_cluster::manager::{Departure, KeyRates, MemberStatus};
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::node_usage::NodeUsage;
@@ -50,6 +50,8 @@ pub struct GossipBytes {
 pub struct ClusterView {
     /// Number of membership decisions since the cluster was bootstrapped.
     pub epoch: u64,
+    /// The link version that the members have agreed on; `None` until there is a cluster.
+    pub link_version: Option<u16>,
     /// All members including this node, by id.
     pub members: Vec<MemberStatus>,
     /// Each member's share of the ring, 0 to 1, in the order of `members`.
@@ -126,6 +128,11 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     if let Some(summary) = view.summary(replication) {
         emit(format_args!("summary"), format_args!("{summary}"));
     }
+    if let Some(version) = view.link_version {
+        let is_finalized = u8::from(version >= link::VERSION);
+        emit(format_args!("link_version"), format_args!("{version}"));
+        emit(format_args!("upgrade_finalized"), format_args!("{is_finalized}"));
+    }
     emit(format_args!("ring_hash"), format_args!("{}", config.ring_hash.name()));
     emit(format_args!("vnodes"), format_args!("{}", config.points_per_weight));
     emit(format_args!("replicas"), format_args!("{}", replication.replicas()));
@@ -138,6 +145,13 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         Departure::Complete => "complete",
     };
     emit(format_args!("departure"), format_args!("{departure}"));
+    members(snapshot, view, emit);
+    emit(format_args!("gossip_bytes_sent"), format_args!("{}", view.gossip.sent));
+    emit(format_args!("gossip_bytes_received"), format_args!("{}", view.gossip.received));
+    sums(snapshot, emit);
+}
+
+fn members(snapshot: &Snapshot<'_>, view: &ClusterView, emit: Emit<'_>) {
     let shares = view.shares.iter().copied().chain(std::iter::repeat(0.0));
     for (member, share) in view.members.iter().zip(shares) {
         let id = &member.id;
@@ -166,6 +180,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         if let Some(clients) = ring_node.and_then(|node| clients(node, member)) {
             emit(format_args!("member:{id}:clients"), format_args!("{clients}"));
         }
+        if let Some(version) = member.link_version {
+            emit(format_args!("member:{id}:link_version"), format_args!("{version}"));
+        }
         if let Some(millis) = member.clock_skew_millis {
             emit(format_args!("member:{id}:clock_skew_ms"), format_args!("{millis}"));
         }
@@ -176,9 +193,6 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
             emit(format_args!("member:{id}:breaker"), format_args!("{breaker}"));
         }
     }
-    emit(format_args!("gossip_bytes_sent"), format_args!("{}", view.gossip.sent));
-    emit(format_args!("gossip_bytes_received"), format_args!("{}", view.gossip.received));
-    sums(snapshot, emit);
 }
 
 /// A member's TCP address for clients, if the member has reported one.

@@ -140,6 +140,7 @@ mod tests {
     fn member(id: &str, health: Health) -> MemberStatus {
         MemberStatus {
             clock_skew_millis: None,
+            link_version: None,
             id: id.into(),
             key: NodeKey::of(id),
             boot: Boot(1),

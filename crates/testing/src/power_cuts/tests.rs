@@ -88,7 +88,7 @@ fn a_changed_byte_before_the_last_batch_is_damage() {
 #[test]
 fn a_snapshot_counts_only_if_the_log_follows_it_without_a_gap() {
     let disk = FaultyDisk::default();
-    let origin = SegmentOrigin { salt: 1, now: NOW };
+    let origin = SegmentOrigin { salt: 1, now: NOW, format: FORMAT_VERSION };
     let mut writer = JournalWriter::start(disk.clone(), &JournalRecovery::default(), origin)
         .expect("it is sound");
     (7..10).for_each(|snapshot| writer.rotate(snapshot, origin).expect("it is sound"));
@@ -107,7 +107,7 @@ fn a_snapshot_counts_only_if_the_log_follows_it_without_a_gap() {
 #[test]
 fn what_follows_a_clear_counts_even_if_its_core_has_cleared_before_the_segment() {
     let disk = FaultyDisk::default();
-    let origin = SegmentOrigin { salt: 1, now: NOW };
+    let origin = SegmentOrigin { salt: 1, now: NOW, format: FORMAT_VERSION };
     let mut writer = JournalWriter::start(disk.clone(), &JournalRecovery::default(), origin)
         .expect("it is sound");
     let ((queue, mut intake), mut lane) = (JournalQueue::new(RING_BYTES), JournalLane::default());

@@ -1,5 +1,5 @@
-//! Executes cluster administration commands (drain, forget, promote, key rotation, reweight) and
-//! reports their outcome.
+//! Executes cluster administration commands (drain, finalize, forget, promote, key rotation,
+//! reweight) and reports their outcome.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 
 use super::ClusterDriver;
+use crate::server::tasks;
 use ringlane_admin::steering::{SteeringCommand, SteeringRequest};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::keys::{AuthKey, Keyring, RotationRound};
@@ -37,6 +38,7 @@ impl ClusterDriver {
         }
         let outcome = match command {
             SteeringCommand::Drain => self.drain(node, *is_forced),
+            SteeringCommand::Finalize => self.finalize().await,
             SteeringCommand::Forget => self.forget(node, *is_forced).await,
             SteeringCommand::Promote => self.promote(node).await,
             SteeringCommand::RotateKey(round, key) => self.rotate_key(node, *round, *key).await,
@@ -64,6 +66,25 @@ impl ClusterDriver {
             _ => self.node.drain(),
         }
         Ok(format!("{node} is leaving the cluster, and ends when others have copied its items"))
+    }
+
+    async fn finalize(self: &Rc<Self>) -> Result<String, String> {
+        let is_finalized = || self.state.borrow().manager.is_finalized();
+        if is_finalized() {
+            return Ok("the upgrade is already finalized".into());
+        }
+        let checked = self.state.borrow().manager.check_finalize();
+        checked.map_err(|refusal| refused("the upgrade", "finalized", &refusal))?;
+        self.event(ManagerEvent::Finalize);
+        or(self.mesh.until(is_finalized), tasks::sleep(DECISION_WAIT)).await;
+        match is_finalized() {
+            true => Ok("the upgrade is finalized: nodes of the older release cannot join".into()),
+            false => {
+                Err("the members have not agreed to finalize the upgrade yet, and still may: \
+                check `ringlane cluster status`, and try again"
+                    .into())
+            }
+        }
     }
 
     async fn forget(self: &Rc<Self>, node: &str, is_forced: bool) -> Result<String, String> {
@@ -101,7 +122,7 @@ impl ClusterDriver {
         }
         self.event(ManagerEvent::Promote);
         let is_promoted = || self.state.borrow().manager.is_promoted();
-        or(self.mesh.until(is_promoted), glommio::timer::sleep(DECISION_WAIT)).await;
+        or(self.mesh.until(is_promoted), tasks::sleep(DECISION_WAIT)).await;
         Ok(match is_promoted() {
             true => format!("{node} is the first replica of all its keys"),
             false => format!("{node} will be promoted after the change that is under way"),
@@ -118,7 +139,7 @@ impl ClusterDriver {
         let agreed = || self.view().map(|view| view.roster().quorums).unwrap_or_default();
         let before = agreed();
         self.event(ManagerEvent::SetQuorums(wanted.write_quorum(), wanted.read_quorum()));
-        or(self.mesh.until(|| agreed() != before), glommio::timer::sleep(DECISION_WAIT)).await;
+        or(self.mesh.until(|| agreed() != before), tasks::sleep(DECISION_WAIT)).await;
         let why = match agreed() {
             now if wanted.as_agreed(now) == wanted => return Ok(()),
             now if now != before => {
@@ -149,7 +170,7 @@ impl ClusterDriver {
         let path = self.node.config.cluster.as_ref().and_then(|config| config.key_file.clone());
         let path = path.ok_or_else(|| format!("{node} has no key: a first one takes a restart"))?;
         let file = format!("{} of {node}", path.display());
-        let read = glommio::executor().spawn_blocking(move || secret_file::read_key(&path)).await;
+        let read = blocking::unblock(move || secret_file::read_key(&path)).await;
         let new = AuthKey::from_file_contents(&read.map_err(|why| format!("{file} {why}"))?);
         if new.fingerprint() != fingerprint {
             return Err(format!("{file} does not hold the new key: put it there first"));
@@ -172,7 +193,7 @@ impl ClusterDriver {
             let state = self.state.borrow();
             is_so(state.manager.roster().and_then(|roster| Some(roster.member(node)?.weight)))
         };
-        or(self.mesh.until(is_decided), glommio::timer::sleep(DECISION_WAIT)).await;
+        or(self.mesh.until(is_decided), tasks::sleep(DECISION_WAIT)).await;
         is_decided()
     }
 }
