@@ -1,12 +1,14 @@
 //! Stores a value of any type and size under a key: another key's value (RENAME, RENAMENX, COPY,
-//! MOVE), or a dumped collection (RESTORE).
+//! MOVE), or a dump that is not one of Ringlane's strings (RESTORE).
 //!
 //! A string or a small collection is read and stored in one request each. A large collection is
 //! stored in pieces, after the target's old value has been deleted. A dump is validated first, so
-//! a dump that cannot be stored removes nothing.
+//! a dump that cannot be stored removes nothing. A dump of Redis is decoded before that, in
+//! slices.
 
 use crate::options::is;
 use ringlane_collections::{adding_function, longest_dumped};
+use ringlane_rdb::{PayloadReader, RdbFault};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand, integer};
 use ringlane_types::codec;
@@ -27,12 +29,17 @@ const PIECE_BYTES: usize = 16 << 10;
 
 /// Copies of a string that exist at a time: in the response, in the program and in the store.
 const STRING_COPIES: usize = 3;
+/// The cost of decoding one slice of a dump of Redis, in requests.
+const DECODING_COST: u32 = 64;
+/// The factor by which the capacity grows when such a dump does not fit.
+const DECODING_GROWTH: usize = 4;
 /// The argument that limits [`KeyCommand::CopyOut`] to small collections.
 const ONLY_SMALL: &[u8] = b"$5\r\nSHORT\r\n";
 
 const OK: &[u8] = b"+OK\r\n";
 const BAD_DUMP: &[u8] = b"-ERR Bad data format\r\n";
 const NO_DUMP: &[u8] = b"-ERR DUMP payload version or checksum are wrong\r\n";
+const LONG_DUMP: &[u8] = b"-ERR the value of the dump is too long: raise --query-buffer\r\n";
 const LONG_ELEMENT: &[u8] = limit_errors::LONG_DUMP_ELEMENT;
 
 /// The next request of the program.
@@ -51,6 +58,8 @@ enum Stage {
     Target,
     /// Stores a string or a small collection.
     StoreWhole,
+    /// The next slice of a dump of Redis.
+    Decode,
     /// The next piece of a dump, whose longest string so far has this many bytes.
     Check(usize),
     /// Whether the longest string of the dump fits in a collection.
@@ -96,6 +105,8 @@ pub(crate) struct Copying {
     /// The whole value, or the elements of a piece, of which `added_bytes` have been added.
     strings: Vec<u8>,
     added_bytes: usize,
+    /// Reads `strings` while they are a dump of Redis.
+    decoder: Option<Box<PayloadReader>>,
     /// The index of the source's next piece; `None` after the last.
     next: Option<usize>,
     /// Elements that the target should have.
@@ -129,13 +140,15 @@ impl Copying {
         let mut copying = Self::to((key, None), Stage::Target, KeyEvent::Restore);
         let millis =
             arguments.next().and_then(integer).filter(|it| *it > 0).map(i64::cast_unsigned);
-        // A dump without strings gets no collection type. That error is reported unless the key
-        // already exists.
-        if let Some((strings @ [_, ..], Dumped::Collection(value_type))) =
-            arguments.next().and_then(dump::read)
-        {
-            (copying.strings, copying.value_type) = (strings.to_vec(), value_type);
-        }
+        // Any other payload gets no collection type. Its errors are reported unless the key already
+        // exists.
+        let payload = arguments.next().unwrap_or_default();
+        (copying.strings, copying.value_type) = match dump::read(payload) {
+            Some((strings @ [_, ..], Dumped::Collection(value_type))) => {
+                (strings.into(), value_type)
+            }
+            _ => (payload.into(), ValueType::String),
+        };
         copying.replaces = { arguments }.any(|word| is(word, "REPLACE"));
         match arguments.any(|word| is(word, "ABSTTL")) {
             true => copying.deadline = millis.map_or(Deadline::NEVER, Deadline::from_millis),
@@ -159,6 +172,7 @@ impl Copying {
             has_default_ttl: false,
             strings: Vec::new(),
             added_bytes: 0,
+            decoder: None,
             next: None,
             count: 0,
             arguments: Vec::new(),
@@ -227,6 +241,40 @@ impl Copying {
             name = if count % 2 == 0 { Some(string).filter(|_| !is_repeated) } else { name };
             count += 1;
         }
+    }
+
+    /// Decodes the next slice of a dump of Redis, whose value must fit into the capacity.
+    fn decode(&mut self, context: &ProgramContext) -> ProgramStep<'static> {
+        let decoded = match &mut self.decoder {
+            Some(decoder) => decoder.read_slice(&self.strings),
+            None => PayloadReader::new(&self.strings, context.capacity).map(|decoder| {
+                self.decoder = Some(Box::new(decoder));
+                None
+            }),
+        };
+        self.stage = match decoded {
+            Ok(None) => return ProgramStep::Worked(DECODING_COST),
+            Ok(Some(value)) => {
+                (self.strings, self.value_type) = (value.content, value.value_type);
+                if self.value_type == ValueType::String {
+                    self.form = Form::String(0);
+                    Stage::StoreWhole
+                } else {
+                    Stage::Check(0)
+                }
+            }
+            Err(RdbFault::TooLong) if context.capacity < context.capacity_max => {
+                (self.stage, self.decoder) = (Stage::Target, None);
+                let bytes = DECODING_GROWTH * context.capacity.max(self.strings.len());
+                return ProgramStep::NeedsCapacity(bytes.min(context.capacity_max));
+            }
+            Err(RdbFault::TooLong) => self.end(LONG_DUMP),
+            Err(RdbFault::Checksum) => self.end(NO_DUMP),
+            Err(RdbFault::Unsupported(why)) => self.end(format!("-ERR {why}\r\n").as_bytes()),
+            Err(_) => self.end(BAD_DUMP),
+        };
+        self.decoder = None;
+        ProgramStep::Worked(1)
     }
 
     /// Checks the next piece of a dump. Returns the cost, in requests.
@@ -327,6 +375,7 @@ impl Program for Copying {
         let call = |function, arguments| Operation::Call(Call::new(function, Arguments(arguments)));
         let operation = match stage {
             Stage::Source | Stage::Target => Operation::Get(Get::INSPECT),
+            Stage::Decode => return self.decode(context),
             Stage::Check(longest) => return ProgramStep::Worked(self.check(longest)),
             Stage::Measure(_) => call(KeyCommand::ElementBytesMax, b""),
             Stage::Type => call(KeyCommand::Object, b"$4\r\nTYPE\r\n"),
@@ -383,7 +432,7 @@ impl Program for Copying {
                 None => b"-BUSYKEY Target key name already exists.\r\n",
             }),
             (Stage::Target, Response::Hit(_) | Response::Miss) => match self.value_type {
-                ValueType::String if self.source.is_none() => self.end(NO_DUMP),
+                ValueType::String if self.source.is_none() => Stage::Decode,
                 _ if self.source.is_none() => Stage::Check(0),
                 _ => self.first_write(),
             },
@@ -398,8 +447,9 @@ impl Program for Copying {
             }
             (Stage::StoreWhole, Response::Stored { .. }) => {
                 self.strings = Vec::new();
-                let is_persistent =
-                    matches!(self.form, Form::String(_)) && self.deadline.is_never();
+                let is_persistent = matches!(self.form, Form::String(_))
+                    && self.deadline.is_never()
+                    && self.source.is_some();
                 if is_persistent && self.has_default_ttl { Stage::Deadline } else { self.stored() }
             }
             (Stage::Clear, Response::Deleted | Response::NotFound) => {

@@ -31,7 +31,10 @@ impl RespCommand {
         }
         if self == Self::Restore {
             // For an invalid payload, Redis first reports whether the key exists.
-            let is_program = { arguments }.nth(2).is_some_and(|payload| !dump::is_string(payload));
+            // A payload of Redis may contain anything, but has a zero before its checksum.
+            let is_program = { arguments }.nth(2).is_some_and(|payload| {
+                !dump::is_string(payload) || payload.iter().nth_back(8) == Some(&0)
+            });
             return is_program.then_some(ProgramCall { kind: ProgramKind::Restore, arguments });
         }
         let kind = same_names!(self,
